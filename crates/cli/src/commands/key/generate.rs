@@ -104,6 +104,15 @@ pub(crate) struct PairArgs {
     access: Access,
 }
 
+/// PKCS#11 programs find a public key's private key by `CKA_ID`. A half without one takes the other's, or a random one.
+fn with_common_id(halves: [Attributes; 2]) -> [Attributes; 2] {
+    let mut random = [0; 16];
+    casemate_crypto::random::fill(&mut random);
+    let id =
+        halves.iter().find_map(|half| half.bytes(AttributeType::Id)).unwrap_or(&random).to_vec();
+    halves.map(|half| if half.bytes(AttributeType::Id).is_some() { half } else { half.id(&id[..]) })
+}
+
 impl Pair {
     pub(super) fn run(self, keys: &Keys<'_>, output: &Output) -> Result {
         let (Self::Ec { pair, .. } | Self::Rsa { pair, .. } | Self::MlDsa { pair, .. }) = &self;
@@ -113,7 +122,11 @@ impl Pair {
             pair.access.guarded(base(&pair.private_label)),
         );
         let mut public = keys.template(public, ObjectClass::PublicKey, &pair.public_attributes)?;
-        let private = keys.template(private, ObjectClass::PrivateKey, &pair.private_attributes)?;
+        let mut private =
+            keys.template(private, ObjectClass::PrivateKey, &pair.private_attributes)?;
+        if !output.is_cloudhsm() {
+            [public, private] = with_common_id([public, private]);
+        }
         let spec = match &self {
             Self::Ec { curve: name, .. } => KeyPairSpec::Ec(curve(name)?),
             Self::Rsa { modulus_size_bits, public_exponent, .. } => {
