@@ -13,6 +13,8 @@ pub(super) enum Check {
     Certificates,
     Cluster,
     Credentials,
+    Keys,
+    Openssl,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,6 +41,8 @@ impl Check {
             Self::Certificates => "certificates",
             Self::Cluster => "cluster",
             Self::Credentials => "credentials",
+            Self::Keys => "keys",
+            Self::Openssl => "openssl",
         }
     }
 
@@ -56,6 +60,13 @@ impl Check {
 
     pub(super) fn failed(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
         Finding { status: Status::Failed, ..self.warning(message, fix) }
+    }
+}
+
+impl Finding {
+    /// Adds advice to the fix, if there is one.
+    pub(super) fn advise(&mut self, advice: &str) {
+        self.fix = self.fix.take().map(|fix| format!("{fix}; {advice}"));
     }
 }
 

@@ -3,25 +3,28 @@
 mod cluster;
 mod finding;
 mod network;
+mod openssl;
+mod pairs;
 mod validity;
 
-use casemate_sdk::admin::Admin;
-use casemate_sdk::{Config, ConfigError, ConfigFile, Error as SdkError, Refusal};
+use casemate_sdk::{Client, Config, ConfigError, ConfigFile, Error as SdkError, Refusal, Role};
 use clap::Args;
 
 use self::finding::{Check, Finding};
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {}
 
 impl Doctor {
     pub(super) fn run(self, context: &Context) -> Result {
-        let findings = match context.config_file() {
+        let mut findings = match context.config_file() {
             Ok(file) => context.waiting(|| examine(context, file)),
             Err(error) => vec![unusable_configuration(&error)],
         };
+        findings.push(openssl::examine());
         finding::print(&findings, &context.output)
     }
 }
@@ -42,7 +45,16 @@ fn examine(context: &Context, file: &ConfigFile) -> Vec<Finding> {
     }
     let reachable = Config { addresses: trusted, ..config };
     findings.extend(cluster::examine(&reachable, &file.config.addresses));
-    findings.push(credentials(context, reachable));
+    match log_in(context, Client::new(reachable).with_public_objects(file.public_objects)) {
+        Ok(session) => {
+            let user = session.credentials.user();
+            findings.push(Check::Credentials.ok(format!("{user} can log in")));
+            if session.credentials.role() == Role::CryptoUser {
+                findings.extend(pairs::examine(&session.client));
+            }
+        }
+        Err(finding) => findings.push(finding),
+    }
     findings
 }
 
@@ -76,19 +88,18 @@ fn configuration(file: &ConfigFile) -> Vec<Finding> {
 }
 
 /// Tries the login once, because failures count towards a lockout.
-fn credentials(context: &Context, config: Config) -> Finding {
+fn log_in(context: &Context, client: Client) -> std::result::Result<Session, Finding> {
     const VARIABLES: &str = "set CASEMATE_PIN=user:password, and CASEMATE_ROLE to that user's role, such as crypto-user";
     let check = Check::Credentials;
     if !context.has_login() {
-        return check.skipped("set CASEMATE_ROLE and CASEMATE_PIN to check a login");
+        return Err(
+            check.skipped("set CASEMATE_ROLE and CASEMATE_PIN to check a login and its key pairs")
+        );
     }
-    let credentials = match context.credentials() {
-        Ok(credentials) => credentials,
-        Err(error) => return check.failed(error.to_string(), VARIABLES),
-    };
-    let user = credentials.user().to_owned();
-    let Err(error) = Admin::log_in(config, credentials) else {
-        return check.ok(format!("{user} can log in"));
+    let credentials =
+        context.credentials().map_err(|error| check.failed(error.to_string(), VARIABLES))?;
+    let Err(error) = client.login(&credentials) else {
+        return Ok(Session::new(client, credentials));
     };
     let fix = match error.refusal() {
         Some(Refusal::PasswordIncorrect) => {
@@ -104,5 +115,5 @@ fn credentials(context: &Context, config: Config) -> Finding {
         }
         _ => "fix any problem above, then try `casemate login`".to_owned(),
     };
-    check.failed(format!("{user} cannot log in: {error}"), fix)
+    Err(check.failed(format!("{} cannot log in: {error}", credentials.user()), fix))
 }

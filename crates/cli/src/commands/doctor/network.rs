@@ -1,7 +1,7 @@
 //! Tries each configured address: name resolution, TCP, then TLS.
 
-use std::io::ErrorKind;
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
 use casemate_sdk::Config;
@@ -11,18 +11,23 @@ use super::finding::{Check, Finding};
 use super::validity;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Shorter than the time for which an HSM waits for a handshake.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+const SECURITY_GROUP: &str = "in a cloud, check that the cluster's security group admits this machine's address on port 2223 (`aws ec2 authorize-security-group-ingress`)";
 
 pub(super) struct Probe {
     pub(super) address: String,
     pub(super) finding: Finding,
     /// Whether an HSM of the configured cluster answered.
     pub(super) trusted: bool,
+    /// Whether the name was resolved, but no TCP connection came about.
+    unreachable: bool,
     /// How far this machine's clock is ahead of the server's.
     pub(super) clock_ahead_seconds: Option<i64>,
 }
 
 pub(super) fn probe_all(config: &Config) -> Vec<Probe> {
-    std::thread::scope(|scope| {
+    let mut probes: Vec<Probe> = std::thread::scope(|scope| {
         let mut probes = Vec::new();
         for address in &config.addresses {
             probes.push(scope.spawn(move || probe(config, address)));
@@ -31,7 +36,16 @@ pub(super) fn probe_all(config: &Config) -> Vec<Probe> {
         results
             .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
             .collect()
-    })
+    });
+    if probes.iter().any(|probe| probe.trusted) {
+        let advice = format!(
+            "other HSMs are reachable, so {SECURITY_GROUP}, and that this HSM's subnet has a route back to it"
+        );
+        for probe in probes.iter_mut().filter(|probe| probe.unreachable) {
+            probe.finding.advise(&advice);
+        }
+    }
+    probes
 }
 
 fn probe(config: &Config, address: &str) -> Probe {
@@ -39,11 +53,14 @@ fn probe(config: &Config, address: &str) -> Probe {
         address: address.to_owned(),
         finding,
         trusted,
+        unreachable: false,
         clock_ahead_seconds: status.and_then(validity::seconds_ahead_of),
     };
-    if let Err(finding) = connect(address) {
-        return result(finding, false, None);
-    }
+    let reached = match resolve(address).map(|candidates| connect(address, candidates)) {
+        Ok(Ok(reached)) => reached,
+        Ok(Err(finding)) => return Probe { unreachable: true, ..result(finding, false, None) },
+        Err(finding) => return result(finding, false, None),
+    };
     let config = Config { deadline: TIMEOUT, ..config.only(address.to_owned()) };
     match Admin::connect(config.clone()).status() {
         Ok(status) => {
@@ -57,6 +74,13 @@ fn probe(config: &Config, address: &str) -> Probe {
             let finding = Check::Certificates.failed(message, trust_fix(&config, claimed.as_ref()));
             result(finding, false, claimed.as_ref())
         }
+        Err(_) if closes_before_tls(reached) => {
+            let message = format!("{address} closes the connection before TLS");
+            let fix = format!(
+                "{SECURITY_GROUP}; otherwise the HSM is at its connection limit, or a proxy cannot reach it"
+            );
+            result(Check::Connection.failed(message, fix), false, None)
+        }
         Err(error) => {
             let fix = "check that this is the client port (2223) and that the HSM has been admitted; if it requires mTLS, set `client.certificate` and `client.key`";
             let message = format!("{address} accepts connections, but not requests: {error}");
@@ -65,15 +89,32 @@ fn probe(config: &Config, address: &str) -> Probe {
     }
 }
 
-fn connect(address: &str) -> Result<(), Finding> {
-    let candidates = address.to_socket_addrs().map_err(|cause| {
+/// Sends the first bytes of a TLS record. A server that admits this client waits for the rest.
+fn closes_before_tls(address: SocketAddr) -> bool {
+    let Ok(mut stream) = TcpStream::connect_timeout(&address, TIMEOUT) else { return false };
+    let sent =
+        stream.set_read_timeout(Some(CLOSE_TIMEOUT)).and_then(|()| stream.write_all(&[22, 3, 1]));
+    match sent.and_then(|()| stream.read(&mut [0])) {
+        Ok(length) => length == 0,
+        Err(error) => !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut),
+    }
+}
+
+fn resolve(address: &str) -> Result<impl Iterator<Item = SocketAddr>, Finding> {
+    address.to_socket_addrs().map_err(|cause| {
         let fix = "write it as host:port in `cluster.addresses`, and check the name in DNS";
         Check::Connection.failed(format!("{address} cannot be resolved: {cause}"), fix)
-    })?;
+    })
+}
+
+fn connect(
+    address: &str,
+    candidates: impl Iterator<Item = SocketAddr>,
+) -> Result<SocketAddr, Finding> {
     let mut failure = ErrorKind::AddrNotAvailable.into();
     for candidate in candidates {
         match TcpStream::connect_timeout(&candidate, TIMEOUT) {
-            Ok(_) => return Ok(()),
+            Ok(_) => return Ok(candidate),
             Err(cause) => failure = cause,
         }
     }
