@@ -92,7 +92,11 @@ impl Parameter {
         match kind {
             ck::CKM_AES_GCM => {
                 let (iv, iv_length) = self.buffer(input);
-                let bits = input.number();
+                // Without `ulIvLen`, the bits state the buffer's length, and must be true.
+                let (iv_length, bits) = match input.number() {
+                    bits if bits == 1 || iv_length == 0 => (0, iv_length.wrapping_mul(8)),
+                    bits => (iv_length, bits),
+                };
                 let (aad, aad_length) = self.buffer(input);
                 let tag_bits = input.number();
                 self.put(&[iv, iv_length, bits, aad, aad_length, tag_bits]);

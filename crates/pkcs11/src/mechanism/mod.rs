@@ -46,6 +46,8 @@ impl From<Chosen> for Mechanism {
 
 /// The size limit of a variable-length field in a parameter.
 const FIELD_BYTES_MAX: ck::CK_ULONG = 1 << 20;
+/// The longest GCM IV that `ulIvBits` alone can state.
+const IV_BITS_MAX: ck::CK_ULONG = 128;
 /// The most fields in an SP 800-108 input.
 const KDF_FIELDS_MAX: ck::CK_ULONG = 64;
 
@@ -71,6 +73,10 @@ pub(crate) unsafe fn row(
 ) -> Result<&'static MechanismRow> {
     // SAFETY: the caller's contract.
     let row = look_up(unsafe { abi::read(pointer) }?.mechanism)?;
+    // GnuTLS 3.7 generates Ed25519 pairs with the signature mechanism.
+    if row.mechanism == MechanismType::Eddsa && function == Functions::GENERATE_KEY_PAIR {
+        return look_up(ck::CKM_EC_EDWARDS_KEY_PAIR_GEN);
+    }
     if row.functions.contains(function) { Ok(row) } else { Err(Code::MECHANISM_INVALID) }
 }
 
@@ -172,7 +178,7 @@ unsafe fn parameter(token: &Token, row: &MechanismRow, raw: &Raw) -> Result<Para
                 Parameters::MacLength(widen(raw.as_structure::<ck::CK_MAC_GENERAL_PARAMS>()?))
             }
             ParameterForm::Hkdf => hkdf(token, &raw.as_structure()?)?,
-            ParameterForm::Pbkdf2 => pbkdf2(&raw.as_structure()?)?,
+            ParameterForm::Pbkdf2 => pbkdf2(raw)?,
             ParameterForm::CounterKdf if row.mechanism == MechanismType::CloudHsmCounterKdf => {
                 cloudhsm_kdf::read(raw.as_structure()?)?
             }
@@ -248,6 +254,16 @@ struct OldGcm {
     tag_bits: ck::CK_ULONG,
 }
 
+/// `ulIvBits` counts only where `ulIvLen` is missing, because many programs leave it uninitialized.
+fn gcm_iv_length(parameter: &ck::CK_GCM_PARAMS, iv_in_ciphertext: bool) -> ck::CK_ULONG {
+    let bits = parameter.ulIvBits;
+    let counts = parameter.ulIvLen == 0
+        && !iv_in_ciphertext
+        && bits.is_multiple_of(8)
+        && bits <= IV_BITS_MAX;
+    if counts { bits / 8 } else { parameter.ulIvLen }
+}
+
 unsafe fn gcm(raw: &Raw, iv_in_ciphertext: bool) -> Result<Parameters> {
     let old = if usize::try_from(raw.length) == Ok(size_of::<OldGcm>()) {
         // SAFETY: the caller's contract.
@@ -257,7 +273,7 @@ unsafe fn gcm(raw: &Raw, iv_in_ciphertext: bool) -> Result<Parameters> {
         let new = unsafe { raw.as_structure::<ck::CK_GCM_PARAMS>() }?;
         OldGcm {
             iv: new.pIv,
-            iv_length: new.ulIvLen,
+            iv_length: gcm_iv_length(&new, iv_in_ciphertext),
             aad: new.pAAD,
             aad_length: new.ulAADLen,
             tag_bits: new.ulTagBits,
@@ -329,6 +345,8 @@ unsafe fn ml_dsa(parameter: &ck::CK_SIGN_ADDITIONAL_CONTEXT) -> Result<Parameter
 
 unsafe fn hkdf(token: &Token, parameter: &ck::CK_HKDF_PARAMS) -> Result<Parameters> {
     let salt = match parameter.ulSaltType {
+        // The standard ignores the salt of an expansion, so programs leave its type 0.
+        0 if parameter.bExtract == 0 => Salt::None,
         ck::CKF_HKDF_SALT_NULL => Salt::None,
         ck::CKF_HKDF_SALT_DATA => {
             // SAFETY: the caller's contract.
@@ -342,10 +360,37 @@ unsafe fn hkdf(token: &Token, parameter: &ck::CK_HKDF_PARAMS) -> Result<Paramete
     // SAFETY: the caller's contract.
     let info = unsafe { field(parameter.pInfo, parameter.ulInfoLen) }?;
     let (extract, expand) = (parameter.bExtract != 0, parameter.bExpand != 0);
-    Ok(Parameters::Hkdf { extract, expand, hash: hash(parameter.prfHashMechanism)?, salt, info })
+    // Programs written for wolfPKCS11 name the HMAC in place of its hash.
+    let hmac =
+        MechanismType::from_number(widen(parameter.prfHashMechanism)).filter(|it| it.is_hmac());
+    let hash =
+        hmac.and_then(|it| it.row().hash).map_or_else(|| hash(parameter.prfHashMechanism), Ok)?;
+    Ok(Parameters::Hkdf { extract, expand, hash, salt, info })
 }
 
-unsafe fn pbkdf2(parameter: &ck::CK_PKCS5_PBKD2_PARAMS2) -> Result<Parameters> {
+/// Also reads the older `CK_PKCS5_PBKD2_PARAMS`, whose last field points to the password's length, as NSS sends it.
+/// On Unix both have one size, so a value that is too large for a length is taken for that pointer.
+unsafe fn pbkdf2_structure(raw: &Raw) -> Result<ck::CK_PKCS5_PBKD2_PARAMS2> {
+    // SAFETY: the caller's contract.
+    let current = unsafe { raw.as_structure::<ck::CK_PKCS5_PBKD2_PARAMS2>() };
+    if current.as_ref().is_ok_and(|it| it.ulPasswordLen <= FIELD_BYTES_MAX) {
+        return current;
+    }
+    // SAFETY: the caller's contract.
+    let pointer = unsafe { raw.as_structure::<ck::CK_PKCS5_PBKD2_PARAMS>() }?.ulPasswordLen;
+    #[cfg(unix)]
+    let length = crate::platform::read_if_mapped(pointer);
+    #[cfg(windows)]
+    // SAFETY: the caller's contract; on 64-bit Windows the size has shown that this is a pointer.
+    let length = unsafe { abi::read(pointer) }.ok();
+    // SAFETY: the older structure has been read, is no smaller, and differs only in its last field.
+    let common = unsafe { raw.pointer.cast::<ck::CK_PKCS5_PBKD2_PARAMS2>().read_unaligned() };
+    Ok(ck::CK_PKCS5_PBKD2_PARAMS2 { ulPasswordLen: length.ok_or(INVALID)?, ..common })
+}
+
+unsafe fn pbkdf2(raw: &Raw) -> Result<Parameters> {
+    // SAFETY: the caller's contract.
+    let parameter = unsafe { pbkdf2_structure(raw) }?;
     if parameter.saltSource != ck::CKZ_SALT_SPECIFIED {
         return Err(INVALID);
     }

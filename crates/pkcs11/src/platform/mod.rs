@@ -4,4 +4,6 @@
 #[cfg_attr(windows, path = "windows.rs")]
 mod os;
 
+#[cfg(unix)]
+pub(crate) use os::read_if_mapped;
 pub(crate) use os::{attach, loaded_as_cloudhsm, standard_error};

@@ -1,8 +1,9 @@
 //! `fork` and the dynamic loader.
 
-use std::ffi::{CStr, c_void};
-use std::io::{self, Write};
+use std::ffi::{CStr, c_ulong, c_void};
+use std::io::{self, Read as _, Write};
 use std::mem::MaybeUninit;
+use std::os::fd::AsRawFd as _;
 
 /// Has `in_child` called after each `fork`. Returns whether that succeeded.
 pub(crate) fn attach(in_child: extern "C" fn()) -> bool {
@@ -25,6 +26,17 @@ pub(crate) fn loaded_as_cloudhsm() -> bool {
     let path = unsafe { CStr::from_ptr(path) }.to_bytes();
     let name = path.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
     name.starts_with(b"libcloudhsm_pkcs11.so")
+}
+
+/// Reads through a value that may be no pointer. The kernel copies it into a pipe, and so reports a bad address.
+pub(crate) fn read_if_mapped(pointer: *const c_ulong) -> Option<c_ulong> {
+    let (mut reader, writer) = io::pipe().ok()?;
+    let mut bytes = [0; size_of::<c_ulong>()];
+    // SAFETY: `write` only reads, and fails with `EFAULT` where it cannot.
+    let written = unsafe { libc::write(writer.as_raw_fd(), pointer.cast(), bytes.len()) };
+    let is_copied =
+        usize::try_from(written) == Ok(bytes.len()) && reader.read_exact(&mut bytes).is_ok();
+    is_copied.then(|| c_ulong::from_ne_bytes(bytes))
 }
 
 pub(crate) fn standard_error() -> impl Write {
