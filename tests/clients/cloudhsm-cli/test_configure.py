@@ -15,6 +15,9 @@ def test_settings_accumulate_in_any_order(hsm, tmp_path):
     run(f"configure-pkcs11 --hsm-ca-cert {hsm.ca}", env=cli.env)
     assert run("configure-pkcs11 --disable-key-availability-check", env=cli.env).stderr == b""
     assert b"--log-level: No effect" in run("configure-jce --log-type file --log-file jce.log --log-level info", env=cli.env).stderr
+    for tool, option in ("jce", "enable"), ("pkcs11", "enable"), ("pkcs11", "disable"):
+        assert b"always works without a KDF" in run(f"configure-{tool} --{option}-ecdh-without-kdf", env=cli.env).stderr
+    assert run("configure-cli --disable-sdk3-compatibility-mode", env=cli.env).stderr == b""
     assert "names no HSM" in cli.error("key list")
     run(f"configure-jce -a {hsm.host}", env=cli.env)
     assert cli.labels() == []

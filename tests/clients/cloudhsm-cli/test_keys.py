@@ -36,6 +36,8 @@ def test_key_pairs_have_the_shape_and_defaults_of_aws(alice):
     for label, kind, extra in [
         ("rsa", "rsa --modulus-size-bits 2048 --public-exponent 65539", ["public-exponent", "modulus", "modulus-size-bits"]),
         ("ec", "ec --curve secp224r1", ["ec-point", "curve"]),
+        ("k1", "ec --curve secp256k1", ["ec-point", "curve"]),
+        ("p521", "ec --curve secp521r1", ["ec-point", "curve"]),
         ("ed", "ec --curve ed25519", ["ec-point", "curve"]),
     ]:
         pair = alice.pair(kind, label, "--public-attributes sign=false")
@@ -51,14 +53,16 @@ def test_key_pairs_have_the_shape_and_defaults_of_aws(alice):
             assert public["modulus"][2:] in der.hex()
         else:
             point = der[-public["key-length-bytes"] :]
-            assert (public["key-type"], public["ec-point"]) == ("ec", f"0x{point.hex()}")
+            header = {"ec": "0439", "k1": "0441", "p521": "048185", "ed": ""}[label]
+            assert (public["key-type"], public["ec-point"]) == ("ec", f"0x{header}{point.hex()}")
+            assert alice.labels(f"attr.ec-point=0x{point.hex()}") == [f"{label}-pub", label]
             assert public["check-value"] == f"0x{hashlib.sha1(point).hexdigest()[:6]}"
         every_attribute = " ".join(f"attr.{name}={json.dumps(value)}" for name, value in private.items())
         assert alice.labels(every_attribute) == [label]
     public, private = (key["attributes"] for key in alice.pair("ml-dsa --mldsa-algorithm ML-DSA-44", "ml").values())
     assert (public["mldsa-algorithm"], public["key-length-bytes"], private["key-length-bytes"]) == ("ML-DSA-44", 1312, 2560)
     assert alice.labels("attr.mldsa-algorithm=ML-DSA-44") == ["ml-pub", "ml"]
-    assert alice.labels("attr.key-type=ec attr.class=public-key attr.sign=false") == ["ec-pub", "ed-pub"]
+    assert alice.labels("attr.key-type=ec attr.class=public-key attr.sign=false") == ["ec-pub", "k1-pub", "p521-pub", "ed-pub"]
 
 
 def test_lists_are_paged(hsm):

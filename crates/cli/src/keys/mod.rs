@@ -24,7 +24,9 @@ pub(crate) struct Keys<'a> {
 }
 
 fn contains(attributes: &Attributes, filter: &Attributes) -> bool {
-    filter.iter().all(|term| attributes.iter().any(|own| own == term))
+    filter.iter().all(|term| {
+        attributes.iter().any(|own| own == term) || view::is_raw_point(attributes, term)
+    })
 }
 
 impl<'a> Keys<'a> {

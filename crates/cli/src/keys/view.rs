@@ -3,6 +3,8 @@
 use casemate_sdk::{
     AttributeType, Attributes, Curve, Digest, Hash, KeyType, ObjectClass, ValueForm,
 };
+use der::asn1::AnyRef;
+use der::{Encode as _, Tag};
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 
 use super::describe::COMMON;
@@ -22,6 +24,16 @@ pub(super) fn differs(number: u64, value: &[u8]) -> bool {
             COMMON.contains(&other) && other.row().form == ValueForm::Flag && value == [0]
         }
     }
+}
+
+/// Whether a filter term has a key's EC point without its DER header, as AWS's guide prints it.
+pub(super) fn is_raw_point(key: &Attributes, (number, value): (u64, &[u8])) -> bool {
+    number == AttributeType::EcPoint.number()
+        && octet_string(value).is_some_and(|der| key.bytes(AttributeType::EcPoint) == Some(&der))
+}
+
+fn octet_string(bytes: &[u8]) -> Option<Vec<u8>> {
+    AnyRef::new(Tag::OctetString, bytes).and_then(|it| it.to_der()).ok()
 }
 
 /// The `subjectPublicKey` of a SubjectPublicKeyInfo: an EC point, or an RSA key in PKCS#1.
@@ -72,13 +84,15 @@ pub(super) fn of(mut key: Attributes) -> Attributes {
         let bits = modulus.len() as u64 * 8 - u64::from(first.leading_zeros());
         key = key.with_number(AttributeType::ModulusBits, bits);
     }
+    let is_weierstrass = key.number(AttributeType::KeyType) == Some(KeyType::Ec.number());
     if key.number(AttributeType::KeyType) == Some(KeyType::EcEdwards.number()) {
         key = key.key_type(KeyType::Ec);
     }
     let Some(public_key) = public_key else { return key };
     key = key.with_bytes(AttributeType::CheckValue, &key_identifier(&public_key)[..3]);
     if key.bytes(AttributeType::EcParams).is_some() {
-        key = key.with_bytes(AttributeType::EcPoint, public_key);
+        let der = octet_string(&public_key).filter(|_| is_weierstrass);
+        key = key.with_bytes(AttributeType::EcPoint, der.unwrap_or(public_key));
     }
     key
 }

@@ -3,9 +3,10 @@
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 const ALWAYS: &str = "No effect: Casemate always behaves this way";
+const RAW_ECDH: &str = "No effect: ECDH always works without a KDF, though in FIPS mode only for generic secrets and HKDF keys";
 
 /// The name, whether it takes a value, and why it has no effect.
-const OPTIONS: [(&str, bool, &str); 14] = [
+const OPTIONS: [(&str, bool, &str); 17] = [
     (
         "enable-key-availability-check",
         false,
@@ -18,12 +19,15 @@ const OPTIONS: [(&str, bool, &str); 14] = [
     ("disable-certificate-storage", false, "No effect: certificates can always be stored"),
     ("enable-ecdsa-with-weak-hash-function", false, "No effect: the cluster's mode decides this"),
     ("disable-ecdsa-with-weak-hash-function", false, "No effect: the cluster's mode decides this"),
+    ("enable-ecdh-without-kdf", false, RAW_ECDH),
+    ("disable-ecdh-without-kdf", false, RAW_ECDH),
     ("default-retry-mode", true, "No effect: calls are retried until client.deadline_ms"),
     ("log-level", true, "No effect: see the manual's page on logs"),
     ("log-rotation", true, "No effect: rotate the log with logrotate"),
     ("server-client-cert-file", true, "No effect: use --client-cert-hsm-tls-file"),
     ("server-client-key-file", true, "No effect: use --client-key-hsm-tls-file"),
     ("enable-sdk3-compatibility-mode", false, "No effect: there are no SDK 3 key reference files"),
+    ("disable-sdk3-compatibility-mode", false, ALWAYS),
 ];
 
 /// The options that were given, each with its warning if it asks for something that Casemate does not do.
