@@ -341,7 +341,7 @@ impl<'a> Call<'a> {
             let latency = now.saturating_duration_since(attempt.sent);
             self.hsms.record_latency(latency, now);
             if self.uses_key {
-                self.hsms.record_key_use(hsm, latency);
+                self.hsms.record_key_use(hsm, latency, now);
             }
         }
         self.end(hsm);

@@ -301,8 +301,8 @@ impl Hsms {
         member_at(near, turn / u64::from(ready.count_ones()))
     }
 
-    pub(super) fn record_key_use(&self, hsm: usize, latency: Duration) {
-        self.latencies.record(hsm, latency);
+    pub(super) fn record_key_use(&self, hsm: usize, latency: Duration, now: Instant) {
+        self.latencies.record(hsm, latency, self.ms(now));
     }
 
     /// Like [`Self::choose`], for the use of a key: it leaves the HSM in turn only for a near one.

@@ -1,8 +1,8 @@
 //! Finds the HSMs that are too far away to be worth a call, from the latencies of the client's own uses of keys.
 //!
-//! An HSM is distant if even its quickest reply took longer than another HSM's average reply. The quickest reply
-//! includes no queueing, so load alone makes no HSM distant. The average does, so a distant HSM is used again once the
-//! queue at the near ones costs more than the longer way.
+//! An HSM is distant if even its quickest recent reply took longer than another HSM's average reply. A passing queue
+//! does not raise the quickest reply. It does raise the average, so a distant HSM is used again once the queue at the
+//! near ones costs more than the longer way.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -15,6 +15,9 @@ const TOLERANCE_NS: u64 = 200_000;
 const REPLIES_MIN: u32 = 3;
 /// The average covers about this many replies, so that one pause of an HSM does not send calls away.
 const AVERAGED_REPLIES: u32 = 32;
+/// The quickest reply is that of the current and the previous window, so that an HSM can become distant.
+/// A window lasts this long, and until it has [`REPLIES_MIN`] replies.
+const WINDOW_MS: u64 = 3_000;
 /// A distant HSM is probed with one call after the client has waited this many times that call's expected latency.
 const PROBE_FACTOR: u64 = 256;
 const PROBE_INTERVAL_MAX_NS: u64 = 5_000_000_000;
@@ -28,6 +31,32 @@ struct Replies {
     average_ns: AtomicU64,
     /// The value of `Latencies::waited_ns` at the last reply or probe.
     tried_ns: AtomicU64,
+    window: Window,
+}
+
+#[derive(Default)]
+struct Window {
+    /// It stops at [`REPLIES_MIN`].
+    count: AtomicU32,
+    start_ms: AtomicU64,
+    quickest_ns: AtomicU64,
+}
+
+impl Window {
+    /// Returns the window's quickest reply if this reply is its last.
+    fn record(&self, latency_ns: u64, now_ms: u64) -> Option<u64> {
+        let count = (self.count.load(Relaxed) + 1).min(REPLIES_MIN);
+        if count == 1 {
+            self.start_ms.store(now_ms, Relaxed);
+        }
+        if count == 1 || latency_ns < self.quickest_ns.load(Relaxed) {
+            self.quickest_ns.store(latency_ns, Relaxed);
+        }
+        let age_ms = now_ms.saturating_sub(self.start_ms.load(Relaxed));
+        let ends = count == REPLIES_MIN && age_ms >= WINDOW_MS;
+        self.count.store(if ends { 0 } else { count }, Relaxed);
+        ends.then(|| self.quickest_ns.load(Relaxed))
+    }
 }
 
 #[derive(Default)]
@@ -38,7 +67,7 @@ pub(super) struct Latencies {
 }
 
 impl Latencies {
-    pub(super) fn record(&self, hsm: usize, latency: Duration) {
+    pub(super) fn record(&self, hsm: usize, latency: Duration, now_ms: u64) {
         let Some(replies) = self.hsms.get(hsm) else { return };
         let latency = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         let waited = self.waited_ns.fetch_add(latency, Relaxed).wrapping_add(latency);
@@ -50,12 +79,18 @@ impl Latencies {
         let (average, weight) = (replies.average_ns.load(Relaxed), u64::from(count));
         replies.average_ns.store(average - average / weight + latency / weight, Relaxed);
         replies.count.store(count, Relaxed);
+        if let Some(quickest) = replies.window.record(latency, now_ms) {
+            replies.quickest_ns.store(quickest, Relaxed);
+            // A quiet client's average lags, and would keep a slowed HSM the best one.
+            replies.average_ns.fetch_max(quickest, Relaxed);
+        }
     }
 
     /// An HSM that returns may have moved.
     pub(super) fn forget(&self, hsm: usize) {
         if let Some(replies) = self.hsms.get(hsm) {
             replies.count.store(0, Relaxed);
+            replies.window.count.store(0, Relaxed);
         }
     }
 

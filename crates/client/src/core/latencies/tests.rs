@@ -57,6 +57,25 @@ impl Site {
         answered
     }
 
+    /// Makes one call in each `interval`, and returns how many each HSM answered.
+    fn run_paced(
+        &mut self,
+        interval: Duration,
+        seconds: u64,
+        round_trips: [Duration; 3],
+    ) -> [u32; 3] {
+        let (mut answered, end) = ([0; 3], self.now + Duration::from_secs(seconds));
+        while self.now < end {
+            let mut call = Call::using_key(&self.clients[0], Kind::Read, self.now, end);
+            let Next::Ask(hsm) = call.next(self.now) else { panic!() };
+            let latency = round_trips[hsm] + self.work;
+            call.answered(hsm, self.now + latency);
+            answered[hsm] += 1;
+            self.now += interval.max(latency);
+        }
+        answered
+    }
+
     /// The calls that one caller, or one HSM, can complete in ten seconds if each takes this long.
     fn most(each: Duration) -> f64 {
         10.0 / each.as_secs_f64()
@@ -91,9 +110,12 @@ fn near_hsms_share_one_caller() {
 fn a_saturated_near_hsm_spills_to_distant_ones() {
     for (clients, threads) in [(1, 32), (24, 1), (6, 4)] {
         for round_trips in [[NEAR; 3], [NEAR, FAR, FAR]] {
-            let answered = Site::new(clients, threads, RSA_2048).run(round_trips);
-            let case = format!("{clients} × {threads}, {round_trips:?}: {answered:?}");
-            assert!(total(answered) > 2.7 * Site::most(RSA_2048), "{case}");
+            let mut site = Site::new(clients, threads, RSA_2048);
+            // In the second run, even the quickest recent replies have waited in a queue.
+            for answered in [round_trips; 2].map(|it| site.run(it)) {
+                let case = format!("{clients} × {threads}, {round_trips:?}: {answered:?}");
+                assert!(total(answered) > 2.7 * Site::most(RSA_2048), "{case}");
+            }
         }
     }
 }
@@ -113,4 +135,27 @@ fn a_distant_hsm_takes_over_at_once() {
     site.clients[0].mark_suspect(0, site.now);
     let answered = site.run([NEAR, FAR, FAR * 10]);
     assert!(answered[0] == 0 && total(answered) > 0.95 * Site::most(FAR + P256), "{answered:?}");
+}
+
+#[test]
+fn an_hsm_that_becomes_slower_loses_its_calls_within_15_seconds() {
+    for interval in [10, 50, 200, 1_000].map(Duration::from_millis) {
+        for (others, seconds_before) in [NEAR, FAR].into_iter().cycle().zip(20..38) {
+            let (mut site, slowed) = (Site::new(1, 1, P256), [others, micros(40_000), others]);
+            site.run_paced(interval, seconds_before, [others, NEAR, others]);
+            site.run_paced(interval, 15, slowed);
+            let answered = site.run_paced(interval, 10, slowed);
+            let case = format!("{interval:?} {others:?} {seconds_before}: {answered:?}");
+            assert!(f64::from(answered[1]) < 0.1 * total(answered), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_slowed_hsm_costs_little_time_and_is_used_again_once_it_recovers() {
+    let (mut site, slowed) = (Site::new(1, 1, RSA_2048), [NEAR, micros(40_000), NEAR]);
+    let [before, _, slow, _, after] =
+        [[NEAR; 3], slowed, slowed, [NEAR; 3], [NEAR; 3]].map(|it| site.run(it));
+    assert!(total(slow) > 0.95 * total(before), "{before:?} {slow:?}");
+    assert!(f64::from(after[1]) > 0.3 * total(after), "{after:?}");
 }
