@@ -4,6 +4,7 @@ import base64
 import json
 import sys
 import time
+from email.utils import formatdate
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -73,6 +74,13 @@ def test_a_session_token_may_be_unsigned_but_must_be_the_access_keys_own(owner, 
 def test_what_decides_a_call_must_be_signed(session):
     for signed, added in ({}, LIST_KEYS), (LIST_KEYS, {"X-Amz-Source-Arn": "arn:aws:s3:::bucket"}):
         assert send(session, "kms", signed, added=added)[1]["__type"] == "IncompleteSignatureException"
+
+
+def test_botocore_may_sign_a_date_header_in_the_format_of_http(session):
+    headers = LIST_KEYS | {"Date": "botocore replaces this value"}
+    assert send(session, "kms", headers)[0] == 200
+    altered = {"Date": formatdate(time.time() - 120, usegmt=True)}
+    assert send(session, "kms", headers, added=altered)[1]["__type"] == "InvalidSignatureException"
 
 
 def test_a_signer_may_leave_out_the_port(session):

@@ -70,6 +70,16 @@ fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
     request.headers.get(name)?.to_str().ok()
 }
 
+/// A time as the string to sign has it, such as `20300131T120000Z`.
+fn signed_form(time: Timestamp) -> String {
+    time.iso8601().replace(['-', ':'], "")
+}
+
+/// A `Date` header is in HTTP's format, or in the signed form already.
+fn signed_form_of_date(header: &str) -> Cow<'_, str> {
+    Timestamp::parse_http(header).map_or(Cow::Borrowed(header), |time| signed_form(time).into())
+}
+
 impl<'a> Signature<'a> {
     /// Reads the signature from the `Authorization` header or the query string.
     pub fn parse(request: &'a Parts) -> Result<Self> {
@@ -110,12 +120,13 @@ impl<'a> Signature<'a> {
             let value = fields.find_map(|field| field.trim().strip_prefix(name)?.strip_prefix('='));
             value.ok_or_else(|| incomplete(format!("The Authorization header requires '{name}'.")))
         };
-        let date = header(request, "x-amz-date").or_else(|| header(request, "date"));
+        let date = header(request, "x-amz-date").map(Cow::from);
+        let date = date.or_else(|| header(request, "date").map(signed_form_of_date));
         Ok(Self {
             credential: field("Credential")?.into(),
             signed_headers: field("SignedHeaders")?.into(),
             value: field("Signature")?.into(),
-            date: date.ok_or_else(|| incomplete("The header X-Amz-Date is required."))?.into(),
+            date: date.ok_or_else(|| incomplete("The header X-Amz-Date is required."))?,
             token: header(request, "x-amz-security-token").map(Cow::from),
             ..Self::default()
         })
@@ -181,7 +192,9 @@ impl<'a> Signature<'a> {
     /// Checks that the signature is current.
     pub fn check_time(&self, now: Timestamp) -> Result<()> {
         let signed = Timestamp::parse(&self.date).filter(|_| self.date.len() == 16);
-        let signed = signed.ok_or_else(|| incomplete("X-Amz-Date must be YYYYMMDDTHHMMSSZ."))?;
+        let signed = signed.ok_or_else(|| {
+            incomplete("X-Amz-Date must be YYYYMMDDTHHMMSSZ, or Date an HTTP date.")
+        })?;
         if self.date.get(..8) != Some(self.part(1)) {
             return Err(invalid("The date in the credential scope does not match X-Amz-Date."));
         }
@@ -253,7 +266,7 @@ impl Signer<'_> {
         key: impl FnOnce(&str) -> K,
     ) -> Result<()> {
         let value = |text: &str| text.parse().map_err(|error| incomplete(format!("{error}")));
-        let date = now.iso8601().replace(['-', ':'], "");
+        let date = signed_form(now);
         request.headers.insert("x-amz-date", value(&date)?);
         let mut names: Vec<_> = request.headers.keys().map(http::HeaderName::as_str).collect();
         names.sort_unstable();
@@ -397,6 +410,15 @@ mod tests {
         let signature = Signature::parse(&request).unwrap();
         assert!(signature.check_time(NOW).is_ok());
         assert!(signature.check_time(Timestamp(NOW.0 + 3_600_000)).is_err());
+    }
+
+    #[test]
+    fn an_http_date_is_signed_in_utc() {
+        for time in ["12:36:00 GMT", "12:36:00 -0000", "14:36:00 +0200"] {
+            let header = format!("Sun, 30 Aug 2015 {time}");
+            assert_eq!(super::signed_form_of_date(&header), "20150830T123600Z");
+        }
+        assert_eq!(super::signed_form_of_date("Fri, 31 Dec 9999 23:59:59 -2359"), "");
     }
 
     #[test]

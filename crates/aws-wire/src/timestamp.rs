@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ciborium::tag::{Accepted, Required};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use time::format_description::well_known::{Iso8601, Rfc3339};
+use time::format_description::well_known::{Iso8601, Rfc2822, Rfc3339};
 use time::{Date, OffsetDateTime, PrimitiveDateTime};
 
 use crate::SmallString;
@@ -46,6 +46,13 @@ impl Timestamp {
         let time = OffsetDateTime::from_unix_timestamp(self.seconds()).ok();
         let written = time.and_then(|time| time.format_into(&mut &mut text[..], &Rfc3339).ok());
         written.and_then(|_| str::from_utf8(&text).ok()).unwrap_or_default().into()
+    }
+
+    /// Reads a time such as `Thu, 31 Jan 2030 12:00:00 GMT`. botocore writes the zone as `-0000`.
+    pub(crate) fn parse_http(text: &str) -> Option<Self> {
+        // RFC 2822 allows nested comments, which HTTP does not, and which the parser would follow recursively.
+        let text = Some(text).filter(|text| !text.contains('('))?;
+        OffsetDateTime::parse(text, &Rfc2822).ok().map(|time| Self(time.unix_timestamp() * 1000))
     }
 
     /// Reads an ISO 8601 date, or date and time. The default offset is UTC. It drops a fraction of a second.
