@@ -11,7 +11,8 @@ static CK_FUNCTION_LIST *real, faulty;
 static int has(const char *fault) { return getenv("FAULT") && !strcmp(getenv("FAULT"), fault); }
 
 /* As NetHSM's library: one session is logged in, AES keys are generic secrets with only CBC, and every
-   failed login has the same code. "nethsm-locked" is locked, and "nethsm-lost" disappears during the login. */
+   failed login has the same code. "nethsm-locked" is locked, and "nethsm-unlocking" is so only for the login.
+   "nethsm-alike" is another vendor's device with these habits, and "nethsm-lost" is one that disappears during the login. */
 static int is_nethsm(void) { return getenv("FAULT") && !strncmp(getenv("FAULT"), "nethsm", 6); }
 static CK_SESSION_HANDLE login_session;
 
@@ -24,6 +25,10 @@ static CK_RV slot_info(CK_SLOT_ID slot, CK_SLOT_INFO *info) {
 static CK_RV token_info(CK_SLOT_ID slot, CK_TOKEN_INFO *info) {
     while (has("hang")) pause();
     CK_RV result = real->C_GetTokenInfo(slot, info);
+    if (is_nethsm() && !has("nethsm-alike") && !has("nethsm-lost")) {
+        memcpy(info->manufacturerID, "Nitrokey GmbH                   ", sizeof info->manufacturerID);
+        memcpy(info->model, "NetHSM          ", sizeof info->model);
+    }
     if (has("final-try")) info->flags |= CKF_USER_PIN_FINAL_TRY;
     if (has("locked")) info->flags |= CKF_USER_PIN_LOCKED;
     return result;
@@ -40,7 +45,7 @@ static CK_RV login(CK_SESSION_HANDLE session, CK_USER_TYPE user, CK_UTF8CHAR *pi
     if (has("busy")) return CKR_SESSION_COUNT;
     if (has("log-full")) return CKR_DEVICE_MEMORY;
     login_session = session;
-    CK_RV result = has("nethsm-lost") ? CKR_DEVICE_ERROR : real->C_Login(session, user, pin, length);
+    CK_RV result = has("nethsm-lost") || has("nethsm-unlocking") ? CKR_DEVICE_ERROR : real->C_Login(session, user, pin, length);
     return result && is_nethsm() ? CKR_USER_TYPE_INVALID : result;
 }
 

@@ -112,12 +112,25 @@ impl Token {
         match self.session.login_with_raw(UserType::User, &pin) {
             Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => Ok(()),
             Err(Error::Pkcs11(RvError::PinLocked, _)) => refusal(locked),
+            Err(error @ Error::Pkcs11(RvError::UserTypeInvalid, _)) if self.is_nethsm() => {
+                let cause = format!(
+                    "the NetHSM is locked or unreachable, or the PIN is wrong: {}",
+                    describe(&error)
+                );
+                Err(Failure { kind: FailureKind::Unavailable, cause })
+            }
             Err(error) => Err(self.login_failure(error)),
         }
     }
 
-    /// Not every library reports a wrong PIN as `CKR_PIN_INCORRECT`, and NetHSM's has one code for a
-    /// wrong PIN and a lost device. So an unknown code is a wrong PIN while the token is present.
+    /// NetHSM's library has one code for every failed login, and the slot's state may be that of another instance.
+    /// Trying again is safe, because a NetHSM limits the rate of wrong PINs and never locks a user.
+    fn is_nethsm(&self) -> bool {
+        (self.info.manufacturer_id(), self.info.model()) == ("Nitrokey GmbH", "NetHSM")
+    }
+
+    /// Not every library reports a wrong PIN as `CKR_PIN_INCORRECT`, so an
+    /// unknown code is a wrong PIN while the token is present.
     fn login_failure(&self, error: Error) -> Failure {
         let is_incorrect = matches!(error, Error::Pkcs11(RvError::PinIncorrect, _));
         let is_present =
