@@ -1,11 +1,13 @@
 package casemate.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.auth0.jwt.JWT;
 import com.auth0.jwt.algorithms.Algorithm;
 import com.nimbusds.jose.EncryptionMethod;
+import com.nimbusds.jose.JOSEException;
 import com.nimbusds.jose.JWEAlgorithm;
 import com.nimbusds.jose.JWEDecrypter;
 import com.nimbusds.jose.JWEEncrypter;
@@ -25,6 +27,7 @@ import com.nimbusds.jose.crypto.MACSigner;
 import com.nimbusds.jose.crypto.RSADecrypter;
 import com.nimbusds.jose.crypto.RSAEncrypter;
 import com.nimbusds.jose.crypto.RSASSASigner;
+import com.nimbusds.jose.crypto.opts.CipherMode;
 import com.nimbusds.jose.jwk.Curve;
 import io.jsonwebtoken.Jwts;
 import java.security.Key;
@@ -34,6 +37,7 @@ import java.security.interfaces.ECPrivateKey;
 import java.security.interfaces.ECPublicKey;
 import java.security.interfaces.RSAPrivateKey;
 import java.security.interfaces.RSAPublicKey;
+import java.util.Set;
 import java.util.stream.Stream;
 import javax.crypto.SecretKey;
 import org.jose4j.jca.ProviderContext;
@@ -158,6 +162,18 @@ class JoseTest extends LibraryKeys {
     assertEquals(TEXT, token.getPayload().toString());
   }
 
+  /** Nimbus splits such a content key into two, so it must be able to read it. */
+  @ParameterizedTest
+  @MethodSource("nimbusDecryptsWithANamedProvider")
+  void nimbusDecryptsCbcContentWithACipherMode(String provider, String name) throws Exception {
+    Keys keys = keys(provider, name);
+    PrivateKey key = (PrivateKey) keys.hsm;
+    JWEObject token = JWEObject.parse(encrypted(name, EncryptionMethod.A128CBC_HS256, keys));
+    assertThrows(JOSEException.class, () -> token.decrypt(new RSADecrypter(key)));
+    token.decrypt(new RSADecrypter(key, null, Set.of(CipherMode.ENCRYPT_DECRYPT)));
+    assertEquals(TEXT, token.getPayload().toString());
+  }
+
   @ParameterizedTest
   @MethodSource
   void jose4jDecrypts(String provider, String name) throws Exception {
@@ -212,6 +228,10 @@ class JoseTest extends LibraryKeys {
   }
 
   private static String encrypted(String name, Keys keys) throws Exception {
+    return encrypted(name, EncryptionMethod.A256GCM, keys);
+  }
+
+  private static String encrypted(String name, EncryptionMethod method, Keys keys) throws Exception {
     JWEEncrypter encrypter =
         switch (name.charAt(0)) {
           case 'R' -> new RSAEncrypter((RSAPublicKey) keys.software);
@@ -219,8 +239,7 @@ class JoseTest extends LibraryKeys {
           default -> new DirectEncrypter((SecretKey) keys.software);
         };
     JWEObject token =
-        new JWEObject(
-            new JWEHeader(JWEAlgorithm.parse(name), EncryptionMethod.A256GCM), new Payload(TEXT));
+        new JWEObject(new JWEHeader(JWEAlgorithm.parse(name), method), new Payload(TEXT));
     token.encrypt(encrypter);
     return token.serialize();
   }
