@@ -269,7 +269,10 @@ impl Config {
             return Ok(casemate_keyfile::read_text(file)?.trim().to_owned());
         }
         let path = self.hsms.directory.join(SQLITE_FILE);
-        files::append(&path, files::PRIVATE)?;
+        // Closing any descriptor of the file releases all of this process's locks on it.
+        if !path.exists() {
+            files::append(&path, files::PRIVATE)?;
+        }
         Ok(format!("sqlite:{}", utf8_percent_encode(&path.to_string_lossy(), NON_ALPHANUMERIC)))
     }
 
