@@ -41,6 +41,6 @@ fn openssl(arguments: &[&str], config: Option<&Path>, input: &str) -> Option<Str
     command.env_remove("CASEMATE_PIN").env_remove("CLOUDHSM_PIN").env_remove("OPENSSL_CONF");
     let mut child = command.envs(config.map(|it| ("OPENSSL_CONF", it))).spawn().ok()?;
     let written = child.stdin.take()?.write_all(input.as_bytes());
-    let output = written.and(child.wait_with_output()).ok()?;
+    let output = child.wait_with_output().ok().filter(|_| written.is_ok())?;
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
