@@ -82,7 +82,7 @@ class Server(ThreadingHTTPServer):
         self.ca, self.address = directory / "ca.crt", f"127.0.0.1:{self.server_port}"
         if not self.ca.exists():
             new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-            run(*new, "-subj", "/CN=CA", "-keyout", "ca.key", "-out", "ca.crt", cwd=directory)
+            run(*new, "-subj", "/CN=CA", "-addext", "keyUsage=critical,keyCertSign", "-keyout", "ca.key", "-out", "ca.crt", cwd=directory)
             new += ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE", "-CA", "ca.crt", "-CAkey", "ca.key"]
             run(*new, "-subj", "/CN=issuer", "-keyout", "tls.key", "-out", "tls.crt", cwd=directory)
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

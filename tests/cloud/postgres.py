@@ -14,6 +14,8 @@ from processes import run, wait_for
 
 # PostgreSQL and PgBouncer refuse to run as root.
 USER = "nobody" if os.getuid() == 0 else None
+# Debian's wrapper of psql would use the port of the system's own cluster.
+os.environ["PGPORT"] = "5432"
 
 
 def private_directory(prefix):

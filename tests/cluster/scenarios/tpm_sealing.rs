@@ -135,7 +135,9 @@ fn signed_policy_unseals_after_an_upgrade_to_a_signed_release() {
         match unsealed {
             Ok(()) => assert_ne!(kernel, "foreign"),
             Err(error) => {
-                assert!(error.contains("Couldn't find signature"), "{kernel}: {error}");
+                // For a missing signature, systemd 257 prints only the error code, ENXIO.
+                let causes = ["Couldn't find signature", "No such device or address"];
+                assert!(causes.iter().any(|it| error.contains(it)), "{kernel}: {error}");
                 assert_eq!(kernel, "foreign");
             }
         }
