@@ -432,6 +432,11 @@ groups:
         for: 1h
         labels: {severity: ticket, id: certificate_expires}
         annotations: {summary: "The certificate of a server or a CA expires soon, or has expired.", description: "Renew it, or ask its owner to. After you replace a file, restart the front ends. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudTrustIgnored
+        expr: casemate_cloud_finding{id="trust_ignored"} > 0
+        for: 15m
+        labels: {severity: ticket, id: trust_ignored}
+        annotations: {summary: "Some trust statements for a shared issuer do not name their customer, and admit nobody.", description: "Have the roles' owners correct them, or set `allow_customer_patterns` for the issuer. They are counted every ten minutes. `casemate-cloud status` has the details."}
       - alert: CasemateCloudEvidenceMissing
         expr: casemate_cloud_finding{id="evidence_missing"} > 0
         for: 10m

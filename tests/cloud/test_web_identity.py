@@ -23,6 +23,7 @@ from issuer import AUDIENCE, CLIENT_ID, CLIENT_SECRET, DISCOVERY, SUBJECT, Key, 
 from opentofu import workspace
 from postgres import Postgres
 from processes import BIN, run, wait_for
+from remedies import wait_for_text
 from shapes import check_response
 from tenant import REGION, policy, refused
 from test_guards import edit
@@ -388,6 +389,30 @@ def test_a_stored_statement_that_does_not_fix_the_customer_admits_nobody_and_is_
         assert done.returncode == 1 and f"{role} (trust): anybody" in done.stdout and "allow_customer_patterns" in done.stderr, done.stderr
     account.iam.update_assume_role_policy(RoleName=name, PolicyDocument=correct)
     cloud.command("check", "policies", "--before-upgrade")
+
+
+@pytest.mark.slow
+def test_status_lists_a_role_until_the_operator_allows_its_pattern(server):
+    cloud, issuer = Cloud(), {"url": server.url("main"), "ca_file": str(server.ca)}
+    cloud.settings["oidc_issuers"] = [issuer]
+
+    def restart(**settings):
+        issuer.update(settings)
+        cloud.front_end.kill()
+        cloud.front_end.configure()
+        cloud.front_end.start()
+
+    with cloud:
+        owner, token = cloud.create_account(), server.token("main", job("shop/app"))
+        provider = owner.iam.create_open_id_connect_provider(Url=issuer["url"], ClientIDList=[AUDIENCE])["OpenIDConnectProviderArn"]
+        allow = {"Principal": {"Federated": provider}, "Action": ACTION} | when("StringLike", f"{server.address}/main:sub", "repo:shop*/app*:*")
+        role = owner.iam.create_role(RoleName="deploy", AssumeRolePolicyDocument=policy(allow))["Role"]["Arn"]
+        restart(shared=True)
+        wait_for_text(cloud, role)
+        assert outcome(owner.client("sts"), role, token) == "AccessDenied"
+        restart(allow_customer_patterns=True)
+        cloud.command("check", "policies")
+        assert outcome(owner.client("sts"), role, token) == "OK"
 
 
 def test_google_needs_no_provider_and_names_a_service_account_by_its_authorized_party(cloud, server, sts):

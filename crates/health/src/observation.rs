@@ -105,6 +105,15 @@ pub struct Observation {
     pub restorable: Restorable,
     /// What waits in the database. [`Self::queue_ages`] adds what waits on this disk.
     pub queues: Queues,
+    pub open_trusts: OpenTrusts,
+}
+
+/// The stored trust statements that admit nobody, because they do not name a shared issuer's customer.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct OpenTrusts {
+    pub count: usize,
+    /// The ARNs of the first few roles that have one.
+    pub roles: BTreeSet<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

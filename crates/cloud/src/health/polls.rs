@@ -12,7 +12,9 @@ use casemate_control_plane::model::Cluster;
 use casemate_control_plane::sealed_credentials::sealing;
 use casemate_events::DiskSpace;
 use casemate_health::evidence::{self, Evidence};
-use casemate_health::observation::{Backup, Checks, Job, Members, Queues, Stream, is_down};
+use casemate_health::observation::{
+    Backup, Checks, Job, Members, OpenTrusts, Queues, Stream, is_down,
+};
 use casemate_kms::KeyCheck;
 use serde_json::{Value, json};
 
@@ -26,6 +28,7 @@ use crate::error::Result;
 use crate::events::Events;
 
 const RECONCILER_LEASE: &str = "reconciler";
+const ROLES_NAMED_MAX: usize = 5;
 
 type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
@@ -47,6 +50,8 @@ const POLLS: &[(Poll, u64, Option<Evidence>)] = &[
     (queues, 10, None),
     // Listing the daemons is a call to the Kubernetes API.
     (daemons, 60, None),
+    // With a shared issuer, it reads all of IAM's entities.
+    (open_trusts, 600, None),
     // It is last, so that a command sees what the other polls have refused.
     (refusals, 3, Some(evidence::RECORDS)),
 ];
@@ -253,6 +258,19 @@ fn queues(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Res
         runtime.block_on(casemate_kms::first_due_times(database))?.map(age);
     let queues = Queues { event_relay, trail, key_timers, key_disposals, ..Queues::default() };
     monitor.update(|seen| seen.queues = queues);
+    Ok(())
+}
+
+fn open_trusts(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let Sources { database, runtime, customer_rules, .. } = sources;
+    let mut open = OpenTrusts::default();
+    runtime.block_on(casemate_iam::visit_open_trusts(database, customer_rules, |role, _| {
+        open.count += 1;
+        if open.roles.len() < ROLES_NAMED_MAX {
+            open.roles.insert(role);
+        }
+    }))?;
+    monitor.update(|seen| seen.open_trusts = open);
     Ok(())
 }
 

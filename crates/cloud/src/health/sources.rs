@@ -20,6 +20,7 @@ pub(super) struct Sources {
     pub(super) runtime: Handle,
     pub(super) store: Option<StoreConfig>,
     pub(super) driver: DriverKind,
+    pub(super) customer_rules: Vec<casemate_oidc::CustomerRule>,
     pub(super) credentials: PathBuf,
     pub(super) state_directory: PathBuf,
     pub(super) events_directory: PathBuf,
@@ -36,6 +37,8 @@ impl Sources {
             runtime: runtime.handle().clone(),
             store: config.backup.clone(),
             driver: config.driver,
+            // No front end starts with an invalid issuer.
+            customer_rules: config.customer_rules().unwrap_or_default(),
             credentials: config.hsms.credentials_file(),
             state_directory: config.hsms.directory.clone(),
             events_directory: config.events_directory(),

@@ -10,6 +10,7 @@ mod front_ends;
 mod keys;
 mod maintenance;
 mod opening;
+mod policies;
 mod pool;
 mod probes;
 
@@ -39,6 +40,7 @@ pub(crate) const SECTIONS: &[Section] = &[
     backup::SECTION,
     events::SECTION,
     certificates::SECTION,
+    policies::SECTION,
     probes::SECTION,
 ];
 
