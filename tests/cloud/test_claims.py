@@ -222,6 +222,17 @@ def test_the_database_servers_certificate_is_watched(tmp_path):
             assert cloud.front_end.metrics()['certificate_expiry_timestamp_seconds{certificate="database.sslrootcert"}'] > time.time()
 
 
+@slow
+def test_an_s3_servers_certificate_is_watched(tmp_path):
+    (credentials := tmp_path / "credentials").write_text("[default]\naws_access_key_id = test\naws_secret_access_key = test\n")
+    # Any TLS server will do.
+    with faulty_proxy(tmp_path) as server, Cloud() as cloud:
+        cloud.front_end.kill()
+        cloud.settings["backup"] = {"url": "s3://bucket", "endpoint": f"https://{server.address}", "credentials_file": str(credentials)}
+        start_with_clock(cloud, "+25d")
+        wait_for_text(cloud, "WARNING: The certificate of backup.endpoint expires in 4 days.")
+
+
 class SmallPostgres(Postgres):
     """Its directory `small` is a file system of 32 MB, which only the server's own mount namespace has."""
 

@@ -149,6 +149,30 @@ def test_each_loss_has_the_headline_one_finding_and_commands_that_lead_out():
 
 
 @slow
+def test_a_running_front_end_reports_lost_credentials_and_corrupt_pages():
+    with production() as cloud:
+        kms, file = cloud.create_account().kms, cloud.directory / "credentials.json"
+        blob, away = encrypt(kms, create(kms)), file.rename(cloud.directory / "away")
+        wait_for_text(cloud, "Keys served: yes. Keys safe: unknown, the credentials cannot be read. ")
+        wait_for_causes(cloud, "credentials_unreadable")
+        away.rename(file)
+        wait_until_shipped(cloud)
+
+        stop(cloud)
+        query(cloud, "PRAGMA wal_checkpoint(TRUNCATE)")
+        pages = query(cloud, "SELECT (rootpage - 1) * page_size FROM sqlite_schema, pragma_page_size WHERE tbl_name = 'kms_aliases' AND rootpage")
+        with open(cloud.directory / "metadata.sqlite", "r+b") as database:
+            for (offset,) in pages:
+                os.pwrite(database.fileno(), b"x" * 100, offset)
+        cloud.front_end.start()
+        wait_for_causes(cloud, "database_damaged")
+        carry_out(cloud, *printed_steps(cloud).values(), None)
+        cloud.front_end.start()
+        assert_decrypts(kms, blob)
+        wait_for_causes(cloud, "deletions_suspended")
+
+
+@slow
 def test_a_missing_store_and_a_lost_majority_are_one_fault_each():
     with production(hsms={"service_hsms": 3, "grace_seconds": 5}, event_log={"segment_seconds": 1}) as cloud:
         kms, store = cloud.create_account().kms, store_directory(cloud)

@@ -160,7 +160,7 @@ pub struct Validity {
 
 impl Validity {
     /// Whether a fifth of the lifetime is left at most. Automatic renewal usually begins at a third.
-    pub(crate) fn is_due(self, now: i64) -> bool {
+    pub fn is_due(self, now: i64) -> bool {
         self.end - now <= ((self.end - self.start) / 5).clamp(0, CERTIFICATE_NOTICE_SECONDS_MAX)
     }
 }

@@ -110,11 +110,11 @@ impl Kms {
         self.external.endpoints.failures()
     }
 
-    /// The chain that each XKS proxy last presented, in DER, by the positions of its endpoint and its
-    /// address in the configuration. They count from 1.
+    /// The chain that each XKS proxy has presented since the last call, in DER, by the positions of
+    /// its endpoint and its address in the configuration. They count from 1.
     #[must_use]
-    pub fn proxy_certificates(&self) -> BTreeMap<(usize, usize), Vec<Vec<u8>>> {
-        self.external.endpoints.certificates()
+    pub fn take_proxy_certificates(&self) -> BTreeMap<(usize, usize), Vec<Vec<u8>>> {
+        self.external.endpoints.take_certificates()
     }
 
     /// Migrates the schema. Run [`Kms::maintain`] beside the service.

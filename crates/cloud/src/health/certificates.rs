@@ -4,19 +4,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::Timestamp;
+use casemate_backup::StoreConfig;
+use casemate_database::Database;
 use casemate_health::observation::Validity;
+use casemate_trail::TrailConfig;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::handshake;
-use super::monitor::Monitor;
+use super::monitor::{Monitor, lock};
 use crate::backend::Backend;
 use crate::config::Config;
 use crate::error::Result;
 
 const PAUSE: Duration = Duration::from_secs(60);
-const DATABASE_PAUSE: Duration = Duration::from_secs(600);
+const SERVER_PAUSE: Duration = Duration::from_secs(8 * 3600);
 /// PostgreSQL's `SSLRequest`, which a server accepts with `S`.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const OWN_ROOTS: [&str; 4] =
@@ -56,7 +60,7 @@ fn files(config: &Config, database_url: &str) -> Vec<(String, Kind, PathBuf)> {
     for (name, kind) in [("sslrootcert", Kind::Roots), ("sslcert", Kind::Chain)] {
         add(&format!("database.{name}"), kind, parameter(database_url, name).map(Into::into));
     }
-    let trail = config.trail.as_ref().map(casemate_trail::TrailConfig::store);
+    let trail = config.trail.as_ref().map(TrailConfig::store);
     for (name, store) in [("backup.ca_file", config.backup.as_ref()), ("trail.ca_file", trail)] {
         add(name, Kind::Roots, store.and_then(|it| it.ca_file.clone()));
     }
@@ -69,32 +73,71 @@ fn files(config: &Config, database_url: &str) -> Vec<(String, Kind, PathBuf)> {
     files
 }
 
-async fn of_postgres(server: String) -> Result<Vec<Vec<u8>>> {
-    let mut stream = TcpStream::connect(server).await?;
-    stream.write_all(&SSL_REQUEST).await?;
-    if stream.read_u8().await? != b'S' {
-        return Ok(Vec::new());
+/// A server whose certificate this front end verifies.
+enum Server {
+    /// Whichever is the primary.
+    Postgres(Database),
+    /// Its host and port.
+    Https(String),
+}
+
+impl Server {
+    fn of_store(store: Option<&StoreConfig>) -> Option<Self> {
+        let uri: http::Uri = store?.endpoint.as_ref()?.parse().ok()?;
+        let address = format!("{}:{}", uri.host()?, uri.port_u16().unwrap_or(443));
+        (uri.scheme_str() == Some("https")).then_some(Self::Https(address))
     }
-    handshake::certificates(stream).await
+
+    async fn chain(&self) -> Result<Vec<Vec<u8>>> {
+        let address = match self {
+            Self::Postgres(database) => database.state().server,
+            Self::Https(address) => address.clone(),
+        };
+        let mut stream = TcpStream::connect(&address).await?;
+        if matches!(self, Self::Postgres(_)) {
+            stream.write_all(&SSL_REQUEST).await?;
+            if stream.read_u8().await? != b'S' {
+                return Ok(Vec::new());
+            }
+        }
+        handshake::certificates(stream, address.rsplit_once(':').unwrap_or_default().0).await
+    }
+
+    async fn keep_reading(self, name: &str, monitor: Arc<Monitor>) {
+        let mut due = Instant::now();
+        loop {
+            // A certificate is read again before it becomes a finding, and for as long as it is one.
+            let known = lock(&monitor.polled).other_certificates.get(name).copied();
+            let soon = Timestamp::now().seconds().saturating_add_unsigned(2 * PAUSE.as_secs());
+            if Instant::now() >= due || known.is_none_or(|it| it.is_due(soon)) {
+                let chain = handshake::in_time(Box::pin(self.chain())).await;
+                enter(&monitor, name, Kind::Chain, &chain.unwrap_or_default());
+                due = Instant::now() + SERVER_PAUSE;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
 }
 
 /// A certificate that cannot be read keeps its last entry. What uses it reports that failure.
 pub(super) fn follow(monitor: Arc<Monitor>, backend: &Backend) -> Result<()> {
-    let url = backend.config.prepare_database_url()?;
+    let (config, url) = (&backend.config, backend.config.prepare_database_url()?);
     let is_verified = parameter(&url, "sslmode").is_some_and(|it| it.starts_with("verify"));
-    let (files, database) = (files(&backend.config, &url), backend.database.clone());
-    let (runtime, mut due) = (backend.runtime.handle().clone(), Instant::now());
+    for (name, server) in [
+        ("PostgreSQL", is_verified.then(|| Server::Postgres(backend.database.clone()))),
+        ("backup.endpoint", Server::of_store(config.backup.as_ref())),
+        ("trail.endpoint", Server::of_store(config.trail.as_ref().map(TrailConfig::store))),
+    ] {
+        if let Some(server) = server {
+            backend.runtime.spawn(server.keep_reading(name, Arc::clone(&monitor)));
+        }
+    }
+    let files = files(config, &url);
     std::thread::Builder::new().name("health".into()).spawn(move || {
         loop {
             for (name, kind, file) in &files {
                 let certificates = casemate_keyfile::read_certificates(file).unwrap_or_default();
                 enter(&monitor, name, *kind, &certificates);
-            }
-            if is_verified && Instant::now() >= due {
-                let chain =
-                    runtime.block_on(handshake::in_time(of_postgres(database.state().server)));
-                enter(&monitor, "PostgreSQL", Kind::Chain, &chain.unwrap_or_default());
-                due = Instant::now() + DATABASE_PAUSE;
             }
             std::thread::sleep(PAUSE);
         }

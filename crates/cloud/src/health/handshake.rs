@@ -62,13 +62,16 @@ pub(super) async fn in_time<T>(
 }
 
 /// Returns the server's chain in DER.
-pub(super) async fn certificates(stream: TcpStream) -> crate::error::Result<Vec<Vec<u8>>> {
+pub(super) async fn certificates(
+    stream: TcpStream,
+    host: &str,
+) -> crate::error::Result<Vec<Vec<u8>>> {
     let verifier = Arc::new(AnyIssuer(provider().signature_verification_algorithms));
     let builder =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let config =
         builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
-    let name = stream.peer_addr()?.ip().into();
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
     let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let chain = chain.iter().map(|it| it.to_vec()).collect();

@@ -34,7 +34,11 @@ impl Target {
         if self.balancers.iter().any(|block| block.contains(&source)) {
             stream.write_all(b"PROXY UNKNOWN\r\n").await?;
         }
-        if self.has_tls { handshake::certificates(stream).await.map(drop) } else { Ok(()) }
+        if self.has_tls {
+            handshake::certificates(stream, &ip.to_string()).await.map(drop)
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) async fn keep_probing(self, monitor: Arc<Monitor>) {

@@ -76,14 +76,13 @@ pub(super) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let is_shipped = |name: &&str| {
         seen.backup.iter().filter_map(|it| it.streams.get(*name)).any(Stream::is_current)
     };
-    if is_due && seen.phase == Phase::Serving && STREAMS.iter().all(is_shipped) {
-        read_store(sources, config, last.as_ref())?;
-    }
+    let must_read = is_due && seen.phase == Phase::Serving && STREAMS.iter().all(is_shipped);
+    let result = if must_read { read_store(sources, config, last.as_ref()) } else { Ok(()) };
     let oldest = sources.note::<Reading>(READING)?.filter(|it| it.url == config.url);
     let restorable =
         Restorable { oldest: oldest.map(|it| it.oldest), erased: sources.note(ERASED)? };
     monitor.update(|seen| seen.restorable = restorable);
-    Ok(())
+    result
 }
 
 #[cfg(test)]

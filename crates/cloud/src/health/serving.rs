@@ -17,6 +17,8 @@ use crate::backend::Backend;
 const CLUSTER_PAUSE: Duration = Duration::from_secs(1);
 const LIST_PAUSE: Duration = Duration::from_secs(3);
 const STORES_PAUSE: Duration = Duration::from_secs(20);
+/// A proxy that no store uses any more can renew its certificate unseen.
+const PROXY_MEMORY: Duration = Duration::from_secs(600);
 const CALLS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Probes the service clusters in `names`, and those that are set up later.
@@ -69,7 +71,7 @@ async fn probe_cluster(
 }
 
 async fn probe_stores(monitor: Arc<Monitor>, kms: Arc<Kms>) {
-    let mut stores = Vec::<StoreHealth>::new();
+    let (mut stores, mut proxies_met) = (Vec::<StoreHealth>::new(), BTreeMap::new());
     loop {
         let began = Instant::now();
         let listed = kms.stores_in_use().await.map(|listed| {
@@ -86,9 +88,13 @@ async fn probe_stores(monitor: Arc<Monitor>, kms: Arc<Kms>) {
         let is_complete = listed.is_ok() || monitor.observe().database.failure.is_some();
         let result = if is_complete { Ok(()) } else { listed.map_err(Into::into) };
         monitor.note(&evidence::KEY_STORES, began, &result);
-        for ((endpoint, address), chain) in kms.proxy_certificates() {
+        for ((endpoint, address), chain) in kms.take_proxy_certificates() {
             let name = format!("xks_endpoints.{endpoint}.addresses.{address}");
             certificates::enter(&monitor, &name, Kind::Chain, &chain);
+            proxies_met.insert(name, began);
+        }
+        for (name, _) in proxies_met.extract_if(.., |_, met| met.elapsed() > PROXY_MEMORY) {
+            monitor.update(|seen| seen.other_certificates.retain(|it, _| *it != name));
         }
         sleep(STORES_PAUSE).await;
     }

@@ -59,7 +59,8 @@ section! {
         "stranded": [{ "cluster": "cluster-a", "daemon": "d", "zone": "a", "address": "10.0.0.9" }] }
     KEY_STORE_FAILS("key_store_fails", Warning, Ticket("KeyStoreFails", "15m")) {
         summary: "The custom key store {of a tenant} fails.",
-        action: "Tell its owner, who must disconnect it, correct the cause, and connect it again.",
+        action: "Tell its owner, who must correct the cause. A store that is FAILED must then be \
+            disconnected and connected again.",
         denies: &[(Served, NotAll, "a custom key store fails")],
         explains: &[&["keys_unchecked"]],
     } example { "key_stores": [{ "failure": "INVALID_CREDENTIALS" }] }

@@ -20,7 +20,7 @@ section! {
     NO_RECONCILER("no_reconciler", Critical, Page("NoReconciler", "2m")) {
         summary: "No front end runs the reconciler.",
         action: "Start a front end. Until then, no HSM is restarted or replaced.",
-        explains: &[STALLED_BACKUP, STALLED_WORK, &["hsm_down"]],
+        explains: &[STALLED_BACKUP, STALLED_WORK, &["hsm_down", "no_majority"]],
         remedy: &[Start],
     } example { "reconciler": { "holder": null } }
     MAINTENANCE_STUCK("maintenance_stuck", Critical, Page("MaintenanceStuck", "1m")) {

@@ -38,7 +38,7 @@ pub(super) struct Server {
     pub(super) rotation: Mutex<Rotation>,
     /// Apart, because a proxy that passes its health check may still fail other calls.
     pub(super) probe_rotation: Mutex<Rotation>,
-    /// The certificates that each address last presented.
+    /// The certificates that each address has presented since they were last taken.
     pub(super) chains: Mutex<BTreeMap<SocketAddr, Vec<Vec<u8>>>>,
 }
 
@@ -148,7 +148,8 @@ impl Connections {
         let (mut attempts, mut running) = (Vec::new(), FuturesUnordered::new());
         let answer = loop {
             if let Some(&address) = order.get(attempts.len()) {
-                let (position, asking) = (attempts.len(), self.ask(address, request.clone()));
+                let (position, asking) =
+                    (attempts.len(), self.ask(address, request.clone(), is_probe));
                 running.push(async move { (position, asking.await) });
                 attempts.push(Attempt {
                     address,
@@ -184,7 +185,19 @@ impl Connections {
         idle.remove(newest).map(|(_, connection)| connection)
     }
 
-    async fn ask(&self, address: SocketAddr, request: Request) -> Result<Response, Failure> {
+    async fn ask(
+        &self,
+        address: SocketAddr,
+        request: Request,
+        is_probe: bool,
+    ) -> Result<Response, Failure> {
+        // An open connection would hide that the proxy's certificate has expired or was renewed.
+        if is_probe {
+            return Box::pin(Connection::open(&self.server, address))
+                .await?
+                .exchange(request)
+                .await;
+        }
         if let Some(connection) = self.take_idle(address) {
             match self.exchange(connection, request.clone()).await {
                 // The proxy may have closed it meanwhile. Every call is safe to repeat.

@@ -76,13 +76,11 @@ impl Endpoints {
         all
     }
 
-    pub(crate) fn certificates(&self) -> BTreeMap<(usize, usize), Vec<Vec<u8>>> {
+    pub(crate) fn take_certificates(&self) -> BTreeMap<(usize, usize), Vec<Vec<u8>>> {
         let mut all = BTreeMap::new();
         for (endpoint, Endpoint { server, .. }) in (1..).zip(&self.0) {
             for (position, address) in (1..).zip(&server.addresses) {
-                all.extend(
-                    server.chains().get(address).map(|it| ((endpoint, position), it.clone())),
-                );
+                all.extend(server.chains().remove(address).map(|it| ((endpoint, position), it)));
             }
         }
         all
