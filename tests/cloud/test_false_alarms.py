@@ -103,6 +103,22 @@ def test_an_hsm_that_lags_with_a_full_disk_lacks_no_key_material():
         assert text(cloud).startswith("Keys served: yes. ")
 
 
+@slow
+def test_a_rotation_of_the_credentials_erases_no_backup():
+    def reading():
+        return [json.loads(value) for (value,) in query(cloud, "SELECT value FROM properties WHERE name = 'note/backup/oldest'")]
+
+    with production(drilled=False) as cloud:
+        (before,) = wait_for(reading)
+        cloud.command("rotate", "credentials", "--new-key", cloud.directory / "new.key")
+        stop(cloud)
+        last = reading()
+        cloud.front_end.start()
+        wait_for(lambda: reading() != last)
+        assert reading()[0]["oldest"] == before["oldest"]
+        wait_for_causes(cloud, "drill_missing")
+
+
 def overwrite(name, start):
     def damage(cloud):
         query(cloud, "PRAGMA wal_checkpoint(TRUNCATE)")
