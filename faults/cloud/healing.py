@@ -98,6 +98,8 @@ class Healer:
                         rotation.rotate(self.bed, *step["command"][2:], remedy=True)
                     case "run" if step["command"][1] == "drill":
                         self.bed.command(*self.filled_in(step["command"][1:]), "--network", self.bed.drill_network, remedy=True)
+                    case "run" if step["command"][1:] == ["restore", "conflicts"]:
+                        self.bed.command("restore", "resolve", "--all", "--keep", remedy=True)
                     case "run":
                         self.bed.command(*self.filled_in(step["command"][1:]), remedy=True)
                     case "ask_customer":

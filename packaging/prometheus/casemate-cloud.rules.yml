@@ -142,6 +142,21 @@ groups:
         for: 0s
         labels: {severity: page, id: cluster_lost_writes}
         annotations: {summary: "A cluster has lost writes.", description: "If it was rolled back or has failed over, run `casemate-cloud restore merge`. If a clone of this installation made those writes, stop the clone and discard them with `casemate-cloud restore accept-loss`, because a merge would repeat its changes here. `casemate-cloud restore merge --dry-run` lists them. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMergeIncomplete
+        expr: casemate_cloud_finding{id="merge_conflicts"} > 0
+        for: 0s
+        labels: {severity: ticket, id: merge_conflicts}
+        annotations: {summary: "A merge has left conflicts: some undecided.", description: "Revoked access may be allowed. List them with `casemate-cloud restore conflicts`, and decide each with its account's owner. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMergeIncomplete
+        expr: casemate_cloud_finding{id="merge_leftover"} > 0
+        for: 0s
+        labels: {severity: ticket, id: merge_leftover}
+        annotations: {summary: "A killed merge has left a temporary HSM, which may hold every key.", description: "Remove it, and repeat the merge. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMergeIncomplete
+        expr: casemate_cloud_finding{id="history_unexplained"} > 0
+        for: 1h
+        labels: {severity: ticket, id: history_unexplained}
+        annotations: {summary: "The database may lack writes of the store's generation of an earlier release.", description: "Retention keeps it. If you have merged or discarded it before the upgrade, give it up. Otherwise reopen it, and see `casemate-cloud restore merge --dry-run`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudClusterRestored
         expr: casemate_cloud_finding{id="restored_with_losses"} > 0
         for: 0s

@@ -94,7 +94,9 @@ def carry_out(cloud, steps, customer):
     output = ""
     for label, text in steps:
         if label in ("Run", "Choice"):
-            output += paste(cloud, text).stdout
+            output += paste(cloud, text + " --yes" * (" accept-loss" in text)).stdout
+            if " restore conflicts" in text:
+                cloud.command("restore", "resolve", "--all", "--keep")
         elif text == "stop the front ends":
             cloud.front_end.kill()
         elif label == "The owner runs":

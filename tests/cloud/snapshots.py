@@ -5,7 +5,8 @@ import tempfile
 from pathlib import Path
 
 from backup_store import kill_everything, store_directory
-from processes import run
+from disasters import wrong_clock
+from processes import BIN, run
 
 # What the operator and the customers keep elsewhere.
 ELSEWHERE = ("*.toml", "*.key", "*.pub", "log-*", "tmp*")
@@ -47,3 +48,15 @@ class Snapshot:
         empty(self.cloud, self.part)
         for path, copy in self.copies.items():
             run("cp", "-a", copy, path)
+
+
+def start_later(cloud, days):
+    """Restarts everything with clocks that are that many days ahead. Returns the environment for commands."""
+    kill_everything(cloud)
+    late = wrong_clock(f"+{days}d") | {"NO_FAKE_STAT": "1"}
+    # A front end does not pass its environment on to the HSMs.
+    (program := cloud.directory / "casemate-hsmd-late").write_text(f'#!/bin/sh\nexec env {" ".join(map("=".join, late.items()))} {BIN}/casemate-hsmd "$@"\n')
+    program.chmod(0o755)
+    cloud.settings["hsms"]["program"], cloud.front_end.environment = str(program), late
+    cloud.front_end.start()
+    return late

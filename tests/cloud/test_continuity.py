@@ -9,15 +9,15 @@ import time
 import pytest
 from backup_store import delete_state, directory_store, drill, kill_everything, logs, restore, store_directory, wait_until_shipped
 from daemons import generate_key, has_key, running
-from disasters import differences, dump_database, query, restore_database, stop, wrong_clock
+from disasters import differences, dump_database, query, restore_database, stop
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, state
 from postgres import Postgres
-from processes import BIN, wait_for
+from processes import wait_for
 from records import editor
 from remedies import finding, follow_status, open_findings, paste, status, wait_for_finding, wait_for_lines
 from signers import Signer, error_of
-from snapshots import Snapshot, empty
+from snapshots import Snapshot, empty, start_later
 from tenant import Account
 
 pytestmark = pytest.mark.slow
@@ -33,7 +33,7 @@ def chains(cloud, stream="service-1"):
     return sorted(store_directory(cloud).glob(f"backups/*/{stream}/*"))
 
 
-def test_the_chain_of_rolled_back_hsms_outlasts_retention_until_it_is_given_up(cloud):
+def test_the_chain_of_rolled_back_hsms_outlasts_retention_until_a_period_after_it_is_given_up(cloud):
     account = cloud.create_account()
     snapshot = Snapshot(cloud, "service HSMs")
     cloud.front_end.start()
@@ -52,17 +52,17 @@ def test_the_chain_of_rolled_back_hsms_outlasts_retention_until_it_is_given_up(c
     wait_until_shipped(cloud)
     assert drill(cloud, check=False).returncode == 1
 
-    kill_everything(cloud)
-    late = wrong_clock("+32d") | {"NO_FAKE_STAT": "1"}
-    # A front end does not pass its environment on to the HSMs.
-    (program := cloud.directory / "casemate-hsmd-late").write_text(f'#!/bin/sh\nexec env {" ".join(map("=".join, late.items()))} {BIN}/casemate-hsmd "$@"\n')
-    program.chmod(0o755)
-    cloud.settings["hsms"]["program"], cloud.front_end.environment = str(program), late
-    cloud.front_end.start()
+    late = start_later(cloud, 32)
     assert "service-1 has lost writes" in cloud.command("deletions", "resume", check=False, env=late).stderr
     time.sleep(15)
     assert abandoned.exists()
     assert differences(cloud.command("deletions", "resume", "--accept-loss", env=late)) == [("missing", signer.arn)]
+    cloud.command("restore", "reopen", abandoned.relative_to(store_directory(cloud)), env=late)
+    assert "service-1 has lost writes" in cloud.command("deletions", "resume", check=False, env=late).stderr
+    cloud.command("restore", "accept-loss", env=late)
+    time.sleep(15)
+    assert abandoned.exists()
+    cloud.command("deletions", "resume", env=start_later(cloud, 64))
     wait_for(lambda: not abandoned.exists(), lambda: cloud.command("status", check=False).stdout)
     wait_for(lambda: not finding(cloud, "service-1 lacks"))
 
@@ -274,7 +274,7 @@ def test_a_clones_writes_are_explained_planned_and_discarded(cloud):
     assert json.loads(query(cloud, "SELECT body FROM kms_keys")[0][0])["enabled"] and finding(cloud, "The database has lost writes.")
     wait_until_shipped(cloud)
     assert lost["choices"][1]["command"][1:] == ["deletions", "resume", "--accept-loss"]
-    assert paste(cloud, wait_for_lines(cloud, "The database has lost writes.", "Choice")[-1]).returncode == 0
+    assert paste(cloud, wait_for_lines(cloud, "The database has lost writes.", "Choice")[-1] + " --yes").returncode == 0
     wait_for(lambda: not open_findings(status(cloud)), lambda: status(cloud)["findings"])
     assert state(account.kms, key) == "Enabled"
 

@@ -93,7 +93,7 @@ def test_a_restore_and_a_merge_bring_the_changes_back() -> None:
 
         def assert_changes_are_back() -> None:
             wait_for(lambda: "EventGap" in names(account))
-            assert [name for name in names(account, ReadOnly="false") if name != "EventGap"] == changes
+            assert [name for name in names(account, ReadOnly="false") if name not in ("EventGap", "MergeLostWrite")] == changes
             with refused("InvalidClientTokenId"):
                 user.sts.get_caller_identity()
             assert names(account, AccessKeyId=user.credentials["AccessKeyId"]) == ["GetCallerIdentity"]

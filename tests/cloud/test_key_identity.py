@@ -72,8 +72,6 @@ def assert_fail_until_merged(cloud, lost, later):
 def test_no_operation_uses_another_accounts_key():
     with directory_store() as store, Cloud(backup=store) as cloud:
         lost, later = collide(cloud)
-        # A merge during which the front end first notices the rollback asks to be repeated.
-        wait_for_finding(cloud, "service-1 has lost writes")
         assert_fail_until_merged(cloud, lost, later)
 
 

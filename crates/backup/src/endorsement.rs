@@ -17,7 +17,7 @@ use crate::object::{Fault, Signer};
 pub(crate) struct Endorsement {
     /// The fingerprints of the retired signers.
     signers: BTreeSet<String>,
-    /// The digests of the claims and of the chains' last objects, by name.
+    /// The digests of the claims, of the newest marks and of the chains' last objects, by name.
     heads: BTreeMap<String, String>,
 }
 
@@ -26,7 +26,7 @@ impl Endorsement {
     pub(crate) fn of(retired: &Catalog) -> Result<Self> {
         let mut signers = retired.endorsement()?.signers.clone();
         signers.insert(retired.signer.to_string());
-        let mut heads = Vec::new();
+        let mut heads = Vec::from_iter(retired.find(&layout::marks(retired.last_marks()?))?.ok());
         for generation in retired.claims()?.claimed {
             heads.extend(retired.find(&layout::claim(generation))?.ok());
         }

@@ -3,6 +3,7 @@
 //! ```text
 //! claims/GENERATION                            who writes this generation
 //! claims/GENERATION.contested-by-GENERATION    the writer of an older generation still ran
+//! marks/NUMBER                                 which histories are discarded
 //! backups/GENERATION/STREAM/CHAIN/SEQUENCE
 //! ```
 
@@ -15,6 +16,7 @@ pub const METADATA: &str = "metadata";
 
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const CLAIMS: &str = "claims";
+pub(crate) const MARKS: &str = "marks";
 const DIGITS: usize = 10;
 
 /// The place of an object in its stream. Later objects compare greater.
@@ -60,6 +62,10 @@ pub(crate) fn generation_folder(generation: u64) -> String {
 
 pub(crate) fn claim(generation: u64) -> String {
     format!("{CLAIMS}/{generation:0DIGITS$}")
+}
+
+pub(crate) fn marks(number: u64) -> String {
+    format!("{MARKS}/{number:0DIGITS$}")
 }
 
 pub(crate) fn contest(generation: u64, by: u64) -> String {

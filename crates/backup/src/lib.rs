@@ -8,10 +8,10 @@
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod catalog;
-mod divergence;
 mod endorsement;
 mod error;
 mod files;
+mod histories;
 mod layout;
 mod object;
 mod restore;
@@ -22,15 +22,15 @@ mod store;
 mod tests;
 mod tips;
 
-pub use divergence::metadata_lag;
 pub use error::{Error, Result};
 pub use files::Files;
+pub use histories::{Decision, Histories, StoredHistory, record_merge, unexplained_generations};
 pub use layout::{FILES, METADATA};
 pub use object::{Identity, Signer};
 pub use restore::copies::{LaterKeys, StoredCopies, StoredCopy};
-pub use restore::history::{LostGeneration, LostHistory};
+pub use restore::history::{LostHistories, LostHistory};
 pub use restore::{Archive, Damage, Plan, RestoreError, Selection, import_metadata};
 pub use ship::{Host, HostedCluster, Settings, Shipper, claim_new_generation, own_generation};
-pub use status::{ReadBack, Status, StreamStatus};
+pub use status::{ReadBack, Status, StreamStatus, metadata_lag};
 pub use store::{Store, StoreConfig};
 pub use tips::Tip;

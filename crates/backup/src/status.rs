@@ -6,7 +6,7 @@ use std::time::Duration;
 use casemate_database::Database;
 use serde::{Deserialize, Serialize};
 
-use crate::layout::Place;
+use crate::layout::{METADATA, Place};
 use crate::{Error, Result};
 
 const NOTE: &str = "backup/status";
@@ -124,6 +124,12 @@ impl Status {
         });
         Ok(Some(Self { streams: streams.collect(), second_writer, error, read_back }))
     }
+}
+
+/// How long ago a shipper last found the store to hold the database's history, if that is known.
+pub async fn metadata_lag(database: &Database) -> Option<Duration> {
+    let streams = Status::read(database).await.ok()??.streams;
+    Duration::try_from_secs_f64(streams.iter().find(|it| it.name == METADATA)?.lag_seconds).ok()
 }
 
 #[cfg(test)]

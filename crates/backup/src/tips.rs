@@ -31,7 +31,7 @@ impl Tip {
 }
 
 impl Catalog {
-    fn tip(&self, stream: &Stream, chain: u64) -> Result<Option<Tip>> {
+    pub(crate) fn tip(&self, stream: &Stream, chain: u64) -> Result<Option<Tip>> {
         for object in self.listing(stream, chain)?.values().rev() {
             let Ok(header) = self.header(object)?.map(|it| it.header) else { continue };
             // Each header repeats the cursor of its chain's newest restore point.

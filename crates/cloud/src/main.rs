@@ -21,6 +21,7 @@ mod kms_clusters;
 mod local_events;
 mod progress;
 mod recovery;
+mod scratch_directories;
 mod sealing_key;
 mod server;
 mod service_user;

@@ -49,6 +49,7 @@ impl Database {
         database.migrate(&schema::OWN).await?;
         database.migrate(journal::schema(database.engine())).await?;
         database.migrate(&journal::lost::SCHEMA).await?;
+        database.migrate(&crate::merge::SCHEMA).await?;
         monitor::start(&database).await?;
         for warning in &database.shared.pool.warnings {
             tracing::warn!("{warning}");

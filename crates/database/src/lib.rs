@@ -38,10 +38,12 @@ pub use database::Database;
 pub use engine::Engine;
 pub use error::{Error, Result};
 pub use history::{HistoryBatch, HistoryStream};
-pub use journal::lost::{Branch, LostWrites};
+pub use journal::lost::{Branch, Fork, Ledger, LostWrites};
 pub use journal::position::{Position, Shipping};
 pub use last_known::LastKnown;
-pub use merge::{BackupKind, Comparison, Merge, Reported, Resolution, Versions};
+pub use merge::{
+    Base, Comparison, Conflict, Draft, Effect, Merge, Merged, Preview, Reported, Rules, Shape, Unit,
+};
 pub use monitor::State;
 pub use preload::{CacheState, Loaded, Preload, Preloader, Source, footprint};
 pub use records::Record;

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::authentication::mac::Place;
+use crate::authentication::mac::{self, Place};
 use crate::engine::{Connection, Row, Statement};
 use crate::{Database, Result};
 
@@ -172,6 +172,12 @@ impl Database {
     /// The record with this id.
     pub async fn get<R: Record>(&self, id: &str) -> Result<Option<R>> {
         Ok(self.decode(&self.select(R::TABLE, Selection::Id(id)).await?)?.pop())
+    }
+
+    /// Like [`Self::get`], without the keys that verify it. The result must never decide on a write.
+    pub async fn get_unverified<R: Record>(&self, id: &str) -> Result<Option<R>> {
+        let row = self.select(R::TABLE, Selection::Id(id)).await?.pop();
+        Ok(row.and_then(|it| serde_json::from_str(&mac::split(&it.body).0).ok()))
     }
 
     /// Those of the records with these distinct ids that exist, in no order.

@@ -100,10 +100,6 @@ impl Transaction {
         &mut self.writer.connection
     }
 
-    pub(crate) fn changes(&self) -> &[Change] {
-        &self.changes
-    }
-
     async fn select<R: Record>(&mut self, selection: Selection<'_>) -> Result<Vec<R>> {
         let rows = select(&mut self.writer.connection, R::TABLE, selection).await?;
         self.decode(&rows)
@@ -263,7 +259,7 @@ impl Transaction {
 
     pub(crate) async fn delete_where(
         &mut self,
-        table: &'static str,
+        table: &str,
         condition: &str,
         value: &str,
     ) -> Result<()> {

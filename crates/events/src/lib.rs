@@ -19,9 +19,9 @@ mod relay;
 mod undelivered;
 mod writers;
 
-use casemate_database::{Merge, Migration, Record as _, Result, Schema};
+use casemate_database::{Migration, Record as _, Rules, Schema};
 
-pub use history::{History, Page, Position, Query, head, source_member};
+pub use history::{History, Page, Position, Query, head, source_member, visit_own_changes};
 pub use kind::Kind;
 pub use log::{
     Archive, ArchiveState, DeliveryQueue, DeliveryState, Destination, DiskSpace, EventLog,
@@ -42,10 +42,15 @@ pub const SCHEMA: Schema = Schema {
     ])],
 };
 
-/// Adds the events of a lost history's changes, including the changes that a merge leaves out.
-pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
-    merge.add_created(PendingEvent::TABLE).await?;
-    merge.add_created(history::ChangeBatch::TABLE).await?;
-    merge.ignore_tables(&[PendingEvent::TABLE, history::ChangeBatch::TABLE, Writer::TABLE]);
-    undelivered::merge_lost_writes(merge).await
+/// A merge adds the events of a lost history's changes, including the changes that it leaves out.
+#[must_use]
+pub fn merge_rules() -> [Rules; 2] {
+    [
+        Rules::appended(&[
+            PendingEvent::TABLE,
+            history::ChangeBatch::TABLE,
+            undelivered::Round::TABLE,
+        ]),
+        Rules::skipped(&[Writer::TABLE, undelivered::Batch::TABLE]),
+    ]
 }

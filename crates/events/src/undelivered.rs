@@ -3,7 +3,7 @@
 use std::io;
 
 use casemate_aws_wire::Blob;
-use casemate_database::{Database, Merge, Migration, Record, Result, Schema};
+use casemate_database::{Database, Migration, Record, Result, Schema};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
@@ -21,12 +21,6 @@ pub const UNDELIVERED_SCHEMA: Schema = Schema {
     component: "undelivered-events",
     migrations: &[Migration::Tables(&[Round::TABLE, Batch::TABLE])],
 };
-
-pub(crate) async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
-    merge.add_created(Round::TABLE).await?;
-    merge.ignore_tables(&[Round::TABLE, Batch::TABLE]);
-    Ok(())
-}
 
 /// The events of one round of the relay.
 #[derive(Serialize, Deserialize)]
@@ -58,7 +52,7 @@ impl Round {
 /// The rounds of the next delivery. They are chosen once, so that every attempt of any front end
 /// writes the same log files. Otherwise a failed attempt would leave files that no digest lists.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
-struct Batch {
+pub(crate) struct Batch {
     rounds: Vec<String>,
 }
 

@@ -327,6 +327,12 @@ pub struct Reconciler {
     /// Whether a copy of the database must have made them.
     pub were_concurrent: bool,
     pub abandoned: Vec<AbandonedChain>,
+    /// The number of a merge's undecided conflicts, and the accounts of the first ones.
+    pub conflicts: usize,
+    pub conflict_accounts: Vec<String>,
+    pub unexplained_generations: Vec<u64>,
+    /// The directories on this machine that killed merges have left.
+    pub merge_leftovers: Vec<String>,
     pub unknown_daemons: Vec<String>,
     /// What adopts them, or gives them up.
     pub unknown_remedy: Vec<Remedy>,

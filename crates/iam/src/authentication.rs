@@ -112,6 +112,7 @@ impl Iam {
         database.migrate(&SCHEMA).await?;
         crate::events::migrate(&database).await?;
         database.migrate(&sessions::SCHEMA).await?;
+        database.migrate(&crate::revocation::SCHEMA).await?;
         database.migrate(&uses::SCHEMA).await?;
         database.migrate(&crate::federation::SCHEMA).await?;
         database.migrate(&instance_profiles::SCHEMA).await?;

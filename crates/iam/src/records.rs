@@ -232,7 +232,7 @@ impl Record for Entity {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct AccessKey {
     pub(crate) id: String,
     pub(crate) account: String,

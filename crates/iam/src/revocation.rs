@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use casemate_aws_wire::{Code, Error, Result, now_millis};
-use casemate_database::Transaction;
+use casemate_database::{Migration, Record, Schema, Transaction};
 use casemate_events::PendingEvent;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::accounts::existing;
@@ -13,6 +14,36 @@ use crate::records::AccessKey;
 use crate::{Activity, Credentials, Iam};
 
 const PAGE: usize = 200;
+
+pub(crate) const SCHEMA: Schema =
+    Schema { component: "iam-cutoffs", migrations: &[Migration::Tables(&[Cutoff::TABLE])] };
+
+/// When the operator last revoked a whole class of credentials. A merge brings no older one back.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Cutoff {
+    /// `*`, an account, or an account and `/root`.
+    id: String,
+    pub(crate) time: i64,
+}
+
+impl Record for Cutoff {
+    const TABLE: &'static str = "iam_cutoffs";
+
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn scope(&self) -> String {
+        String::new()
+    }
+}
+
+impl Cutoff {
+    /// The ids of those that apply to a key.
+    pub(crate) fn ids_for(key: &AccessKey) -> [String; 3] {
+        ["*".into(), key.account.clone(), format!("{}/root", key.owner)]
+    }
+}
 
 /// How many of an account's credentials were ended.
 #[derive(Clone, Copy, Default)]
@@ -134,7 +165,8 @@ impl Iam {
         let of_root = |key: &AccessKey| {
             key.owner == account || source(key).is_some_and(|it| it.owner == account)
         };
-        let (transaction, _) = self.end_credentials(Ending::Delete, of_root).await?;
+        let (mut transaction, _) = self.end_credentials(Ending::Delete, of_root).await?;
+        transaction.put(&Cutoff { id: format!("{account}/root"), time: key.created - 1 }).await?;
         self.commit_root_key(transaction, &key, "ResetRoot").await
     }
 
@@ -165,7 +197,8 @@ impl Iam {
             let on_chain = |id: &str| key.session.iter().any(|it| it.suspensions.contains_key(id));
             account.is_none_or(|id| key.account == id || on_chain(id))
         };
-        let (transaction, mut ended) = self.end_credentials(Ending::Delete, selected).await?;
+        let (mut transaction, mut ended) = self.end_credentials(Ending::Delete, selected).await?;
+        transaction.put(&Cutoff { id: account.unwrap_or("*").into(), time: now_millis() }).await?;
         if let Some(id) = account {
             ended.entry(id.into()).or_default();
         }

@@ -45,7 +45,7 @@ mod wire;
 pub use external::{EndpointConfig, Endpoints, ExternalKeys};
 pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry, KeyCheck, LocationCheck, Remark};
-pub use merge::{LostMaterial, merge_lost_writes};
+pub use merge::{LostMaterial, merge_rules, migrate};
 pub use model::external::EXTERNAL_SCHEMA;
 pub use probes::{StoreHealth, first_due_times};
 pub use state::{Kms, Quotas};

@@ -19,6 +19,15 @@ pub enum Fact<'a> {
     Damage(&'a str),
     /// A change of a lost history, which a merge has applied or has left.
     Change { is_left: bool, table: &'a str, id: &'a str, what: &'a str },
+    /// What a merge leaves to the operator, with the kept and the lost value if there are two.
+    Conflict {
+        table: &'a str,
+        id: &'a str,
+        reason: &'a str,
+        name: &'a str,
+        account: &'a str,
+        values: Option<[&'a str; 2]>,
+    },
     /// One key material.
     Material { difference: Difference, location: &'a str, id: &'a str, arn: &'a str },
     /// Keys whose cluster was not examined.
@@ -76,9 +85,10 @@ impl Fact<'_> {
                 Some(Shortfall::Keys)
             }
             Self::Loss { stream, .. } if stream != "metadata" => Some(Shortfall::Keys),
-            Self::Loss { .. } | Self::Damage(_) | Self::Change { is_left: true, .. } => {
-                Some(Shortfall::Writes)
-            }
+            Self::Loss { .. }
+            | Self::Damage(_)
+            | Self::Conflict { .. }
+            | Self::Change { is_left: true, .. } => Some(Shortfall::Writes),
             Self::Retired(_) | Self::Leftover { .. } => Some(Shortfall::Secrets),
             _ => None,
         }
@@ -108,6 +118,15 @@ impl fmt::Display for Fact<'_> {
             }
             Self::Change { is_left, table, id, what } => {
                 write!(out, "{} {table} {id}: {what}", if is_left { "left" } else { "merged" })
+            }
+            Self::Conflict { table, id, reason, name, account, values } => {
+                write!(
+                    out,
+                    "conflict {table} {id}: {reason}\n  id       {name}\n  account  {account}"
+                )?;
+                values.map_or(Ok(()), |[kept, lost]| {
+                    write!(out, "\n  kept     {kept}\n  lost     {lost}")
+                })
             }
             Self::Material { difference, location, id, arn } => {
                 write!(out, "{} {location} {id} {arn}", difference.word())

@@ -6,6 +6,7 @@
 
 mod credentials;
 mod fact;
+pub mod histories;
 pub mod merge;
 mod outcome;
 pub mod restore;

@@ -5,12 +5,13 @@
 pub enum Standing {
     /// A front end has found that the cluster lacks its writes.
     Abandoned,
-    /// It ends a chain of a history that the database has lost. In another site's store, no
-    /// restore can have given it up on purpose.
+    /// It ends a stream of a history that the database has lost.
     EndsLostHistory {
-        /// Whether this installation writes to that store.
-        is_own_store: bool,
+        /// Whether it is the stream's newest in the own store, with which a front end compares the cluster.
+        is_newest: bool,
     },
+    /// No front end may have compared it with the cluster, or the record of that may be lost.
+    Unexamined,
     /// Nothing, or that it was merged or given up.
     Other,
 }
@@ -54,8 +55,9 @@ pub fn treatment(
     match (standing, continuity()) {
         (Standing::Abandoned, Continuity::Continues) => Treatment::Settle,
         (_, Continuity::Continues) => Treatment::Skip,
-        (Standing::Abandoned | Standing::EndsLostHistory { is_own_store: false }, _)
-        | (Standing::EndsLostHistory { .. }, Continuity::Diverged) => Treatment::Merge,
+        (Standing::Abandoned | Standing::EndsLostHistory { is_newest: false }, _)
+        | (Standing::EndsLostHistory { .. }, Continuity::Diverged | Continuity::Left)
+        | (Standing::Unexamined, Continuity::Diverged) => Treatment::Merge,
         _ if lacks_material => Treatment::Search,
         _ => Treatment::Skip,
     }
@@ -69,13 +71,14 @@ mod tests {
 
     #[test]
     fn a_copy_is_opened_for_lost_writes_or_missing_material_and_never_if_it_is_an_ancestor() {
-        let [own, foreign] =
-            [true, false].map(|is_own_store| Standing::EndsLostHistory { is_own_store });
+        let [newest, older] =
+            [true, false].map(|is_newest| Standing::EndsLostHistory { is_newest });
         for (standing, lacks_material, expected) in [
             (Standing::Abandoned, false, [Settle, Merge, Merge, Merge]),
-            (foreign, false, [Skip, Merge, Merge, Merge]),
-            (own, false, [Skip, Skip, Merge, Skip]),
-            (own, true, [Skip, Search, Merge, Search]),
+            (newest, false, [Skip, Merge, Merge, Skip]),
+            (older, false, [Skip, Merge, Merge, Merge]),
+            (Standing::Unexamined, false, [Skip, Skip, Merge, Skip]),
+            (Standing::Unexamined, true, [Skip, Search, Merge, Search]),
             (Standing::Other, true, [Skip, Search, Search, Search]),
             (Standing::Other, false, [Skip; 4]),
         ] {

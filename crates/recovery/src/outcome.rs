@@ -58,7 +58,7 @@ impl Outcome {
     pub fn with(mut self, fact: Fact<'_>) -> Self {
         match fact {
             Fact::Change { is_left: false, .. } => self.merged += 1,
-            Fact::Change { is_left: true, .. } => self.left += 1,
+            Fact::Change { is_left: true, .. } | Fact::Conflict { .. } => self.left += 1,
             Fact::Material { difference: Difference::Missing, .. } => self.missing += 1,
             _ => {}
         }

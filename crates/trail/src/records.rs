@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use casemate_aws_wire::Blob;
-use casemate_database::{Database, Merge, Migration, Record, Result, Schema};
+use casemate_database::{Database, Migration, Record, Result, Rules, Schema};
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{Link, LogFile};
@@ -15,14 +15,11 @@ pub const SCHEMA: Schema = Schema {
     migrations: &[Migration::Tables(&[Delivered::TABLE, Chain::TABLE, PublicKey::TABLE])],
 };
 
-/// Adds a lost history's keys, and the files that it left for the next digest to list.
-pub async fn merge_lost_writes(merge: &mut Merge) -> Result<()> {
-    merge.add_created(PublicKey::TABLE).await?;
-    merge.add_created(Delivered::TABLE).await?;
-    merge.add_created(Chain::TABLE).await?;
-    // A chain that the database has catches up from the store.
-    merge.ignore_tables(&[Delivered::TABLE, Chain::TABLE]);
-    Ok(())
+/// A merge adds a lost history's keys, and the files that it left for the next digest to list. A
+/// chain that the database has catches up from the store.
+#[must_use]
+pub fn merge_rules() -> Rules {
+    Rules::appended(&[PublicKey::TABLE, Delivered::TABLE, Chain::TABLE])
 }
 
 /// The name of each chain's newest digest, by `ACCOUNT/REGION`.

@@ -49,7 +49,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("crates/kms", &["iam", "events", "database", "xks", "aws-wire", "sdk", "keyfile", "crypto"]),
-    ("crates/backup", &["database", "aws-wire", "sdk", "keyfile", "crypto"]),
+    ("crates/backup", &["recovery", "database", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/trail", &["backup", "iam", "events", "database", "aws-wire", "crypto"]),
     ("crates/console", &["iam", "oidc", "database", "aws-wire", "crypto"]),
     ("crates/health", &["trail", "backup", "kms", "control-plane", "events", "database"]),

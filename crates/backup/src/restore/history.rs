@@ -1,52 +1,66 @@
-//! Reads the metadata of a history that the database has lost, for a merge.
+//! Finds the open histories' ends and bases, and reads their records for a merge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use casemate_database::{BackupKind, Branch, Comparison, Database, Entry, Position};
+use casemate_database::{Base, Comparison, Database, Entry, Fork, Ledger, Merge, Position};
+use casemate_recovery::histories::{Ancestry, History, Tree};
 use futures_util::{StreamExt as _, stream};
 
-use super::walk::{Object, walk};
+use super::walk::Object;
 use super::{Archive, RestoreError};
 use crate::catalog::{Catalog, PARALLEL_REQUESTS};
-use crate::layout::{METADATA, Stream};
-use crate::object::OBJECT_BYTES_MAX;
-use crate::{Error, Result, divergence};
+use crate::histories::memory::Memory;
+use crate::histories::survey::Cursor;
+use crate::histories::{self, Review};
+use crate::layout::{self, METADATA, Stream};
+use crate::object::{Fault, OBJECT_BYTES_MAX};
+use crate::{Error, Result, StoredHistory};
 
-/// The objects from one restore point to the next.
-struct Backup {
+/// A restore point of the database.
+struct Point {
     generation: u64,
-    kind: BackupKind,
     position: Position,
-    /// For a full backup since release 0.6.0: the last stored state of its database.
-    parent: Option<Position>,
+    ancestry: Ancestry,
+    /// Its chain, up to it.
     objects: Vec<Object>,
+    /// The restore point that follows it in its line, with the objects that it adds.
+    next: Option<(Position, Vec<Object>)>,
 }
 
-/// What the store has of a [`Branch`].
-pub struct LostHistory {
-    /// Oldest first.
-    pub generations: Vec<LostGeneration>,
-    /// Whether the store has a state that both histories share.
-    pub has_base: bool,
-    /// Why the history is incomplete.
+/// What a merge has to read.
+#[derive(Default)]
+pub struct LostHistories {
+    /// In the order in which they merge.
+    pub histories: Vec<LostHistory>,
+    /// What the database has after all of them.
+    pub merged: Ancestry,
+    /// The generations that have the lost writes.
+    pub generations: Vec<u64>,
+    /// Why lost writes cannot be read.
     pub gaps: Vec<String>,
+    /// Every history of the store, with its verdict after the merge.
+    pub afterwards: Vec<StoredHistory>,
 }
 
-/// The writes of one generation after the histories diverged.
-pub struct LostGeneration {
-    /// Its number.
-    pub number: u64,
-    /// Whether the histories diverged in this generation.
-    pub has_fork: bool,
-    /// The positions of its lost backups, in order.
-    pub positions: Vec<Position>,
-    /// The records that it changed.
-    pub changes: Comparison,
-    /// The blobs that it added, each with the file that holds it.
-    pub blobs: BTreeMap<String, PathBuf>,
+/// The end of an open history, and the last state that it shares with the database.
+pub struct LostHistory {
+    end: Point,
+    base: Option<Point>,
+    /// How well that state is known.
+    pub certainty: Base,
+    /// Whether credentials that have been retired since signed one of the two.
+    pub has_retired_signer: bool,
+}
+
+impl LostHistory {
+    /// The position of its last backup.
+    #[must_use]
+    pub const fn end(&self) -> &Position {
+        &self.end.position
+    }
 }
 
 /// Keeps blobs in files, because they can be large.
@@ -76,228 +90,227 @@ impl Spool<'_> {
     }
 }
 
+fn other_key(generation: u64) -> Error {
+    let error = RestoreError::OtherKey(generation);
+    Error::Other(format!("{error}: pass that one too with --recovery-key"))
+}
+
 impl Archive {
-    /// The store's newest history, if the database lacks it.
-    pub fn lost_branch(&self, database: &Database, is_own_store: bool) -> Result<Option<Branch>> {
-        divergence::lost_branch(&self.catalog, database, is_own_store)
-    }
-
-    /// How many of a chain's backups are in the history that ends at the branch's base. A copy of the
-    /// database uses the same revision numbers, so the journal decides where it can.
-    fn count_shared(
-        &self,
-        chain: &[Backup],
-        branch: &Branch,
-        database: &Database,
-    ) -> Result<usize> {
-        let runtime = &self.catalog.runtime;
-        let incarnation = runtime.block_on(database.incarnation())?;
-        for (index, Backup { position, .. }) in chain.iter().enumerate().rev() {
-            if branch.base.iter().any(|base| position.precedes(base))
-                && (position.incarnation != incarnation
-                    || !runtime.block_on(database.lacks(position))?)
-            {
-                return Ok(index + 1);
-            }
+    /// Fails unless one of the recovery keys opens the generation.
+    pub fn check_key(&self, generation: u64) -> Result<()> {
+        match self.catalog.find(&layout::claim(generation))? {
+            Ok(it) if !self.keys.contains_key(&it.header.recipient) => Err(other_key(generation)),
+            _ => Ok(()),
         }
-        Ok(0)
     }
 
-    fn metadata_chain(
+    /// The last intact restore point of a line that `is_wanted` accepts.
+    fn last_point(
         &self,
-        stream: &Stream,
-        chain: u64,
-        gaps: &mut Vec<String>,
-    ) -> Result<Vec<Backup>> {
-        let listing = self.catalog.listing(stream, chain)?;
-        let headers = self.catalog.headers(&listing)?;
-        let stored = listing.into_iter().zip(headers);
-        let stored = stored.map(|((sequence, listed), checked)| (sequence, listed, checked));
-        let walk = walk(chain, stored.collect(), 0);
-        gaps.extend(walk.fault.map(|(place, fault)| format!("{} {fault}", stream.object(place))));
-        let mut backups = Vec::new();
-        for objects in walk.objects.split_inclusive(Object::is_point) {
-            let Some(last) = objects.last().filter(|last| last.is_point()) else { break };
-            let cursor = last.verified.header.cursor.as_deref().unwrap_or_default();
-            backups.push(Backup {
-                generation: stream.generation,
-                kind: if backups.is_empty() { BackupKind::Full } else { BackupKind::Increment },
-                position: serde_json::from_str(cursor)?,
-                parent: last
-                    .verified
-                    .header
-                    .lineage
-                    .as_deref()
-                    .map(serde_json::from_str)
-                    .transpose()?,
-                objects: objects.to_vec(),
-            });
-        }
-        Ok(backups)
-    }
-
-    /// The chain up to the branch's base, and all later backups of the branch.
-    fn split(
-        &self,
-        branch: &Branch,
-        database: &Database,
-        gaps: &mut Vec<String>,
-    ) -> Result<[Vec<Backup>; 2]> {
-        let mut lost = Vec::new();
-        for &generation in self.catalog.generations()?.range(..=branch.generation).rev() {
-            let stream = Stream::new(generation, METADATA);
-            for chain in self.catalog.chains(&stream)?.into_iter().rev() {
-                let mut shared = self.metadata_chain(&stream, chain, gaps)?;
-                let mut later = shared.split_off(self.count_shared(&shared, branch, database)?);
-                later.append(&mut lost);
-                lost = later;
-                if !shared.is_empty() {
-                    return Ok([shared, lost]);
+        history: &History,
+        is_wanted: impl Fn(&Position) -> Result<bool>,
+    ) -> Result<Option<Point>> {
+        let generation = history.line.generation;
+        let (stream, mut next) = (Stream::new(generation, METADATA), None);
+        for chain in self.catalog.chains(&stream)?.into_iter().rev() {
+            let mut objects = self.planner(generation, None).walk(&stream, chain, None)?.objects;
+            while let Some(last) = objects.last() {
+                if let Some(cursor) =
+                    last.verified.header.cursor.as_ref().filter(|_| last.is_point())
+                {
+                    let cursor: Cursor = serde_json::from_str(cursor)?;
+                    let (ancestry, position) = (cursor.ancestry_in(history), cursor.position);
+                    if is_wanted(&position)? {
+                        return Ok(Some(Point { generation, position, ancestry, objects, next }));
+                    }
+                    let before = objects[..objects.len() - 1].iter().rposition(Object::is_point);
+                    next = Some((position, objects[before.map_or(0, |it| it + 1)..].to_vec()));
                 }
+                objects.pop();
             }
         }
-        // What precedes the base or this database was not lost with it.
-        let first = lost.iter().position(|it| match &branch.base {
-            Some(base) => it.position.time > base.time,
-            None => it.position.incarnation == branch.head.incarnation,
-        });
-        if branch.base.is_some() {
-            let gap = "the store no longer has the state from which the histories diverged, so \
-                       revocations can be missing";
-            gaps.push(gap.into());
-        }
-        Ok([Vec::new(), lost.split_off(first.unwrap_or(lost.len()))])
+        Ok(None)
     }
 
-    /// Visits each entry with the index of its backup, and then that index alone.
+    fn with_base(
+        &self,
+        end: Point,
+        tree: &Tree,
+        current: &Ancestry,
+        database: &Database,
+    ) -> Result<LostHistory> {
+        let (shared, mut candidates) = (end.ancestry.shared_with(current), Vec::new());
+        for history in tree.histories.iter().filter(|it| end.ancestry.revision(&it.line) > 0) {
+            // The database can have a backup's writes without the record of its shipment.
+            let is_shared = |it: &Position| {
+                Ok(it.number <= shared.revision(&history.line)
+                    || it.number <= end.ancestry.revision(&history.line)
+                        && self.catalog.runtime.block_on(database.retains(it))?)
+            };
+            if let Some(mut point) = self.last_point(history, is_shared)? {
+                point.next.take_if(|(it, _)| it.number > end.ancestry.revision(&history.line));
+                candidates.push(point);
+            }
+        }
+        let best =
+            tree.best_base(&Vec::from_iter(candidates.iter().map(|it| &it.ancestry)), &shared);
+        let certainty = match best {
+            Some((_, true)) => Base::Exact,
+            Some(_) => Base::Earlier,
+            None => Base::Unknown,
+        };
+        let base = best.map(|(index, _)| candidates.swap_remove(index));
+        let mut has_retired_signer = false;
+        for Point { generation, objects, .. } in base.iter().chain([&end]) {
+            if !objects.iter().all(|it| self.can_open(it)) {
+                return Err(other_key(*generation));
+            }
+            has_retired_signer |=
+                objects.iter().any(|it| it.verified.signer != self.catalog.signer);
+        }
+        Ok(LostHistory { end, base, certainty, has_retired_signer })
+    }
+
+    fn find_lost(
+        &self,
+        database: &Database,
+        memory: Option<Memory>,
+        ledger: Option<Ledger>,
+    ) -> Result<LostHistories> {
+        if let Some(signer) = self.claimant(None)?.filter(|it| *it != self.catalog.signer) {
+            return Err(Error::Other(format!(
+                "the store's newest generation was signed by {signer}: pass the recovery key that \
+                 names this signer, and the older ones"
+            )));
+        }
+        let review = Review::new(&self.catalog, database)?;
+        let (tree, before) =
+            review.combine(&memory.unwrap_or_default(), &ledger.unwrap_or_default());
+        let (mut lost, mut current) = (LostHistories::default(), before.clone());
+        while let Some((history, until)) = tree.next_to_merge(&current) {
+            let end = self.last_point(history, |it| Ok(it.number <= until))?;
+            if end.as_ref().is_none_or(|it| it.position.number < until) {
+                let generation = history.line.generation;
+                lost.gaps
+                    .push(format!("the end of generation {generation} is damaged in the store"));
+            }
+            if let Some(end) = end {
+                lost.merged.join(&end.ancestry);
+                lost.histories.push(self.with_base(end, &tree, &current, database)?);
+            }
+            lost.merged.add(&history.line, until);
+            current.join(&lost.merged);
+        }
+        for History { line, .. } in &tree.histories {
+            if current.revision(line) > before.revision(line) {
+                self.check_key(line.generation)?;
+                lost.generations.push(line.generation);
+            }
+        }
+        Ok(LostHistories { afterwards: histories::list(&review.survey, &tree, &current), ..lost })
+    }
+
+    /// Fails unless the recovery keys open every generation that the merge needs.
+    pub fn lost_histories(&self, database: &Database) -> Result<LostHistories> {
+        let runtime = &self.catalog.runtime;
+        let memory = runtime.block_on(database.get(Memory::ID))?;
+        self.find_lost(database, memory, runtime.block_on(database.get(Ledger::ID))?)
+    }
+
+    /// The same check, for a database whose credentials are not at hand yet. Returns whether a
+    /// history reaches back to retired credentials.
+    pub fn check_merge(&self, database: &Database) -> Result<bool> {
+        let runtime = &self.catalog.runtime;
+        let memory = runtime.block_on(database.get_unverified(Memory::ID))?;
+        let ledger = runtime.block_on(database.get_unverified(Ledger::ID))?;
+        Ok(self
+            .find_lost(database, memory, ledger)?
+            .histories
+            .iter()
+            .any(|it| it.has_retired_signer))
+    }
+
     fn read_entries(
         &self,
-        backups: &[Backup],
-        visit: &mut dyn FnMut(usize, Option<Entry>) -> Result<()>,
+        objects: &[Object],
+        visit: &mut dyn FnMut(Entry) -> Result<()>,
     ) -> Result<()> {
         let Catalog { store, runtime, .. } = &self.catalog;
-        let objects = backups.iter().flat_map(|it| &it.objects);
         let reads = stream::iter(objects).map(|it| store.read(&it.listed, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
-        for (index, backup) in backups.iter().enumerate() {
-            // An object can end in the middle of a line.
-            let mut pending = Vec::new();
-            for Object { listed, verified, .. } in &backup.objects {
-                let bytes = runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
-                let key = self.keys.get(&verified.header.recipient).ok_or_else(|| {
-                    let error = RestoreError::OtherKey(backup.generation);
-                    Error::Other(format!("{error}: pass that one too with --recovery-key"))
-                })?;
-                let content = verified.open(&bytes, key);
-                let content =
-                    content.map_err(|it| Error::Other(format!("{} {it}", listed.name)))?;
-                pending.extend_from_slice(content.expose());
-                let end = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |it| it + 1);
-                for entry in serde_json::Deserializer::from_slice(&pending[..end]).into_iter() {
-                    visit(index, Some(entry?))?;
-                }
-                pending.drain(..end);
+        // An object can end in the middle of a line.
+        let mut pending = Vec::new();
+        for Object { listed, verified, .. } in objects {
+            let bytes = runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
+            let key = self.keys.get(&verified.header.recipient);
+            let content = key.ok_or(Fault::Changed).and_then(|key| verified.open(&bytes, key));
+            let content = content.map_err(|it| Error::Other(format!("{} {it}", listed.name)))?;
+            pending.extend_from_slice(content.expose());
+            let end = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |it| it + 1);
+            for entry in serde_json::Deserializer::from_slice(&pending[..end]).into_iter() {
+                visit(entry?)?;
             }
-            visit(index, None)?;
+            pending.drain(..end);
         }
         Ok(())
     }
 
-    fn compare(
-        &self,
-        shared: &[Backup],
-        lost: &[Backup],
-        directory: &Path,
-    ) -> Result<LostGeneration> {
-        let mut changes = Comparison::default();
-        if lost.iter().any(|it| it.kind != BackupKind::Increment) {
-            self.read_entries(shared, &mut |_, entry| {
-                entry.into_iter().for_each(|entry| changes.index(entry));
-                Ok(())
-            })?;
-        }
-        std::fs::create_dir(directory)?;
-        let (mut spool, mut begun) = (Spool { directory, files: BTreeMap::new(), count: 0 }, None);
-        self.read_entries(lost, &mut |index, entry| {
-            let kind = lost[index].kind;
-            if begun.replace(index) != Some(index) {
-                changes.begin(kind);
-            }
-            match entry {
-                Some(entry) => spool.take(&entry).map(|()| changes.add_lost(kind, entry))?,
-                None => changes.end(kind),
+    fn fork(&self, base: Option<&Point>, database: &Database) -> Result<Fork> {
+        let Some(Point { position, next: Some((next, objects)), .. }) = base else {
+            return Ok(Fork::default());
+        };
+        let (mut fork, mut shipped) =
+            (self.catalog.runtime.block_on(database.fork(position, next))?, BTreeSet::new());
+        self.read_entries(objects, &mut |entry| {
+            if let Entry::Record { table, id, .. } | Entry::Deleted { table, id } = entry {
+                shipped.insert((table, id));
             }
             Ok(())
         })?;
-        self.read_entries(shared, &mut |_, entry| {
-            // A blob never changes, so a shared one that the database lacks was deleted since.
-            if let Some(Entry::BlobPart { name, part: 0, .. }) = &entry {
-                spool.take(&Entry::BlobDeleted { name: name.clone() })?;
-            }
-            entry.into_iter().for_each(|entry| changes.add_base(entry));
-            Ok(())
-        })?;
-        Ok(LostGeneration {
-            number: lost.first().map_or(0, |it| it.generation),
-            has_fork: shared.last().map(|it| it.generation) == lost.first().map(|it| it.generation),
-            positions: lost.iter().map(|it| it.position.clone()).collect(),
-            changes,
-            blobs: spool.files,
-        })
+        fork.confirm(&shipped);
+        Ok(fork)
     }
 
-    /// Reads and verifies a branch. Its blobs go into `directory`, which must exist and be empty.
-    pub fn lost_history(
+    /// Reads and verifies a history's changes. The blobs that it added go into files in
+    /// `directory`, which it creates.
+    pub fn read_lost(
         &self,
-        branch: &Branch,
+        history: &LostHistory,
         database: &Database,
         directory: &Path,
-    ) -> Result<LostHistory> {
-        let mut gaps = Vec::new();
-        let [mut shared, mut lost] = self.split(branch, database, &mut gaps)?;
-        if let Some(head) = lost.iter().position(|it| it.position == branch.head) {
-            // Uploads that were under way can follow the head, but a later chain is the database's.
-            let late = lost[head + 1..].iter().take_while(|it| it.kind == BackupKind::Increment);
-            lost.truncate(head + 1 + late.count());
-        } else {
-            lost.retain(|it| it.position.time <= branch.head.time);
-            let generation = branch.generation;
-            gaps.push(format!("the store no longer has the end of generation {generation}"));
-        }
-        let (mut generations, mut descends) = (Vec::new(), true);
-        for lost in lost.chunk_by_mut(|a, b| a.generation == b.generation) {
-            let generation = lost[0].generation;
-            // A copy from before the base still has what this database has deleted since.
-            let is_earlier = |it: &Position| {
-                shared
-                    .last()
-                    .is_some_and(|last| *it != last.position && it.precedes(&last.position))
-            };
-            if let base @ Some(_) = lost[0].parent.clone().filter(is_earlier) {
-                match self.split(
-                    &Branch { base, generation, ..branch.clone() },
-                    database,
-                    &mut gaps,
-                )? {
-                    [earlier, _] if !earlier.is_empty() => shared = earlier,
-                    _ => {}
-                }
+    ) -> Result<(Merge, BTreeMap<String, PathBuf>)> {
+        let (runtime, LostHistory { end, base, certainty, .. }) = (&self.catalog.runtime, history);
+        let _context = runtime.enter();
+        // Without a base, the history is compared with the database itself.
+        let read_base = |visit: &mut dyn FnMut(Entry) -> Result<()>| {
+            if let Some(base) = base {
+                return self.read_entries(&base.objects, visit);
             }
-            if let Some(base) = shared.last().filter(|base| base.generation != generation) {
-                // If the base's own database began the generation, each difference is a write.
-                let Backup { parent, position, .. } = &lost[0];
-                descends &=
-                    parent.iter().any(|it| base.position.precedes(it) && it.precedes(position));
-                if !descends {
-                    lost[0].kind = BackupKind::NewGeneration;
-                }
+            let mut export = runtime.block_on(database.export())?;
+            while let Some(entries) = runtime.block_on(export.next())? {
+                entries.into_iter().try_for_each(&mut *visit)?;
             }
-            generations.push(self.compare(
-                &shared,
-                lost,
-                &directory.join(generation.to_string()),
-            )?);
-        }
-        Ok(LostHistory { generations, has_base: !shared.is_empty(), gaps })
+            Ok(())
+        };
+        let mut changes = Comparison::new(self.fork(base.as_ref(), database)?);
+        read_base(&mut |entry| {
+            changes.index(entry);
+            Ok(())
+        })?;
+        std::fs::create_dir(directory)?;
+        let mut spool = Spool { directory, files: BTreeMap::new(), count: 0 };
+        self.read_entries(&end.objects, &mut |entry| {
+            spool.take(&entry).map(|()| changes.add_lost(entry))
+        })?;
+        read_base(&mut |entry| {
+            // A blob never changes, so a shared one that the database lacks was deleted since.
+            if let Entry::BlobPart { name, part: 0, .. } = &entry {
+                spool.take(&Entry::BlobDeleted { name: name.clone() })?;
+            }
+            changes.add_base(entry);
+            Ok(())
+        })?;
+        let period = (base.as_ref().map_or(0, |it| it.position.time), &end.position);
+        Ok((runtime.block_on(Merge::new(database, changes, *certainty, period))?, spool.files))
     }
 }

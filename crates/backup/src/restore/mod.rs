@@ -24,6 +24,7 @@ use walk::Object;
 use zeroize::Zeroizing;
 
 use crate::catalog::{Catalog, PARALLEL_REQUESTS};
+use crate::histories::{self, survey::Survey};
 use crate::layout::{FILES, METADATA};
 use crate::object::{Fault, OBJECT_BYTES_MAX, ReaderKey, fingerprint};
 use crate::{Error, Files, Signer, Store};
@@ -59,6 +60,9 @@ pub enum RestoreError {
         /// The one that was claimed later.
         newer: u64,
     },
+    /// The newest generation does not descend from the database of this open history.
+    #[error("the newest generation, {0}, is of another database than {1}")]
+    Unrelated(u64, String),
     /// Objects are missing, changed or out of order.
     #[error("the backup is damaged")]
     Damaged {
@@ -217,6 +221,9 @@ impl Archive {
                 return Err(RestoreError::Contested { older, newer: generation });
             }
             if choice.damage.is_empty() || (selection.partial && is_complete) {
+                if selection.generation.is_none() {
+                    self.check_hides_nothing(generation, selection.at)?;
+                }
                 choice.damage.extend(passed_over);
                 return Ok((generation, skipped, choice));
             }
@@ -234,6 +241,16 @@ impl Archive {
             return Err(RestoreError::Damaged { damage: choice.damage, consistent });
         }
         Err(RestoreError::Empty)
+    }
+
+    fn check_hides_nothing(&self, generation: u64, at: Option<i64>) -> Result<()> {
+        let mut survey = Survey::take(&self.catalog)?;
+        survey.tree.histories.retain(|it| at.is_none() || it.line.generation <= generation);
+        let Some(chosen) = survey.history(generation) else { return Ok(()) };
+        let hidden = survey.tree.hidden_by(&chosen.ancestry).map(|it| &it.line);
+        let listed = histories::list(&survey, &survey.tree, &chosen.ancestry);
+        let hidden = listed.iter().find(|it| Some(&it.history.line) == hidden);
+        hidden.map_or(Ok(()), |it| Err(RestoreError::Unrelated(generation, it.to_string())))
     }
 
     fn consistent_point(

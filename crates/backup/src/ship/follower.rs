@@ -122,10 +122,6 @@ impl Follower {
         })
     }
 
-    pub(crate) fn cursor(&self) -> Option<&str> {
-        self.chain.cursor()
-    }
-
     pub(crate) fn place(&self) -> Option<Place> {
         self.chain.place()
     }

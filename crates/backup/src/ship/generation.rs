@@ -45,7 +45,7 @@ pub(crate) fn succeed(writer: &Writer) -> Result<()> {
 }
 
 /// Fails if the newest claim is by the successor of this signer.
-pub(super) fn check_not_retired(writer: &Writer) -> Result<()> {
+pub(crate) fn check_not_retired(writer: &Writer) -> Result<()> {
     let Catalog { store, runtime, signer, .. } = &writer.catalog;
     let newest = writer.catalog.claims()?.claimed.last().copied().map(layout::claim);
     if let Some(Err(Fault::Foreign(other))) =

@@ -65,8 +65,8 @@ pub trait Host: Send + Sync {
     /// state is a cluster's cursor, or the version of the credentials.
     fn supersede(&self, tip: &Tip, state: &str) -> Result<()>;
 
-    /// The folders of the chains that retention must spare.
-    fn kept_chains(&self) -> Result<Vec<String>>;
+    /// The folders of the chains that retention must spare, if its period begins at `cutoff`.
+    fn kept_chains(&self, cutoff: i64) -> Result<Vec<String>>;
 
     /// The time in Unix milliseconds, if several clocks agree on it and deletions may run.
     fn deletion_time(&self) -> Option<i64>;

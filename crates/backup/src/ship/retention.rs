@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use casemate_recovery::histories::Spared;
+
 use crate::Result;
 use crate::catalog::{Catalog, has_gap};
 use crate::layout::{METADATA, Stream};
@@ -20,6 +22,8 @@ pub(crate) struct Retention<'a> {
     pub(crate) is_hosted: &'a dyn Fn(&str) -> bool,
     /// The folders of chains that never expire.
     pub(crate) kept: &'a [String],
+    /// What a merge may still need.
+    pub(crate) spared: Spared,
 }
 
 impl Retention<'_> {
@@ -31,6 +35,9 @@ impl Retention<'_> {
         let mut covered = BTreeSet::new();
         let mut result = Ok(());
         for &generation in self.catalog.generations()?.range(oldest..=current).rev() {
+            if self.spared.whole.contains(&generation) {
+                continue;
+            }
             let mut covers_period = false;
             for name in self.catalog.streams(generation)? {
                 let stream = Stream::new(generation, &name);
@@ -39,8 +46,10 @@ impl Retention<'_> {
                 let kept = if is_needed { self.oldest_needed(&stream)? } else { Some(u64::MAX) };
                 covers_period |= name == METADATA && kept.is_some();
                 // A write-once store refuses until its own period ends. Other streams may be older.
-                let deleted = self.delete_before(&stream, kept.unwrap_or(0));
-                result = result.and(deleted);
+                if name != METADATA || !self.spared.bases.contains(&generation) {
+                    let deleted = self.delete_before(&stream, kept.unwrap_or(0));
+                    result = result.and(deleted);
+                }
                 covered.extend(kept.map(|_| name));
             }
             is_superseded |= covers_period;

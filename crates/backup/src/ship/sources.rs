@@ -10,6 +10,8 @@ use casemate_sdk::provider::{Connection, Source as Replicas};
 
 use super::follower::{Outcome, Source};
 use super::term::Term;
+use crate::histories::memory::Memory;
+use crate::histories::survey::Cursor;
 use crate::layout::{FILES, METADATA};
 use crate::object::{Needs, fingerprint};
 use crate::{Error, Result, Tip};
@@ -88,7 +90,7 @@ pub(super) struct MetadataSource(pub(super) Arc<Term>);
 
 impl MetadataSource {
     /// Fails if the cursor is not in this database's history.
-    pub(super) fn since(&self, cursor: &str) -> Result<Since> {
+    fn since(&self, cursor: &str) -> Result<Since> {
         let (settings, position) = (&self.0.settings, serde_json::from_str(cursor)?);
         let since = settings.runtime.block_on(settings.database.export_since(&position))?;
         match since {
@@ -120,6 +122,12 @@ impl MetadataSource {
 
     fn write(&self, mut export: Export, out: &mut dyn Write) -> Result<Outcome> {
         let needs = self.await_material()?;
+        let settings = &self.0.settings;
+        let memory =
+            settings.runtime.block_on(export.get::<Memory>(&settings.database, Memory::ID))?;
+        let ancestry = Some(memory.unwrap_or_default().ancestry);
+        let cursor =
+            serde_json::to_string(&Cursor { position: export.position().clone(), ancestry })?;
         let mut lines = Vec::new();
         while let Some(entries) = self.0.settings.runtime.block_on(export.next())? {
             lines.clear();
@@ -129,7 +137,7 @@ impl MetadataSource {
             }
             out.write_all(&lines)?;
         }
-        Ok(Outcome::Written { cursor: serde_json::to_string(export.position())?, needs })
+        Ok(Outcome::Written { cursor, needs })
     }
 }
 
@@ -153,7 +161,9 @@ impl Source for MetadataSource {
     }
 
     fn lineage(&self, _cursor: &str) -> Result<Option<String>> {
-        Ok(self.0.settings.runtime.block_on(self.0.settings.database.last_stored())?)
+        let stored =
+            self.0.settings.runtime.block_on(self.0.settings.database.stored_positions())?;
+        Ok(stored.first().map(serde_json::to_string).transpose()?)
     }
 
     fn shipped(&mut self, cursor: &str) -> Result<()> {

@@ -15,6 +15,7 @@ use super::presence::Schedule;
 use super::sources::{ClusterSource, FilesSource, MetadataSource};
 use super::{Settings, generation};
 use crate::catalog::Catalog;
+use crate::histories::Review;
 use crate::layout::{FILES, METADATA, Place, Stream};
 use crate::status::Published;
 use crate::{Error, Result, claim_new_generation};
@@ -138,20 +139,16 @@ impl Term {
         let database = &self.settings.database;
         generation::succeed(&self.writer)?;
         generation::check_not_retired(&self.writer)?;
-        crate::divergence::detect(&self.writer.catalog, database)?;
-        if let Some(generation) = generation::current(&self.writer, database)? {
-            let stream = Stream::new(generation, METADATA);
-            let follower = Follower::resume(&self.writer, stream, self.source(METADATA))?;
-            let _context = self.settings.runtime.enter();
-            match follower.cursor().map(|it| MetadataSource(Arc::clone(self)).since(it)) {
-                Some(Err(Error::Diverged(reason))) => {
-                    tracing::warn!(reason, "the backup continues in a new generation");
-                }
-                Some(Err(error)) => return Err(error),
-                _ => return Ok(generation),
-            }
+        let review = Review::new(&self.writer.catalog, database)?;
+        let mut own = generation::current(&self.writer, database)?;
+        if own.take_if(|it| !review.continues(*it)).is_some() {
+            let reason = "the store holds writes that the database lacks";
+            tracing::warn!(reason, "the backup continues in a new generation");
         }
-        generation::claim(&self.writer, database)
+        let tree = review.record(own, None)?;
+        let generation = own.map_or_else(|| generation::claim(&self.writer, database), Ok)?;
+        review.publish(&self.writer, &tree)?;
+        Ok(generation)
     }
 
     /// Runs a thread for each stream until the term ends. It does not wait for the store.

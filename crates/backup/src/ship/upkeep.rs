@@ -7,6 +7,7 @@ use super::retention::Retention;
 use super::term::{DAY_MILLIS, HOUR, TICK, Term, Timer, WATCH_INTERVAL};
 use super::{Settings, generation, read_back};
 use crate::Result;
+use crate::histories::Review;
 use crate::layout::Stream;
 use crate::status::ReadBack;
 
@@ -16,14 +17,17 @@ const READ_BACK_INTERVAL: Duration = Duration::from_secs(45 * 60);
 const READ_BACK_RETRY: Duration = Duration::from_secs(10);
 /// How long the first pass waits for streams that are slow to begin.
 const START_WAIT: Duration = Duration::from_secs(20);
+/// Between two comparisons with the store's histories, while no second writer is known.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Term {
     /// Watches for a second writer and for the operator's request of a new generation, and prunes.
     pub(super) fn watch(self: &Arc<Self>, generation: u64) {
         let (mut check, mut prune) = (Timer(None), Timer(None));
+        let mut review = Timer(Some(Instant::now()));
         while !self.has_ended() {
             if check.is_due(WATCH_INTERVAL) {
-                let checked = self.check_generation(generation);
+                let checked = self.check_generation(generation, &mut review);
                 let may_prune =
                     checked.is_ok() && self.settings.retention_days > 0 && self.board.is_verified();
                 self.board.set_error(checked.err().map(|error| error.to_string()));
@@ -40,9 +44,13 @@ impl Term {
         }
     }
 
-    fn check_generation(&self, generation: u64) -> Result<()> {
+    fn check_generation(&self, generation: u64, timer: &mut Timer) -> Result<()> {
         if generation::current(&self.writer, &self.settings.database)? == Some(generation) {
             self.board.set_second_writer(generation::second_writer(&self.writer, generation)?);
+            if timer.is_due(REVIEW_INTERVAL) || self.board.has_second_writer() {
+                let review = Review::new(&self.writer.catalog, &self.settings.database)?;
+                review.publish(&self.writer, &review.record(Some(generation), None)?)?;
+            }
         } else {
             self.end();
         }
@@ -50,14 +58,17 @@ impl Term {
     }
 
     fn prune(&self, generation: u64, now: i64) -> Result<()> {
-        let Settings { host, retention_days, .. } = &*self.settings;
-        let hosted = host.clusters()?;
+        let Settings { host, retention_days, database, .. } = &*self.settings;
+        let (hosted, cutoff) = (host.clusters()?, now - i64::from(*retention_days) * DAY_MILLIS);
+        let review = Review::new(&self.writer.catalog, database)?;
+        let Some(shipped) = review.survey.history(generation) else { return Ok(()) };
         let retention = Retention {
             catalog: &self.writer.catalog,
-            cutoff: now - i64::from(*retention_days) * DAY_MILLIS,
+            cutoff,
+            spared: review.read()?.0.spared(&shipped.ancestry, cutoff),
             deleted: &|chain| host.chain_deleted(chain),
             is_hosted: &|stream| hosted.iter().any(|it| it.id == stream),
-            kept: &host.kept_chains()?,
+            kept: &host.kept_chains(cutoff)?,
         };
         retention.prune(generation, !self.board.has_second_writer())
     }

@@ -19,7 +19,14 @@ fn prune(site: &Site, cutoff: i64, with_older: bool) -> Vec<String> {
     let deleted = RefCell::new(Vec::new());
     let note = |folder: &str| deleted.borrow_mut().push(folder.replace("000000000", ""));
     let (catalog, is_hosted) = (&site.writer.catalog, &|name: &str| name == CLUSTER);
-    let retention = Retention { catalog, cutoff, deleted: &note, is_hosted, kept: &[] };
+    let retention = Retention {
+        catalog,
+        cutoff,
+        deleted: &note,
+        is_hosted,
+        kept: &[],
+        spared: Default::default(),
+    };
     retention.prune(site.generation, with_older).unwrap();
     deleted.into_inner()
 }

@@ -30,6 +30,7 @@ pub(crate) fn record_of(tip: &Tip) -> AbandonedChain {
         writer: tip.writer.clone(),
         version: tip.lineage.clone().filter(|_| tip.stream == FILES),
         state: ChainState::Open,
+        given_up: None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod continuity;
 pub(crate) mod empty_database;
+pub(crate) mod histories;
 pub(crate) mod installation_files;
 pub(crate) mod recovery_key;
 pub(crate) mod shipping;

@@ -93,9 +93,12 @@ impl Host for InstallationHost {
         continuity::supersede(&self.installation, tip, state).map_err(Error::other)
     }
 
-    fn kept_chains(&self) -> casemate_backup::Result<Vec<String>> {
+    fn kept_chains(&self, cutoff: i64) -> casemate_backup::Result<Vec<String>> {
         let all = self.installation.abandoned_chains().map_err(Error::other)?.into_iter();
-        Ok(all.filter(|it| it.state != ChainState::Settled).map(|it| it.folder).collect())
+        Ok(all
+            .filter(|it| it.state != ChainState::Settled || it.given_up >= Some(cutoff))
+            .map(|it| it.folder)
+            .collect())
     }
 
     /// An older chain may be the only copy of material that a service cluster lacks, whatever the cause.

@@ -27,7 +27,7 @@ impl Configured<Action> {
         match self.action {
             Action::Status => {}
             Action::Suspend { reason } => installation.suspend_deletions(&reason)?,
-            Action::Resume => installation.resume_deletions(false)?,
+            Action::Resume => installation.resume_deletions()?,
         }
         print_state(installation)
     }

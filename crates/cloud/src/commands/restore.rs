@@ -2,16 +2,22 @@
 
 use std::path::Path;
 
+use casemate_control_plane::ChainState;
+use casemate_control_plane::copies::format_time;
+use casemate_database::Conflict;
 use casemate_recovery::Operation;
+use casemate_recovery::histories::Verdict;
 use casemate_recovery::restore::Scope;
+use serde_json::{Value, json};
 
 use super::arguments::Configured;
 use super::{deletions, outcome};
 use crate::backend::Backend;
+use crate::backup::histories;
 use crate::error::Result;
-use crate::progress::Progress;
+use crate::recovery::report::SUSPENDED;
 use crate::recovery::source::{Origin, Source};
-use crate::recovery::{keys, merge, restore};
+use crate::recovery::{discard, keys, merge, restore};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -24,7 +30,49 @@ pub(crate) enum Action {
     /// Bring back the records, key material and credentials that a rollback lost; front ends may run
     Merge(Merge),
     /// Give up the writes that were lost instead of merging them, and resume scheduled deletions
-    AcceptLoss,
+    AcceptLoss(AcceptLoss),
+    /// List the database's histories in the backup store, and what has become of each
+    Histories,
+    /// Undo `accept-loss`, so that the next merge brings those writes back
+    Reopen {
+        /// The number of a generation, or the folder of a cluster's chain
+        name: String,
+    },
+    /// List what merges could not decide, with both values
+    Conflicts {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Decide conflicts
+    Resolve(Resolve),
+}
+
+#[derive(clap::Args)]
+pub(crate) struct AcceptLoss {
+    /// Give up only this generation's history, and leave deletions as they are
+    #[arg(long, value_name = "NUMBER")]
+    generation: Option<u64>,
+    /// Do not ask on a terminal
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("value").required(true), group = clap::ArgGroup::new("which").required(true))]
+pub(crate) struct Resolve {
+    /// The conflicts, as `restore conflicts` lists them
+    #[arg(value_name = "ID", group = "which")]
+    ids: Vec<String>,
+    /// Every conflict
+    #[arg(long, group = "which")]
+    all: bool,
+    /// Leave the record as it is now
+    #[arg(long, group = "value")]
+    keep: bool,
+    /// Give the record the lost history's value
+    #[arg(long, group = "value")]
+    take_lost: bool,
 }
 
 #[derive(clap::Args)]
@@ -56,7 +104,16 @@ impl Configured<Action> {
             Action::Database(restore) => restore.run(config, Scope::KeepHsms),
             Action::Copy(restore) => restore.run(config, Scope::Copy),
             Action::Merge(merge) => merge.run(config),
-            Action::AcceptLoss => accept_loss(config),
+            Action::AcceptLoss(accept) => accept.run(config),
+            Action::Histories => list_histories(config),
+            Action::Reopen { name } => {
+                discard::reopen(&Backend::open(config)?, &name)?;
+                outcome::printer(config, Operation::Merge)
+                    .note("It is open. Bring its writes back with `casemate-cloud restore merge`.");
+                Ok(())
+            }
+            Action::Conflicts { json } => list_conflicts(config, json),
+            Action::Resolve(resolve) => resolve.run(config),
         }
     }
 }
@@ -83,11 +140,102 @@ impl Merge {
     }
 }
 
-fn accept_loss(config: &Path) -> Result<()> {
+impl AcceptLoss {
+    fn run(self, config: &Path) -> Result<()> {
+        let (backend, report) =
+            (Backend::open(config)?, outcome::printer(config, Operation::Merge));
+        discard::accept_loss(&backend, self.generation, self.yes, &report)?;
+        if self.generation.is_none() {
+            backend.installation.resume_deletions()?;
+            let found = keys::acknowledge(&backend, &report.progress)?;
+            let examined = found.iter().filter(|it| it.failure.is_none());
+            examined.flat_map(keys::differences).for_each(|line| report.add(line));
+        }
+        report.finish();
+        deletions::print_state(&backend.installation)
+    }
+}
+
+impl Resolve {
+    fn run(self, config: &Path) -> Result<()> {
+        let (backend, report) =
+            (Backend::open(config)?, outcome::printer(config, Operation::Merge));
+        let mut left = backend.runtime.block_on(backend.database.all::<Conflict>())?;
+        if let Some(id) = self.ids.iter().find(|id| left.iter().all(|it| it.id != **id)) {
+            return Err(format!(
+                "there is no conflict {id}: see `casemate-cloud restore conflicts`"
+            )
+            .into());
+        }
+        left.retain(|it| self.all || self.ids.contains(&it.id));
+        let (total, mut failures) = (left.len(), Vec::new());
+        // One decision can clear the way for another, so this repeats while any succeeds.
+        let mut before = usize::MAX;
+        while left.len() < before {
+            (before, failures) = (left.len(), Vec::new());
+            left.retain(|it| {
+                let resolved = merge::resolve(&backend, it, self.take_lost, &report);
+                resolved
+                    .map_err(|error| failures.push(format!("{} stays: {error}", it.id)))
+                    .is_err()
+            });
+        }
+        report.note(format!("Resolved {} of {total}.", total - left.len()));
+        if self.take_lost && total > left.len() {
+            report.note(SUSPENDED);
+        }
+        if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+    }
+}
+
+fn list_histories(config: &Path) -> Result<()> {
     let backend = Backend::open(config)?;
-    backend.installation.resume_deletions(true)?;
-    let found = keys::acknowledge(&backend, &Progress::start())?;
-    let examined = found.iter().filter(|it| it.failure.is_none());
-    examined.flat_map(keys::differences).for_each(|line| println!("{line}"));
-    deletions::print_state(&backend.installation)
+    backend.config.backup.as_ref().ok_or("there is no `[backup]` table")?;
+    for it in histories::list(&backend)? {
+        let (word, detail) = match it.verdict {
+            Verdict::Contained => ("contained", String::new()),
+            Verdict::Open(_) => ("open", String::new()),
+            Verdict::PartOf(other) => ("open", format!("; generation {other} includes it")),
+            Verdict::Discarded(time) => {
+                ("discarded", format!("; given up at {}", format_time(time)))
+            }
+            Verdict::Unexplained => ("unexplained", String::new()),
+        };
+        println!("{word} {it}{detail}");
+    }
+    for it in backend.installation.abandoned_chains()? {
+        let word = it
+            .given_up
+            .map(|_| "discarded")
+            .or_else(|| (it.state == ChainState::Open).then_some("open"));
+        word.inspect(|word| {
+            println!("{word} chain {}, written up to {}", it.folder, format_time(it.time))
+        });
+    }
+    Ok(())
+}
+
+fn list_conflicts(config: &Path, as_json: bool) -> Result<()> {
+    let Backend { database, runtime, .. } = &Backend::open(config)?;
+    let mut conflicts = runtime.block_on(database.all::<Conflict>())?;
+    conflicts.sort_by_key(|it| (it.account.clone(), it.table.clone(), it.record.clone()));
+    if as_json {
+        let entry = |it: &Conflict| {
+            let (Conflict { id, account, table, record, reason, .. }, [kept, lost]) =
+                (it, it.values().unwrap_or_default());
+            json!({
+                "id": id, "account": account, "table": table, "record": record, "reason": reason,
+                "kept": kept, "lost": lost,
+            })
+        };
+        println!("{:#}", Value::from_iter(conflicts.iter().map(entry)));
+        return Ok(());
+    }
+    let report = outcome::printer(config, Operation::Plan);
+    conflicts.iter().for_each(|it| merge::show_conflict(&report, it));
+    report.note(match conflicts.is_empty() {
+true => "There are no conflicts.",
+false => "Decide each with its account's owner, and run `casemate-cloud restore resolve ID --keep`, or the same with --take-lost.",
+});
+    Ok(())
 }

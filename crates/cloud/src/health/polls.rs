@@ -10,6 +10,7 @@ use casemate_aws_wire::now_millis;
 use casemate_control_plane::Failure;
 use casemate_control_plane::model::Cluster;
 use casemate_control_plane::sealed_credentials::sealing;
+use casemate_database::Conflict;
 use casemate_events::DiskSpace;
 use casemate_health::evidence::{self, Evidence};
 use casemate_health::observation::{
@@ -26,6 +27,7 @@ use crate::backend::Backend;
 use crate::config::DriverKind;
 use crate::error::Result;
 use crate::events::Events;
+use crate::scratch_directories::left_by_merges;
 
 const RECONCILER_LEASE: &str = "reconciler";
 const ROLES_NAMED_MAX: usize = 5;
@@ -150,6 +152,24 @@ fn reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
             (deletions.clock_alarm, deletions.suspended);
         (state.lost_writes, state.abandoned) = (deletions.lost_writes, deletions.abandoned);
         state.were_concurrent = deletions.were_concurrent;
+    });
+    merges(monitor, sources)
+}
+
+fn merges(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let Sources { database, runtime, .. } = sources;
+    let conflicts = runtime.block_on(database.count::<Conflict>(""))?;
+    let first = runtime.block_on(database.scan::<Conflict>("", 10))?;
+    let mut accounts = Vec::from_iter(first.into_iter().map(|it| it.account));
+    accounts.sort();
+    accounts.dedup();
+    let unexplained = runtime.block_on(casemate_backup::unexplained_generations(database))?;
+    let leftovers = left_by_merges(&sources.state_directory);
+    monitor.update(|seen| {
+        let state = seen.reconciler.get_or_insert_default();
+        (state.conflicts, state.conflict_accounts) = (conflicts, accounts);
+        state.unexplained_generations = unexplained;
+        state.merge_leftovers = leftovers.iter().map(|it| it.display().to_string()).collect();
     });
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The I/O of restores, merges and rotations. `casemate-recovery` has their decisions.
 
 mod credentials;
+pub(crate) mod discard;
 pub(crate) mod drill;
 pub(crate) mod extract;
 pub(crate) mod hand_over;

@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 use super::report::{Report, SUSPENDED};
 use super::rotation::catch_up;
 use super::source::{Downloaded, Source};
-use super::{hand_over, keys};
+use super::{discard, hand_over, keys};
 use crate::backend::Backend;
 use crate::backup::installation_files::{self, Locations};
 use crate::backup::stored_copies::StoredCopies;
@@ -83,6 +83,9 @@ impl Request<'_> {
         backend.runtime.block_on(import.finish(&plan.position))?;
         remove(&downloads);
         crate::health::drills::record_restore(&backend, source.keys());
+        if let Err(error) = discard::after_restore(&backend, &plan, source.selection(), report) {
+            report.note(format!("The store's other histories were not examined: {error}."));
+        }
         self.advise(&backend)?;
         caught_up.warning.inspect(|warning| report.add(Fact::Retired(warning)));
         waiting

@@ -1,6 +1,6 @@
 //! A scratch installation on the loopback network, which ends with its command.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,8 @@ use crate::backend::Backend;
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
+use crate::scratch_directories::CONFIG;
 use crate::service_user::with_operators_files;
-
-/// Also marks the directory, so that `backup remove-drill` deletes no other.
-const CONFIG: &str = "drill.toml";
 
 pub(super) struct Settings<'a> {
     /// The path of the directory, without its random end.
@@ -54,6 +52,9 @@ impl Scratch {
         with_operators_files(|| {
             DirBuilder::new().mode(0o700).create(&directory).context(directory.display())
         })?;
+        // It shows that the command still runs.
+        let lock = File::open(&directory)?;
+        lock.lock()?;
         fs::create_dir_all(directory.join(settings.state))?;
         let text = format!("listen = \"127.0.0.1:0\"\n[hsms]\n{hsms}");
         files::write(&directory.join(CONFIG), files::PRIVATE, &text)?;

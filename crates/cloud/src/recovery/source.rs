@@ -160,7 +160,9 @@ impl Source {
     fn explain(&self, error: RestoreError) -> Error {
         let advice = match &error {
             RestoreError::Empty if self.at.is_some() => " from that time".into(),
-            RestoreError::Contested { .. } => ": choose one with --generation".into(),
+            RestoreError::Contested { .. } | RestoreError::Unrelated(..) => {
+                ": choose one with --generation".into()
+            }
             RestoreError::Foreign(_) => {
                 ": after a rotation of the credentials, pass the recovery key that it \
                 wrote, unless the store has no backup from since then"

@@ -29,6 +29,9 @@ pub struct AbandonedChain {
     pub version: Option<String>,
     /// What the operator has done about it.
     pub state: ChainState,
+    /// When the operator gave it up. Retention spares it for a full period from then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub given_up: Option<i64>,
 }
 
 /// What has become of an abandoned chain.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Installation;
-use super::abandoned::{AbandonedChain, ChainState};
+use super::abandoned::AbandonedChain;
 use super::service_access::FIRST_SERVICE_CLUSTER;
 use crate::clock::{Clocks, Mark, Verdict};
 use crate::site::error::{Result, invalid};
@@ -146,10 +146,9 @@ impl Installation {
     }
 
     /// Ends a suspension, and accepts a jump of the clocks. It fails while they disagree, and if
-    /// anything has lost writes, unless `accept_loss` gives those up.
-    pub fn resume_deletions(&self, accept_loss: bool) -> Result<()> {
-        let lost = self.lost_writes()?;
-        if lost.is_some() && !accept_loss {
+    /// anything has lost writes.
+    pub fn resume_deletions(&self) -> Result<()> {
+        if self.lost_writes()?.is_some() {
             return Err(invalid(
                 "the database has lost writes, which can include cancelled deletions: run \
                  `casemate-cloud restore merge` first, or give them up with `casemate-cloud restore \
@@ -157,7 +156,7 @@ impl Installation {
             ));
         }
         let abandoned = self.open_chains()?;
-        if let Some(AbandonedChain { stream, .. }) = abandoned.first().filter(|_| !accept_loss) {
+        if let Some(AbandonedChain { stream, .. }) = abandoned.first() {
             return Err(invalid(format!(
                 "{stream} has lost writes that only the backup store has: run `casemate-cloud \
                  restore merge` first, or give them up with `casemate-cloud restore \
@@ -173,10 +172,6 @@ impl Installation {
             Err(_) => {}
         }
         *watch = ClockWatch::default();
-        if let Some(lost) = lost {
-            self.site.run(self.site.database.settle_lost_writes(&lost))?;
-        }
-        abandoned.iter().try_for_each(|it| self.settle_chain(it, ChainState::Settled))?;
         self.site.resume_deletions()
     }
 

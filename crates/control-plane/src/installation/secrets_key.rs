@@ -4,7 +4,7 @@
 //! the key that the cluster is set up with, has neither marker nor generation.
 
 use casemate_crypto::Secret;
-use casemate_database::{Migration, Record, Schema, SecretCipher};
+use casemate_database::{Merge, Migration, Record, Schema, SecretCipher};
 use casemate_sdk::{AttributeType, Attributes, KeySpec, Mechanism, ObjectClass, SecretKey};
 use serde::{Deserialize, Serialize};
 
@@ -103,6 +103,19 @@ impl Installation {
     pub fn use_secrets_key(&self, generation: u32) -> Result<()> {
         find(&*self.session()?, generation)?;
         self.site.run(self.site.database.put(&KeyInUse { generation }))
+    }
+
+    /// Goes on with the newest key of any history. Returns whether one has ever been replaced, so
+    /// that the merged records may have secrets under another.
+    pub fn take_secrets_key(&self, merges: &[Merge]) -> Result<bool> {
+        for merge in merges {
+            if let Some([_, Some(KeyInUse { generation }), _]) = merge.versions()?.pop()
+                && generation > self.secrets_generation()?
+            {
+                self.use_secrets_key(generation)?;
+            }
+        }
+        Ok(self.secrets_generation()? > 0)
     }
 
     fn encrypt_secret(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>> {

@@ -10,10 +10,10 @@ use ipnet::Ipv4Net;
 pub const PROVIDER_POOL: &str = "provider";
 
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Allocation {
-    pool: String,
-    owner: String,
-    address: Ipv4Addr,
+pub(crate) struct Allocation {
+    pub(crate) pool: String,
+    pub(crate) owner: String,
+    pub(crate) address: Ipv4Addr,
 }
 
 impl Record for Allocation {

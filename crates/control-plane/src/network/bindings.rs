@@ -6,7 +6,7 @@ use ipnet::Ipv4Net;
 
 use super::{NetworkInterface, Subnet, release_address, reserve_address};
 
-const GATEWAY: &str = "gateway";
+pub(crate) const GATEWAY: &str = "gateway";
 
 /// The subnets of all accounts that have a link.
 pub async fn bound_subnets(database: &Database) -> Result<Vec<Subnet>> {
@@ -15,7 +15,7 @@ pub async fn bound_subnets(database: &Database) -> Result<Vec<Subnet>> {
 }
 
 /// Why `subnet` cannot get `link`, or cannot do without one. `all` are the subnets of every account.
-fn objection(
+pub(crate) fn objection(
     subnet: &Subnet,
     link: Option<&Link>,
     all: &[Subnet],

@@ -12,15 +12,18 @@ use std::net::Ipv4Addr;
 use casemate_database::{Result, Transaction};
 use ipnet::Ipv4Net;
 
+pub(crate) use self::addresses::{
+    Allocation, addresses_of, allocations, lock_allocations, reserve_address,
+    reserve_for_unknown_daemons,
+};
 pub use self::addresses::{
     PROVIDER_POOL, allocate_address, claim_address, release_address, usable_addresses,
 };
-pub(crate) use self::addresses::{
-    addresses_of, allocations, lock_allocations, reserve_address, reserve_for_unknown_daemons,
-};
 pub(crate) use self::addressing::Addressing;
 pub use self::bindings::bound_subnets;
-pub(crate) use self::bindings::{bind_subnet, release_gateway};
+pub(crate) use self::bindings::{
+    GATEWAY, bind_subnet, objection as binding_objection, release_gateway,
+};
 pub use self::records::{Cidr, NetworkInterface, Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc};
 pub(crate) use self::sources::{admitted_sources, range_of};
 use crate::model::{Cluster, regional_scope};

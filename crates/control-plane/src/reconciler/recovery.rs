@@ -79,7 +79,7 @@ impl Installation {
     /// Starts the service clusters' stopped HSMs, unless a front end is there to do that.
     pub fn wake_service_clusters(&self, progress: &dyn Fn(&str)) -> Result<()> {
         for name in self.service_clusters()? {
-            if self.view_of(&name).is_ok_and(|view| view.health.has_majority) {
+            if self.answers(&name) {
                 continue;
             }
             progress(&format!("Waiting for the HSMs of {name}"));
@@ -90,6 +90,11 @@ impl Installation {
             }
         }
         Ok(())
+    }
+
+    /// Whether a majority of the cluster's HSMs answers now.
+    pub fn answers(&self, name: &str) -> bool {
+        self.view_of(name).is_ok_and(|view| view.health.has_majority)
     }
 
     fn cluster_of_backup(&self, path: &Path) -> Result<String> {

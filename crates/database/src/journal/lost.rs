@@ -15,7 +15,6 @@ pub(crate) const TABLE: &str = "lost_writes";
 pub(crate) const SCHEMA: Schema =
     Schema { component: "lost-writes", migrations: &[Migration::Tables(&[TABLE])] };
 
-const LEDGER_ID: &str = "ledger";
 const REVISIONS_PER_READ: usize = 100;
 
 /// What is known of a loss. Times are the database's, in Unix milliseconds.
@@ -32,7 +31,7 @@ pub struct LostWrites {
 pub struct Branch {
     /// The last shipment that the database knew of, which both histories share.
     pub base: Option<Position>,
-    /// The newest generation of the store at that time.
+    /// The generation of the store that holds it.
     pub generation: u64,
     /// The end of that generation.
     pub head: Position,
@@ -44,19 +43,36 @@ pub struct Branch {
     pub is_concurrent: bool,
 }
 
+/// The records, by table and id, that were written after the last shared backup but before a fork.
+#[derive(Default)]
+pub struct Fork {
+    /// Those that the database has not written since, so that each is its own base.
+    pub(crate) shared: BTreeSet<(String, String)>,
+    /// Those whose state at the fork is unknown.
+    pub(crate) doubtful: BTreeSet<(String, String)>,
+}
+
+impl Fork {
+    /// Keeps the records that the first lost backup has too, as it has every write before the fork.
+    pub fn confirm(&mut self, shipped: &BTreeSet<(String, String)>) {
+        (self.shared, self.doubtful) = (&self.shared & shipped, &self.doubtful & shipped);
+    }
+}
+
 /// A record, so that a restore before the merge does not forget the loss.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Ledger {
-    open: LostWrites,
+pub struct Ledger {
+    /// What awaits a merge. With a store, each comparison with it renews the branches.
+    pub open: LostWrites,
     /// What the operator has settled, so that a second witness of it raises no new alarm.
-    settled: LostWrites,
+    pub settled: LostWrites,
 }
 
 impl Record for Ledger {
     const TABLE: &'static str = TABLE;
 
     fn id(&self) -> String {
-        LEDGER_ID.into()
+        Self::ID.into()
     }
 
     fn scope(&self) -> String {
@@ -73,14 +89,8 @@ impl LostWrites {
 }
 
 impl Ledger {
-    fn add_branch(&mut self, branch: Branch) {
-        if self.settled.branches.iter().chain(&self.open.branches).all(|it| it.head != branch.head)
-        {
-            // A branch includes the generations between its base and its head.
-            self.open.branches.retain(|it| it.base != branch.base);
-            self.open.branches.push(branch);
-        }
-    }
+    /// The id of the only one.
+    pub const ID: &str = "ledger";
 
     fn add_seen(&mut self, time: i64) {
         if Some(time) > self.settled.until() {
@@ -88,7 +98,8 @@ impl Ledger {
         }
     }
 
-    fn settle(&mut self, handled: &LostWrites) {
+    /// Closes what was handled. A loss that was noticed since stays open.
+    pub fn settle(&mut self, handled: &LostWrites) {
         self.open.branches.retain(|it| !handled.branches.contains(it));
         self.open.seen_until.take_if(|time| Some(*time) <= handled.until());
         self.settled = handled.clone();
@@ -98,7 +109,7 @@ impl Ledger {
 impl Database {
     async fn change_ledger(&self, change: impl FnOnce(&mut Ledger)) -> Result<()> {
         let mut transaction = self.begin_for(TABLE).await?;
-        let before: Ledger = transaction.get(LEDGER_ID).await?.unwrap_or_default();
+        let before: Ledger = transaction.get(Ledger::ID).await?.unwrap_or_default();
         let mut ledger = before.clone();
         change(&mut ledger);
         if ledger != before {
@@ -109,7 +120,7 @@ impl Database {
 
     /// The loss that the operator has yet to settle.
     pub async fn lost_writes(&self) -> Result<Option<LostWrites>> {
-        let open = self.get::<Ledger>(LEDGER_ID).await?.unwrap_or_default().open;
+        let open = self.get::<Ledger>(Ledger::ID).await?.unwrap_or_default().open;
         Ok(open.until().map(|_| open))
     }
 
@@ -129,48 +140,17 @@ impl Database {
         Ok(properties::get(connection, Property::Incarnation).await?.unwrap_or_default())
     }
 
-    /// The [`Position`], as JSON, of its last shipment, or else its restore point.
-    pub async fn last_stored(&self) -> Result<Option<String>> {
+    /// Whether the journal proves that the database has every write of that export.
+    pub async fn retains(&self, position: &Position) -> Result<bool> {
+        Ok(position.standing(&mut self.shared.pool.acquire().await?).await? == Standing::Retained)
+    }
+
+    /// The positions of its last shipment and of its restore point, as far as it has them.
+    pub async fn stored_positions(&self) -> Result<Vec<Position>> {
         let connection = &mut self.shared.pool.acquire().await?;
-        let shipped = properties::get(connection, Property::Shipped).await?;
-        Ok(shipped.or(properties::get(connection, Property::Origin).await?))
-    }
-
-    /// The branch that ends at `head`, the newest export in a backup store, if the database lacks it.
-    /// In its own store, a restore that has shipped nothing yet has left that history on purpose.
-    pub async fn branch_to(
-        &self,
-        (generation, head, writer): (u64, Position, Option<String>),
-        is_own_store: bool,
-    ) -> Result<Option<Branch>> {
-        let (shipped, origin) = {
-            let connection = &mut self.shared.pool.acquire().await?;
-            (shipped(connection).await?, properties::get(connection, Property::Origin).await?)
-        };
-        let origin: Option<Position> = origin.map(|it| serde_json::from_str(&it)).transpose()?;
-        let is_other = head.incarnation != self.incarnation().await?;
-        let base = match origin.filter(|_| is_other) {
-            Some(_) if is_own_store && shipped.is_none() => return Ok(None),
-            Some(origin) if head.precedes(&origin) => return Ok(None),
-            Some(origin) if !is_own_store || origin.incarnation == head.incarnation => Some(origin),
-            _ => shipped,
-        };
-        let age = u128::try_from(self.now().await? - head.time).unwrap_or(u128::MAX);
-        let is_concurrent = self.continuous_for().is_some_and(|it| it.as_millis() > age);
-        let is_lost = self.lacks(&head).await?;
-        Ok(is_lost.then_some(Branch { base, generation, head, writer, is_concurrent }))
-    }
-
-    /// Records a loss, unless it is known.
-    pub async fn record_branch(&self, branch: Branch) -> Result<()> {
-        self.change_ledger(|ledger| ledger.add_branch(branch)).await
-    }
-
-    /// What [`Self::lost_writes`] would hold after [`Self::record_branch`].
-    pub async fn lost_writes_with(&self, branch: Option<Branch>) -> Result<LostWrites> {
-        let mut ledger = self.get::<Ledger>(LEDGER_ID).await?.unwrap_or_default();
-        branch.into_iter().for_each(|branch| ledger.add_branch(branch));
-        Ok(ledger.open)
+        let origin = properties::get(connection, Property::Origin).await?;
+        let origin = origin.map(|it| serde_json::from_str(&it)).transpose()?;
+        Ok(shipped(connection).await?.into_iter().chain(origin).collect())
     }
 
     /// Stores the loss that the feed has noticed, if any.
@@ -181,32 +161,41 @@ impl Database {
         Ok(())
     }
 
-    /// The tables and ids of the records that were written since the database left the history of
-    /// `first_lost`. `None` if the journal no longer reaches back that far.
-    pub(crate) async fn written_since_fork(
-        &self,
-        first_lost: &Position,
-    ) -> Result<Option<BTreeSet<(String, String)>>> {
-        let mut before = self.journal_head().await?.saturating_add(1);
-        let mut written = BTreeSet::new();
-        let select = "SELECT revision, records FROM changes WHERE revision < $1 \
-                      ORDER BY revision DESC LIMIT $2";
-        loop {
-            let page = Statement::new(select).integer(before).integer(REVISIONS_PER_READ);
+    /// What the journal shows about a fork between two consecutive backups, of which the database
+    /// has only `base`. It is empty if the journal does not reach back that far.
+    pub async fn fork(&self, base: &Position, first_lost: &Position) -> Result<Fork> {
+        let (mut fork, mut revision, mut has_forked) = (Fork::default(), base.number, false);
+        let head = self.journal_head().await?;
+        let select =
+            "SELECT revision, records FROM changes WHERE revision > $1 ORDER BY revision LIMIT $2";
+        while revision < head && self.retains(base).await? {
+            let page = Statement::new(select).integer(revision).integer(REVISIONS_PER_READ);
             let rows = self.read(page).await?;
             if rows.is_empty() {
-                return Ok(None);
+                break;
             }
             for row in rows {
-                before = row.integer(0)?.unsigned_abs();
+                revision = row.integer(0)?.unsigned_abs();
                 let changes = decode(row.text(1)?)?;
                 let time = changes.first().and_then(Change::stamped_time);
-                if time.is_some_and(|time| first_lost.may_follow(before, time)) {
-                    return Ok(Some(written));
+                let names = changes
+                    .into_iter()
+                    .filter(|it| !it.table.is_empty())
+                    .map(|it| (it.table, it.id));
+                if !has_forked && time.is_some_and(|it| first_lost.may_follow(revision, it)) {
+                    fork.shared.extend(names);
+                    continue;
                 }
-                written.extend(changes.into_iter().map(|it| (it.table, it.id)));
+                for name in names {
+                    // The first revision after the fork seals the last writes before it.
+                    if fork.shared.remove(&name) || !has_forked {
+                        fork.doubtful.insert(name);
+                    }
+                }
+                has_forked = true;
             }
         }
+        Ok(if revision < head { Fork::default() } else { fork })
     }
 }
 
@@ -225,11 +214,10 @@ mod tests {
     #[test]
     fn a_settled_loss_is_not_raised_again_but_a_later_one_is() {
         let mut ledger = Ledger::default();
-        ledger.add_branch(branch(10, 20));
+        ledger.open.branches.push(branch(10, 20));
         let handled = ledger.open.clone();
         ledger.add_seen(19);
         ledger.settle(&handled);
-        ledger.add_branch(branch(10, 20));
         ledger.add_seen(20);
         assert_eq!(ledger.open.until(), None);
         ledger.add_seen(21);
@@ -239,11 +227,9 @@ mod tests {
     #[test]
     fn a_loss_during_a_merge_stays_open() {
         let mut ledger = Ledger::default();
-        ledger.add_branch(branch(10, 15));
-        ledger.add_branch(branch(10, 20));
+        ledger.open.branches.push(branch(10, 20));
         let handled = ledger.open.clone();
-        assert_eq!(handled.branches, [branch(10, 20)]);
-        ledger.add_branch(branch(30, 40));
+        ledger.open.branches.push(branch(30, 40));
         ledger.add_seen(41);
         ledger.settle(&handled);
         assert_eq!(

@@ -6,7 +6,7 @@ use super::{Entry, is_own, record_tables};
 use crate::engine::{Connection, Purpose, Row, Statement};
 use crate::journal::position::{Position, Standing};
 use crate::journal::{self, BLOBS};
-use crate::records::{BATCH_ROWS, placeholders};
+use crate::records::{BATCH_ROWS, Record, Selection, placeholders, select};
 use crate::{Database, Result};
 
 const REVISIONS_PER_STEP: u64 = 100;
@@ -94,6 +94,12 @@ impl Export {
     #[must_use]
     pub fn position(&self) -> &Position {
         &self.position
+    }
+
+    /// One record of the snapshot, verified by the database that it is taken from.
+    pub async fn get<R: Record>(&mut self, database: &Database, id: &str) -> Result<Option<R>> {
+        let rows = select(&mut self.snapshot, R::TABLE, Selection::Id(id)).await?;
+        Ok(database.decode(&rows)?.pop())
     }
 
     /// Up to 200 records or one part of a blob, or `None` at the end. After a call that failed or

@@ -4,6 +4,7 @@
 
 pub(crate) mod batches;
 mod changes;
+mod own_changes;
 mod quota;
 mod search;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use casemate_database::{Database, Record as _};
 
 use self::batches::Packed;
 pub(crate) use self::changes::ChangeBatch;
+pub use self::own_changes::visit_own_changes;
 pub use self::search::{Page, Position, Query, head, source_member};
 use crate::Kind;
 use crate::log::{EventSettings, ExpiryClock, clear_for_reuse};

@@ -47,6 +47,22 @@ section! {
         explains: &[&["material_missing", "drill_missing", "drill_failed"]],
         choices: &[MERGE, ACCEPT_LOSS],
     } example { "reconciler": { "abandoned": [{ "stream": "service-1", "folder": "f", "time": 0, "state": "open" }] } }
+    MERGE_CONFLICTS("merge_conflicts", Critical, Ticket("MergeIncomplete", "0s")) {
+        summary: "A merge has left conflicts: {some} undecided.",
+        action: "Revoked access may be allowed. List them with `casemate-cloud restore conflicts`, \
+            and decide each with its account's owner.",
+        denies: &[(Safe, No, "a merge has left conflicts")],
+        remedy: &[Run("restore conflicts")],
+    } example { "reconciler": { "conflicts": 1, "conflict_accounts": ["111122223333"] } }
+    MERGE_LEFTOVER("merge_leftover", Critical, Ticket("MergeIncomplete", "0s")) {
+        summary: "A killed merge has left a temporary HSM, which may hold every key.",
+        action: "Remove it, and repeat the merge.",
+    } example { "reconciler": { "merge_leftovers": ["/var/lib/casemate-cloud/merge-0"] } }
+    HISTORY_UNEXPLAINED("history_unexplained", Warning, Ticket("MergeIncomplete", "1h")) {
+        summary: "The database may lack writes of the store's generation {of an earlier release}.",
+        action: "Retention keeps it. If you have merged or discarded it before the upgrade, give it \
+            up. Otherwise reopen it, and see `casemate-cloud restore merge --dry-run`.",
+    } example { "reconciler": { "unexplained_generations": [1] } }
     RESTORED_WITH_LOSSES("restored_with_losses", Critical, Ticket("ClusterRestored", "0s")) {
         summary: "{A cluster} was restored from a copy of {a time before its last writes}.",
         action: REVIEW,
@@ -77,6 +93,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
     }
     if let Some(state) = &seen.reconciler {
         histories(seen, state, found);
+        merges(state, found);
     }
     for recovered in seen.recoveries.iter().filter(|it| it.needs_review) {
         let losses = Some(recovered.losses.join("; ")).filter(|it| !it.is_empty());
@@ -102,6 +119,22 @@ fn histories(seen: &Observation, state: &Reconciler, found: &mut Findings) {
             let finding = found.add(&CLUSTER_LOST_WRITES, &[stream]).about_cluster(stream);
             describe_loss(seen, state, &cause, finding);
         }
+    }
+}
+
+fn merges(state: &Reconciler, found: &mut Findings) {
+    if state.conflicts > 0 {
+        let cause = format!("their accounts include {}", state.conflict_accounts.join(", "));
+        found.add(&MERGE_CONFLICTS, &[&state.conflicts]).because(Some(cause));
+    }
+    for directory in &state.merge_leftovers {
+        let removal = Remedy::from(Run("backup remove-drill")).with([directory.as_str()]);
+        found.add(&MERGE_LEFTOVER, &[]).because(Some(directory)).then(removal);
+    }
+    for generation in state.unexplained_generations.iter().map(u64::to_string) {
+        let choices = [Run("restore accept-loss --generation"), Run("restore reopen")];
+        found.add(&HISTORY_UNEXPLAINED, &[&generation]).choices =
+            choices.map(|it| Remedy::from(it).with([generation.as_str()])).into();
     }
 }
 

@@ -26,11 +26,11 @@ async fn has_signed(iam: &Iam, key: &AccessKey, (signature, request, body): Sign
 
 /// All members are empty for a key that is not known.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct KeyOwner {
+pub(crate) struct KeyOwner {
     access_key_id: String,
     pub(super) account: String,
     /// The unique id of a user or role, or the account id.
-    principal_id: String,
+    pub(crate) principal_id: String,
     /// When the key was deleted, in Unix milliseconds.
     deleted: Option<i64>,
 }

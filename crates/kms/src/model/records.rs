@@ -103,7 +103,7 @@ pub(crate) struct LastUse {
 }
 record!(LastUse, "kms_last_uses", |it| id: it.key.clone());
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Alias {
     pub(crate) name: String,
     pub(crate) account: String,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use casemate_backup::{Archive, Tip};
+use casemate_backup::{Archive, FILES, Tip};
 use casemate_control_plane::ChainState;
 use casemate_control_plane::copies::{CopySource, format_time};
 use casemate_iam::Activity;
@@ -54,19 +54,38 @@ impl Copies<'_> {
         }
         let judged = tips.into_iter().map(|tip| {
             let mut known = records.iter().filter(|it| it.folder == tip.folder());
-            // The record of an earlier chain's abandonment may be among the database's lost writes.
-            let may_be_lost = (seen.insert(tip.generation) || self.is_own_store)
-                && self.generations.contains(&tip.generation);
+            let (is_newest, is_last) =
+                (seen.is_empty() && self.is_own_store, seen.insert(tip.generation));
+            let is_lost = self.generations.contains(&tip.generation);
             let standing = if known.clone().any(|it| it.state == ChainState::Open) {
                 Standing::Abandoned
-            } else if may_be_lost && known.all(|it| it.time < tip.time) {
-                Standing::EndsLostHistory { is_own_store: self.is_own_store }
+            } else if known.any(|it| it.time >= tip.time && (it.given_up.is_none() || !is_lost)) {
+                Standing::Other
+            } else if is_lost && is_last {
+                Standing::EndsLostHistory { is_newest }
+            } else if is_newest || is_lost && self.is_own_store {
+                Standing::Unexamined
             } else {
                 Standing::Other
             };
             (tip, standing)
         });
         Ok(judged.filter(|(tip, _)| !tip.cursor.is_empty()).collect())
+    }
+
+    /// Fails unless the recovery keys open the chains that are known to have lost writes.
+    pub(super) fn check_keys(&self) -> Result<()> {
+        let Some(archive) = self.archive.as_ref().filter(|_| self.is_own_store) else {
+            return Ok(());
+        };
+        for chain in self.backend.installation.open_chains()?.iter().filter(|it| it.stream != FILES)
+        {
+            let tips = archive.tips(&chain.stream, usize::MAX)?;
+            tips.iter()
+                .filter(|it| it.folder() == chain.folder)
+                .try_for_each(|it| archive.check_key(it.generation))?;
+        }
+        Ok(())
     }
 
     fn treatment(
@@ -170,7 +189,7 @@ impl Copies<'_> {
     pub(super) fn offer_to_customers(&mut self) -> Result<()> {
         let open = self.backend.installation.open_chains()?.into_iter();
         let mut clusters: BTreeSet<_> = open.map(|it| it.stream).collect();
-        if let Some(archive) = self.archive.as_ref().filter(|_| !self.generations.is_empty()) {
+        if let Some(archive) = &self.archive {
             clusters.extend(archive.clusters()?);
         }
         for cluster in clusters.iter().filter(|it| it.starts_with("cluster-")) {

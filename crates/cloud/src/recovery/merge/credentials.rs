@@ -1,6 +1,6 @@
 //! Brings a credentials file that is missing or older than the store's up to date.
 
-use casemate_backup::{Archive, FILES};
+use casemate_backup::{Archive, FILES, Files};
 use casemate_control_plane::{Installation, sealed_credentials};
 use casemate_sdk::admin::backup::RecoveryKey;
 
@@ -14,15 +14,13 @@ use crate::service_user::with_operators_files;
 /// Older chains of the files are not searched for a rotation.
 const CHAINS_MAX: usize = 64;
 
-/// Returns whether the file was behind. It takes only credentials whose recovery key the operator has
+/// The files, if the store has later credentials. It takes only credentials whose recovery key the operator has
 /// passed, so that no later backup depends on a key that is lost.
-pub(super) fn catch_up(
+pub(super) fn find_later(
     config: &Config,
     archive: &mut Archive,
     keys: &[RecoveryKey],
-    is_dry_run: bool,
-    report: &Report,
-) -> Result<bool> {
+) -> Result<Option<Files>> {
     let (locations, path) = (Locations::of(config), config.hsms.credentials_file());
     let is_present = Installation::exists(&config.hsms) && path.metadata()?.len() > 0;
     let (mut own, mut is_behind) = (is_present.then(|| locations.read()).transpose()?, false);
@@ -56,19 +54,20 @@ pub(super) fn catch_up(
     }
     let own =
         own.ok_or("there are no credentials, and the store has none for this recovery key")?;
-    let Some(content) = own.0.get(CREDENTIALS).filter(|_| is_behind) else { return Ok(false) };
-    if is_dry_run {
-        report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
-        return Ok(true);
-    }
+    Ok(is_behind.then_some(own))
+}
+
+pub(super) fn write(config: &Config, files: &Files, report: &Report) -> Result<()> {
+    let (locations, path) = (Locations::of(config), config.hsms.credentials_file());
+    let content = files.0.get(CREDENTIALS).ok_or("the backup has no credentials")?;
     with_operators_files(|| Ok(sealed_credentials::write(&path, content)?)).context(
         "the store has later credentials, which `casemate-cloud backup extract-credentials \
          extracted` writes into the directory of that name",
     )?;
-    with_operators_files(|| locations.write(&own))?;
+    with_operators_files(|| locations.write(files))?;
     report.note(format!(
         "Took the store's credentials. Give {} to every front end, and restart it.",
         path.display()
     ));
-    Ok(true)
+    Ok(())
 }

@@ -2,6 +2,7 @@
 //! have lost, in that order, so that nothing returns before what it depends on.
 
 mod clusters;
+mod conflicts;
 mod credentials;
 mod records;
 
@@ -10,23 +11,31 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use casemate_backup::{Archive, FILES};
+use casemate_database::{Conflict, Database};
 use casemate_kms::{Inventory, InventoryEntry, LostMaterial, Remark};
 use casemate_recovery::{Excuse, Fact};
 use ipnet::Ipv4Net;
 use tokio::runtime::Runtime;
 
 use self::clusters::Copies;
-use self::records::History;
+pub(crate) use self::conflicts::resolve;
+use self::records::Records;
+pub(crate) use self::records::show_conflict;
 use super::keys;
 use super::report::{Report, SUSPENDED};
 use super::rotation::catch_up;
-use super::scratch::{Scratch, Settings};
+use super::scratch::{self, Scratch, Settings};
 use super::source::Source;
 use crate::backend::Backend;
-use crate::backup::continuity;
 use crate::backup::installation_files::Locations;
+use crate::backup::{continuity, histories};
 use crate::config::Config;
-use crate::error::Result;
+use crate::error::{Context as _, Result};
+use crate::scratch_directories::left_by_merges;
+
+const UNCHANGED: &str = "nothing was changed";
+const RETIRED: &str = "the lost writes reach back to before a rotation of the credentials: if you \
+    trust the records from then, add --catch-up";
 
 pub(crate) struct Request<'a> {
     pub(crate) config: &'a Path,
@@ -56,24 +65,40 @@ impl Request<'_> {
             program: config.hsms.program.as_deref(),
             credentials: Some(&config.hsms.credentials_file()),
         };
+        for directory in left_by_merges(&config.hsms.directory).iter().filter(|_| !self.is_dry_run)
+        {
+            scratch::remove(directory)?;
+            self.report
+                .note(format!("Removed {}, which a killed merge had left.", directory.display()));
+        }
         Scratch::with(&settings, |scratch| {
             let (source, store) = (self.source, config.backup.as_ref());
             let mut archive =
                 source.has_store(store).then(|| source.open(store, &runtime)).transpose()?;
-            if let Some(archive) = &mut archive
-                && credentials::catch_up(
-                    &config,
-                    archive,
-                    &source.keys()?,
-                    self.is_dry_run,
-                    self.report,
-                )?
-                && self.is_dry_run
-            {
-                return Ok(());
+            if let Some(archive) = &mut archive {
+                let later = credentials::find_later(&config, archive, &source.keys()?)?;
+                // Otherwise the merge writes nothing before it has read the lost histories.
+                if later.is_some() || self.is_behind {
+                    self.check_early(&config, archive).context(UNCHANGED)?;
+                }
+                if later.is_some() && self.is_dry_run {
+                    self.report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
+                    return Ok(());
+                }
+                later.map_or(Ok(()), |files| credentials::write(&config, &files, self.report))?;
             }
             self.merge(&self.open()?, archive, scratch)
         })
+    }
+
+    /// Newer credentials shut an older database out, so the merge must be able to follow them.
+    fn check_early(&self, config: &Config, archive: &Archive) -> Result<()> {
+        let runtime = Runtime::new()?;
+        let database = runtime.block_on(Database::open(&config.prepare_database_url()?))?;
+        if archive.check_merge(&database)? && !self.is_behind {
+            return Err(RETIRED.into());
+        }
+        Ok(())
     }
 
     fn open(&self) -> Result<Backend> {
@@ -103,20 +128,13 @@ impl Request<'_> {
     fn merge(&self, backend: &Backend, archive: Option<Archive>, scratch: &Scratch) -> Result<()> {
         let (&Self { report, is_dry_run, .. }, installation) = (self, &backend.installation);
         let is_own_store = !self.source.differs_from(backend.config.backup.as_ref());
-        if !is_dry_run {
-            installation.wake_service_clusters(&|step| report.step(step))?;
-        }
-        let services = installation.service_clusters()?;
-        let before = keys::inventories(backend, &report.progress, |it| {
-            services.iter().any(|name| name == it)
-        })?;
         report.progress.step("Reading the lost writes");
-        let mut history = History::read(backend, archive.as_ref(), is_own_store, scratch, report)?;
-        let material = history.material()?;
-        if !is_dry_run {
-            history.hold_deletions()?;
+        let mut records = Records::read(backend, archive.as_ref(), is_own_store, scratch, report)
+            .context(UNCHANGED)?;
+        if records.need_retired_credentials() && !self.is_behind {
+            return Err(RETIRED.into());
         }
-        let (keys, generations) = (self.source.keys()?, history.generations());
+        let (keys, generations) = (self.source.keys()?, records.lost.generations.clone());
         let mut copies = Copies {
             backend,
             archive,
@@ -127,39 +145,80 @@ impl Request<'_> {
             is_dry_run,
             report,
         };
-        let mut searched = Vec::new();
-        for inventory in &before {
-            report.progress.step(&format!("Searching the copies of {}", inventory.location));
-            let wanted = wanted(inventory, &material);
-            if let Some(cause) = &inventory.failure {
-                // The records come back all the same, because revocations must not wait.
-                let (location, keys) = (&inventory.location, wanted.len());
-                if keys > 0 {
-                    report.add(Fact::Unchecked { location, keys, excuse: Excuse::None(cause) });
-                }
-            } else if copies.salvage(&inventory.location, wanted)? {
-                searched.push(&inventory.location);
-            }
+        copies.check_keys().context(UNCHANGED)?;
+        let services = installation.service_clusters()?;
+        let are_up = services.iter().all(|it| installation.answers(it));
+        let plan = records.plan(are_up)?;
+        if !is_dry_run && !records.is_empty() {
+            installation.suspend_deletions_for_lost_writes()?;
+            // As a front end would, so that the loss outlasts an interruption.
+            is_own_store.then(|| histories::record(backend, None)).transpose()?;
         }
-        report.progress.step("Merging the records");
+        if !is_dry_run && !are_up {
+            // Revocations must not wait for a cluster.
+            records.apply(false)?;
+            installation.wake_service_clusters(&|step| report.step(step))?;
+        }
+        let before = keys::inventories(backend, &report.progress, |it| {
+            services.iter().any(|name| name == it)
+        })?;
+        let (all_answer, material) =
+            (before.iter().all(|it| it.failure.is_none()), records.material()?);
+        let (searched, obstacles) = self.salvage(&mut copies, &before, &material);
         if is_dry_run {
-            history.rehearse(scratch)?;
+            plan.iter().for_each(|line| records::show(report, line));
             return copies.offer_to_customers();
         }
-        history.apply()?;
+        if are_up {
+            records.apply(all_answer)?;
+        }
         copies.offer_to_customers()?;
         let own = continuity::version_of(&Locations::of(&backend.config).read()?)?;
         continuity::settle_credentials(installation, own)?;
         self.check_result(backend, &material, &searched)?;
-        history.settle()?;
-        let all_answer = before.iter().all(|it| it.failure.is_none());
         if self.is_behind || all_answer && catch_up::has_retired_logins(backend)? {
             catch_up::after_restore(backend, report);
+        }
+        if !obstacles.is_empty() && (all_answer || !records.is_empty()) {
+            let causes = obstacles.join("; ");
+            return Err(format!("the records are merged, but the history stays open until a repeated merge reaches its key material: {causes}").into());
+        }
+        records.close()?;
+        if backend.runtime.block_on(backend.database.count::<Conflict>(""))? > 0 {
+            report.note("Conflicts wait for a decision: see `casemate-cloud restore conflicts`.");
         }
         if installation.deletion_state()?.suspended.is_some() {
             report.note(SUSPENDED);
         }
         Ok(())
+    }
+
+    /// Returns the service clusters of which every copy was read, and why others got nothing back.
+    fn salvage<'a>(
+        &self,
+        copies: &mut Copies<'_>,
+        inventories: &'a [Inventory],
+        material: &LostMaterial,
+    ) -> (Vec<&'a String>, Vec<String>) {
+        let (mut searched, mut obstacles) = (Vec::new(), Vec::new());
+        for inventory in inventories {
+            let (location, wanted) = (&inventory.location, wanted(inventory, material));
+            self.report.progress.step(&format!("Searching the copies of {location}"));
+            if let Some(cause) = &inventory.failure {
+                self.report.add(Fact::Unchecked {
+                    location,
+                    keys: wanted.len(),
+                    excuse: Excuse::None(cause),
+                });
+                obstacles.push(format!("{location} does not answer"));
+                continue;
+            }
+            match copies.salvage(location, wanted) {
+                Ok(is_complete) => searched.extend(is_complete.then_some(location)),
+                Err(error) => obstacles.push(format!("{location}: {error}")),
+            }
+        }
+        (searched, obstacles)
     }
 
     /// Names what is still missing. `searched` has the clusters of which every copy was read.

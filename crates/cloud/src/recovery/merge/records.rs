@@ -1,59 +1,82 @@
-//! Reads the database's lost history from the store, and merges its records.
+//! Reads the database's lost histories from the store, plans their merge, and writes it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::PathBuf;
 
-use casemate_backup::{Archive, LostGeneration, METADATA};
-use casemate_control_plane::AbandonedChain;
+use casemate_backup::{Archive, LostHistories, METADATA};
 use casemate_control_plane::copies::{CopySource, format_time};
 use casemate_database::{
-    Entry, Import, LostWrites, Merge, Record as _, Reported, Resolution, Versions,
+    Base, Conflict, Effect, Ledger, LostWrites, Merge, Preview, Record as _, Reported, Rules,
+    Secrets,
 };
+use casemate_events::PendingEvent;
 use casemate_iam::Activity;
 use casemate_kms::LostMaterial;
 use casemate_recovery::Fact;
-use serde_json::{Value, json};
+use casemate_recovery::histories::Verdict;
+use serde_json::json;
 
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::recovery::report::Report;
 use crate::recovery::scratch::Scratch;
 
-/// Tables that describe running processes and their progress.
-const TRANSIENT: [&str; 3] = ["cluster_histories", "console_sessions", AbandonedChain::TABLE];
+/// The rules of every table. Revocations come first, so that no key returns to a caller who had
+/// lost access to it. Only `can_decrypt` lets it use the service cluster.
+pub(super) fn rules(backend: &Backend, merge: &mut Merge, can_decrypt: bool) -> Result<Vec<Rules>> {
+    let Backend { database, installation, runtime, .. } = backend;
+    let secrets = can_decrypt.then(|| Secrets::new(installation.clone()));
+    let mut rules = runtime.block_on(casemate_iam::merge_rules(database, merge))?;
+    rules.extend(installation.merge_rules());
+    rules.extend(runtime.block_on(casemate_kms::merge_rules(merge, secrets.as_ref()))?);
+    rules.extend(casemate_events::merge_rules());
+    rules.extend([
+        casemate_trail::merge_rules(),
+        Rules::ended(&["console_sessions"]),
+        Rules::quiet(&[Conflict::TABLE]),
+        Rules::skipped(&[Ledger::TABLE]),
+    ]);
+    Ok(rules)
+}
 
-struct Generation {
-    number: u64,
-    merge: Merge,
+/// Tells the record's owner.
+pub(super) fn event(Reported { table, id, account, region, effect }: &Reported) -> PendingEvent {
+    let (name, what) = match effect {
+        Effect::Merged(what) => ("MergeLostWrite", what),
+        Effect::Left(what) => ("LeaveLostWrite", what),
+        Effect::Conflict(conflict) => ("RecordMergeConflict", &conflict.reason),
+    };
+    let event = Activity::operator(name).account(account).region(region);
+    event.details(json!({ "table": table, "id": id, "what": what })).pending()
+}
+
+pub(crate) fn show_conflict(report: &Report, conflict: &Conflict) {
+    let Conflict { id: name, account, table, record: id, reason, .. } = conflict;
+    let values = conflict.values().map(|it| it.map(|it| it.to_string()));
+    let values = values.as_ref().map(|it| it.each_ref().map(String::as_str));
+    report.add(Fact::Conflict { table, id, reason, name, account, values });
+}
+
+pub(super) fn show(report: &Report, Reported { table, id, effect, .. }: &Reported) {
+    match effect {
+        Effect::Merged(what) => report.add(Fact::Change { is_left: false, table, id, what }),
+        Effect::Left(what) => report.add(Fact::Change { is_left: true, table, id, what }),
+        Effect::Conflict(conflict) => show_conflict(report, conflict),
+    }
+}
+
+pub(super) struct Records<'a> {
+    backend: &'a Backend,
+    report: &'a Report,
+    pub(super) lost: LostHistories,
+    /// What this merge closes in the ledger besides its histories.
+    handled: LostWrites,
+    merges: Vec<Merge>,
     blobs: BTreeMap<String, PathBuf>,
 }
 
-pub(super) struct History<'a> {
-    backend: &'a Backend,
-    report: &'a Report,
-    lost: LostWrites,
-    is_own_store: bool,
-    /// The newest first, which wins where two have changed a record.
-    generations: Vec<Generation>,
-}
-
-fn find_losses(backend: &Backend, archive: &Archive, is_own_store: bool) -> Result<LostWrites> {
-    let Backend { database, runtime, .. } = backend;
-    let branch = archive.lost_branch(database, is_own_store)?;
-    let mut lost = runtime.block_on(database.lost_writes_with(branch.clone()))?;
-    if !is_own_store {
-        // The others are on record from this installation's store, of which this one may be a replica.
-        let tips = archive.tips(METADATA, usize::MAX)?;
-        let ends: Vec<_> =
-            tips.iter().filter_map(|it| serde_json::from_str(&it.cursor).ok()).collect();
-        lost.branches.retain(|it| Some(it) == branch.as_ref() || ends.contains(&it.head));
-        lost.seen_until = None;
-    }
-    Ok(lost)
-}
-
-impl<'a> History<'a> {
+impl<'a> Records<'a> {
     /// It changes no record.
     pub(super) fn read(
         backend: &'a Backend,
@@ -63,154 +86,147 @@ impl<'a> History<'a> {
         report: &'a Report,
     ) -> Result<Self> {
         let Backend { database, runtime, .. } = backend;
-        let mut history = Self {
-            backend,
-            report,
-            lost: LostWrites::default(),
-            is_own_store,
-            generations: Vec::new(),
-        };
+        let (lost, merges, blobs) = Default::default();
+        let handled =
+            runtime.block_on(database.lost_writes())?.filter(|_| is_own_store).unwrap_or_default();
+        let mut records = Self { backend, report, lost, handled, merges, blobs };
         let Some(archive) = archive else {
-            return match runtime.block_on(database.lost_writes())? {
+            return match records.handled.until() {
                 Some(_) => Err("name the backup store with --from".into()),
-                None => Ok(history),
+                None => Ok(records),
             };
         };
         // No front end may have run on this database yet.
         runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
+        runtime.block_on(database.migrate(&casemate_events::SCHEMA))?;
         runtime.block_on(database.migrate(&casemate_events::UNDELIVERED_SCHEMA))?;
-        runtime.block_on(database.migrate(&casemate_kms::EXTERNAL_SCHEMA))?;
-        history.lost = find_losses(backend, archive, is_own_store)?;
-        report.note(match history.lost.until() {
-            Some(_) => "Reading the backup store.",
-            None => "The database lacks no write that the store has.",
-        });
-        let mut end = None;
-        for (index, branch) in history.lost.branches.iter().enumerate() {
-            let directory = scratch.directory.join(index.to_string());
-            fs::create_dir(&directory)?;
-            let found = archive.lost_history(branch, database, &directory)?;
-            if !found.has_base && !is_own_store {
-                return Err(
-                    "that store has no state from which this database descends, so a merge \
-                    could bring back deleted keys"
-                        .into(),
-                );
+        runtime.block_on(casemate_kms::migrate(database))?;
+        records.lost = archive.lost_histories(database)?;
+        for (index, history) in records.lost.histories.iter().enumerate() {
+            report.copy(METADATA, history.end().time, CopySource::Store, &[]);
+            if history.certainty == Base::Unknown {
+                if !is_own_store {
+                    return Err(
+                        "that store has no state from which this database descends, so a merge \
+                        could bring back deleted keys"
+                            .into(),
+                    );
+                }
+                report.note("The store has no state that this history shares with the database, so each difference is a conflict.");
             }
-            let last = found.generations.last().and_then(|it| it.positions.last());
-            last.inspect(|it| report.copy(METADATA, it.time, CopySource::Store, &[]));
-            end = end.max(last.map(|it| it.time));
-            found.gaps.iter().for_each(|what| report.add(Fact::Loss { stream: METADATA, what }));
-            for generation in found.generations {
-                history.generations.insert(0, Generation::prepare(backend, generation)?);
-            }
+            let (merge, blobs) =
+                archive.read_lost(history, database, &scratch.directory.join(index.to_string()))?;
+            records.merges.push(merge);
+            records.blobs.extend(blobs);
         }
-        if let Some(seen) = history.lost.seen_until.filter(|seen| Some(*seen) > end) {
-            let what =
-                &format!("the last writes up to {} never reached the store", format_time(seen));
-            report.add(Fact::Loss { stream: METADATA, what });
-        }
-        Ok(history)
+        records.report_the_rest();
+        Ok(records)
     }
 
-    pub(super) fn generations(&self) -> Vec<u64> {
-        self.generations.iter().map(|it| it.number).collect()
+    /// Names the lost writes that this merge does not bring back.
+    fn report_the_rest(&mut self) {
+        let LostHistories { histories, gaps, afterwards, .. } = &self.lost;
+        let mut losses = gaps.clone();
+        for it in afterwards {
+            let generation = it.history.line.generation;
+            match it.verdict {
+                Verdict::Open(_) => losses.push(format!(
+                    "{it}, is of another database and cannot be merged: restore it on an empty machine \
+                     with `casemate-cloud restore all --generation {generation}`, or give it up with \
+                     `casemate-cloud restore accept-loss --generation {generation}`"
+                )),
+                Verdict::Unexplained => self.report.note(format!("Not merged: {it}, because an earlier release may have merged or discarded it.")),
+                _ => {}
+            }
+            self.handled.branches.retain(|branch| {
+                !branch.head.precedes(&it.head) || branch.generation != generation
+            });
+        }
+        let gone = self.handled.branches.iter().map(|it| it.generation);
+        losses.extend(gone.map(|it| format!("the store no longer has the end of generation {it}")));
+        let end = histories.iter().map(|it| it.end().time).max();
+        let unshipped = self.handled.seen_until.filter(|seen| Some(*seen) > end).map(format_time);
+        losses.extend(
+            unshipped.map(|it| format!("the last writes up to {it} never reached the store")),
+        );
+        self.handled.seen_until = self.handled.seen_until.max(end);
+        if losses.is_empty() && histories.is_empty() {
+            self.report.note("The database lacks no write that the store has.");
+        }
+        losses.iter().for_each(|what| self.report.add(Fact::Loss { stream: METADATA, what }));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lost.generations.is_empty() && self.handled.until().is_none()
+    }
+
+    /// Whether records were refused that retired credentials may have written.
+    pub(super) fn need_retired_credentials(&self) -> bool {
+        let mut all = self.merges.iter().zip(&self.lost.histories);
+        all.any(|(merge, history)| merge.has_refusals() && history.has_retired_signer)
     }
 
     pub(super) fn material(&self) -> Result<LostMaterial> {
-        let mut material = LostMaterial::default();
-        self.generations.iter().try_for_each(|it| material.add(&it.merge))?;
-        Ok(material)
+        Ok(self.backend.runtime.block_on(LostMaterial::of(&self.backend.database, &self.merges))?)
     }
 
-    /// Records the loss as a front end would, so that it outlasts an interruption.
-    pub(super) fn hold_deletions(&self) -> Result<()> {
-        let Backend { database, installation, runtime, .. } = self.backend;
-        for branch in self.lost.branches.iter().filter(|_| self.is_own_store) {
-            runtime.block_on(database.record_branch(branch.clone()))?;
+    /// What [`Self::apply`] would report.
+    pub(super) fn plan(&mut self, can_decrypt: bool) -> Result<Vec<Reported>> {
+        let (runtime, mut preview, mut lines) =
+            (&self.backend.runtime, Preview::default(), Vec::new());
+        for merge in &mut self.merges {
+            let rules = rules(self.backend, merge, can_decrypt)?;
+            for unit in runtime.block_on(merge.units(&rules))? {
+                lines.extend(runtime.block_on(merge.preview(&unit, &mut preview))?);
+            }
+            lines.extend(merge.left_out(&rules));
         }
-        if self.lost.until().is_some() {
-            installation.suspend_deletions_for_lost_writes()?;
-        }
-        Ok(())
+        Ok(lines)
     }
 
-    pub(super) fn apply(&mut self) -> Result<()> {
+    pub(super) fn apply(&mut self, can_decrypt: bool) -> Result<()> {
         let Backend { database, runtime, .. } = self.backend;
-        for (name, file) in self.generations.iter().flat_map(|it| &it.blobs) {
+        self.report.progress.step("Merging the records");
+        for (name, file) in &self.blobs {
             runtime.block_on(database.put_blob_from(name, File::open(file)?))?;
         }
-        self.merge_records()
+        for merge in &mut self.merges {
+            let rules = rules(self.backend, merge, can_decrypt)?;
+            for unit in runtime.block_on(merge.units(&rules))?.iter().map(Some).chain([None]) {
+                runtime.block_on(Box::pin(async {
+                    let mut tx = database.begin().await?;
+                    let lines = match unit {
+                        Some(unit) => merge.write(unit, &mut tx).await?,
+                        None => merge.left_out(&rules),
+                    };
+                    PendingEvent::commit(tx, &Vec::from_iter(lines.iter().map(event))).await?;
+                    lines.iter().for_each(|line| show(self.report, line));
+                    Result::Ok(())
+                }))?;
+            }
+        }
+        Ok(())
     }
 
-    /// Merges into a copy of the records, so that the plan comes from the code that would carry it out.
-    pub(super) fn rehearse(mut self, scratch: &Scratch) -> Result<()> {
-        if self.generations.is_empty() {
+    /// Closes the histories. The service clusters must have their keys by now.
+    pub(super) fn close(&self) -> Result<()> {
+        let Backend { database, iam, installation, runtime, .. } = self.backend;
+        if self.is_empty() {
             return Ok(());
         }
-        let (database, url) = (&self.backend.database, scratch.config()?.prepare_database_url()?);
-        self.backend.runtime.block_on(Box::pin(async {
-            let (mut export, mut import) =
-                (database.export().await?, Import::open(&url, "plan").await?);
-            while let Some(mut entries) = export.next().await? {
-                entries.retain(|it| !matches!(it, Entry::BlobPart { .. }));
-                import.apply(&entries, "").await?;
-            }
-            import.finish(export.position()).await.map(drop)
-        }))?;
-        scratch.use_once(move |copy| {
-            // The real database has verified the records that the lost history changed.
-            copy.installation.accept_retired_records(0, true);
-            self.generations.iter_mut().for_each(|it| it.merge.redirect(&copy.database));
-            self.merge_records()
-        })
-    }
-
-    fn merge_records(&mut self) -> Result<()> {
-        self.generations.iter_mut().try_for_each(|it| merge_tables(self.backend, &mut it.merge))?;
-        let mut lines = BTreeSet::new();
-        for generation in &self.generations {
-            lines.extend(self.backend.runtime.block_on(generation.merge.report())?);
+        if installation.take_secrets_key(&self.merges)? {
+            self.report.progress.step("Encrypting the stored secrets again");
+            runtime.block_on(iam.reencrypt_secrets())?;
+            runtime.block_on(casemate_kms::reencrypt_secrets(
+                database,
+                &Secrets::new(installation.clone()),
+            ))?;
         }
-        for Reported { is_left, table, id, what } in &lines {
-            self.report.add(Fact::Change { is_left: *is_left, table, id, what });
-            Activity::operator(if *is_left { "LeaveLostWrite" } else { "MergeLostWrite" })
-                .details(json!({ "table": table, "id": id, "what": what }))
-                .record();
-        }
-        Ok(())
+        runtime.block_on(casemate_backup::record_merge(
+            database,
+            &self.lost.merged,
+            &self.handled,
+        ))?;
+        Ok(self.merges.iter().try_for_each(|it| runtime.block_on(it.finish()))?)
     }
-
-    pub(super) fn settle(&self) -> Result<()> {
-        if self.lost.until().is_some() {
-            self.backend.runtime.block_on(self.backend.database.settle_lost_writes(&self.lost))?;
-        }
-        Ok(())
-    }
-}
-
-impl Generation {
-    fn prepare(Backend { database, runtime, .. }: &Backend, lost: LostGeneration) -> Result<Self> {
-        let LostGeneration { number, has_fork, positions, changes, blobs } = lost;
-        let mut merge = runtime.block_on(Merge::new(database, changes, &positions))?;
-        if has_fork {
-            runtime.block_on(merge.refine_bases(&positions))?;
-        }
-        Ok(Self { number, merge, blobs })
-    }
-}
-
-fn merge_tables(Backend { runtime, installation, .. }: &Backend, merge: &mut Merge) -> Result<()> {
-    // Revocations come first, so that no key returns to a caller who had lost access to it.
-    runtime.block_on(casemate_iam::merge_lost_writes(merge))?;
-    installation.merge_lost_writes(merge)?;
-    runtime.block_on(casemate_kms::merge_lost_writes(merge))?;
-    runtime.block_on(casemate_events::merge_lost_writes(merge))?;
-    runtime.block_on(casemate_trail::merge_lost_writes(merge))?;
-    runtime.block_on(merge.add_created(AbandonedChain::TABLE))?;
-    let end_sessions =
-        |it: &Versions<Value>| it.deleted().map_or(Resolution::Keep, |_| Resolution::Delete);
-    runtime.block_on(merge.resolve("console_sessions", end_sessions))?;
-    merge.ignore_tables(&TRANSIENT);
-    Ok(())
 }

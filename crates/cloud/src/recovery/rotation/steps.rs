@@ -134,12 +134,16 @@ impl<'a> Steps<'a> {
     }
 
     pub(super) fn check_no_lost_writes(&self) -> Result<()> {
-        match self.backend.runtime.block_on(self.backend.database.lost_writes())? {
-            Some(_) => Err("the database has lost writes, which only the old secrets can verify: \
-                run `casemate-cloud restore merge` first"
-                .into()),
-            None => Ok(()),
+        let backend = self.backend;
+        // A store that does not answer stops the rotation at a later step.
+        let is_open = backend.runtime.block_on(backend.database.lost_writes())?.is_some()
+            || store::has_lost_writes(backend).unwrap_or(false);
+        if is_open && !self.ignored.iter().any(|it| it == "lost-writes") {
+            return Err("the database has lost writes, which only the old secrets can verify: \
+                run `casemate-cloud restore merge` first, or add --ignore lost-writes"
+                .into());
         }
+        Ok(())
     }
 
     pub(super) fn authenticate_records(&self) -> Result<()> {

@@ -7,7 +7,7 @@ use casemate_control_plane::Leftover;
 
 use super::Steps;
 use crate::backend::Backend;
-use crate::backup::recovery_key;
+use crate::backup::{histories, recovery_key};
 use crate::error::Result;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,12 +19,7 @@ pub(super) enum Streams {
 
 /// Whether the store has writes that the database lacks. No front end need have noticed.
 pub(super) fn has_lost_writes(backend: &Backend) -> Result<bool> {
-    let Backend { config, database, runtime, .. } = backend;
-    let Some(store) = &config.backup else { return Ok(false) };
-    let signer = recovery_key::identity(&config.hsms)?.signer();
-    let archive = Archive::new(Store::open(store)?, runtime.handle().clone(), signer, &[])?;
-    let branch = archive.lost_branch(database, true)?;
-    Ok(runtime.block_on(database.lost_writes_with(branch))?.until().is_some())
+    Ok(histories::list(backend)?.iter().any(|it| it.verdict.is_open()))
 }
 
 pub(super) fn await_shipped(steps: &Steps<'_>, streams: Streams) -> Result<()> {

@@ -1,0 +1,178 @@
+//! Reads the store's tree of histories, and finds a database in it.
+
+use casemate_database::{Database, Position};
+use casemate_recovery::histories::{Ancestry, History, Line, Mark, Tree};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::Catalog;
+use crate::layout::{self, MARKS, METADATA, Stream};
+use crate::object::Header;
+use crate::{Result, own_generation};
+
+/// The cursor of the database's stream. Releases before 0.7.0 read and write only the position.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Cursor {
+    #[serde(flatten)]
+    pub(crate) position: Position,
+    pub(crate) ancestry: Option<Ancestry>,
+}
+
+/// The newest backup of a history.
+pub(crate) struct Head {
+    pub(crate) position: Position,
+    pub(crate) writer: Option<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) tree: Tree,
+    /// In the order of the tree's histories.
+    pub(crate) heads: Vec<Head>,
+    /// The number of the newest object with marks. It repeats those before it.
+    pub(crate) last_marks: u64,
+}
+
+pub(crate) fn line_of(generation: u64, position: &Position) -> Line {
+    Line { generation, incarnation: position.incarnation.clone() }
+}
+
+fn cursor_in(header: &Header) -> Option<Cursor> {
+    serde_json::from_str(header.cursor.as_ref()?).ok()
+}
+
+impl Catalog {
+    pub(crate) fn last_marks(&self) -> Result<u64> {
+        let objects = self.runtime.block_on(self.store.list(MARKS))?;
+        let numbers = objects.iter().filter_map(|it| layout::number(it.name.rsplit('/').next()?));
+        Ok(numbers.max().unwrap_or(0))
+    }
+
+    /// The intact headers of a chain.
+    fn intact_headers(&self, stream: &Stream, chain: u64) -> Result<Vec<Header>> {
+        let headers = self.headers(&self.listing(stream, chain)?)?;
+        Ok(headers.into_iter().flatten().map(|it| it.header).collect())
+    }
+
+    /// The position from which a generation's oldest chain descends.
+    fn parent(&self, stream: &Stream) -> Result<Option<Position>> {
+        for chain in self.chains(stream)? {
+            let listing = self.listing(stream, chain)?;
+            let Some(last) = listing.values().next_back() else { continue };
+            let base = self.header(last)?.ok().and_then(|it| it.header.base);
+            let Some(first) = base.and_then(|it| listing.get(&it.sequence)) else { continue };
+            let lineage = match self.header(first)? {
+                Ok(first) => first.header.lineage,
+                // A retired signer's object verifies only with the rest of its chain.
+                Err(_) => self.intact_headers(stream, chain)?.into_iter().find_map(|it| it.lineage),
+            };
+            return Ok(lineage.and_then(|it| serde_json::from_str(&it).ok()));
+        }
+        Ok(None)
+    }
+
+    fn find_cursor(&self, generation: u64, position: &Position) -> Result<Option<Cursor>> {
+        let stream = Stream::new(generation, METADATA);
+        for chain in self.chains(&stream)? {
+            let Some(tip) = self.tip(&stream, chain)? else { continue };
+            if serde_json::from_str::<Position>(&tip.cursor)?.number < position.number {
+                continue;
+            }
+            for cursor in self.intact_headers(&stream, chain)?.iter().filter_map(cursor_in) {
+                if cursor.position == *position || cursor.position.number > position.number {
+                    return Ok(Some(cursor).filter(|it| it.position == *position));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Survey {
+    pub(crate) fn take(catalog: &Catalog) -> Result<Self> {
+        let mut survey = Self { last_marks: catalog.last_marks()?, ..Self::default() };
+        for generation in catalog.generations()? {
+            let tip = catalog.tips(METADATA, generation, 1)?.pop();
+            let Some(tip) = tip.filter(|it| it.generation == generation) else { continue };
+            let Cursor { position, ancestry } = serde_json::from_str(&tip.cursor)?;
+            let (line, is_legacy) = (line_of(generation, &position), ancestry.is_none());
+            let mut ancestry = ancestry.unwrap_or_default();
+            if is_legacy && let Some(parent) = catalog.parent(&Stream::new(generation, METADATA))? {
+                ancestry = survey.ancestry_at(catalog, &parent)?;
+            }
+            ancestry.add(&line, position.number);
+            survey.tree.histories.push(History { line, ancestry, is_legacy });
+            survey.heads.push(Head { position, writer: tip.writer });
+        }
+        // Marks that cannot be verified leave their histories open.
+        if let Ok(marks) = catalog.find(&layout::marks(survey.last_marks))? {
+            let marks: Vec<Mark> = serde_json::from_str(&marks.header.cursor.unwrap_or_default())?;
+            survey.tree.learn(&marks);
+        }
+        Ok(survey)
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&History, &Head)> {
+        self.tree.histories.iter().zip(&self.heads)
+    }
+
+    pub(crate) fn history(&self, generation: u64) -> Option<&History> {
+        self.tree.histories.iter().find(|it| it.line.generation == generation)
+    }
+
+    /// The ancestry of the backup with this position, as far as the store still shows it.
+    fn ancestry_at(&self, catalog: &Catalog, position: &Position) -> Result<Ancestry> {
+        if let Some((history, _)) = self.iter().find(|(_, head)| head.position == *position) {
+            return Ok(history.ancestry.clone());
+        }
+        for history in &self.tree.histories {
+            if history.line.incarnation == position.incarnation
+                && history.end() >= position.number
+                && let Some(cursor) = catalog.find_cursor(history.line.generation, position)?
+            {
+                return Ok(cursor.ancestry_in(history));
+            }
+        }
+        let mut ancestry = Ancestry::default();
+        ancestry.add_relative(&position.incarnation);
+        Ok(ancestry)
+    }
+
+    /// What the database has by the evidence of its journal and of `stored`, the positions that it
+    /// has shipped or was restored from.
+    pub(crate) fn locate(
+        &self,
+        catalog: &Catalog,
+        database: &Database,
+        stored: &[Position],
+    ) -> Result<Ancestry> {
+        let (runtime, mut found) = (&catalog.runtime, Ancestry::default());
+        found.add_relative(&runtime.block_on(database.incarnation())?);
+        let own = runtime.block_on(own_generation(database))?;
+        let mut unplaced = stored.to_vec();
+        for (history, Head { position, .. }) in self.iter() {
+            let is_own = own == Some(history.line.generation);
+            // A store that has rolled back can end before the journal begins.
+            let was_shipped = is_own
+                && stored.iter().any(|it| position.precedes(it))
+                && !runtime.block_on(database.lacks(position))?;
+            if was_shipped || runtime.block_on(database.retains(position))? {
+                found.join(&history.ancestry);
+                unplaced.retain(|_| !is_own || history.is_legacy);
+            }
+        }
+        for position in &unplaced {
+            found.join(&self.ancestry_at(catalog, position)?);
+        }
+        Ok(found)
+    }
+}
+
+impl Cursor {
+    /// The ancestry of a backup in the line of `history`.
+    pub(crate) fn ancestry_in(&self, history: &History) -> Ancestry {
+        let inherited = || history.ancestry.clone().without(&history.line);
+        let mut ancestry = self.ancestry.clone().unwrap_or_else(inherited);
+        ancestry.add(&history.line, self.position.number);
+        ancestry
+    }
+}

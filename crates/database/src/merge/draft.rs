@@ -1,0 +1,344 @@
+//! The plan for records that belong together. It does no I/O: a planner that asks for a record
+//! which has not been observed gets none, and runs again once it has been.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use casemate_crypto::digest::sha256;
+use serde_json::Value;
+
+use super::comparison::{Change, Changes, Name, Stored, digest, name};
+use super::conflict::Conflict;
+use super::rule::{Base, Rule, Shape, differing};
+use crate::{Record, Result};
+
+/// Records by name. `None` is one that does not exist.
+pub(super) type Rows = BTreeMap<Name, Option<Stored>>;
+
+/// A read of one table.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Query {
+    Id(String),
+    Scope(String),
+    All,
+}
+
+#[derive(Default)]
+pub(super) struct Observed {
+    pub(super) queries: BTreeSet<(String, Query)>,
+    pub(super) rows: Rows,
+}
+
+/// What a merge does about a record.
+#[derive(Clone)]
+pub enum Effect {
+    /// It applies the change that the text describes.
+    Merged(String),
+    /// It leaves the change out, for this reason.
+    Left(String),
+    /// It leaves the decision to the operator.
+    Conflict(Box<Conflict>),
+}
+
+/// A line of a merge's plan.
+#[derive(Clone)]
+pub struct Reported {
+    /// The record's table.
+    pub table: String,
+    /// The record's id.
+    pub id: String,
+    /// The record's owner, or empty.
+    pub account: String,
+    /// The record's region, or empty.
+    pub region: String,
+    /// What happens to it.
+    pub effect: Effect,
+}
+
+/// One record under the rule. `None` means that it does not exist.
+pub struct Merged<R> {
+    /// Before the histories diverged.
+    pub base: Option<R>,
+    /// At the end of the lost history.
+    pub lost: Option<R>,
+    /// In the database.
+    pub current: Option<R>,
+    /// What the merge writes.
+    pub result: Option<R>,
+    /// What the operator can choose instead, if there is a conflict.
+    pub alternative: Option<R>,
+    /// Whether the database has changed more than its derived members, or may have.
+    pub has_changed: bool,
+    reasons: Vec<String>,
+}
+
+impl<R: Clone> Merged<R> {
+    /// The result, if the database does not have the record.
+    pub fn added(&self) -> Option<&R> {
+        self.result.as_ref().filter(|_| self.current.is_none())
+    }
+
+    /// The database's record, if the result is its deletion.
+    pub fn deleted(&self) -> Option<&R> {
+        self.current.as_ref().filter(|_| self.result.is_none())
+    }
+
+    /// Whether the operator has to decide.
+    pub const fn is_conflict(&self) -> bool {
+        !self.reasons.is_empty()
+    }
+
+    /// Makes it a conflict.
+    pub fn flag(&mut self, reason: impl Into<String>) {
+        self.reasons.push(reason.into());
+    }
+
+    /// Makes it a conflict, in which the database's record stays.
+    pub fn hold(&mut self, reason: impl Into<String>) {
+        self.result.clone_from(&self.current);
+        self.flag(reason);
+    }
+
+    /// Changes the result and its alternative alike.
+    pub fn adjust(&mut self, change: impl Fn(&mut R)) {
+        self.result.iter_mut().chain(&mut self.alternative).for_each(change);
+    }
+}
+
+/// The writes and the report of one unit.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) writes: Rows,
+    pub(super) lines: Vec<Reported>,
+}
+
+/// What a planner works on. Its reads see its own writes.
+pub struct Draft<'a> {
+    changes: &'a Changes,
+    names: &'a [Name],
+    observed: &'a Observed,
+    /// The owner of the unit's records, if they do not name one themselves.
+    pub account: String,
+    pub(super) unobserved: BTreeSet<(String, Query)>,
+    pub(super) plan: Plan,
+}
+
+pub(super) fn parse<R: Record>(stored: Option<&Stored>) -> Result<Option<R>> {
+    Ok(stored.map(|it| serde_json::from_str(&it.body)).transpose()?)
+}
+
+/// Through its type, which fills in the members that an earlier release did not write.
+fn normalized<R: Record>(stored: Option<&Stored>) -> Result<Value> {
+    Ok(serde_json::to_value(parse::<R>(stored)?)?)
+}
+
+fn apply_rule<R: Record>(
+    shape: &Shape,
+    versions: &[Value; 3],
+    certainty: Base,
+) -> Result<Merged<R>> {
+    let [base, lost, current] = versions;
+    let [result, alternative] = [false, true]
+        .map(|prefers_lost| Rule { certainty, prefers_lost }.record(shape, versions.each_ref()));
+    let reason = match certainty {
+        Base::Exact => "both histories changed it",
+        _ => "the histories differ, and the store lacks the state from which they diverged",
+    };
+    Ok(Merged {
+        has_changed: certainty == Base::Unknown || shape.differs(base, current),
+        reasons: Vec::from_iter((result != alternative).then(|| reason.into())),
+        base: serde_json::from_value(base.clone())?,
+        lost: serde_json::from_value(lost.clone())?,
+        current: serde_json::from_value(current.clone())?,
+        result: serde_json::from_value(result)?,
+        alternative: serde_json::from_value(alternative)?,
+    })
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(changes: &'a Changes, names: &'a [Name], observed: &'a Observed) -> Self {
+        let (account, unobserved, plan) = Default::default();
+        Self { changes, names, observed, account, unobserved, plan }
+    }
+
+    /// Whether the operator has chosen these changes, so that mere caution must not hold them back.
+    #[must_use]
+    pub const fn is_decided(&self) -> bool {
+        self.changes.is_decided
+    }
+
+    /// When the lost history ends, in Unix milliseconds.
+    #[must_use]
+    pub const fn end_time(&self) -> i64 {
+        self.changes.period.1
+    }
+
+    fn ask(&mut self, table: &str, query: Query) {
+        let query = (table.to_owned(), query);
+        if !self.observed.queries.contains(&query) {
+            self.unobserved.insert(query);
+        }
+    }
+
+    fn before(&mut self, name: &Name) -> Option<&'a Stored> {
+        if !self.observed.rows.contains_key(name) {
+            self.ask(&name.0, Query::Id(name.1.clone()));
+        }
+        self.observed.rows.get(name)?.as_ref()
+    }
+
+    /// The record with this id.
+    pub fn get<R: Record>(&mut self, id: &str) -> Result<Option<R>> {
+        let name = name(R::TABLE, id);
+        let before = self.before(&name);
+        parse(self.plan.writes.get(&name).map_or(before, Option::as_ref))
+    }
+
+    /// The records of a scope, or all.
+    pub fn list<R: Record>(&mut self, scope: Option<&str>) -> Result<Vec<R>> {
+        self.ask(R::TABLE, scope.map_or(Query::All, |it| Query::Scope(it.into())));
+        let mut rows = BTreeMap::new();
+        for layer in [&self.observed.rows, &self.plan.writes] {
+            rows.extend(layer.range(name(R::TABLE, "")..).take_while(|it| it.0.0 == R::TABLE));
+        }
+        let rows =
+            rows.into_values().flatten().filter(|it| scope.is_none_or(|scope| it.scope == scope));
+        rows.map(|it| Ok(serde_json::from_str(&it.body)?)).collect()
+    }
+
+    /// Whether the database has written a record since the histories diverged, or may have.
+    pub fn has_changed<R: Record>(&mut self, id: &str) -> bool {
+        let name = name(R::TABLE, id);
+        self.changes.certainty == Base::Unknown
+            || self.before(&name).map(digest) != self.changes.digests.get(&name).copied()
+    }
+
+    /// Whether the base lacks a record, or may.
+    #[must_use]
+    pub fn is_new<R: Record>(&self, id: &str) -> bool {
+        self.changes.certainty == Base::Unknown
+            || !self.changes.digests.contains_key(&name(R::TABLE, id))
+    }
+
+    /// The lost version of a record that the lost history changed, also outside this unit.
+    pub fn lost<R: Record>(&self, id: &str) -> Result<Option<R>> {
+        parse(self.changes.records.get(&name(R::TABLE, id)).and_then(|it| it.lost.as_ref()))
+    }
+
+    /// Writes a record without reporting it.
+    pub fn put<R: Record>(&mut self, record: &R) -> Result<()> {
+        let stored = Stored { scope: record.scope(), body: serde_json::to_string(record)? };
+        self.plan.writes.insert(name(R::TABLE, &record.id()), Some(stored));
+        Ok(())
+    }
+
+    /// Deletes a record without reporting it.
+    pub fn delete<R: Record>(&mut self, id: &str) {
+        self.plan.writes.insert(name(R::TABLE, id), None);
+    }
+
+    /// Takes deletions, and whole records that only the lost history changed, without a report.
+    pub(super) fn copy(&mut self, is_wanted: fn(&Change) -> bool) {
+        for name in self.names {
+            let (change, current) = (&self.changes.records[name], self.before(name));
+            let is_free =
+                current == change.base.as_ref() || change.lost.is_none() && change.base.is_some();
+            if is_free && change.base != change.lost && is_wanted(change) {
+                self.plan.writes.insert(name.clone(), change.lost.clone());
+            }
+        }
+    }
+
+    /// Applies the rule to the unit's records of one table. Nothing is written before [`Self::accept`].
+    pub fn merge<R: Record>(&mut self, shape: &Shape) -> Result<Vec<Merged<R>>> {
+        let mut found = BTreeMap::<String, ([Value; 3], Base)>::new();
+        let mut scopes = BTreeSet::new();
+        for name in self.names.iter().filter(|it| it.0 == R::TABLE) {
+            let change = &self.changes.records[name];
+            let versions = [change.base.as_ref(), change.lost.as_ref(), self.before(name)];
+            for (index, stored) in versions.into_iter().enumerate().filter(|it| it.1.is_some()) {
+                let value = normalized::<R>(stored)?;
+                let key = shape.identity.map_or_else(|| name.1.clone(), |it| value[it].to_string());
+                let entry = found.entry(key).or_default();
+                (entry.0[index], entry.1) = (value, entry.1.max(change.certainty));
+                scopes.extend(stored.map(|it| it.scope.as_str()));
+            }
+        }
+        if let Some(identity) = shape.identity {
+            // The database may have renamed a record.
+            for scope in scopes {
+                for record in self.list::<R>(Some(scope))? {
+                    let value = serde_json::to_value(record)?;
+                    found.entry(value[identity].to_string()).and_modify(|it| it.0[2] = value);
+                }
+            }
+        }
+        // The lost history cannot have deleted what was created after its end.
+        let is_later = |it: &Value| it["created"].as_i64() > Some(self.end_time());
+        found.retain(|_, ([base, lost, current], _)| {
+            !(base.is_null() && lost.is_null() && is_later(current))
+        });
+        found.retain(|_, ([base, lost, _], certainty)| base != lost || *certainty != Base::Exact);
+        found
+            .values()
+            .map(|(versions, certainty)| apply_rule(shape, versions, *certainty))
+            .collect()
+    }
+
+    fn owner<R: Record>(&self, record: &R) -> Result<[String; 2]> {
+        let value = serde_json::to_value(record)?;
+        let account = value["account"].as_str().unwrap_or(&self.account);
+        Ok([account, value["region"].as_str().unwrap_or_default()].map(String::from))
+    }
+
+    /// Adds a line to the report.
+    pub fn report<R: Record>(&mut self, record: &R, effect: Effect) -> Result<()> {
+        let ([account, region], table) = (self.owner(record)?, R::TABLE.into());
+        self.plan.lines.push(Reported { table, id: record.id(), account, region, effect });
+        Ok(())
+    }
+
+    /// Writes and reports the result, and records its conflict.
+    pub fn accept<R: Record>(&mut self, merged: &Merged<R>) -> Result<()> {
+        let Merged { lost, current, result, alternative, reasons, base, .. } = merged;
+        let Some(record) = [result, current, lost, base].into_iter().flatten().next() else {
+            return Ok(());
+        };
+        let (before, kept) = (serde_json::to_value(current)?, serde_json::to_value(result)?);
+        if before != kept {
+            if let Some(current) = current {
+                // Another record may have taken its name already.
+                self.plan.writes.entry(name(R::TABLE, &current.id())).or_default();
+            }
+            result.iter().try_for_each(|it| self.put(it))?;
+            let what = match (current, result) {
+                (None, _) => "added".into(),
+                (_, None) => "deleted".into(),
+                _ => format!("changed {}", Vec::from_iter(differing(&before, &kept)).join(", ")),
+            };
+            self.report(record, Effect::Merged(what))?;
+        }
+        if reasons.is_empty() {
+            return Ok(());
+        }
+        let (reason, [account, _]) = (reasons.join("; "), self.owner(record)?);
+        let subject = serde_json::to_vec(&(
+            R::TABLE,
+            record.id(),
+            self.end_time(),
+            result.is_some(),
+            lost.is_some(),
+        ))?;
+        let conflict = Conflict {
+            id: sha256(&[&subject]).iter().take(6).map(|it| format!("{it:02x}")).collect(),
+            account,
+            table: R::TABLE.into(),
+            record: record.id(),
+            reason,
+            scope: record.scope(),
+            kept,
+            lost: serde_json::to_value(alternative)?,
+        };
+        self.put(&conflict)?;
+        self.report(record, Effect::Conflict(Box::new(conflict)))
+    }
+}

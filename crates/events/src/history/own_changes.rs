@@ -1,0 +1,33 @@
+//! The changes that a database has made since it diverged from a lost history.
+
+use casemate_database::{Database, Merge, Record as _, Result};
+
+use super::{ChangeBatch, batches};
+use crate::{Kind, PendingEvent, gzip};
+
+const PAGE: usize = 50;
+
+/// Visits the event of each such change in an account. An event can come twice.
+pub async fn visit_own_changes(
+    database: &Database,
+    merge: &Merge,
+    account: &str,
+    visit: &mut dyn FnMut(&str),
+) -> Result<()> {
+    for pending in database.list::<PendingEvent>(account).await? {
+        if pending.kind == Kind::Change && !merge.knows::<PendingEvent>(&pending.id()) {
+            visit(&pending.event);
+        }
+    }
+    let mut after = String::new();
+    loop {
+        let mut page = database.page::<ChangeBatch>(account, &after, PAGE).await?;
+        page.retain(|it| it.second >= merge.base_time() / 1000);
+        let Some(last) = page.last() else { return Ok(()) };
+        after = last.id();
+        for batch in page.iter().filter(|it| !merge.knows::<ChangeBatch>(&it.id())) {
+            let text = gzip::decompress(&batch.gzip).map_err(serde_json::Error::io)?;
+            batches::events(&String::from_utf8_lossy(&text)).for_each(|(_, event)| visit(event));
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Which lost access keys may return, and what follows from those that a merge revokes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use casemate_database::{Draft, Effect, Merged, Record as _, Result, Shape};
+use serde_json::Value;
+
+use crate::events::KeyOwner;
+use crate::records::{AccessKey, Entity, SESSIONS};
+use crate::revocation::Cutoff;
+
+/// A key's secret never changes, although its ciphertext does.
+const ACCESS_KEY: Shape = Shape { derived: &["secret", "deactivations"], ..Shape::TAGGED };
+const CALLS_SHOWN: usize = 20;
+const CALL_CHARACTERS_SHOWN: usize = 300;
+
+/// The first changes that each credential has made since the histories diverged.
+#[derive(Default)]
+pub(super) struct Calls(BTreeMap<String, BTreeSet<String>>);
+
+impl Calls {
+    pub(super) fn add(&mut self, event: &str) {
+        let event: Value = serde_json::from_str(event).unwrap_or_default();
+        let Some(id) = event["userIdentity"]["accessKeyId"].as_str() else { return };
+        let calls = self.0.entry(id.into()).or_default();
+        let [time, name] =
+            ["eventTime", "eventName"].map(|it| event[it].as_str().unwrap_or_default());
+        // An event has each parameter as it was sent too, with a capital letter.
+        let parameters =
+            event["requestParameters"].as_object().cloned().unwrap_or_default().into_iter();
+        let parameters =
+            Value::from_iter(parameters.filter(|it| it.0.starts_with(char::is_lowercase)));
+        calls.insert(
+            format!("{time} {name} {parameters}").chars().take(CALL_CHARACTERS_SHOWN).collect(),
+        );
+        if calls.len() > CALLS_SHOWN {
+            calls.pop_last();
+        }
+    }
+}
+
+/// Whether the operator has revoked such credentials while this one was lost.
+fn is_cut_off(draft: &mut Draft<'_>, key: &AccessKey) -> Result<bool> {
+    let mut is_cut_off = false;
+    for id in Cutoff::ids_for(key) {
+        is_cut_off |= draft.get::<Cutoff>(&id)?.is_some_and(|it| key.created <= it.time)
+            && draft.has_changed::<Cutoff>(&id);
+    }
+    Ok(is_cut_off)
+}
+
+/// Whether the database has created, changed or deleted another key of the same user.
+fn has_changed_sibling(draft: &mut Draft<'_>, key: &AccessKey) -> Result<bool> {
+    let deleted = draft.list::<KeyOwner>(Some(&key.account))?;
+    let siblings = draft.list::<AccessKey>(Some(&key.owner))?;
+    Ok(siblings.iter().any(|it| draft.has_changed::<AccessKey>(&it.id))
+        || deleted
+            .iter()
+            .any(|it| it.principal_id == key.owner && draft.has_changed::<KeyOwner>(&it.id())))
+}
+
+/// Its owner could not see a lost key, and so could not revoke it.
+fn check_returning(
+    draft: &mut Draft<'_>,
+    merged: &mut Merged<AccessKey>,
+    users: &BTreeMap<String, bool>,
+) -> Result<()> {
+    let Some(key) = merged.added().cloned() else { return Ok(()) };
+    if is_cut_off(draft, &key)? {
+        merged.result = None;
+        return draft.report(&key, Effect::Left("the operator has revoked it since".into()));
+    }
+    let Some(has_changed) = users.get(&key.owner) else {
+        merged.hold("its user no longer exists");
+        return Ok(());
+    };
+    if key.active
+        && !draft.is_decided()
+        && (*has_changed || merged.has_changed || has_changed_sibling(draft, &key)?)
+    {
+        merged.result.iter_mut().for_each(AccessKey::deactivate);
+        merged.flag("its user may have changed since, so it returns inactive");
+    }
+    Ok(())
+}
+
+/// Ends the sessions that a revoked key has obtained in the meantime, and reports their changes
+/// and its own.
+fn check_revoked(
+    draft: &mut Draft<'_>,
+    merged: &mut Merged<AccessKey>,
+    calls: &Calls,
+    sessions: &[AccessKey],
+) {
+    let Some(key) = merged.current.as_ref().filter(|_| !draft.is_decided()) else { return };
+    let mut made = calls.0.get(&key.id).cloned().unwrap_or_default();
+    for session in sessions {
+        let source = session.session.as_ref().and_then(|it| it.source.as_ref());
+        if source.is_some_and(|it| it.access_key_id == key.id)
+            && draft.is_new::<AccessKey>(&session.id)
+        {
+            draft.delete::<AccessKey>(&session.id);
+            made.extend(calls.0.get(&session.id).cloned().unwrap_or_default());
+        }
+    }
+    if !made.is_empty() {
+        let made = Vec::from_iter(made.into_iter().take(CALLS_SHOWN)).join(", ");
+        merged.flag(format!("it is revoked again, but the changes that it made in the meantime stay, beginning with {made}"));
+    }
+}
+
+fn is_revoked(key: &Merged<AccessKey>) -> bool {
+    let is_active = |key: &Option<AccessKey>| key.as_ref().is_some_and(|it| it.active);
+    key.current.is_some()
+        && !is_active(&key.lost)
+        && !is_active(&key.result)
+        && (is_active(&key.base) || is_active(&key.current))
+}
+
+/// `merged_entities` tells, by unique id, whether the database has changed them.
+pub(super) fn plan(
+    draft: &mut Draft<'_>,
+    merged_entities: &BTreeMap<String, bool>,
+    calls: &Calls,
+) -> Result<()> {
+    let mut keys = draft.merge::<AccessKey>(&ACCESS_KEY)?;
+    // The holder of a lost session asks for another.
+    keys.retain(|it| {
+        it.current.is_some() || it.lost.as_ref().is_some_and(|it| it.session.is_none())
+    });
+    let mut users = BTreeMap::new();
+    if let Some(AccessKey { account, .. }) = keys.iter().find_map(Merged::added) {
+        users.insert(account.clone(), false);
+        for user in draft.list::<Entity>(Some(account))? {
+            let known = merged_entities.get(&user.unique_id).copied();
+            let has_changed = known.unwrap_or_else(|| draft.has_changed::<Entity>(&user.id()));
+            users.insert(user.unique_id, has_changed);
+        }
+    }
+    for key in &mut keys {
+        let lost = key.lost.as_ref().map_or(0, |it| it.deactivations);
+        key.adjust(|it| it.deactivations = it.deactivations.max(lost));
+        if key.is_conflict() && !key.lost.as_ref().is_some_and(|it| it.active) {
+            key.result.iter_mut().filter(|it| it.active).for_each(AccessKey::deactivate);
+        }
+        check_returning(draft, key, &users)?;
+    }
+    let sessions =
+        if keys.iter().any(is_revoked) { draft.list(Some(SESSIONS))? } else { Vec::new() };
+    for key in &mut keys {
+        if is_revoked(key) {
+            check_revoked(draft, key, calls, &sessions);
+        }
+        match key.deleted().filter(|it| it.session.is_some() && !key.is_conflict()) {
+            Some(session) => draft.delete::<AccessKey>(&session.id),
+            None => draft.accept(key)?,
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! Keeps the names of merged entities unique, and their references whole.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use casemate_database::{Draft, Merged, Record, Result, Shape};
+
+use crate::instance_profiles::InstanceProfile;
+use crate::records::{AccessKey, Entity};
+
+const ENTITY: Shape = Shape {
+    sets: &["tags", "inline", "attached", "groups"],
+    together: &[&["trust_policy", "trusted_ids"]],
+    derived: &[],
+    identity: Some("unique_id"),
+};
+const PROFILE: Shape = Shape { identity: Some("unique_id"), ..Shape::TAGGED };
+const NAME_TAKEN: &str = "its name is taken";
+
+/// The other records of the same account.
+fn untouched<R: Record>(draft: &mut Draft<'_>, merged: &[Merged<R>]) -> Result<Vec<R>> {
+    let any = merged.iter().flat_map(|it| [&it.current, &it.lost]).flatten().next();
+    let Some(scope) = any.map(R::scope) else { return Ok(Vec::new()) };
+    let touched = BTreeSet::from_iter(merged.iter().flat_map(|it| &it.current).map(R::id));
+    let all = draft.list::<R>(Some(&scope))?.into_iter();
+    Ok(all.filter(|it| !touched.contains(&it.id())).collect())
+}
+
+fn results<'a, R>(merged: &'a [Merged<R>], others: &'a [R]) -> impl Iterator<Item = &'a R> {
+    merged.iter().flat_map(|it| &it.result).chain(others)
+}
+
+/// A record that would get a name which another has.
+fn name_clash<'a, R: Record>(
+    merged: &'a mut [Merged<R>],
+    others: &[R],
+) -> Option<&'a mut Merged<R>> {
+    let mut seen = BTreeSet::new();
+    let twice = results(merged, others).map(R::id).find(|id| !seen.insert(id.clone()))?;
+    let has_name = |record: &Option<R>| record.as_ref().is_some_and(|it| it.id() == twice);
+    merged.iter_mut().find(|it| has_name(&it.result) && !has_name(&it.current))
+}
+
+fn references(entity: &Entity) -> impl Iterator<Item = &String> {
+    entity.groups.iter().chain(&entity.attached).chain(&entity.boundary)
+}
+
+/// What a reference to it can hold.
+fn handles(entity: &Entity) -> [String; 2] {
+    [entity.unique_id.clone(), entity.arn()]
+}
+
+/// A deleted group or policy to which a reference remains.
+fn deleted_in_use<'a>(
+    merged: &'a mut [Merged<Entity>],
+    others: &[Entity],
+) -> Option<&'a mut Merged<Entity>> {
+    let used = BTreeSet::from_iter(results(merged, others).flat_map(references).cloned());
+    let broken = &used - &results(merged, others).flat_map(handles).collect();
+    merged
+        .iter_mut()
+        .find(|it| it.deleted().into_iter().flat_map(handles).any(|it| broken.contains(&it)))
+}
+
+/// Leaves out the lost history's references to what is gone, or is another policy of that name.
+fn drop_broken_references(merged: &mut [Merged<Entity>], others: &[Entity]) {
+    let absent = merged.iter().filter(|it| it.result.is_none()).flat_map(|it| &it.lost);
+    let present = &BTreeSet::from_iter(results(merged, others).flat_map(handles))
+        - &absent.flat_map(handles).collect();
+    for entity in merged {
+        let (Some(result), current) = (&mut entity.result, &entity.current) else { continue };
+        let is_whole = |target: &&String| {
+            present.contains(*target)
+                || target.starts_with("arn:aws:iam::aws:")
+                || current.iter().flat_map(references).any(|it| it == *target)
+        };
+        let broken = Vec::from_iter(references(result).filter(|it| !is_whole(it)).cloned());
+        result.groups.retain(|it| !broken.contains(it));
+        result.attached.retain(|it| !broken.contains(it));
+        if result.boundary.as_ref().is_some_and(|it| broken.contains(it)) {
+            result.boundary = current.as_ref().and_then(|it| it.boundary.clone());
+        }
+        if !broken.is_empty() {
+            entity.flag(format!("it refers to {}, which has not returned", broken.join(" and ")));
+            // A returning role must not have more permissions than it had.
+            entity.result.take_if(|it| entity.current.is_none() && it.trust_policy.is_some());
+        }
+    }
+}
+
+fn plan_profiles(draft: &mut Draft<'_>) -> Result<()> {
+    let mut profiles = draft.merge::<InstanceProfile>(&PROFILE)?;
+    let others = untouched(draft, &profiles)?;
+    while let Some(profile) = name_clash(&mut profiles, &others) {
+        profile.hold(NAME_TAKEN);
+    }
+    profiles.iter().try_for_each(|it| draft.accept(it))
+}
+
+/// Returns, by unique id, whether the database has changed a merged entity or it is in conflict.
+pub(super) fn plan(draft: &mut Draft<'_>) -> Result<BTreeMap<String, bool>> {
+    let mut merged = draft.merge::<Entity>(&ENTITY)?;
+    let others = untouched(draft, &merged)?;
+    for entity in &mut merged {
+        let Some(user) = entity.deleted() else { continue };
+        let keys = draft.list::<AccessKey>(Some(&user.unique_id))?;
+        if draft.is_decided() {
+            keys.iter().for_each(|it| draft.delete::<AccessKey>(&it.id));
+        } else if keys.iter().any(|it| draft.is_new::<AccessKey>(&it.id)) {
+            entity.hold("the lost history deleted it, but it has a new access key");
+        }
+    }
+    loop {
+        if let Some(entity) = deleted_in_use(&mut merged, &others) {
+            entity.hold("the lost history deleted it, but it is in use");
+        } else if let Some(entity) = name_clash(&mut merged, &others) {
+            let name = entity.current.as_ref().map(|it| it.name.clone());
+            entity.result = entity.result.take().zip(name).map(|(it, name)| Entity { name, ..it });
+            entity.flag(NAME_TAKEN);
+        } else {
+            break;
+        }
+    }
+    drop_broken_references(&mut merged, &others);
+    let mut changed = BTreeMap::new();
+    for entity in &merged {
+        draft.accept(entity)?;
+        let id = entity.result.as_ref().or(entity.current.as_ref()).map(|it| it.unique_id.clone());
+        changed.extend(id.map(|id| (id, entity.has_changed || entity.is_conflict())));
+    }
+    plan_profiles(draft).map(|()| changed)
+}

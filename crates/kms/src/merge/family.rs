@@ -1,0 +1,198 @@
+//! Merges a key in all its regions, with its aliases and grants, and renews what is derived from them.
+
+use std::collections::BTreeSet;
+
+use casemate_aws_wire::Arn;
+use casemate_database::{Draft, Merged, Record as _, Result, Shape};
+
+use super::materials::{self, object_ids};
+use crate::model::external::{ExternalStore, OuterKey};
+use crate::model::grant::{Grant, Retirable};
+use crate::model::key::{Deletion, Key, Material, Origin, Regions};
+use crate::model::path;
+use crate::model::records::{Alias, Disposal, KeyCount, Store, Timer};
+use crate::model::search::SearchEntry;
+
+const KEY: Shape = Shape {
+    sets: &["tags", "imports"],
+    together: &[
+        &["policy", "principal_ids"],
+        &["enabled", "deletion"],
+        &["materials", "pending_material"],
+    ],
+    derived: &["aliases", "timer", "imports", "regions", "materials", "pending_material"],
+    identity: None,
+};
+const ALIAS: Shape = Shape { derived: &["created", "updated"], ..Shape::TAGGED };
+const KEY_GONE: &str = "its key no longer exists";
+
+/// The merge destroys nothing. A key that the lost history deleted is due once deletions resume.
+fn postpone_deletion(key: &mut Merged<Key>, time: i64) {
+    let Some(current) = key.current.clone().filter(|_| key.lost.is_none()) else { return };
+    if !key.is_conflict() && !object_ids(&key.current).is_subset(&object_ids(&key.base)) {
+        key.hold("the lost history deleted it, but it has new material");
+    }
+    let due = Key {
+        enabled: false,
+        deletion: Some(Deletion { window_days: 0, at: Some(time) }),
+        ..current
+    };
+    key.result.get_or_insert_with(|| due.clone());
+    key.alternative.get_or_insert(due);
+}
+
+fn check_store(draft: &mut Draft<'_>, key: &mut Merged<Key>) -> Result<()> {
+    let Some(added @ Key { store: Some(store), .. }) = key.added() else { return Ok(()) };
+    if draft.get::<Store>(store)?.is_none() && draft.get::<ExternalStore>(store)?.is_none() {
+        key.hold("its key store no longer exists");
+    } else if let Some(outer) = draft.get::<OuterKey>(&added.id())?
+        && draft.list::<OuterKey>(Some(&outer.scope()))?.len() > 1
+    {
+        key.flag("another key has the same external key");
+    }
+    Ok(())
+}
+
+fn save(draft: &mut Draft<'_>, mut key: Key) -> Result<()> {
+    let due = key.next_event();
+    if let Some(due) = std::mem::replace(&mut key.timer, due) {
+        draft.delete::<Timer>(&Timer { due, key: key.id() }.id());
+    }
+    due.into_iter().try_for_each(|due| draft.put(&Timer { due, key: key.id() }))?;
+    draft.put(&SearchEntry::of(&key))?;
+    draft.put(&key)
+}
+
+fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>) -> Result<()> {
+    postpone_deletion(key, draft.end_time());
+    if !draft.is_decided() {
+        materials::combine(key);
+    }
+    check_store(draft, key)?;
+    let (aliases, timer) =
+        key.current.as_ref().map(|it| (it.aliases.clone(), it.timer)).unwrap_or_default();
+    key.adjust(|it| (it.aliases, it.timer) = (aliases.clone(), timer));
+    if let (Some(result), Some(other)) = (&mut key.result, &key.alternative) {
+        result.enabled &= other.enabled;
+    }
+    draft.accept(key)?;
+    let kept = object_ids(&key.result);
+    // The database may have the disposal that precedes a creation, without its cancellation.
+    kept.iter().for_each(|id| draft.delete::<Disposal>(id));
+    for object in key.current.iter().flat_map(materials::objects) {
+        if !kept.contains(&object.id) && !draft.is_decided() {
+            draft.put(&Disposal::at(
+                draft.end_time(),
+                object.id.clone(),
+                object.location.clone(),
+            ))?;
+        }
+    }
+    for owner in
+        key.added().into_iter().flat_map(|it| it.store.clone().into_iter().chain([it.scope()]))
+    {
+        let keys = draft.get::<KeyCount>(&owner)?.map_or(0, |it| it.keys) + 1;
+        draft.put(&KeyCount { owner, keys })?;
+    }
+    key.result.clone().map_or(Ok(()), |it| save(draft, it))
+}
+
+/// Gives all regions of a multi-Region key the replicas and the rotations of both histories.
+fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>]) -> Result<()> {
+    // A region that both histories know has the material of both.
+    let shared = keys
+        .iter()
+        .max_by_key(|it| (it.result.is_some(), it.lost.is_some(), it.current.is_some()));
+    let Some(Merged { result: Some(model), base, lost, .. }) = shared else { return Ok(()) };
+    let primary = |key: &Key| key.regions.as_ref().map(|it| it.primary.clone());
+    let is_unmoved = base.as_ref().and_then(primary) == primary(model);
+    let Some(primary) = primary(lost.as_ref().filter(|_| is_unmoved).unwrap_or(model)) else {
+        return Ok(());
+    };
+    let known =
+        keys.iter().flat_map(|it| [&it.lost, &it.current]).flatten().flat_map(|it| &it.regions);
+    let mut family = Vec::new();
+    for region in BTreeSet::from_iter(known.flat_map(|it| it.replicas.iter().chain([&it.primary])))
+    {
+        family.extend(draft.get::<Key>(&path(region, &model.id))?);
+    }
+    let replicas =
+        BTreeSet::from_iter(family.iter().map(|it| it.region.clone()).filter(|it| *it != primary));
+    for mut key in family {
+        // Regions share generated material, but each imports its own copy.
+        let localize = |shared: &Material| match materials::find(&key, &shared.id) {
+            Some(own) => Material { rotated: shared.rotated, ..own.clone() },
+            None if key.origin == Origin::External => shared.awaiting_import(),
+            None => shared.clone(),
+        };
+        (key.materials, key.pending_material) = (
+            model.materials.iter().map(localize).collect(),
+            model.pending_material.as_ref().map(localize),
+        );
+        // A primary key owns the shared material, so it waits for its replicas.
+        if let Some(deletion) =
+            key.deletion.as_mut().filter(|_| key.region == primary && !replicas.is_empty())
+        {
+            deletion.at = None;
+        }
+        key.regions = Some(Regions { primary: primary.clone(), replicas: replicas.clone() });
+        key.rotation = model.rotation;
+        key.start_deletion_window();
+        save(draft, key)?;
+    }
+    Ok(())
+}
+
+fn plan_alias(draft: &mut Draft<'_>, mut merged: Merged<Alias>) -> Result<()> {
+    let key_of = |alias: &Alias| path(&alias.region, &alias.key_id);
+    if let Some(alias) = &merged.result
+        && draft.get::<Key>(&key_of(alias))?.is_none()
+    {
+        merged.hold(KEY_GONE);
+    }
+    for (alias, is_attached) in [(&merged.current, false), (&merged.result, true)] {
+        if let Some(alias) = alias
+            && let Some(mut key) = draft.get::<Key>(&key_of(alias))?
+        {
+            key.aliases.remove(&alias.name);
+            key.aliases.extend(is_attached.then(|| alias.name.clone()));
+            save(draft, key)?;
+        }
+    }
+    draft.accept(&merged)
+}
+
+/// The key's owner could not see a lost grant, and so could not revoke it.
+fn plan_grant(
+    draft: &mut Draft<'_>,
+    mut merged: Merged<Grant>,
+    keys: &[Merged<Key>],
+) -> Result<()> {
+    let Some(grant) = merged.lost.clone().or_else(|| merged.current.clone()) else { return Ok(()) };
+    draft.account = Arn::parse(&grant.key_arn).map_or("", |it| it.account).into();
+    if merged.added().is_some() {
+        let key = keys.iter().find(|it| it.result.iter().any(|it| it.id() == grant.scope()));
+        let has_changed =
+            key.map_or_else(|| draft.has_changed::<Key>(&grant.scope()), |it| it.has_changed);
+        if draft.get::<Key>(&grant.scope())?.is_none() {
+            merged.hold(KEY_GONE);
+        } else if has_changed && !draft.is_decided() {
+            merged.hold("its key may have changed since, so it has not returned");
+        }
+    }
+    let is_retirable = grant.terms.retiring_principal.is_some()
+        || grant.terms.retiring_service_principal.is_some();
+    match merged.result.clone().filter(|_| is_retirable) {
+        Some(grant) => draft.put(&Retirable(grant))?,
+        None => draft.delete::<Retirable>(&grant.id),
+    }
+    draft.accept(&merged)
+}
+
+pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
+    let mut keys = draft.merge::<Key>(&KEY)?;
+    keys.iter_mut().try_for_each(|it| plan_key(draft, it))?;
+    unite_regions(draft, &keys)?;
+    draft.merge(&ALIAS)?.into_iter().try_for_each(|it| plan_alias(draft, it))?;
+    draft.merge(&Shape::TAGGED)?.into_iter().try_for_each(|it| plan_grant(draft, it, &keys))
+}

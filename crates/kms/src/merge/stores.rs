@@ -1,0 +1,109 @@
+//! Merges an account's custom key stores.
+
+use casemate_database::{Draft, Merged, Record, Result, Shape};
+
+use crate::model::external::ExternalStore;
+use crate::model::records::{ConnectionState, KeyCount, Store};
+
+const STORE: Shape = Shape {
+    together: &[&["state", "error_code"], &["password", "next_password"]],
+    derived: &["state", "error_code", "password", "next_password"],
+    ..Shape::TAGGED
+};
+
+/// A store stays disconnected if either history disconnected it. A failure since the loss is
+/// forgotten, because an outdated password causes one.
+fn connection(
+    base: Option<ConnectionState>,
+    lost: ConnectionState,
+    merged: ConnectionState,
+) -> ConnectionState {
+    match (lost, merged) {
+        (ConnectionState::Disconnected, _) if base != Some(lost) => lost,
+        (ConnectionState::Connected, ConnectionState::Failed) => lost,
+        _ => merged,
+    }
+}
+
+/// The cluster has the password of either history, depending on whether it was rolled back too. A
+/// login tries both.
+fn combine(store: &mut Store, base: Option<&Store>, lost: &Store, current: &Store) {
+    store.state = connection(base.map(|it| it.state), lost.state, store.state);
+    store.error_code.take_if(|_| store.state != ConnectionState::Failed);
+    let is_new =
+        lost.password != current.password && base.is_none_or(|it| it.password != lost.password);
+    let is_changing = store.next_password.is_some() && store.next_password == lost.next_password;
+    if is_new && !is_changing {
+        (store.password, store.next_password) =
+            (current.password.clone(), Some(lost.password.clone()));
+    }
+}
+
+/// A store whose name is taken returns under its id, because its keys need it.
+fn accept<S: Record + Clone>(
+    draft: &mut Draft<'_>,
+    mut merged: Merged<S>,
+    name: fn(&mut S) -> &mut String,
+) -> Result<()> {
+    if let Some(store) = merged.deleted()
+        && draft.get::<KeyCount>(&store.id())?.is_some_and(|it| it.keys > 0)
+    {
+        merged.hold("the lost history deleted it, but it still has keys");
+    }
+    if let Some(store) = &mut merged.result {
+        let (id, scope) = (store.id(), store.scope());
+        let mut names = Vec::from_iter(
+            draft.list::<Store>(Some(&scope))?.into_iter().map(|it| (it.id, it.name)),
+        );
+        names.extend(
+            draft.list::<ExternalStore>(Some(&scope))?.into_iter().map(|it| (it.id, it.name)),
+        );
+        if names.iter().any(|other| other.0 != id && other.1 == *name(store)) {
+            *name(store) = id;
+            merged.flag("its name is taken");
+        }
+    }
+    merged.result.iter().try_for_each(|it| draft.put(it))?;
+    draft.accept(&merged)
+}
+
+pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
+    let (stores, external) = (draft.merge::<Store>(&STORE)?, draft.merge::<ExternalStore>(&STORE)?);
+    // A store that is renamed or deleted frees its name for another.
+    stores.iter().try_for_each(|it| free_name(draft, it))?;
+    external.iter().try_for_each(|it| free_name(draft, it))?;
+    for mut store in stores {
+        if let (base, Some(lost), Some(current)) =
+            (store.base.clone(), store.lost.clone(), store.current.clone())
+        {
+            store.adjust(|it| combine(it, base.as_ref(), &lost, &current));
+        }
+        if let Some(added) = store.added()
+            && draft
+                .list::<Store>(Some(&added.scope()))?
+                .iter()
+                .any(|it| it.lineage == added.lineage)
+        {
+            store.flag("another custom key store uses its cluster");
+        }
+        accept(draft, store, |it| &mut it.name)?;
+    }
+    for mut store in external {
+        if let [base, Some(lost)] =
+            [&store.base, &store.lost].map(|it| it.as_ref().map(|it| it.state))
+        {
+            store.adjust(|it| {
+                it.state = connection(base, lost, it.state);
+                it.error_code.take_if(|_| it.state != ConnectionState::Failed);
+            });
+        }
+        accept(draft, store, |it| &mut it.name)?;
+    }
+    Ok(())
+}
+
+fn free_name<S: Record>(draft: &mut Draft<'_>, merged: &Merged<S>) -> Result<()> {
+    let Some(current) = &merged.current else { return Ok(()) };
+    draft.delete::<S>(&current.id());
+    merged.result.iter().try_for_each(|it| draft.put(it))
+}

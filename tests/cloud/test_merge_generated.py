@@ -1,0 +1,129 @@
+"""Random calls are shipped, rolled back and merged. `SEEDS` sets the number of fresh seeds, and `SEED` the first.
+
+An odd seed writes again before the merge. Every second pair of seeds rolls the HSMs back with the database.
+"""
+
+import json
+import os
+import random
+import re
+
+import pytest
+from backup_store import directory_store, restore, wait_until_shipped
+from disasters import differences, stop
+from faulty_proxy import faulty_proxy
+from installation import Cloud
+from kms_keys import assert_decrypts, connect, state
+from processes import ROOT
+from random_calls import EXEMPT, GROWING, ISSUERS, OPERATIONS, Caller
+from signers import error_of
+from snapshots import Snapshot
+
+# These follow from other resources, or tell when both histories made the same change.
+DERIVED = {"AttachmentCount", "PermissionsBoundaryUsageCount", "Aliases", "Roles", "CreateDate", "CreationDate", "LastUpdatedDate"}
+# These combine several changes of a key, its replicas and its store. Decrypting checks their material.
+COMBINED = {
+    "KeyState", "Enabled", "Rotations", "CurrentKeyMaterialId", "ExpirationModel", "MultiRegionConfiguration", "DeletionDate",
+    "PendingDeletionWindowInDays", "KeyRotationEnabled", "NextRotationDate", "RotationPeriodInDays", "KeyId",
+}
+
+
+@pytest.fixture
+def cloud(tmp_path):
+    with faulty_proxy(tmp_path) as proxy, directory_store() as store:
+        issuers = [{"url": it, "ca_file": str(proxy.ca)} for it in ISSUERS]
+        with Cloud(backup=store, xks_endpoints=[proxy.endpoint()], oidc_issuers=issuers) as cloud:
+            yield cloud
+
+
+def test_every_writing_operation_is_generated_or_exempt():
+    pages = "".join((ROOT / f"docs/reference/{it}.md").read_text() for it in ("iam", "kms"))
+    assert sorted(re.findall(r"^\| `(\w+)` \| yes ", pages, re.MULTILINE)) == sorted([*OPERATIONS, *EXEMPT])
+
+
+@pytest.mark.slow
+def test_every_generated_operation_can_succeed(cloud):
+    missing = set(OPERATIONS)
+    for seed in range(20):
+        if missing:
+            caller = Caller(cloud.create_account(), seed)
+            caller.call(GROWING * 2 + ["CreateKey"] * 5)
+            caller.call(OPERATIONS + sorted(missing) * 2)
+            missing -= caller.succeeded
+    assert not missing
+
+
+def assert_both_histories_hold(states, conflicts):
+    """Outside a conflict, the result has what either history added, and nothing that either removed."""
+    reasons = {it["record"]: it["reason"] for it in conflicts}
+    touched = " ".join(it for it in states[0] | states[2] if states[0].get(it) != states[2].get(it))
+    for identity in set().union(*states):
+        base, lost, current, merged = ({fact for fact in it.get(identity, ()) if fact[0] not in DERIVED} for it in states)
+        named = [reasons[it] for name, it in base | lost | current if name == "record" and it in reasons]
+        if ("Enabled", "true") in base and any(("KeyState", f'"{it}"') in lost | current for it in ("Disabled", "PendingDeletion")):
+            assert ("Enabled", "false") in merged, identity
+        if ("Status", '"Active"') in base - (lost & current):
+            assert ("Status", '"Active"') not in merged, identity
+        if named:
+            continue
+        wrong = merged ^ ((lost | current) - (base - (lost & current)))
+        relatives = [identity.split("/")[-1], *(json.loads(it) for name, it in merged if name == "CustomKeyStoreId")]
+        if ":key/" in identity and any(it in touched for it in relatives):
+            wrong = {it for it in wrong if it[0] not in COMBINED}
+        assert not wrong, "\n".join(map(str, [identity, *(sorted(it & wrong) for it in (base, lost, current, merged))]))
+
+
+def assert_no_material_is_lost(caller, conflicts):
+    """Imported material may have been deleted, or be the subject of a conflict."""
+    for store in caller.account.kms.describe_custom_key_stores()["CustomKeyStores"]:
+        connect(caller.account.kms, store["CustomKeyStoreId"])
+    for key, blob in caller.blobs:
+        kms = caller.client_of(key)
+        if any(key.split("/")[1] in it["record"] and re.search("imported|key store", it["reason"]) for it in conflicts):
+            continue
+        error_of(kms.cancel_key_deletion, KeyId=key)
+        if state(kms, key) != "PendingImport":
+            kms.enable_key(KeyId=key)
+            assert_decrypts(kms, blob)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("index", range(int(os.environ.get("SEEDS", "4"))))
+def test_a_merge_gives_back_exactly_what_was_lost(cloud, index):
+    seed = int(os.environ.get("SEED", 4 * random.getrandbits(28))) + index
+    print(f"SEED={seed} SEEDS=1")
+    caller, bystander = (Caller(cloud.create_account(), f"{seed}{it}") for it in "ab")
+    caller.call(GROWING * 3 + ["CreateKey"] * 5)
+    caller.call(OPERATIONS)
+    base, known = caller.shown(), list(caller.earlier)
+    wait_until_shipped(cloud)
+    stop(cloud)
+    snapshot = Snapshot(cloud, "machine" if seed & 2 else "database")
+    cloud.front_end.start()
+    caller.call(OPERATIONS * 2 + GROWING)
+    bystander.call(GROWING)
+    before = {it: (it.shown(), it.allowed()) for it in (caller, bystander)}
+    wait_until_shipped(cloud)
+    stop(cloud)
+    snapshot.roll_back()
+    cloud.front_end.start()
+    assert caller.shown() == base != before[caller][0]
+    if seed & 1:
+        caller.earlier = known
+        caller.call(caller.random.sample(OPERATIONS * 2, caller.random.choice([10, 40, 120])))
+    current = caller.shown()
+
+    plan, done = (restore(cloud, "--merge", *options, check=False) for options in (["--dry-run"], []))
+    print(done.stdout, done.stderr)
+    planned, applied = (re.findall(r"^(?:merged|left|conflict) .*", it.stdout, re.MULTILINE) for it in (plan, done))
+    conflicts = json.loads(cloud.command("restore", "conflicts", "--json").stdout)
+    assert planned == applied and "The merge is complete" in done.stdout and done.returncode == bool(conflicts)
+    assert {it["account"] for it in conflicts} <= ({caller.account.id} if seed & 1 else set())
+    assert "missing" not in dict(differences(done))
+    wait_until_shipped(cloud)
+    for it in [bystander] if seed & 1 else before:
+        assert it.shown() == before[it][0]
+        assert it.allowed() == before[it][1]
+    assert_both_histories_hold([base, before[caller][0], current, caller.shown()], conflicts)
+    assert_no_material_is_lost(caller, conflicts)
+    assert "0 merged, 0 left" in restore(cloud, "--merge").stdout
