@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from backup_store import (
     wait_until_shipped,
 )
 from botocore.exceptions import ClientError
-from daemons import instances, lose
+from daemons import frozen, instances, lose
 from disasters import query, stop
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
@@ -88,19 +89,28 @@ def test_an_hsm_that_lags_with_a_full_disk_lacks_no_key_material():
         first.wrapper = [*UNSHARE, "--mount", "sh", "-ec", mount, "sh"]
         first.start()
         wait_for_text(cloud, "3 of 3 HSMs healthy")
+        began = time.time() * 1000
         second.start()
-        run("cp", "/dev/zero", Path(f"/proc/{first.process.pid}/root{data}/filler"), check=False)
-        clients = [account.client("kms", front_end=it) for it in cloud.front_ends]
-        wait_for(lambda: create(clients[0]) and "its disk is full" in text(cloud), lambda: text(cloud))
+        note = "name = 'note/kms/key-check'"
 
-        # Either front end checks, and knows nothing of the key that the other has just created.
-        note = "FROM properties WHERE name = 'note/kms/key-check'"
-        for turn in range(20):
-            create(clients[turn // 10])
-            postgres.sql(f"DELETE {note}")
-            check = json.loads(wait_for(lambda: postgres.sql(f"SELECT value {note}")))
-            assert check["completed"] and not check["locations"], check
-        assert text(cloud).startswith("Keys served: yes. ")
+        def last_check():
+            return json.loads(wait_for(lambda: postgres.sql(f"SELECT value FROM properties WHERE {note}")))
+
+        # A client that has seen a later state avoids the HSM, so the second front end must not check meanwhile.
+        wait_for(lambda: last_check()["began"] > began)
+        postgres.sql(f"UPDATE properties SET value = jsonb_set(value::jsonb, '{{pause}}', '3600000') WHERE {note}")
+        run("cp", "/dev/zero", Path(f"/proc/{first.process.pid}/root{data}/filler"), check=False)
+        kms = account.client("kms", front_end=first)
+        wait_for(lambda: create(kms) and "its disk is full" in text(cloud), lambda: text(cloud))
+        create(kms)
+        first.process.terminate()
+        first.process.wait()
+        with frozen(instances(cloud)[1:]):
+            postgres.sql(f"DELETE FROM properties WHERE {note}")
+            check = last_check()
+            assert not check["locations"] and "no majority" in check["failure"], check
+        wait_for(lambda: last_check()["completed"], last_check)
+        assert not last_check()["locations"]
 
 
 @slow
