@@ -209,7 +209,7 @@ fn list_histories(config: &Path) -> Result<()> {
             .map(|_| "discarded")
             .or_else(|| (it.state == ChainState::Open).then_some("open"));
         word.inspect(|word| {
-            println!("{word} chain {}, written up to {}", it.folder, format_time(it.time))
+            println!("{word} chain {}, written up to {}", it.folder, format_time(it.time));
         });
     }
     Ok(())
