@@ -1,5 +1,6 @@
 //! `pool`.
 
+use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -115,10 +116,11 @@ impl Action {
                     cidr.0
                 );
                 if gateway.is_none() {
-                    eprintln!(
+                    writeln!(
+                        std::io::stderr(),
                         "warning: without --gateway, these HSMs cannot answer a client behind a router, \
                          as one in another subnet usually is"
-                    );
+                    )?;
                 }
             }
             Self::Unbind { subnet } => {
