@@ -44,11 +44,15 @@ fn accept<S: Record + Clone>(
     draft: &mut Draft<'_>,
     mut merged: Merged<S>,
     name: fn(&mut S) -> &mut String,
+    state: fn(&S) -> ConnectionState,
 ) -> Result<()> {
     if let Some(store) = merged.deleted()
         && draft.get::<KeyCount>(&store.id())?.is_some_and(|it| it.keys > 0)
     {
         merged.hold("the lost history deleted it, but it still has keys");
+    }
+    if merged.deleted().is_some_and(|it| Some(state(it)) != merged.base.as_ref().map(state)) {
+        merged.hold("the lost history deleted it, but its connection has changed since");
     }
     if let Some(store) = &mut merged.result {
         let (id, scope) = (store.id(), store.scope());
@@ -86,7 +90,7 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
         {
             store.flag("another custom key store uses its cluster");
         }
-        accept(draft, store, |it| &mut it.name)?;
+        accept(draft, store, |it| &mut it.name, |it| it.state)?;
     }
     for mut store in external {
         if let [base, Some(lost)] =
@@ -97,7 +101,7 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
                 it.error_code.take_if(|_| it.state != ConnectionState::Failed);
             });
         }
-        accept(draft, store, |it| &mut it.name)?;
+        accept(draft, store, |it| &mut it.name, |it| it.state)?;
     }
     Ok(())
 }
