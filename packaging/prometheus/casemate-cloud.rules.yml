@@ -281,7 +281,7 @@ groups:
         expr: casemate_cloud_finding{id="key_store_fails"} > 0
         for: 15m
         labels: {severity: ticket, id: key_store_fails}
-        annotations: {summary: "The custom key store of a tenant fails.", description: "Tell its owner, who must disconnect it, correct the cause, and connect it again. `casemate-cloud status` has the details."}
+        annotations: {summary: "The custom key store of a tenant fails.", description: "Tell its owner, who must correct the cause. A store that is FAILED must then be disconnected and connected again. `casemate-cloud status` has the details."}
       - alert: CasemateCloudKeyStoreFails
         expr: casemate_cloud_finding{id="key_store_certificate_expired"} > 0
         for: 15m

@@ -70,12 +70,17 @@ def change_networks(account: Account) -> None:
     interface = ec2.create_network_interface(SubnetId=subnet)["NetworkInterface"]["NetworkInterfaceId"]
     ec2.modify_network_interface_attribute(NetworkInterfaceId=interface, Description={"Value": "web"})
     ec2.delete_network_interface(NetworkInterfaceId=interface)
+    ec2.modify_subnet_attribute(SubnetId=subnet, MapPublicIpOnLaunch={"Value": True})
     ec2.delete_subnet(SubnetId=subnet)
     group = ec2.create_security_group(VpcId=vpc, GroupName="open", Description="open")["GroupId"]
     rule = {"IpProtocol": "tcp", "FromPort": 22, "ToPort": 22, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}
-    for verb in ("authorize", "revoke"):
-        for direction in ("ingress", "egress"):
-            getattr(ec2, f"{verb}_security_group_{direction}")(GroupId=group, IpPermissions=[rule])
+    for direction in ("ingress", "egress"):
+        (added,) = getattr(ec2, f"authorize_security_group_{direction}")(GroupId=group, IpPermissions=[rule])["SecurityGroupRules"]
+        named = {"SecurityGroupRuleId": added["SecurityGroupRuleId"]}
+        same = {it: added[it] for it in ("IpProtocol", "FromPort", "ToPort", "CidrIpv4")}
+        getattr(ec2, f"update_security_group_rule_descriptions_{direction}")(GroupId=group, SecurityGroupRuleDescriptions=[named | {"Description": "ssh"}])
+        ec2.modify_security_group_rules(GroupId=group, SecurityGroupRules=[named | {"SecurityGroupRule": same}])
+        getattr(ec2, f"revoke_security_group_{direction}")(GroupId=group, IpPermissions=[rule])
     ec2.delete_security_group(GroupId=group)
     ec2.delete_vpc(VpcId=vpc)
 

@@ -158,7 +158,7 @@ fn connection_starts_with_one_hello_of_matching_version_and_cluster() {
         fixture.assert_alive(case);
         error
     };
-    for (min, max) in [(3, 9), (0, 0), (u32::MAX, u32::MAX)] {
+    for (min, max) in [(4, 9), (0, 0), (u32::MAX, u32::MAX)] {
         let hello = ClientHello { protocol_min: min, protocol_max: max, ..right.clone() };
         assert_eq!(refused("versions", hello), Some(Error::VersionUnsupported), "{min} {max}");
     }

@@ -62,7 +62,11 @@ fn fault(words: &[&str]) -> Option<String> {
     if words.iter().any(is_placeholder) {
         return Some("it has a placeholder".into());
     }
-    let filled = words.iter().map(|word| if word.contains('{') { VALUE } else { word });
+    let filled = words.iter().map(|word| match *word {
+        "{generation}" => "1",
+        _ if word.contains('{') => VALUE,
+        _ => word,
+    });
     Command::try_parse_from(["casemate-cloud"].into_iter().chain(filled))
         .err()
         .map(|it| it.to_string())

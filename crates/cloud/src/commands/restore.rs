@@ -232,10 +232,15 @@ fn list_conflicts(config: &Path, as_json: bool) -> Result<()> {
         return Ok(());
     }
     let report = outcome::printer(config, Operation::Plan);
-    conflicts.iter().for_each(|it| merge::show_conflict(&report, it));
-    report.note(match conflicts.is_empty() {
-true => "There are no conflicts.",
-false => "Decide each with its account's owner, and run `casemate-cloud restore resolve ID --keep`, or the same with --take-lost.",
-});
+    for conflict @ Conflict { id, .. } in &conflicts {
+        merge::show_conflict(&report, conflict);
+        report.note(format!(
+            "Decide it with the account's owner: run `casemate-cloud restore resolve {id} --keep`, \
+             or the same with --take-lost."
+        ));
+    }
+    if conflicts.is_empty() {
+        report.note("There are no conflicts.");
+    }
     Ok(())
 }

@@ -155,7 +155,7 @@ impl World {
             Step::Ship => self.ship(),
             Step::Snapshot => self.snapshots.insert(0, self.database.clone()),
             Step::RollBack(age) => {
-                self.database = self.snapshots[age % self.snapshots.len()].clone()
+                self.database = self.snapshots[age % self.snapshots.len()].clone();
             }
             Step::RestoreElsewhere => {
                 let newest = self.backup(&self.tree.histories.last().unwrap().line, u64::MAX);
