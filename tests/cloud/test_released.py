@@ -3,7 +3,9 @@
 import base64
 import contextlib
 import os
+import shlex
 import shutil
+import struct
 from datetime import UTC, datetime, timedelta
 from unittest import mock
 
@@ -16,7 +18,7 @@ from disasters import start_with_clock
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, state
 from measured import tables
-from processes import wait_for
+from processes import BIN, ROOT, run, wait_for
 from released import (
     ATTESTED,
     CONTEXT,
@@ -195,7 +197,16 @@ def test_a_tenants_backup_of_a_release_becomes_a_cluster(histories, source):
 def test_a_session_of_a_release_keeps_its_role(histories):
     cloud, written = histories
     offset = datetime.fromisoformat(written["session"]["Expiration"]) - timedelta(minutes=50) - datetime.now(UTC)
-    start_with_clock(cloud, f"{offset.total_seconds():+.0f}")
+    # A daemon does not inherit the front end's environment, and dates its certificate by its own clock.
+    seconds = round(offset.total_seconds())
+    daemon, shim, control = (cloud.directory / it for it in ("casemate-hsmd", "shim.so", "control"))
+    run("cc", "-shared", "-fPIC", "-o", shim, ROOT / "tests/support/harness/shim.c")
+    control.write_bytes(struct.pack("3q", 0, seconds, 0))
+    command = ["env", f"LD_PRELOAD={shim}", f"CASEMATE_SHIM={control}", str(BIN / "casemate-hsmd")]
+    daemon.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+    daemon.chmod(0o755)
+    cloud.settings["hsms"]["program"] = str(daemon)
+    start_with_clock(cloud, f"{seconds:+}")
     kms = Account(cloud, written["account"], written["session"]).kms
     with mock.patch("botocore.auth.get_current_datetime", lambda: datetime.now(UTC) + offset):
         assert state(kms, written["rotated"]) == "Enabled"
