@@ -53,7 +53,7 @@ pub(crate) const CUSTOMER_CLAIMS: [&str; 24] = [
     "tid",
 ];
 
-/// Who started a workflow on GitHub. That can be a stranger's workflow, as by a comment on an issue.
+/// Who started a workflow on GitHub. That can be anybody's workflow, as by a comment on an issue.
 const ACTOR_CLAIMS: [&str; 2] = ["actor", "actor_id"];
 
 /// What precedes the customer's name in a structured value, besides the name of a customer claim.
@@ -154,7 +154,7 @@ impl CustomerRule {
     }
 }
 
-/// Puts a placeholder where the customer's name belongs. A guess could be a stranger's name.
+/// Puts a placeholder where the customer's name belongs. A guess could name another customer.
 fn correct(claim: &str, pattern: &str) -> Option<String> {
     let (label, rest) = pattern.split_at(pattern.find(':').map_or(0, |at| at + 1));
     let below = rest.find(['/', ':']).map(|at| &rest[at..]);

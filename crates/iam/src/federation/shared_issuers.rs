@@ -55,7 +55,7 @@ impl OpenTrust {
         Some(Self { statement: trust.statement, issuer: issuer.into(), example })
     }
 
-    /// Quotes nothing of the policy, so a stranger may read it.
+    /// Quotes nothing of the policy, so any caller may read it.
     pub(super) fn reason(&self) -> String {
         let Self { statement, issuer, .. } = self;
         format!(
