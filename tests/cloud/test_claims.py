@@ -16,6 +16,7 @@ from disasters import query, start_with_clock
 from external_stores import connected_store, external_key
 from faulty_proxy import FIRST, URL, faulty_proxy
 from installation import Cloud
+from issuer import Server
 from kms_keys import assert_decrypts, connect, create, create_store, encrypt
 from pki import Pki
 from pool import Host, Pool
@@ -209,16 +210,18 @@ def test_an_idle_external_key_store_is_probed_and_its_proxys_certificate_is_watc
 
 
 @slow
-def test_the_database_servers_certificate_is_watched(tmp_path):
-    with loopback_network() as network, Postgres(f"127.{network}.2.1") as postgres:
+def test_the_certificate_of_each_database_server_is_watched(tmp_path):
+    with loopback_network() as network, Postgres(f"127.{network}.2.1") as primary, Postgres(f"127.{network}.2.2", primary) as standby:
         pki = Pki(tmp_path / "pki")
-        for file in pki.issue("server", hosts=[postgres.address], days=0.25):
-            copy = Path(shutil.copy(file, f"{postgres.directory}/data"))
-            copy.chmod(0o600)
-            shutil.chown(copy, USER or os.getuid())
-        postgres.set("ssl", "on")
-        with Cloud(database=f"postgres://casemate@{postgres.address}/postgres?sslmode=verify-full&sslrootcert={pki.ca}") as cloud:
-            wait_for_text(cloud, "WARNING: The certificate of PostgreSQL expires in 5 hours.")
+        for postgres, days in (primary, 0.25), (standby, 0.125):
+            for file in pki.issue("server", hosts=[postgres.address], days=days):
+                copy = Path(shutil.copy(file, f"{postgres.directory}/data"))
+                copy.chmod(0o600)
+                shutil.chown(copy, USER or os.getuid())
+            postgres.set("ssl", "on")
+        with Cloud(database=f"postgres://casemate@{primary.address},{standby.address}/postgres?sslmode=verify-full&sslrootcert={pki.ca}") as cloud:
+            wait_for_text(cloud, "WARNING: The certificate of database.host.1 expires in 5 hours.")
+            wait_for_text(cloud, "WARNING: The certificate of database.host.2 expires in 2 hours.")
             assert cloud.front_end.metrics()['certificate_expiry_timestamp_seconds{certificate="database.sslrootcert"}'] > time.time()
 
 
@@ -231,6 +234,18 @@ def test_an_s3_servers_certificate_is_watched(tmp_path):
         cloud.settings["backup"] = {"url": "s3://bucket", "endpoint": f"https://{server.address}", "credentials_file": str(credentials)}
         start_with_clock(cloud, "+25d")
         wait_for_text(cloud, "WARNING: The certificate of backup.endpoint expires in 4 days.")
+
+
+@slow
+def test_an_issuers_certificate_is_watched(tmp_path):
+    pki = Pki(tmp_path / "pki")
+    for file, name in zip([pki.ca, *pki.issue("issuer", hosts=["127.0.0.1"], days=0.25)], ["ca.crt", "tls.crt", "tls.key"], strict=True):
+        shutil.copy(file, tmp_path / name)
+    with Server(tmp_path) as server, Cloud(oidc_issuers=[{"url": server.url("main"), "ca_file": str(server.ca)}]) as cloud:
+        account = cloud.create_account()
+        with refused("InvalidIdentityToken"):
+            account.sts.assume_role_with_web_identity(RoleArn=f"arn:aws:iam::{account.id}:role/job", RoleSessionName="job", WebIdentityToken=server.token("main"))
+        wait_for_text(cloud, "WARNING: The certificate of oidc_issuers.1 expires in 5 hours.")
 
 
 class SmallPostgres(Postgres):
@@ -318,3 +333,17 @@ def test_a_trail_that_is_behind_without_any_error_is_a_finding(tmp_path):
         assert "has waited for 10 minutes" in finding(cloud, "trail")["cause"] and cloud.front_end.metrics()["trail_up"] == 0
         stack.close()
         wait_for_causes(cloud, "no_backup_store")
+
+
+@slow
+def test_digests_that_another_front_end_never_signs_have_an_age(tmp_path):
+    with Cloud(trail={"url": tmp_path.as_uri(), "digest_seconds": 2}, event_log={"segment_seconds": 1}) as cloud:
+        query(cloud, "INSERT OR REPLACE INTO leases VALUES ('trail-digests', 'stuck', :never)", never=2**60)
+        create(cloud.create_account().kms)
+
+        def age():
+            return cloud.front_end.metrics()['queue_age_seconds{queue="trail_digests"}']
+
+        wait_for(lambda: age() >= 8)
+        query(cloud, "DELETE FROM leases WHERE holder = 'stuck'")
+        wait_for(lambda: age() == 0)

@@ -175,6 +175,12 @@ impl Database {
         Ok(())
     }
 
+    /// Each host of a PostgreSQL URL, with its port.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<String> {
+        self.shared.pool.hosts()
+    }
+
     /// The state as of the last poll and the last commit. It does not wait.
     #[must_use]
     pub fn state(&self) -> State {

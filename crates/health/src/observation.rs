@@ -194,17 +194,21 @@ pub struct Queues {
     #[serde(skip)]
     pub event_archive: i64,
     pub trail: i64,
+    #[serde(skip)]
+    pub trail_digests: i64,
     pub key_timers: i64,
     pub key_disposals: i64,
 }
 
 impl Queues {
-    pub const fn by_name(self) -> [(&'static str, i64); 5] {
-        let Self { event_relay, event_archive, trail, key_timers, key_disposals } = self;
+    pub const fn by_name(self) -> [(&'static str, i64); 6] {
+        let Self { event_relay, event_archive, trail, trail_digests, key_timers, key_disposals } =
+            self;
         [
             ("event_relay", event_relay),
             ("event_archive", event_archive),
             ("trail", trail),
+            ("trail_digests", trail_digests),
             ("key_timers", key_timers),
             ("key_disposals", key_disposals),
         ]
@@ -438,6 +442,7 @@ impl Observation {
         Queues {
             event_archive: age(events.archive.unshipped_since.filter(|_| events.ships)),
             trail: on_disk.map_or(0, |age| age.max(self.queues.trail)),
+            trail_digests: age(events.trail.as_ref().and_then(|it| it.unsigned_since)),
             ..self.queues
         }
     }

@@ -1,10 +1,12 @@
 //! Requests to one issuer: HTTPS only, without redirects, and bounded in time and size.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, RequestBuilder, StatusCode, Url};
+use reqwest::tls::TlsInfo;
+use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, Url};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -19,6 +21,7 @@ pub(crate) struct Server {
     pub(crate) client: Client,
     issuer: String,
     bearer_token_file: Option<PathBuf>,
+    certificate: Arc<Mutex<Option<Vec<u8>>>>,
 }
 
 fn with_causes(error: reqwest::Error) -> String {
@@ -33,8 +36,15 @@ pub(crate) fn read_secret(file: &Path) -> Result<Zeroizing<String>> {
 }
 
 pub(crate) async fn send(request: RequestBuilder) -> Result<(StatusCode, Zeroizing<Vec<u8>>)> {
+    read(begin(request).await?).await
+}
+
+async fn begin(request: RequestBuilder) -> Result<Response> {
     let request = request.header("accept", "application/json, application/jwk-set+json");
-    let mut response = request.send().await.map_err(with_causes)?;
+    request.send().await.map_err(with_causes)
+}
+
+async fn read(mut response: Response) -> Result<(StatusCode, Zeroizing<Vec<u8>>)> {
     let mut body = Zeroizing::new(Vec::new());
     while let Some(chunk) = response.chunk().await.map_err(with_causes)? {
         if body.len() + chunk.len() > RESPONSE_BYTES {
@@ -49,6 +59,7 @@ impl Server {
     pub(crate) fn new(config: &IssuerConfig) -> Result<Self> {
         let mut builder = Client::builder()
             .https_only(true)
+            .tls_info(true)
             .redirect(Policy::none())
             .timeout(Duration::from_secs(FETCH_SECONDS))
             .pool_max_idle_per_host(0)
@@ -63,7 +74,12 @@ impl Server {
             client: builder.build().map_err(with_causes)?,
             issuer: config.url.clone(),
             bearer_token_file: config.bearer_token_file.clone(),
+            certificate: Arc::default(),
         })
+    }
+
+    pub(crate) fn take_certificate(&self) -> Option<Vec<u8>> {
+        self.certificate.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     pub(crate) async fn get(&self, url: Url) -> Result<Zeroizing<Vec<u8>>> {
@@ -71,7 +87,11 @@ impl Server {
         if let Some(file) = &self.bearer_token_file {
             request = request.bearer_auth(read_secret(file)?.as_str());
         }
-        match send(request).await? {
+        let response = begin(request).await?;
+        let certificate = response.extensions().get().and_then(TlsInfo::peer_certificate);
+        *self.certificate.lock().unwrap_or_else(PoisonError::into_inner) =
+            certificate.map(Vec::from);
+        match read(response).await? {
             (StatusCode::OK, body) => Ok(body),
             (status, _) if status.is_redirection() => {
                 Err(format!("{url} answered with a redirect, which is not followed"))

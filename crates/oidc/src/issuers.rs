@@ -63,6 +63,7 @@ pub struct Issuer {
     pub name: String,
     /// Present if anybody can get its tokens, so that trusting all of them is a mistake.
     pub customer_rule: Option<CustomerRule>,
+    position: usize,
     trust_mfa: bool,
     mfa_acr_values: Vec<String>,
     source: KeySource,
@@ -117,6 +118,7 @@ impl Issuers {
         let issuer = Issuer {
             name: name.clone(),
             customer_rule: config.customer_rule()?,
+            position: self.by_name.len() + 1,
             trust_mfa,
             mfa_acr_values,
             source,
@@ -130,6 +132,17 @@ impl Issuers {
     #[must_use]
     pub fn find(&self, url: &str) -> Option<&Issuer> {
         self.by_name.get(issuer_name(url)?)
+    }
+
+    /// The certificates in DER that issuers' servers have presented since the last call, by each
+    /// issuer's position in the configuration.
+    pub fn take_certificates(&self) -> impl Iterator<Item = (usize, Vec<u8>)> {
+        self.by_name.values().filter_map(|issuer| match &issuer.source {
+            KeySource::File(_) => None,
+            KeySource::Url(server, _) | KeySource::Discovery(server) => {
+                Some((issuer.position, server.take_certificate()?))
+            }
+        })
     }
 
     /// The rules of the shared issuers.

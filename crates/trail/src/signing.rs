@@ -78,6 +78,12 @@ impl Signing {
         }
     }
 
+    pub(crate) fn has_chains(&self) -> Result<bool> {
+        let operators =
+            self.runtime.block_on(self.database.get::<Chain>(&Stream::operator().id()))?;
+        Ok(operators.is_some() || !self.runtime.block_on(self.database.all::<Chain>())?.is_empty())
+    }
+
     /// Brings every chain up to the last whole period, and returns that period's end. Returns
     /// `None` if there is no chain, or if another front end is at work.
     pub(crate) fn sign_all(&self) -> Result<Option<Timestamp>> {

@@ -44,6 +44,8 @@ pub struct TrailState {
     pub delivery: DeliveryState,
     /// Why this front end's last attempt to write digests failed.
     pub signing_failure: Option<String>,
+    /// Since when this front end has waited for digests that are due, in Unix seconds.
+    pub unsigned_since: Option<i64>,
 }
 
 impl TrailState {
@@ -57,22 +59,29 @@ impl TrailState {
 /// Delivers and signs for as long as the process runs.
 pub struct Trail {
     queue: Arc<DeliveryQueue>,
-    signing_failure: Arc<Mutex<Option<String>>>,
+    signing: Arc<Mutex<TrailState>>,
 }
 
-fn keep_signing(signing: &Signing, failure: &Mutex<Option<String>>) -> ! {
+fn keep_signing(signing: &Signing, state: &Mutex<TrailState>) -> ! {
+    let state = || state.lock().unwrap_or_else(PoisonError::into_inner);
     let mut signed_until = None;
     loop {
         std::thread::sleep(PAUSE);
         if signed_until == Some(signing.period_end(Timestamp::now())) {
             continue;
         }
+        if signing.has_chains().is_ok_and(|has| !has) {
+            *state() = TrailState::default();
+            continue;
+        }
+        state().unsigned_since.get_or_insert_with(|| Timestamp::now().seconds());
         let result = signing.sign_all().map_err(|error| error.to_string());
-        let mut last = failure.lock().unwrap_or_else(PoisonError::into_inner);
-        if let (Err(error), None) = (&result, &*last) {
+        let mut last = state();
+        if let (Err(error), None) = (&result, &last.signing_failure) {
             tracing::warn!(error, "cannot write the trail's digests; retrying");
         }
-        *last = result.as_ref().err().cloned();
+        last.signing_failure = result.as_ref().err().cloned();
+        last.unsigned_since.take_if(|_| matches!(result, Ok(Some(_))));
         drop(last);
         match result {
             Ok(end) => signed_until = end,
@@ -104,11 +113,11 @@ impl Trail {
         let queue = Arc::new(DeliveryQueue::new(&events_directory, committed, Box::new(delivery)));
         let period_millis = i64::from(config.digest_seconds.get()) * 1000;
         let signing = Signing { files, signer, database, runtime, holder, period_millis };
-        let trail = Self { queue: Arc::clone(&queue), signing_failure: Arc::default() };
-        let failure = Arc::clone(&trail.signing_failure);
+        let trail = Self { queue: Arc::clone(&queue), signing: Arc::default() };
+        let state = Arc::clone(&trail.signing);
         let thread = |name: &str| std::thread::Builder::new().name(name.into());
         thread("trail-delivery").spawn(move || queue.run(delivery_interval))?;
-        thread("trail-digests").spawn(move || keep_signing(&signing, &failure))?;
+        thread("trail-digests").spawn(move || keep_signing(&signing, &state))?;
         Ok(trail)
     }
 
@@ -121,7 +130,7 @@ impl Trail {
     /// It never waits for I/O.
     #[must_use]
     pub fn state(&self) -> TrailState {
-        let failure = self.signing_failure.lock().unwrap_or_else(PoisonError::into_inner);
-        TrailState { delivery: self.queue.state(), signing_failure: failure.clone() }
+        let signing = self.signing.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        TrailState { delivery: self.queue.state(), ..signing }
     }
 }

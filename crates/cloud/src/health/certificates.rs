@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
 use casemate_backup::StoreConfig;
-use casemate_database::Database;
 use casemate_health::observation::Validity;
 use casemate_trail::TrailConfig;
 use percent_encoding::percent_decode_str;
@@ -73,11 +72,9 @@ fn files(config: &Config, database_url: &str) -> Vec<(String, Kind, PathBuf)> {
     files
 }
 
-/// A server whose certificate this front end verifies.
+/// A server whose certificate this front end verifies, by host and port.
 enum Server {
-    /// Whichever is the primary.
-    Postgres(Database),
-    /// Its host and port.
+    Postgres(String),
     Https(String),
 }
 
@@ -89,11 +86,8 @@ impl Server {
     }
 
     async fn chain(&self) -> Result<Vec<Vec<u8>>> {
-        let address = match self {
-            Self::Postgres(database) => database.state().server,
-            Self::Https(address) => address.clone(),
-        };
-        let mut stream = TcpStream::connect(&address).await?;
+        let (Self::Postgres(address) | Self::Https(address)) = self;
+        let mut stream = TcpStream::connect(address).await?;
         if matches!(self, Self::Postgres(_)) {
             stream.write_all(&SSL_REQUEST).await?;
             if stream.read_u8().await? != b'S' {
@@ -103,15 +97,15 @@ impl Server {
         handshake::certificates(stream, address.rsplit_once(':').unwrap_or_default().0).await
     }
 
-    async fn keep_reading(self, name: &str, monitor: Arc<Monitor>) {
+    async fn keep_reading(self, name: String, monitor: Arc<Monitor>) {
         let mut due = Instant::now();
         loop {
             // A certificate is read again before it becomes a finding, and for as long as it is one.
-            let known = lock(&monitor.polled).other_certificates.get(name).copied();
+            let known = lock(&monitor.polled).other_certificates.get(&name).copied();
             let soon = Timestamp::now().seconds().saturating_add_unsigned(2 * PAUSE.as_secs());
             if Instant::now() >= due || known.is_none_or(|it| it.is_due(soon)) {
                 let chain = handshake::in_time(Box::pin(self.chain())).await;
-                enter(&monitor, name, Kind::Chain, &chain.unwrap_or_default());
+                enter(&monitor, &name, Kind::Chain, &chain.unwrap_or_default());
                 due = Instant::now() + SERVER_PAUSE;
             }
             tokio::time::sleep(PAUSE).await;
@@ -123,14 +117,14 @@ impl Server {
 pub(super) fn follow(monitor: Arc<Monitor>, backend: &Backend) -> Result<()> {
     let (config, url) = (&backend.config, backend.config.prepare_database_url()?);
     let is_verified = parameter(&url, "sslmode").is_some_and(|it| it.starts_with("verify"));
-    for (name, server) in [
-        ("PostgreSQL", is_verified.then(|| Server::Postgres(backend.database.clone()))),
-        ("backup.endpoint", Server::of_store(config.backup.as_ref())),
-        ("trail.endpoint", Server::of_store(config.trail.as_ref().map(TrailConfig::store))),
-    ] {
-        if let Some(server) = server {
-            backend.runtime.spawn(server.keep_reading(name, Arc::clone(&monitor)));
-        }
+    let hosts = (1..).zip(backend.database.hosts()).filter(|_| is_verified);
+    let hosts = hosts.map(|(number, it)| (format!("database.host.{number}"), Server::Postgres(it)));
+    let trail = config.trail.as_ref().map(TrailConfig::store);
+    let stores = [("backup.endpoint", config.backup.as_ref()), ("trail.endpoint", trail)];
+    let stores =
+        stores.into_iter().filter_map(|(name, it)| Some((name.into(), Server::of_store(it)?)));
+    for (name, server) in hosts.chain(stores) {
+        backend.runtime.spawn(server.keep_reading(name, Arc::clone(&monitor)));
     }
     let files = files(config, &url);
     std::thread::Builder::new().name("health".into()).spawn(move || {

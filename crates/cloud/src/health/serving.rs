@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use casemate_control_plane::Installation;
 use casemate_health::{CallWindow, RecentCalls, Report, evidence};
+use casemate_iam::Iam;
 use casemate_kms::{Kms, StoreHealth};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -19,12 +20,17 @@ const LIST_PAUSE: Duration = Duration::from_secs(3);
 const STORES_PAUSE: Duration = Duration::from_secs(20);
 /// A proxy that no store uses any more can renew its certificate unseen.
 const PROXY_MEMORY: Duration = Duration::from_secs(600);
+/// An issuer is contacted only when somebody signs in.
+const ISSUER_MEMORY: Duration = Duration::from_secs(86_400);
+const CERTIFICATES_PAUSE: Duration = Duration::from_secs(5);
 const CALLS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Probes the service clusters in `names`, and those that are set up later.
 pub(crate) fn follow(monitor: &Arc<Monitor>, backend: &Backend, kms: Arc<Kms>, names: Vec<String>) {
     monitor.kms.get_or_init(|| Arc::clone(&kms));
     backend.runtime.spawn(probe_stores(Arc::clone(monitor), Arc::clone(&kms)));
+    let iam = Arc::clone(&backend.iam);
+    backend.runtime.spawn(collect_certificates(Arc::clone(monitor), Arc::clone(&kms), iam));
     backend.runtime.spawn(sample_calls(Arc::clone(monitor)));
     let (monitor, installation) = (Arc::clone(monitor), Arc::clone(&backend.installation));
     let (lister, runtime) = (Arc::clone(&installation), backend.runtime.handle().clone());
@@ -71,7 +77,7 @@ async fn probe_cluster(
 }
 
 async fn probe_stores(monitor: Arc<Monitor>, kms: Arc<Kms>) {
-    let (mut stores, mut proxies_met) = (Vec::<StoreHealth>::new(), BTreeMap::new());
+    let mut stores = Vec::<StoreHealth>::new();
     loop {
         let began = Instant::now();
         let listed = kms.stores_in_use().await.map(|listed| {
@@ -88,15 +94,29 @@ async fn probe_stores(monitor: Arc<Monitor>, kms: Arc<Kms>) {
         let is_complete = listed.is_ok() || monitor.observe().database.failure.is_some();
         let result = if is_complete { Ok(()) } else { listed.map_err(Into::into) };
         monitor.note(&evidence::KEY_STORES, began, &result);
-        for ((endpoint, address), chain) in kms.take_proxy_certificates() {
-            let name = format!("xks_endpoints.{endpoint}.addresses.{address}");
+        sleep(STORES_PAUSE).await;
+    }
+}
+
+/// Collects the certificates of the servers that calls have reached.
+async fn collect_certificates(monitor: Arc<Monitor>, kms: Arc<Kms>, iam: Arc<Iam>) {
+    let mut known_until = BTreeMap::new();
+    loop {
+        let proxies =
+            kms.take_proxy_certificates().into_iter().map(|((endpoint, address), chain)| {
+                (format!("xks_endpoints.{endpoint}.addresses.{address}"), chain, PROXY_MEMORY)
+            });
+        let issuers = iam.issuers().take_certificates();
+        let issuers =
+            issuers.map(|(number, it)| (format!("oidc_issuers.{number}"), vec![it], ISSUER_MEMORY));
+        for (name, chain, memory) in proxies.chain(issuers) {
             certificates::enter(&monitor, &name, Kind::Chain, &chain);
-            proxies_met.insert(name, began);
+            known_until.insert(name, Instant::now() + memory);
         }
-        for (name, _) in proxies_met.extract_if(.., |_, met| met.elapsed() > PROXY_MEMORY) {
+        for (name, _) in known_until.extract_if(.., |_, until| *until < Instant::now()) {
             monitor.update(|seen| seen.other_certificates.retain(|it, _| *it != name));
         }
-        sleep(STORES_PAUSE).await;
+        sleep(CERTIFICATES_PAUSE).await;
     }
 }
 

@@ -81,6 +81,13 @@ impl Pool {
         }
     }
 
+    pub(crate) fn hosts(&self) -> Vec<String> {
+        match &self.target {
+            Target::Sqlite(_) => Vec::new(),
+            Target::Postgres(servers) => servers.names(),
+        }
+    }
+
     pub(crate) fn epoch(&self) -> u64 {
         *self.epoch.borrow()
     }

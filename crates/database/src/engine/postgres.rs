@@ -32,9 +32,12 @@ impl Servers {
         Self { hosts, pooled, current: Mutex::default() }
     }
 
+    pub(super) fn names(&self) -> Vec<String> {
+        self.hosts.iter().map(Host::name).collect()
+    }
+
     pub(super) fn name(&self) -> String {
-        let all = || self.hosts.iter().map(Host::name).collect::<Vec<_>>().join(",");
-        lock(&self.current).as_ref().map_or_else(all, Host::name)
+        lock(&self.current).as_ref().map_or_else(|| self.names().join(","), Host::name)
     }
 
     /// Makes the next connection search all hosts. Returns whether a server was in use.

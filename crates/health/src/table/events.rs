@@ -94,7 +94,8 @@ fn judge_events(seen: &Observation, events: &Events, found: &mut Findings) {
     let wait = overdue(queues.event_relay, EVENT_WAIT_SECONDS);
     found.add_failure(&EVENT_RELAY_FAILS, events.relay_failure.as_ref().or(wait.as_ref()));
     if let Some(trail) = &events.trail {
-        let wait = overdue(queues.trail, events.segment_seconds + EVENT_WAIT_SECONDS);
+        let wait = overdue(queues.trail, events.segment_seconds + EVENT_WAIT_SECONDS)
+            .or_else(|| overdue(queues.trail_digests, OTHER_WAIT_SECONDS));
         found.add_failure(&TRAIL_BEHIND, trail.failure().or(wait.as_ref()));
         if trail.delivery.dropped > 0 {
             found.add(&TRAIL_INCOMPLETE, &[&trail.delivery.dropped]);

@@ -34,7 +34,8 @@ impl Iam {
         self.issuers.get_or_init(|| issuers);
     }
 
-    pub(crate) fn issuers(&self) -> &Issuers {
+    /// The issuers that the operator has permitted.
+    pub fn issuers(&self) -> &Issuers {
         self.issuers.get_or_init(Issuers::default)
     }
 }
