@@ -50,6 +50,23 @@ class Snapshot:
             run("cp", "-a", copy, path)
 
 
+class PostgresSnapshot:
+    """The server runs again after each step."""
+
+    def __init__(self, server):
+        self.server = server
+        self.copy("data", "snapshot")
+
+    def copy(self, source, target):
+        self.server.kill()
+        run("rm", "-rf", target, cwd=self.server.directory)
+        run("cp", "-a", source, target, cwd=self.server.directory)
+        self.server.start()
+
+    def roll_back(self):
+        self.copy("snapshot", "data")
+
+
 def start_later(cloud, days):
     """Restarts everything with clocks that are that many days ahead. Returns the environment for commands."""
     kill_everything(cloud)

@@ -323,3 +323,62 @@ def test_a_custom_key_store_works_with_whichever_password_its_hsms_have(cloud, p
     assert bool(error_of(kms.decrypt, CiphertextBlob=blob)) == (part == "database")
     merge(cloud)
     assert_decrypts(kms, blob)
+
+
+def test_networks_clusters_and_backups_merge_by_the_same_rule(cloud):
+    account = cloud.create_account()
+    ec2, hsm, cluster = account.ec2, account.hsm, account.create_cluster().bring_up()
+    backup, deleted = wait_for(cluster.backups)[0]["BackupId"], account.create_cluster()
+    vpc = ec2.create_vpc(CidrBlock="10.9.0.0/16")["Vpc"]["VpcId"]
+    port = {"IpProtocol": "tcp", "FromPort": 2223, "ToPort": 2223}
+
+    def create_group(name):
+        return ec2.create_security_group(GroupName=name, Description=name, VpcId=vpc)["GroupId"]
+
+    def create_subnet(block):
+        return ec2.create_subnet(VpcId=vpc, CidrBlock=block, AvailabilityZone="us-east-1a")["Subnet"]["SubnetId"]
+
+    def admit(group, block):
+        return ec2.authorize_security_group_ingress(GroupId=group, CidrIp=block, **port)["SecurityGroupRules"][0]["SecurityGroupRuleId"]
+
+    def narrow(group, block):
+        ec2.modify_security_group_rules(GroupId=group, SecurityGroupRules=[{"SecurityGroupRuleId": wide[group], "SecurityGroupRule": port | {"CidrIpv4": block}}])
+
+    def admitted(group):
+        rules = ec2.describe_security_group_rules(Filters=[{"Name": "group-id", "Values": [group]}])["SecurityGroupRules"]
+        return {it["CidrIpv4"] for it in rules if not it["IsEgress"]}
+
+    def write_disputed(number):
+        narrow(disputed, f"10.9.{number}.0/24")
+        hsm.modify_cluster(ClusterId=cluster.id, BackupRetentionPolicy={"Type": "DAYS", "Value": str(number)})
+        hsm.tag_resource(ResourceId=backup, TagList=[{"Key": "number", "Value": str(number)}])
+        return create_group("twin"), create_subnet("10.9.1.0/24")
+
+    def assert_disputed(number):
+        assert admitted(disputed) == {f"10.9.{number}.0/24"}
+        assert cluster.describe()["BackupRetentionPolicy"]["Value"] == hsm.list_tags(ResourceId=backup)["TagList"][0]["Value"] == str(number)
+
+    narrowed, disputed, used = create_group("narrowed"), create_group("disputed"), create_subnet("10.9.2.0/24")
+    wide = {it: admit(it, "0.0.0.0/0") for it in (narrowed, disputed)}
+    dump = shipped_dump(cloud)
+    narrow(narrowed, "10.9.3.0/24")
+    twins = write_disputed(10)
+    ec2.delete_subnet(SubnetId=used)
+    hsm.modify_backup_attributes(BackupId=backup, NeverExpires=True)
+    deleted.delete()
+    roll_back(cloud, dump)
+    admit(narrowed, "10.9.4.0/24")
+    write_disputed(20)
+    ec2.create_network_interface(SubnetId=used)
+
+    merge(cloud, code=1)
+    found = conflicts(cloud)
+    assert set(found) == {disputed, cluster.id, backup, used, deleted.id, deleted.describe()["SecurityGroup"], *twins}
+    assert {it["account"] for it in found.values()} == {account.id}
+    assert admitted(narrowed) == {"10.9.3.0/24", "10.9.4.0/24"}
+    assert hsm.describe_backups(Filters={"backupIds": [backup]})["Backups"][0]["NeverExpires"]
+    assert_disputed(20)
+    assert cloud.command("restore", "resolve", "--all", "--take-lost", check=False).returncode == 1
+    assert set(conflicts(cloud)) == {used, deleted.id, deleted.describe()["SecurityGroup"], *twins}
+    assert_disputed(10)
+    cluster.wait("ACTIVE", 1)

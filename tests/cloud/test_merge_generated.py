@@ -1,8 +1,10 @@
 """Random calls are shipped, rolled back and merged. `SEEDS` sets the number of fresh seeds, and `SEED` the first.
 
 An odd seed writes again before the merge. Every second pair of seeds rolls the HSMs back with the database.
+Of the other pairs, every second one uses PostgreSQL.
 """
 
+import contextlib
 import json
 import os
 import random
@@ -14,10 +16,11 @@ from disasters import differences, stop
 from faulty_proxy import faulty_proxy
 from installation import Cloud
 from kms_keys import assert_decrypts, connect, state
+from postgres import Postgres
 from processes import ROOT
 from random_calls import EXEMPT, GROWING, ISSUERS, OPERATIONS, Caller
 from signers import error_of
-from snapshots import Snapshot
+from snapshots import PostgresSnapshot, Snapshot
 
 # These follow from other resources, or tell when both histories made the same change.
 DERIVED = {"AttachmentCount", "PermissionsBoundaryUsageCount", "Aliases", "Roles", "CreateDate", "CreationDate", "LastUpdatedDate"}
@@ -29,10 +32,22 @@ COMBINED = {
 
 
 @pytest.fixture
-def cloud(tmp_path):
+def seed(request):
+    return int(os.environ.get("SEED", 8 * random.getrandbits(28))) + getattr(request, "param", 0)
+
+
+@pytest.fixture
+def postgres(seed):
+    with Postgres() if seed & 6 == 4 else contextlib.nullcontext() as server:
+        yield server
+
+
+@pytest.fixture
+def cloud(tmp_path, postgres):
+    database = {"database": postgres.url} if postgres else {}
     with faulty_proxy(tmp_path) as proxy, directory_store() as store:
         issuers = [{"url": it, "ca_file": str(proxy.ca)} for it in ISSUERS]
-        with Cloud(backup=store, xks_endpoints=[proxy.endpoint()], oidc_issuers=issuers) as cloud:
+        with Cloud(backup=store, xks_endpoints=[proxy.endpoint()], oidc_issuers=issuers, **database) as cloud:
             yield cloud
 
 
@@ -88,9 +103,8 @@ def assert_no_material_is_lost(caller, conflicts):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("index", range(int(os.environ.get("SEEDS", "4"))))
-def test_a_merge_gives_back_exactly_what_was_lost(cloud, index):
-    seed = int(os.environ.get("SEED", 4 * random.getrandbits(28))) + index
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "6"))), indirect=True)
+def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed):
     print(f"SEED={seed} SEEDS=1")
     caller, bystander = (Caller(cloud.create_account(), f"{seed}{it}") for it in "ab")
     caller.call(GROWING * 3 + ["CreateKey"] * 5)
@@ -98,7 +112,7 @@ def test_a_merge_gives_back_exactly_what_was_lost(cloud, index):
     base, known = caller.shown(), list(caller.earlier)
     wait_until_shipped(cloud)
     stop(cloud)
-    snapshot = Snapshot(cloud, "machine" if seed & 2 else "database")
+    snapshot = PostgresSnapshot(postgres) if postgres else Snapshot(cloud, "machine" if seed & 2 else "database")
     cloud.front_end.start()
     caller.call(OPERATIONS * 2 + GROWING)
     bystander.call(GROWING)
