@@ -10,7 +10,7 @@ from botocore.exceptions import ClientError
 from daemons import frozen, instances
 from installation import Cloud
 from postgres import Postgres
-from processes import run, wait_for
+from processes import ROOT, run, wait_for
 from prometheus import DASHBOARD, RULES, Prometheus
 
 RELEASED = """
@@ -20,8 +20,28 @@ MaintenanceStuck MaintenanceFails MaintenanceBlocked ZoneExposed ClockAlarm Dele
 NoBackupStore BackupBehind CustomerBackupBehind ClusterWithoutBackup ClusterRestored SecondWriter DiskLow EventLogFails EventsDropped EventsNotShipped
 TrailBehind CertificateExpires HsmCertificateExpires RotationUnfinished
 """
+PREVIOUS_RELEASE = "6ceb3766"
+# A metric, its label, the label's values, and a value that shows a fault.
+LABELLED_FAULTS = [
+    ("service_cluster_majority", "cluster", "service-1 service-2", 0),
+    ("service_cluster_hsms_healthy", "cluster", "service-1", 1),
+    ("service_cluster_hsms_wanted", "cluster", "service-1", 3),
+    ("cache_overflows", "cache", "keys", 1),
+    ("missing_key_materials", "owner", "provider customers", 1),
+    ("check_overdue", "check", "keys read_back", 1),
+    ("reconciler_failing_jobs", "owner", "provider customers", 1),
+    ("reconciler_blocked_clusters", "owner", "provider customers", 1),
+    ("zone_exposed_clusters", "owner", "provider customers", 1),
+    ("pool_hosts", "state", "unusable free", 1),
+    ("pool_network_faults", "part", "hsm relay link", 1),
+    ("pool_free_hosts", "attested", "true false", 0),
+    ("backup_lag_seconds", "stream", "database service-1 customers", 4000),
+    ("disk_free_bytes", "disk", "events", 1),
+    ("disk_size_bytes", "disk", "events", 100),
+    ("certificate_expiry_timestamp_seconds", "certificate", "api service-1", 1000),
+]
 # Each rule's alert and finding.
-FINDINGS = re.findall(r'alert: CasemateCloud(\w+)\n +expr: casemate_cloud_finding\{id="(\w+)"', RULES.read_text())
+FINDINGS = re.findall(r'alert: CasemateCloud(\w+)\n +expr: .*?casemate_cloud_finding\{id="(\w+)"', RULES.read_text())
 # Each alert's series, with a value that is still fine and one that is not.
 CASES = [
     ("Down", 'up{job="casemate-cloud"}', 1, 0),
@@ -47,6 +67,24 @@ def test_each_alert_is_raised_by_its_fault_alone(tmp_path):
     assert len(FINDINGS) + 2 == RULES.read_text().count("- alert:")
     run("promtool", "check", "rules", "--lint-fatal", RULES)
     tests = {"rule_files": [str(RULES)], "tests": [promtool_case(*case[:2]) for case in [(None, None), *CASES]]}
+    (tmp_path / "tests.yml").write_text(json.dumps(tests))
+    run("promtool", "test", "rules", tmp_path / "tests.yml")
+
+
+@pytest.mark.slow
+def test_every_released_alert_keeps_its_labels(tmp_path):
+    """The previous release's rules run beside these, while every labelled series shows a fault."""
+    released = run("git", "show", f"{PREVIOUS_RELEASE}:{RULES.relative_to(ROOT)}", cwd=ROOT).stdout
+    (tmp_path / "released.yml").write_text(released.replace("labels: {", "labels: {rules: released, ").replace("name: casemate-cloud", "name: released"))
+    faults = {f'{name}{{{label}="{it}"}}': value for name, label, values, value in LABELLED_FAULTS for it in values.split()}
+    faults |= {f'finding{{id="{name}"}}': 1 for _, name in FINDINGS}
+    old, same = 'ALERTS{rules="released"}', "ignoring (rules, id, severity, alertstate)"
+    checks = [
+        {"expr": f"count(count by (alertname) ({old}))", "eval_time": "2m", "exp_samples": [{"labels": "{}", "value": 17}]},
+        {"expr": f'{old} unless {same} ALERTS{{rules=""}}', "eval_time": "2m", "exp_samples": []},
+    ]
+    series = [{"series": f"casemate_cloud_{name}", "values": f"{value}x3"} for name, value in faults.items()]
+    tests = {"rule_files": [str(RULES), "released.yml"], "tests": [{"interval": "1m", "input_series": series, "promql_expr_test": checks}]}
     (tmp_path / "tests.yml").write_text(json.dumps(tests))
     run("promtool", "test", "rules", tmp_path / "tests.yml")
 

@@ -40,6 +40,43 @@ A claim is unknown once any of its evidence is older than this.
 | --- | --- | --- | --- |
 ";
 
+/// The conditions from which the alerts of release 0.6 had labels such as `cluster` and `owner`.
+/// Operators' routes and silences match those labels.
+const RELEASED_LABELS: &[(&[&str], &str)] = &[
+    (&["no_majority"], "casemate_cloud_service_cluster_majority == 0"),
+    (
+        &["hsm_down", "hsms_failed", "cluster_not_set_up"],
+        "casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted",
+    ),
+    (&["cache_overflows"], "casemate_cloud_cache_overflows == 1"),
+    (&["material_missing"], r#"casemate_cloud_missing_key_materials{owner="provider"} > 0"#),
+    (&["store_material_missing"], r#"casemate_cloud_missing_key_materials{owner="customers"} > 0"#),
+    (&["key_check_overdue"], r#"casemate_cloud_check_overdue{check="keys"} == 1"#),
+    (&["read_back_overdue"], r#"casemate_cloud_check_overdue{check="read_back"} == 1"#),
+    (&["maintenance_fails"], "casemate_cloud_reconciler_failing_jobs > 0"),
+    (&["service_blocked"], r#"casemate_cloud_reconciler_blocked_clusters{owner="provider"} > 0"#),
+    (&["maintenance_blocked"], "casemate_cloud_reconciler_blocked_clusters > 0"),
+    (&["zone_exposed"], "casemate_cloud_zone_exposed_clusters > 0"),
+    (&["host_fault"], r#"casemate_cloud_pool_hosts{state="unusable"} > 0"#),
+    (&["rules_unconfirmed"], r#"casemate_cloud_pool_network_faults{part="hsm"} > 0"#),
+    (
+        &["relay_fault", "idle_relay_fault"],
+        r#"casemate_cloud_pool_network_faults{part!="hsm"} > 0"#,
+    ),
+    (&["no_spare_host"], "sum without (zone) (casemate_cloud_pool_free_hosts) == 0"),
+    (&["backup_behind"], r#"casemate_cloud_backup_lag_seconds{stream!="customers"} > 300"#),
+    (&["customer_backup_lags"], r#"casemate_cloud_backup_lag_seconds{stream="customers"}"#),
+    (&["disk_low"], "casemate_cloud_disk_free_bytes / casemate_cloud_disk_size_bytes < 0.1"),
+    (
+        &["api_certificate_invalid", "api_certificate_expires"],
+        r#"casemate_cloud_certificate_expiry_timestamp_seconds{certificate="api"}"#,
+    ),
+    (
+        &["hsm_certificate_expired", "hsm_certificate_expires"],
+        r#"casemate_cloud_certificate_expiry_timestamp_seconds{certificate=~"service-[0-9]+"} - time() < 3 * 86400"#,
+    ),
+];
+
 fn check(path: &str, content: &str) {
     let path = format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("UPDATE").is_some() {
@@ -60,7 +97,12 @@ const fn alert(row: &Row) -> [&'static str; 3] {
 
 fn rule(row: &Row) -> String {
     let ([name, route, delay], Row { id, action, alert_suffix, .. }) = (alert(row), row);
-    let condition = format!("casemate_cloud_finding{{id=\"{id}\"}} > 0 {alert_suffix}");
+    let mut condition = format!("casemate_cloud_finding{{id=\"{id}\"}} > 0 {alert_suffix}");
+    if let Some((_, labelled)) = RELEASED_LABELS.iter().find(|(ids, _)| ids.contains(id)) {
+        // The finding alone decides whether the alert is active.
+        let (on, found) = ("on (job, instance)", condition.trim_end());
+        condition = format!("{labelled} and {on} ({found}) or {on} ({found})");
+    }
     let summary = json!(fill(row.summary, &[]));
     let description = json!(format!("{action} `casemate-cloud status` has the details."));
     format!(
