@@ -274,8 +274,9 @@ fn queues(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Res
         |due: Option<i64>| due.map_or(0, |due| now_millis().saturating_sub(due).max(0) / 1000);
     let [event_relay, trail] =
         runtime.block_on(casemate_events::oldest_waiting(database))?.map(age);
-    let [key_timers, key_disposals] =
-        runtime.block_on(casemate_kms::first_due_times(database))?.map(age);
+    // KMS creates its tables when it starts, and its queues move only while it runs.
+    let due = monitor.kms.get().map(|_| runtime.block_on(casemate_kms::first_due_times(database)));
+    let [key_timers, key_disposals] = due.transpose()?.unwrap_or_default().map(age);
     let queues = Queues { event_relay, trail, key_timers, key_disposals, ..Queues::default() };
     monitor.update(|seen| seen.queues = queues);
     Ok(())
