@@ -146,13 +146,22 @@ def test_erased_backups_stay_a_finding_until_they_are_acknowledged():
         wait_for_text(cloud, CLEAN)
 
         # A rule that expires objects by age leaves the newest generation intact.
-        older = sorted(store_directory(cloud).glob("backups/*"))
-        cloud.command("backup", "claim")
-        wait_for(lambda: len(list(store_directory(cloud).glob("backups/*/metadata"))) > len(older))
-        wait_until_shipped(cloud)
-        for generation in older:
-            shutil.rmtree(generation)
+        def erase_older_generations():
+            older = sorted(store_directory(cloud).glob("backups/*"))
+            cloud.command("backup", "claim")
+            wait_for(lambda: len(list(store_directory(cloud).glob("backups/*/metadata"))) > len(older))
+            wait_until_shipped(cloud)
+            for generation in older:
+                shutil.rmtree(generation)
+
+        erase_older_generations()
         query(cloud, "UPDATE properties SET value = json_set(value, '$.time', (value ->> 'time') - 8 * 3600000) WHERE name = 'note/backup/oldest'")
+        wait_for_causes(cloud, "backups_erased")
+        cloud.command("backup", "acknowledge-loss")
+        wait_for_text(cloud, CLEAN)
+
+        erase_older_generations()
+        cloud.command("backup", "claim")
         wait_for_causes(cloud, "backups_erased")
 
 

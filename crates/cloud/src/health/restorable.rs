@@ -1,7 +1,7 @@
 //! Follows the oldest time that the backup store can restore. If that advances into the retention
 //! period, something else than retention has deleted backups.
 
-use casemate_backup::{Archive, FILES, METADATA, Store, StoreConfig};
+use casemate_backup::{Archive, FILES, METADATA, Store, StoreConfig, own_generation};
 use casemate_database::Database;
 use casemate_health::observation::{Phase, Restorable, Stream};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,7 @@ struct Reading {
     oldest: i64,
     url: String,
     retention_days: u16,
+    generation: Option<u64>,
 }
 
 impl Reading {
@@ -54,11 +55,17 @@ pub(crate) async fn acknowledge_loss(database: &Database) -> Result<bool> {
 
 fn read_store(sources: &Sources, config: &StoreConfig, last: Option<&Reading>) -> Result<()> {
     let time = sources.runtime.block_on(sources.database.now())?;
+    let generation = sources.runtime.block_on(own_generation(&sources.database))?;
     let signer = recovery_key::identity_of(&sources.installation.backup_keys_in_use()?).signer();
     let archive = Archive::new(Store::open(config)?, sources.runtime.clone(), signer, &[])?;
     let oldest = archive.oldest_time(&STREAMS)?.ok_or("the store has no complete backup")?;
-    let next =
-        Reading { time, oldest, url: config.url.clone(), retention_days: config.retention_days };
+    let next = Reading {
+        time,
+        oldest,
+        url: config.url.clone(),
+        retention_days: config.retention_days,
+        generation,
+    };
     if let Some(last) = last.filter(|last| next.has_lost_since(last)) {
         let earlier: Option<(i64, i64)> = sources.note(ERASED)?;
         sources.set_note(ERASED, &(earlier.map_or(last.oldest, |(from, _)| from), oldest))?;
@@ -72,7 +79,11 @@ pub(super) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let now = sources.runtime.block_on(sources.database.now())?;
     let period = (seen.age(seen.started) * 1000).min(INTERVAL_MILLIS);
     let since = sources.note::<i64>(REQUEST)?.filter(|it| *it <= now).max(Some(now - period));
-    let is_due = last.as_ref().is_none_or(|it| Some(it.time) < since || it.time > now);
+    // A shipper whose claim was erased can begin a new generation before it misses any backup.
+    let generation = sources.runtime.block_on(own_generation(&sources.database))?;
+    let is_due = last
+        .as_ref()
+        .is_none_or(|it| Some(it.time) < since || it.time > now || it.generation != generation);
     let is_shipped = |name: &&str| {
         seen.backup.iter().filter_map(|it| it.streams.get(*name)).any(Stream::is_current)
     };
@@ -96,6 +107,7 @@ mod tests {
             oldest: -age_days * DAY_MILLIS,
             url: String::new(),
             retention_days,
+            generation: None,
         };
         assert!(reading(29, 30).has_lost_since(&reading(31, 30)));
         assert!(reading(400, 0).has_lost_since(&reading(401, 0)));
