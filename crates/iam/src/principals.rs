@@ -94,6 +94,11 @@ pub async fn first_missing(
     }))
 }
 
+/// The unique ids of an account's entities. A user keeps its id when it is renamed.
+pub async fn unique_ids(database: &Database, account: &str) -> Result<BTreeSet<String>> {
+    Ok(database.list::<Identity>(account).await?.into_iter().map(|it| it.unique_id).collect())
+}
+
 /// The entries of `ids` whose user or role has been deleted. The records are not verified, so
 /// this is for display only.
 pub async fn deleted(database: &Database, ids: &PrincipalIds) -> Result<PrincipalIds> {

@@ -183,7 +183,7 @@ pub(crate) struct Requirement<'a> {
 /// One operator applied to one key.
 #[derive(Debug)]
 pub(super) struct Condition {
-    key: String,
+    pub(super) key: String,
     quantifier: Quantifier,
     negated: bool,
     if_exists: bool,
@@ -231,12 +231,17 @@ impl Condition {
     }
 
     /// Whether it fails for a request without its key.
-    fn needs_key(&self) -> bool {
+    pub(super) fn needs_key(&self) -> bool {
         match self.quantifier {
             Quantifier::AnyValue => !self.if_exists,
             Quantifier::Absence => self.tests.iter().all(|test| matches!(test, Test::Bool(false))),
             Quantifier::AllValues | Quantifier::NoValue => false,
         }
+    }
+
+    /// Whether it compares the key's values, and fails for a request without the key.
+    pub(super) fn needs_value(&self) -> bool {
+        self.needs_key() && !matches!(self.quantifier, Quantifier::Absence)
     }
 
     /// `None` unless it demands a match or an equal number. `all` are the conditions of its statement.

@@ -9,7 +9,7 @@ use super::evaluation::Evaluation;
 use super::pattern::{self, Template, Token, Unresolved};
 use super::principal::{Principal, PrincipalMatch};
 use super::syntax::{Members, Node};
-use super::{DeadArn, PrincipalIds};
+use super::{Budget, DeadArn, PrincipalIds};
 use crate::caller::CallerKind;
 
 /// Why a document is not a policy.
@@ -30,9 +30,9 @@ pub enum PolicyKind {
 
 /// An element such as `Action`, or its negation such as `NotAction`.
 #[derive(Debug)]
-struct Element<T> {
-    negated: bool,
-    values: Vec<T>,
+pub(super) struct Element<T> {
+    pub(super) negated: bool,
+    pub(super) values: Vec<T>,
 }
 
 impl<T> Element<T> {
@@ -48,19 +48,19 @@ impl<T> Element<T> {
         }
     }
 
-    fn selects(&self, test: impl Fn(&T) -> bool) -> bool {
+    pub(super) fn selects(&self, test: impl Fn(&T) -> bool) -> bool {
         self.values.iter().any(test) != self.negated
     }
 }
 
 #[derive(Debug)]
-struct Statement {
+pub(super) struct Statement {
     sid: Option<String>,
-    denies: bool,
-    principals: Option<Element<Principal>>,
-    actions: Element<Vec<Token>>,
-    resources: Option<Element<Template>>,
-    conditions: Vec<Condition>,
+    pub(super) denies: bool,
+    pub(super) principals: Option<Element<Principal>>,
+    pub(super) actions: Element<Vec<Token>>,
+    pub(super) resources: Option<Element<Template>>,
+    pub(super) conditions: Vec<Condition>,
 }
 
 fn parse_actions(element: Node) -> Result<Vec<Vec<Token>>, String> {
@@ -138,11 +138,16 @@ impl Statement {
     }
 
     /// The services and identity providers among its principals.
-    fn external_principals(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn external_principals(&self) -> impl Iterator<Item = &str> {
         self.principals.iter().flat_map(|it| &it.values).filter_map(|principal| match principal {
             Principal::External(name) => Some(name.as_str()),
             _ => None,
         })
+    }
+
+    /// `action` is in lower case.
+    pub(super) fn has_action(&self, action: &str) -> bool {
+        self.actions.selects(|it| pattern::matches(it, action.chars(), &Budget::default()))
     }
 
     fn resource_patterns(&self) -> impl Iterator<Item = Vec<Token>> {
@@ -226,7 +231,7 @@ pub(crate) struct ExternalTrust<'a> {
 #[derive(Debug)]
 pub struct Policy {
     name: Option<String>,
-    statements: Vec<Statement>,
+    pub(super) statements: Vec<Statement>,
 }
 
 impl Policy {

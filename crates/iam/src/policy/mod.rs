@@ -8,12 +8,14 @@ mod denial;
 mod document;
 mod evaluation;
 mod ids;
+mod lockout;
 mod pattern;
 mod principal;
 mod syntax;
 #[cfg(test)]
 mod tests;
 pub(crate) mod time;
+mod warnings;
 
 pub use budget::Budget;
 pub(crate) use condition::Requirement;

@@ -1,0 +1,162 @@
+//! Finds valid statements that do not do what their author expects.
+
+use std::collections::BTreeSet;
+
+use casemate_oidc::GOOGLE;
+
+use super::document::Statement;
+use super::pattern::{self, Token};
+use super::{Budget, Policy, PolicyKind, Principal};
+
+const ASSUME: &str = "sts:assumerolewithwebidentity";
+/// No token is accepted without these claims.
+const REQUIRED_CLAIMS: [&str; 5] = ["aud", "exp", "iss", "oaud", "sub"];
+/// The claims that remain condition keys in a session's calls.
+const SESSION_CLAIMS: [&str; 3] = [":amr", ":aud", ":sub"];
+const WARNINGS_MAX: usize = 20;
+
+/// Policies are parsed into lower case, but a reader looks for the document's spelling.
+fn spelling<'a>(document: &'a str, name: &'a str) -> &'a str {
+    let start = document.to_ascii_lowercase().find(&format!("\"{name}\""));
+    start.and_then(|quote| document.get(quote + 1..=quote + name.len())).unwrap_or(name)
+}
+
+impl Statement {
+    fn applies_to_tokens_of(&self, provider: &str) -> bool {
+        let names = |principal: &Principal| match principal {
+            Principal::External(name) => name == provider || (name == "*" && self.denies),
+            other => *other == Principal::Everyone && self.denies,
+        };
+        self.principals.iter().any(|it| it.selects(names)) && self.has_action(ASSUME)
+    }
+}
+
+impl Policy {
+    /// A warning for each action that begins with `prefix` and matches none of `known`. `document`
+    /// is the policy's text.
+    #[must_use]
+    pub fn action_warnings(&self, document: &str, prefix: &str, known: &[&str]) -> Vec<String> {
+        let budget = Budget::default();
+        let matches = |tokens: &[Token], action: &str| {
+            pattern::matches(tokens, action.chars().map(|it| it.to_ascii_lowercase()), &budget)
+        };
+        let actions = (1_usize..).zip(&self.statements).flat_map(|(number, statement)| {
+            statement.actions.values.iter().map(move |tokens| (number, statement, tokens))
+        });
+        let warnings = actions.filter_map(|(number, statement, tokens)| {
+            let name = String::from_iter(tokens.iter().copied().map(Token::symbol));
+            if !name.starts_with(prefix)
+                || known.iter().any(|it| matches(tokens, it))
+                || budget.is_exhausted()
+            {
+                return None;
+            }
+            let verb = match (statement.actions.negated, statement.denies) {
+                (true, _) => "exempts",
+                (false, true) => "denies",
+                (false, false) => "allows",
+            };
+            let name = spelling(document, &name);
+            Some(format!("Statement {number} {verb} {name}, but the service has no such action."))
+        });
+        warnings.take(WARNINGS_MAX).collect()
+    }
+
+    /// A warning for each Deny that a caller escapes, because it tests a claim that can be absent.
+    #[must_use]
+    pub fn claim_warnings(&self, document: &str, kind: PolicyKind) -> Vec<String> {
+        let denies = (1_usize..).zip(&self.statements).filter(|(_, it)| it.denies);
+        let keys = denies.flat_map(|(number, deny)| {
+            let tested = deny.conditions.iter().filter(|it| it.needs_value());
+            BTreeSet::from_iter(tested.map(|it| &it.key)).into_iter().map(move |key| (number, key))
+        });
+        let warnings = keys.filter_map(|(number, key)| {
+            // Unlike a service's prefix, an issuer's host name has a dot.
+            let is_claim = key.split_once(':').is_some_and(|(prefix, _)| prefix.contains('.'));
+            let fault = match kind {
+                PolicyKind::Trust if self.admits_tokens_without(key) => {
+                    "but a token without that claim is admitted. Require the claim in each Allow, \
+                     with a Null condition whose value is false"
+                }
+                PolicyKind::Identity | PolicyKind::Resource
+                    if is_claim && !SESSION_CLAIMS.iter().any(|it| key.ends_with(it)) =>
+                {
+                    "so it denies nothing: only a role's trust policy can test that claim"
+                }
+                _ => return None,
+            };
+            Some(format!("Statement {number} denies by {}, {fault}.", spelling(document, key)))
+        });
+        warnings.take(WARNINGS_MAX).collect()
+    }
+
+    /// Whether `key` is an optional claim of a trusted provider, and nothing requires it.
+    fn admits_tokens_without(&self, key: &str) -> bool {
+        let providers = self.statements.iter().flat_map(Statement::external_principals);
+        BTreeSet::from_iter(providers).into_iter().any(|provider| {
+            let issuer = match provider.split_once(":oidc-provider/") {
+                Some((_, issuer)) => issuer,
+                None if provider == GOOGLE => GOOGLE,
+                None => return false,
+            };
+            let claim = key.strip_prefix(&format!("{}:", issuer.to_lowercase()));
+            let statements =
+                || self.statements.iter().filter(|it| it.applies_to_tokens_of(provider));
+            let admits = |allow: &Statement| {
+                !allow.denies && !allow.conditions.iter().any(|it| it.key == key && it.needs_key())
+            };
+            let refuses = |deny: &Statement| {
+                deny.denies && deny.conditions.iter().all(|it| it.key == key && !it.needs_key())
+            };
+            claim.is_some_and(|it| !REQUIRED_CLAIMS.contains(&it))
+                && statements().any(admits)
+                && !statements().any(refuses)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::{Policy, PolicyKind};
+
+    #[test]
+    fn an_action_that_matches_nothing_is_named_as_it_was_written() {
+        let actions = ["kms:Decrpyt", "KMS:decrypt", "kms:De*", "*", "kms:X*", "s3:GetObject"];
+        let statement = json!({ "Effect": "Deny", "Action": actions, "Resource": "*" });
+        let document = json!({ "Statement": statement }).to_string();
+        let policy = Policy::parse(&document, PolicyKind::Identity).unwrap();
+        let expected = ["kms:Decrpyt", "kms:X*", "s3:GetObject"]
+            .map(|it| format!("Statement 1 denies {it}, but the service has no such action."));
+        assert_eq!(policy.action_warnings(&document, "", &["kms:Decrypt"]), expected);
+        assert_eq!(policy.action_warnings(&document, "kms:", &["kms:Decrypt"]), expected[..2]);
+    }
+
+    #[test]
+    fn a_deny_on_an_optional_claim_needs_a_guard_on_every_way_in() {
+        let statement = |effect: &str, operator: &str, claim: &str, value: &str| {
+            json!({
+                "Effect": effect,
+                "Principal": { "Federated": "arn:aws:iam::111111111111:oidc-provider/id.test" },
+                "Action": "sts:AssumeRoleWithWebIdentity",
+                "Condition": { operator: { format!("id.test:{claim}"): value } },
+            })
+        };
+        let warns = |statements: &[&Value]| {
+            let document = json!({ "Statement": statements }).to_string();
+            let policy = Policy::parse(&document, PolicyKind::Trust).unwrap();
+            !policy.claim_warnings(&document, PolicyKind::Trust).is_empty()
+        };
+        let open = statement("Allow", "StringEquals", "aud", "a");
+        let guarded = statement("Allow", "Null", "groups", "false");
+        let deny = statement("Deny", "ForAnyValue:StringEquals", "groups", "guests");
+        assert!(warns(&[&open, &deny]) && warns(&[&guarded, &open, &deny]));
+        assert!(warns(&[&statement("Allow", "ForAllValues:StringEquals", "groups", "a"), &deny]));
+        assert!(warns(&[&open, &deny, &statement("Deny", "Null", "email", "true")]));
+        assert!(!warns(&[&guarded, &deny]));
+        assert!(!warns(&[&open, &deny, &statement("Deny", "Null", "groups", "true")]));
+        assert!(!warns(&[&open, &statement("Deny", "StringEqualsIfExists", "groups", "guests")]));
+        assert!(!warns(&[&open, &statement("Deny", "StringEquals", "sub", "a")]));
+    }
+}
