@@ -4,6 +4,7 @@
 //! ```text
 //! api, maintenance     one function per operation; deletion, rotation and expiry in the background
 //! inventory            compares the clusters with the database
+//! at_risk, lockout     keys that are about to be lost, or whose policy nobody can change
 //! probes               tests the clusters and the custom key stores
 //! preload              fills the caches ahead of use
 //! request              key lookup and authorization for one call
@@ -17,6 +18,7 @@
 #![expect(clippy::missing_errors_doc, reason = "every failure is the `Error` sent to the client")]
 
 mod api;
+mod at_risk;
 mod ciphertext;
 mod closing;
 mod errors;
@@ -26,6 +28,7 @@ mod hsm;
 mod inventory;
 mod key_reader;
 mod limits;
+mod lockout;
 mod maintenance;
 mod material;
 mod merge;
@@ -42,9 +45,12 @@ mod stored_secrets;
 mod tagged;
 mod wire;
 
+pub use api::actions;
+pub use at_risk::{CalledKey, ExpiringKey, KeysAtRisk};
 pub use external::{EndpointConfig, Endpoints, ExternalKeys};
 pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry, KeyCheck, LocationCheck, Remark};
+pub use lockout::{PolicyRepair, restore_key_access, visit_locked_keys};
 pub use merge::{LostMaterial, merge_rules, migrate};
 pub use model::external::EXTERNAL_SCHEMA;
 pub use probes::{StoreHealth, first_due_times};

@@ -16,6 +16,7 @@ use crate::group_commit::GroupCommit;
 use crate::hsm::{Clusters, Pool};
 use crate::key_reader::{KeyReader, StoredKey};
 use crate::limits::KEYS_CACHED;
+use crate::model::deadline::{self, RefusedCall};
 use crate::model::external::EXTERNAL_SCHEMA;
 use crate::model::grant_index::Grants;
 use crate::model::key::{Key, KeyState, Origin};
@@ -84,6 +85,7 @@ pub struct Kms {
     /// The session key of each service cluster's probe.
     pub(crate) probe_keys: Mutex<BTreeMap<String, casemate_sdk::SecretKey>>,
     unsaved_uses: Mutex<BTreeMap<String, LastUse>>,
+    unsaved_refusals: Mutex<BTreeMap<String, RefusedCall>>,
 }
 
 /// A key with everything needed to authorize its use.
@@ -93,6 +95,7 @@ pub(crate) struct LoadedKey {
     pub(crate) parsed_policy: Arc<Policy>,
     pub(crate) grants: Grants,
     pub(crate) use_recorded_at: AtomicI64,
+    pub(crate) refusal_recorded_at: AtomicI64,
 }
 
 impl Deref for LoadedKey {
@@ -128,6 +131,7 @@ impl Kms {
         database.migrate(&SCHEMA).await?;
         database.migrate(&EXTERNAL_SCHEMA).await?;
         database.migrate(&crate::inventory::remarks::SCHEMA).await?;
+        database.migrate(&deadline::SCHEMA).await?;
         storage::complete_search_entries(&database).await?;
         Ok(Arc::new(Self {
             group_commit: GroupCommit::new(database.clone()),
@@ -144,6 +148,7 @@ impl Kms {
             search_rate: AccountLimiter::new(SEARCHES_PER_SECOND),
             probe_keys: Mutex::default(),
             unsaved_uses: Mutex::default(),
+            unsaved_refusals: Mutex::default(),
             database,
             secrets,
             quotas,
@@ -187,7 +192,14 @@ impl Kms {
             grants.clone_from(&*self.grants.latest(&record.id()).await?);
         }
         let (arn, use_recorded_at) = (record.arn(), unsaved_use.max(used_at).unwrap_or(0).into());
-        Ok(Some(LoadedKey { record, arn, parsed_policy, grants, use_recorded_at }))
+        Ok(Some(LoadedKey {
+            record,
+            arn,
+            parsed_policy,
+            grants,
+            use_recorded_at,
+            refusal_recorded_at: 0.into(),
+        }))
     }
 
     pub(crate) async fn alias(&self, arn: &str) -> Result<Option<Arc<Alias>>> {
@@ -201,6 +213,10 @@ impl Kms {
             _ => self.hsms.connected_store(store).await?.is_some(),
         };
         Ok(if is_connected { key.state() } else { KeyState::Unavailable })
+    }
+
+    pub(crate) fn unsaved_refusals(&self) -> MutexGuard<'_, BTreeMap<String, RefusedCall>> {
+        self.unsaved_refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn unsaved_uses(&self) -> MutexGuard<'_, BTreeMap<String, LastUse>> {

@@ -4,6 +4,7 @@ use casemate_aws_wire::{Code, Error, Result, now_millis};
 use casemate_database::{Database, Record, Transaction};
 
 use crate::errors::{ensure, key_not_found, limit_exceeded};
+use crate::model::deadline::Deadline;
 use crate::model::external::OuterKey;
 use crate::model::grant::{Grant, Retirable};
 use crate::model::key::{Key, Material, Origin};
@@ -56,9 +57,15 @@ pub(crate) async fn complete_search_entries(database: &Database) -> Result<()> {
 pub(crate) async fn set_timer(tx: &mut Transaction, key: &mut Key, due: Option<i64>) -> Result<()> {
     if let Some(due) = std::mem::replace(&mut key.timer, due) {
         tx.delete::<Timer>(&Timer { due, key: key.id() }.id()).await?;
+        for id in Deadline::possible_ids(key, due) {
+            tx.delete::<Deadline>(&id).await?;
+        }
     }
     if let Some(due) = due {
         tx.put(&Timer { due, key: key.id() }).await?;
+    }
+    if let Some(deadline) = Deadline::of(key) {
+        tx.put(&deadline).await?;
     }
     Ok(())
 }

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use casemate_aws_wire::{Timestamp, ids};
-use casemate_iam::{Account, AccountState, Credentials, EndedByAccount, Iam};
+use casemate_iam::{Account, AccountState, Credentials, EndedByAccount};
+use casemate_kms::PolicyRepair;
 use serde_json::{Value, json};
 
 use super::arguments::Configured;
@@ -80,6 +81,18 @@ pub(crate) enum Action {
         #[arg(long, conflicts_with = "account_id")]
         all: bool,
     },
+    /// Give a KMS key whose policy nobody can change the default statement for its account
+    RestoreKeyAccess {
+        /// A key that `check policies` lists
+        #[arg(long)]
+        key_arn: String,
+        /// Also drop all other statements, for a policy whose Deny overrides the default one
+        #[arg(long)]
+        replace: bool,
+        /// Accept a key that is not listed, such as one with a condition that nobody can meet
+        #[arg(long)]
+        force: bool,
+    },
     /// Treat calls signed with an access key as made through an integrated service
     RegisterService {
         /// The access key that the service uses
@@ -115,15 +128,17 @@ impl Action {
                 | Self::DisableKey { .. }
                 | Self::RevokeCredentials { .. }
                 | Self::RegisterService { .. }
+                | Self::RestoreKeyAccess { .. }
         );
-        println!("{:#}", backend.runtime.block_on(self.perform(&backend.iam, lag))?);
+        println!("{:#}", backend.runtime.block_on(self.perform(&backend, lag))?);
         if changes_keys {
             std::thread::sleep(PROPAGATION);
         }
         Ok(())
     }
 
-    async fn perform(self, iam: &Iam, clock_lag_millis: i64) -> Result<Value> {
+    async fn perform(self, backend: &Backend, clock_lag_millis: i64) -> Result<Value> {
+        let Backend { iam, database, .. } = backend;
         match self {
             Self::Create { name, account_id } => {
                 let id = account_id.unwrap_or_else(ids::account);
@@ -148,6 +163,12 @@ impl Action {
             }
             Self::RevokeCredentials { account_id, .. } => {
                 Ok(describe_ended(&iam.revoke_credentials(account_id.as_deref()).await?))
+            }
+            Self::RestoreKeyAccess { key_arn, replace, force } => {
+                let repair = if replace { PolicyRepair::Replace } else { PolicyRepair::Append };
+                let [previous, policy] =
+                    casemate_kms::restore_key_access(database, &key_arn, repair, force).await?;
+                Ok(json!({ "KeyArn": key_arn, "PreviousPolicy": previous, "Policy": policy }))
             }
             Self::RegisterService { access_key_id, service } => {
                 iam.register_service(&access_key_id, service.as_deref()).await?;

@@ -1,6 +1,9 @@
 //! `deletions`.
 
+use casemate_aws_wire::Timestamp;
 use casemate_control_plane::Installation;
+use casemate_database::Database;
+use casemate_kms::{CalledKey, ExpiringKey};
 
 use super::arguments::Configured;
 use crate::backend::Backend;
@@ -8,7 +11,7 @@ use crate::error::Result;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
-    /// Say whether scheduled deletions run, and why not
+    /// Say whether scheduled deletions run, and list the keys that are still called or expire soon
     Status,
     /// Hold back the deletion of keys, key material and backups
     Suspend {
@@ -25,12 +28,29 @@ impl Configured<Action> {
         let backend = Backend::open(&self.config.path)?;
         let installation = &backend.installation;
         match self.action {
-            Action::Status => {}
+            Action::Status => {
+                print_state(installation)?;
+                return backend.runtime.block_on(print_keys_at_risk(&backend.database));
+            }
             Action::Suspend { reason } => installation.suspend_deletions(&reason)?,
             Action::Resume => installation.resume_deletions()?,
         }
         print_state(installation)
     }
+}
+
+async fn print_keys_at_risk(database: &Database) -> Result<()> {
+    casemate_kms::migrate(database).await?;
+    let at = |millis| format!("at {}", Timestamp(millis).iso8601());
+    for key in CalledKey::list(database, 0, usize::MAX).await? {
+        let CalledKey { arn, operation, caller, .. } = &key;
+        let when = key.deletion.map_or_else(|| "after its replicas".into(), at);
+        println!("{arn} will be deleted {when}, but {caller} called {operation} {}.", at(key.time));
+    }
+    for ExpiringKey { arn, expiry } in ExpiringKey::list(database, usize::MAX).await? {
+        println!("{arn} has imported material that expires {}.", at(expiry));
+    }
+    Ok(())
 }
 
 pub(super) fn print_state(installation: &Installation) -> Result<()> {

@@ -16,7 +16,7 @@ use crate::wire::{KeyId, Limit, Marker, Text, input};
 
 input! {
     struct Point { alias_name: Text<1, 256>, target_key_id: KeyId }
-    struct Delete { alias_name: Text<1, 256> }
+    struct Named { alias_name: Text<1, 256> }
     struct List { key_id: Option<KeyId>, marker: Marker, limit: Limit }
 }
 
@@ -74,16 +74,25 @@ async fn detach(request: &Request<'_>, arn: &str) -> Result<(Transaction, Alias,
     Ok((tx, alias, key))
 }
 
+fn require_free(existing: Option<&Alias>) -> Result<()> {
+    existing.map_or(Ok(()), |alias| {
+        let message = format!("An alias with the name {} already exists", alias.id());
+        Err(Error::new(Code::AlreadyExistsException, message))
+    })
+}
+
+/// Makes the checks of `CreateAlias` that need no key.
+pub(super) async fn validate(request: &Request<'_>, input: Named) -> Result<Output> {
+    let arn = authorize(request, &input.alias_name)?;
+    require_free(request.kms.database.get::<Alias>(&arn).await?.as_ref())?;
+    request.reply_empty()
+}
+
 pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output> {
     let arn = authorize(request, &input.alias_name)?;
     let key = request.key(&input.target_key_id).await?;
     let mut tx = request.begin(request.account()).await?;
-    ensure(tx.get::<Alias>(&arn).await?.is_none(), || {
-        Error::new(
-            Code::AlreadyExistsException,
-            format!("An alias with the name {arn} already exists"),
-        )
-    })?;
+    require_free(tx.get::<Alias>(&arn).await?.as_ref())?;
     attach(request, &mut tx, &key, &input.alias_name, now_millis()).await?;
     request.commit_for(tx, &key.arn).await?;
     request.reply_empty()
@@ -102,7 +111,7 @@ pub(super) async fn update(request: &Request<'_>, input: Point) -> Result<Output
     request.reply_empty()
 }
 
-pub(super) async fn delete(request: &Request<'_>, input: Delete) -> Result<Output> {
+pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output> {
     let (tx, _, key) = detach(request, &authorize(request, &input.alias_name)?).await?;
     request.commit_for(tx, &key.arn()).await?;
     request.reply_empty()

@@ -176,7 +176,7 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
 pub(super) async fn public_key(request: &Request<'_>, input: Describe) -> Result<Output> {
     let found = request.find(&input.key_id).await?;
     let key = request.admit(found, Permission::default(), &input.grant_tokens).await?;
-    key.require_enabled()?;
+    key.require_enabled().inspect_err(|_| request.record_refusal(&key))?;
     ensure(key.spec.pair().is_some(), || unsupported(format!("{} is not asymmetric.", key.arn)))?;
     request.reply(json!({
         "KeyId": key.arn,

@@ -3,6 +3,7 @@
 mod agreement;
 mod aliases;
 mod data_keys;
+mod deadlines;
 mod encryption;
 mod external_stores;
 mod grants;
@@ -114,6 +115,24 @@ operations! {
 /// Operations that AWS lacks. Each is authorized as the nearest action that AWS has.
 const CONSOLE_OPERATIONS: &[Operation] = &[
     Operation {
+        name: "ListKeyDeadlines",
+        action: "kms:ListKeys",
+        reach: Reach::Own,
+        effect: Effect::Read,
+        grantable: Grantable::Never,
+        handler: |request| Box::pin(async move { deadlines::list(&request).await }),
+    },
+    Operation {
+        name: "ValidateAlias",
+        action: "kms:CreateAlias",
+        reach: Reach::Own,
+        effect: Effect::Read,
+        grantable: Grantable::Never,
+        handler: |request| {
+            Box::pin(async move { aliases::validate(&request, request.call.read()?).await })
+        },
+    },
+    Operation {
         name: "SearchKeys",
         action: "kms:ListKeys",
         reach: Reach::Own,
@@ -134,6 +153,15 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
         },
     },
 ];
+
+/// Every action that AWS defines for KMS. `ReEncrypt` is authorized as two actions of other names.
+#[must_use]
+pub fn actions() -> Vec<&'static str> {
+    let operations = OPERATIONS.iter().filter(|row| row.name != "ReEncrypt").map(|row| row.action);
+    operations
+        .chain(["kms:ReEncryptFrom", "kms:ReEncryptTo", "kms:SynchronizeMultiRegionKey"])
+        .collect()
+}
 
 fn find(name: &str, for_console: bool) -> Option<&'static Operation> {
     let extra = if for_console { CONSOLE_OPERATIONS } else { &[] };

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Output, Result};
-use casemate_iam::policy::PrincipalIds;
+use casemate_aws_wire::{Error, Output, Result};
+use casemate_iam::policy::{Policy, PolicyKind, PrincipalIds};
 use casemate_iam::principals;
 use serde_json::json;
 
 use crate::errors::{ensure, not_found};
+use crate::model::default_policy;
 use crate::model::key::Key;
-use crate::model::root_arn;
 use crate::request::{Permission, Request, page};
 use crate::state::LoadedKey;
 use crate::wire::{KeyId, Limit, Marker, Text, input};
@@ -30,20 +30,8 @@ input! {
     }
 }
 
-/// The default policy delegates to the account's IAM policies.
 pub(super) fn or_default(given: Option<Document>, account: &str) -> String {
-    let default = json!({
-        "Version": "2012-10-17",
-        "Id": "key-default-1",
-        "Statement": [{
-            "Sid": "Enable IAM User Permissions",
-            "Effect": "Allow",
-            "Principal": { "AWS": root_arn(account) },
-            "Action": "kms:*",
-            "Resource": "*",
-        }],
-    });
-    given.map_or_else(|| format!("{default:#}"), |document| document.0)
+    given.map_or_else(|| format!("{:#}", default_policy(account)), |document| document.0)
 }
 
 pub(super) const fn bypass_condition(
@@ -84,7 +72,11 @@ async fn check_put(request: &Request<'_>, input: &Put) -> Result<(Arc<LoadedKey>
 
 pub(super) async fn validate(request: &Request<'_>, input: Put) -> Result<Output> {
     check_put(request, &input).await?;
-    request.reply_empty()
+    let policy = Policy::parse(&input.policy, PolicyKind::Resource).map_err(Error::internal)?;
+    let mut warnings = policy.action_warnings(&input.policy, "", &super::actions());
+    warnings.extend(policy.claim_warnings(&input.policy, PolicyKind::Resource));
+    warnings.extend(policy.dead_arns().iter().map(|arn| format!("{arn}.")));
+    request.reply(json!({ "Warnings": warnings }))
 }
 
 pub(super) async fn put(request: &Request<'_>, input: Put) -> Result<Output> {

@@ -4,6 +4,7 @@
 //! Nothing is deleted by this process's clock. The time comes from the control plane, which gives
 //! none while the installation's clocks disagree or the operator has suspended deletions.
 
+mod deadlines;
 mod disposals;
 mod key_check;
 pub(crate) mod stores;
@@ -45,6 +46,7 @@ impl Kms {
         others.spawn(Arc::clone(&self).watch_connected_stores());
         others.spawn(Arc::clone(&self).keep_saving_uses());
         others.spawn(Arc::clone(&self).keep_checking_keys(holder.clone()));
+        others.spawn(Arc::clone(&self).keep_repairing_deadlines());
         let mut progress = Progress::default();
         loop {
             tokio::time::sleep(INTERVAL).await;

@@ -1,4 +1,4 @@
-//! Stores the times at which keys were last used.
+//! Stores the times at which keys were last used, and their refused calls.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use casemate_aws_wire::Result;
 use casemate_database::Record as _;
 
 use super::{INTERVAL, report};
+use crate::model::deadline::RefusedCall;
 use crate::model::records::LastUse;
 use crate::state::Kms;
 
@@ -17,7 +18,26 @@ impl Kms {
         loop {
             tokio::time::sleep(INTERVAL).await;
             report(self.save_uses().await);
+            report(self.save_refusals().await);
         }
+    }
+
+    async fn save_refusals(&self) -> Result<()> {
+        let calls =
+            Vec::from_iter(self.unsaved_refusals().values().take(USES_PER_TRANSACTION).cloned());
+        if calls.is_empty() {
+            return Ok(());
+        }
+        let mut tx = self.database.begin_for(RefusedCall::TABLE).await?;
+        tx.put_many(&calls).await?;
+        tx.commit().await?;
+        let mut unsaved = self.unsaved_refusals();
+        for call in &calls {
+            if unsaved.get(&call.key) == Some(call) {
+                unsaved.remove(&call.key);
+            }
+        }
+        Ok(())
     }
 
     async fn save_uses(&self) -> Result<()> {

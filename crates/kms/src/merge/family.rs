@@ -6,6 +6,7 @@ use casemate_aws_wire::Arn;
 use casemate_database::{Draft, Merged, Record as _, Result, Shape};
 
 use super::materials::{self, object_ids};
+use crate::model::deadline::Deadline;
 use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::grant::{Grant, Retirable};
 use crate::model::key::{Deletion, Key, Material, Origin, Regions};
@@ -59,6 +60,7 @@ fn save(draft: &mut Draft<'_>, mut key: Key) -> Result<()> {
         draft.delete::<Timer>(&Timer { due, key: key.id() }.id());
     }
     due.into_iter().try_for_each(|due| draft.put(&Timer { due, key: key.id() }))?;
+    Deadline::of(&key).iter().try_for_each(|it| draft.put(it))?;
     draft.put(&SearchEntry::of(&key))?;
     draft.put(&key)
 }

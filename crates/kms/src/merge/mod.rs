@@ -11,6 +11,7 @@ use serde_json::Value;
 
 pub use self::materials::LostMaterial;
 use crate::inventory::remarks::{self, Remarked};
+use crate::model::deadline::{self, Deadline, RefusedCall};
 use crate::model::external::{EXTERNAL_SCHEMA, ExternalStore, OuterKey};
 use crate::model::grant::{Grant, Retirable};
 use crate::model::key::Key;
@@ -36,6 +37,7 @@ fn plan_disposals(draft: &mut Draft<'_>, shared: &BTreeSet<String>) -> Result<()
 pub async fn migrate(database: &Database) -> Result<()> {
     database.migrate(&SCHEMA).await?;
     database.migrate(&remarks::SCHEMA).await?;
+    database.migrate(&deadline::SCHEMA).await?;
     database.migrate(&EXTERNAL_SCHEMA).await
 }
 
@@ -66,6 +68,8 @@ pub async fn merge_rules(merge: &mut Merge, secrets: Option<&Secrets>) -> Result
             Retirable::TABLE,
             SearchEntry::TABLE,
             Timer::TABLE,
+            Deadline::TABLE,
+            RefusedCall::TABLE,
             KeyCount::TABLE,
             Remarked::TABLE,
         ]),

@@ -1,6 +1,7 @@
 //! Records and algorithms. Times are Unix milliseconds.
 
 pub(crate) mod algorithms;
+pub(crate) mod deadline;
 pub(crate) mod external;
 pub(crate) mod grant;
 pub(crate) mod grant_index;
@@ -40,4 +41,19 @@ pub(crate) fn arn(region: &str, account: &str, resource: &str) -> String {
 
 pub(crate) fn root_arn(account: &str) -> String {
     format!("arn:aws:iam::{account}:root")
+}
+
+/// The default key policy delegates to the account's IAM policies.
+pub(crate) fn default_policy(account: &str) -> serde_json::Value {
+    serde_json::json!({
+        "Version": "2012-10-17",
+        "Id": "key-default-1",
+        "Statement": [{
+            "Sid": "Enable IAM User Permissions",
+            "Effect": "Allow",
+            "Principal": { "AWS": root_arn(account) },
+            "Action": "kms:*",
+            "Resource": "*",
+        }],
+    })
 }

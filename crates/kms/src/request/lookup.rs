@@ -198,7 +198,10 @@ impl Request<'_> {
             self.admit(found, Permission { algorithm: condition, ..permission }, tokens).await?;
         ensure(key_id.is_none_or(|id| id == key.id), incorrect_key)?;
         let state = self.kms.key_state(&key).await?;
-        ensure(state == KeyState::Enabled, || key.state_error(state))?;
+        ensure(state == KeyState::Enabled, || {
+            self.record_refusal(&key);
+            key.state_error(state)
+        })?;
         let invalid = |message| Error::new(Code::InvalidKeyUsageException, message);
         let (arn, spec, operation) = (&key.arn, key.spec, self.call.operation);
         ensure(key.usage == usage, || {

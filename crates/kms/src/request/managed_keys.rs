@@ -69,6 +69,7 @@ impl Request<'_> {
             arn: record.arn(),
             parsed_policy: parsed.into(),
             grants: Grants::default(),
+            refusal_recorded_at: 0.into(),
             use_recorded_at: AtomicI64::new(0),
             record,
         }))

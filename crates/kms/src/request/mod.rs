@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 pub(crate) use self::authorization::Permission;
 pub(crate) use self::lookup::{Found, KeyUse, Reach};
 pub(crate) use self::managed_keys::PREDEFINED;
+use crate::model::deadline::RefusedCall;
 use crate::model::key::Key;
 use crate::model::records::LastUse;
 use crate::model::{DAY, path};
@@ -24,6 +25,8 @@ use crate::wire::{Field, Fields, Limit, Marker};
 
 /// A key's last use is recorded at most this often, which keeps writes off the hot path.
 const LAST_USE_MILLIS: i64 = 3_600_000;
+/// A call to a key that waits for its deletion is recorded at most this often.
+const REFUSAL_MILLIS: i64 = 60_000;
 
 pub(crate) struct Request<'a> {
     pub(crate) kms: &'a Kms,
@@ -130,6 +133,18 @@ impl Request<'_> {
     pub(crate) async fn days_without_use(&self, key: &Key) -> Result<i64> {
         let latest_possible = self.last_use(key).await?.map(|used| used.time + LAST_USE_MILLIS);
         Ok((self.call.origin.time.0 - latest_possible.unwrap_or(key.created)).max(0) / DAY)
+    }
+
+    /// Notes that the key's state has refused this call, if the key waits for its deletion.
+    pub(crate) fn record_refusal(&self, key: &LoadedKey) {
+        let (Some(deletion), time) = (key.deletion, self.call.origin.time.0) else { return };
+        if time - key.refusal_recorded_at.load(Ordering::Relaxed) >= REFUSAL_MILLIS {
+            key.refusal_recorded_at.store(time, Ordering::Relaxed);
+            let (operation, caller) = (self.call.operation.into(), self.call.caller.arn.clone());
+            let call =
+                RefusedCall { key: key.id(), deletion: deletion.at, operation, caller, time };
+            self.kms.unsaved_refusals().insert(key.id(), call);
+        }
     }
 
     pub(crate) fn record_use(&self, key: &LoadedKey) {

@@ -14,7 +14,7 @@ pub(crate) enum Action {
     Keys(keys::CheckKeys),
     /// List the database's records that are not authentic
     Records(records::CheckRecords),
-    /// List the ARNs and trust statements in tenants' policies that can never match
+    /// List the parts of tenants' policies that have no effect, and the keys whose policy nobody can change
     Policies(policies::CheckPolicies),
     /// Check the trail's signatures, and name each changed, missing or inserted file
     Trail(trail::CheckTrail),

@@ -5,11 +5,13 @@ use std::path::Path;
 use casemate_control_plane::model::Backup;
 use casemate_database::Database;
 use casemate_iam::policy::{Policy, PolicyKind};
+use casemate_kms::PolicyRepair;
 use tokio::runtime::Runtime;
 
 use crate::backend::Backend;
 use crate::config::Config;
 use crate::error::{Context as _, Exit, Result};
+use crate::shell::Shell;
 
 #[derive(clap::Args)]
 pub(crate) struct CheckPolicies {
@@ -28,10 +30,10 @@ impl CheckPolicies {
         }
         let backend = Backend::open_even_if_handed_over(config_file)?;
         let trust = backend.runtime.block_on(check_trust(&backend.config, &backend.database));
-        match (trust, check_arns(&backend)) {
-            (Err(trust), Err(arns)) => Err(format!("{trust}; {arns}").into()),
-            (trust, arns) => trust.and(arns),
-        }
+        let results = [trust, check_statements(&backend), check_lockouts(&backend, config_file)];
+        let failures =
+            Vec::from_iter(results.into_iter().filter_map(|it| Some(it.err()?.to_string())));
+        if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
     }
 }
 
@@ -51,13 +53,39 @@ async fn check_trust(config: &Config, database: &Database) -> Result<()> {
     Ok(())
 }
 
-fn check_arns(Backend { database, runtime, .. }: &Backend) -> Result<()> {
-    let (mut examined, mut dead) = (0, 0);
+fn check_lockouts(backend: &Backend, config_file: &Path) -> Result<()> {
+    let (shell, mut count) = (Shell::of(config_file), 0);
+    backend.runtime.block_on(casemate_kms::visit_locked_keys(
+        &backend.database,
+        |arn, repair| {
+            let mut command = format!("casemate-cloud account restore-key-access --key-arn {arn}");
+            if repair == PolicyRepair::Replace {
+                command += " --replace";
+            }
+            println!("{arn}: nobody can change this key's policy.");
+            println!("  If its owner agrees, run: {}", shell.command(&command));
+            count += 1;
+        },
+    ))?;
+    if count > 0 {
+        return Err(format!("{count} keys have a policy that nobody can change").into());
+    }
+    println!("Every key's policy names a principal who may change it.");
+    Ok(())
+}
+
+fn check_statements(Backend { database, runtime, .. }: &Backend) -> Result<()> {
+    let (mut examined, mut faults, actions) = (0, 0, casemate_kms::actions());
     let mut check = |owner: &str, document: &str, kind| {
         examined += 1;
-        for arn in Policy::parse(document, kind).iter().flat_map(Policy::dead_arns) {
-            println!("{owner}: {arn}");
-            dead += 1;
+        let Ok(policy) = Policy::parse(document, kind) else { return };
+        // Only a key's policy is known to be about KMS alone.
+        let prefix = if owner.starts_with("arn:aws:kms:") { "" } else { "kms:" };
+        let arns = policy.dead_arns().into_iter().map(|it| it.to_string());
+        let actions = policy.action_warnings(document, prefix, &actions);
+        for fault in arns.chain(actions).chain(policy.claim_warnings(document, kind)) {
+            println!("{owner}: {}", fault.replace(char::is_control, " "));
+            faults += 1;
         }
     };
     runtime.block_on(casemate_iam::visit_policies(database, &mut check))?;
@@ -73,12 +101,14 @@ fn check_arns(Backend { database, runtime, .. }: &Backend) -> Result<()> {
             );
         }
     }
-    if dead > 0 {
+    if faults > 0 {
         return Err(format!(
-            "{dead} ARNs in {examined} policies can never match: tell the accounts' owners"
+            "{faults} ARNs, actions or conditions in {examined} policies do not work as written: tell the accounts' owners"
         )
         .into());
     }
-    println!("Checked {examined} policies, and found no ARN that can never match.");
+    println!(
+        "Checked {examined} policies, and found no fault in their ARNs, KMS actions or claims."
+    );
     Ok(())
 }

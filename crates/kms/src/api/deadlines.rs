@@ -1,0 +1,54 @@
+//! `ListKeyDeadlines`, the console's list of the keys that are deleted or expire next. It shows only
+//! what the caller could read with `ListKeys`, `ListAliases`, `DescribeKey` and `GetKeyLastUsage`.
+
+use casemate_aws_wire::{Output, Result, Timestamp};
+use serde_json::{Value, json};
+
+use crate::at_risk::OWNERS_NOTICE_MILLIS;
+use crate::model::deadline::{Deadline, Hint as _, Loss, RefusedCall};
+use crate::model::records::KeyCount;
+use crate::request::Request;
+
+const LISTED_MAX: usize = 10;
+const CANDIDATES_MAX: usize = 200;
+
+pub(super) async fn list(request: &Request<'_>) -> Result<Output> {
+    request.authorize_operation()?;
+    request.kms.search_rate.admit(request.call.caller)?;
+    let count = request.kms.database.get::<KeyCount>(&request.scope()).await?;
+    let deletions = next(request, Loss::Deletion, i64::MAX).await?;
+    let horizon = request.call.origin.time.0 + OWNERS_NOTICE_MILLIS;
+    let expiries = next(request, Loss::Expiry, horizon).await?;
+    let total = count.map_or(0, |it| it.keys);
+    request.reply(json!({ "TotalKeys": total, "Deletions": deletions, "Expiries": expiries }))
+}
+
+async fn next(request: &Request<'_>, loss: Loss, horizon: i64) -> Result<Value> {
+    let (database, scope) = (&request.kms.database, request.scope());
+    let mut candidates = database.page::<Deadline>(&scope, loss.name(), CANDIDATES_MAX).await?;
+    candidates.retain(|it| it.loss == loss && it.due <= horizon);
+    let ids = Vec::from_iter(candidates.iter().map(|it| it.key().clone()));
+    let calls = database.get_many::<RefusedCall>(&ids).await?;
+    // A key that is still called comes before those that are due earlier.
+    candidates.sort_by_cached_key(|it| calls.iter().all(|call| call.key != *it.key()));
+    let may_list_aliases = request.permits("kms:ListAliases", None);
+    let mut keys = Vec::new();
+    for deadline in &candidates {
+        let Some(key) = request.kms.key(deadline.key()).await? else { continue };
+        if !deadline.holds_for(&key) || !request.permits("kms:DescribeKey", Some(&key)) {
+            continue;
+        }
+        if keys.len() == LISTED_MAX {
+            return Ok(json!({ "Keys": keys, "Truncated": true }));
+        }
+        let call = calls.iter().find(|it| it.key == *deadline.key() && it.holds_for(&key));
+        let call = call.filter(|_| request.permits("kms:GetKeyLastUsage", Some(&key)));
+        keys.push(json!({
+            "KeyId": key.id,
+            "Alias": key.aliases.first().filter(|_| may_list_aliases),
+            "Date": Timestamp(key.deletion.and_then(|it| it.at).unwrap_or(deadline.due)),
+            "LastRefusedCall": call.map(|it| Timestamp(it.time)),
+        }));
+    }
+    Ok(json!({ "Keys": keys, "Truncated": candidates.len() == CANDIDATES_MAX }))
+}

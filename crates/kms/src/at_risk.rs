@@ -1,0 +1,113 @@
+//! The keys whose loss is near and may be unintended, for the operator.
+
+use std::collections::BTreeMap;
+
+use casemate_aws_wire::now_millis;
+use casemate_database::{Database, Record as _, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::model::DAY;
+use crate::model::deadline::{Deadline, Hint, Loss, RefusedCall};
+use crate::model::key::Key;
+
+pub(crate) const PAGE: usize = 200;
+/// How long before its expiry the console shows imported material to its owner.
+pub(crate) const OWNERS_NOTICE_MILLIS: i64 = 30 * DAY;
+/// The operator hears of it later, but early enough to outlast a weekend.
+const OPERATORS_NOTICE_MILLIS: i64 = 3 * DAY;
+/// Bounds the work of each poll.
+const COUNTED_MAX: usize = 1000;
+
+/// A key that was called while it waits for its deletion. Times are Unix milliseconds.
+pub struct CalledKey {
+    /// The key.
+    pub arn: String,
+    /// Absent while the key waits for the deletion of its replicas.
+    pub deletion: Option<i64>,
+    /// The operation of the last recorded call.
+    pub operation: String,
+    /// The ARN of its caller.
+    pub caller: String,
+    /// Its time.
+    pub time: i64,
+}
+
+/// A key whose imported material expires within three days.
+pub struct ExpiringKey {
+    /// The key.
+    pub arn: String,
+    /// In Unix milliseconds.
+    pub expiry: i64,
+}
+
+/// The number of such keys, up to 1,000 of each kind.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeysAtRisk {
+    /// The keys that wait for their deletion, and were called in the last 24 hours.
+    pub called: usize,
+    /// The keys whose imported material expires within three days.
+    pub expiring: usize,
+}
+
+impl KeysAtRisk {
+    /// Counts them in all accounts.
+    pub async fn count(database: &Database) -> Result<Self> {
+        Ok(Self {
+            called: CalledKey::list(database, now_millis() - DAY, COUNTED_MAX).await?.len(),
+            expiring: ExpiringKey::list(database, COUNTED_MAX).await?.len(),
+        })
+    }
+}
+
+/// The hints that hold, each with its key.
+pub(crate) async fn with_keys<H: Hint>(
+    database: &Database,
+    hints: Vec<H>,
+) -> Result<Vec<(H, Key)>> {
+    let ids = Vec::from_iter(hints.iter().map(|it| it.key().clone()));
+    let keys = database.get_many::<Key>(&ids).await?;
+    let keys = BTreeMap::from_iter(keys.into_iter().map(|it| (it.id(), it)));
+    let with_key = |hint: H| {
+        let key = keys.get(hint.key()).filter(|key| hint.holds_for(key))?;
+        Some((hint, key.clone()))
+    };
+    Ok(hints.into_iter().filter_map(with_key).collect())
+}
+
+impl CalledKey {
+    /// Up to `limit` keys whose last call was at `since` or later.
+    pub async fn list(database: &Database, since: i64, limit: usize) -> Result<Vec<Self>> {
+        let (mut found, mut after) = (Vec::new(), String::new());
+        while found.len() < limit {
+            let mut page = database.scan::<RefusedCall>(&after, PAGE).await?;
+            let Some(last) = page.last() else { break };
+            after = last.id();
+            page.retain(|it| it.time >= since);
+            for (call, key) in with_keys(database, page).await? {
+                let RefusedCall { deletion, operation, caller, time, .. } = call;
+                found.push(Self { arn: key.arn(), deletion, operation, caller, time });
+            }
+        }
+        found.truncate(limit);
+        Ok(found)
+    }
+}
+
+impl ExpiringKey {
+    /// Up to `limit` keys, the most urgent first.
+    pub async fn list(database: &Database, limit: usize) -> Result<Vec<Self>> {
+        let (mut found, mut after) = (Vec::new(), Loss::Expiry.to_string());
+        let horizon = now_millis() + OPERATORS_NOTICE_MILLIS;
+        while found.len() < limit {
+            let mut page = database.scan::<Deadline>(&after, PAGE).await?;
+            page.retain(|it| it.loss == Loss::Expiry && it.due <= horizon);
+            let Some(last) = page.last() else { break };
+            after = last.id();
+            let current = with_keys(database, page).await?;
+            found.extend(current.iter().map(|(it, key)| Self { arn: key.arn(), expiry: it.due }));
+        }
+        found.truncate(limit);
+        Ok(found)
+    }
+}
