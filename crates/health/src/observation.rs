@@ -97,6 +97,7 @@ pub struct Observation {
     pub calls: RecentCalls,
     /// The custom key stores that have keys, unless their owners have disconnected them.
     pub key_stores: Vec<StoreHealth>,
+    pub keys_at_risk: casemate_kms::KeysAtRisk,
     pub layout: Option<Layout>,
     /// Absent for SQLite.
     pub standbys: Option<Standbys>,

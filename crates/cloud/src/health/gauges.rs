@@ -28,6 +28,7 @@ impl Collector for Gauges {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
         let (seen, out) = (&self.0.observe(), &mut Output(encoder));
         judgement(seen, out)?;
+        keys_at_risk(seen, out)?;
         [front_end, database, caches, service_clusters, reconciler, pool, backup, checks, events]
             .into_iter()
             .try_for_each(|part| part(seen, out))
@@ -278,6 +279,13 @@ fn checks(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.family(("missing_key_materials", "owner"), "Materials that their cluster lacks", missing)?;
     let unknown: usize = locations().map(|it| it.unknown).sum();
     out.gauge("unknown_key_materials", "Materials without a record", unknown)
+}
+
+fn keys_at_risk(seen: &Observation, out: &mut Output<'_>) -> Result {
+    let help = "Keys that wait for deletion and were called within a day";
+    out.gauge("keys_called_pending_deletion", help, seen.keys_at_risk.called)?;
+    let help = "Keys whose imported material expires within three days";
+    out.gauge("keys_expiring", help, seen.keys_at_risk.expiring)
 }
 
 fn events(seen: &Observation, out: &mut Output<'_>) -> Result {

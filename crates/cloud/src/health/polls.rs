@@ -50,6 +50,7 @@ const POLLS: &[(Poll, u64, Option<Evidence>)] = &[
     (standbys::poll, 5, Some(evidence::STANDBYS)),
     (database_space, 5, None),
     (queues, 10, None),
+    (keys_at_risk, 10, None),
     // Listing the daemons is a call to the Kubernetes API.
     (daemons, 60, None),
     // With a shared issuer, it reads all of IAM's entities.
@@ -279,6 +280,12 @@ fn queues(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Res
     let [key_timers, key_disposals] = due.transpose()?.unwrap_or_default().map(age);
     let queues = Queues { event_relay, trail, key_timers, key_disposals, ..Queues::default() };
     monitor.update(|seen| seen.queues = queues);
+    Ok(())
+}
+
+fn keys_at_risk(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {
+    let counts = runtime.block_on(casemate_kms::KeysAtRisk::count(database))?;
+    monitor.update(|seen| seen.keys_at_risk = counts);
     Ok(())
 }
 

@@ -1,6 +1,6 @@
-//! Whether every key has its material, and every custom key store answers.
+//! Whether every key has and keeps its material, and every custom key store answers.
 
-use casemate_kms::{KeyCheck, LocationCheck, StoreHealth};
+use casemate_kms::{KeyCheck, KeysAtRisk, LocationCheck, StoreHealth};
 
 use super::continuity::{MERGE, has_diverged};
 use crate::finding::Findings;
@@ -79,6 +79,16 @@ section! {
         action: "Have its owner repair it, or remove it from `addresses` in `xks_endpoints`. Calls \
             go to the endpoint's other addresses, if it has any.",
     } example { "failing_proxies": { "p": "silent" } }
+    PENDING_DELETION_CALLED("pending_deletion_called", Warning, Ticket("PendingDeletionCalled", "0s")) {
+        summary: "{Some} keys that wait for deletion were called in the last 24 hours.",
+        action: "Tell their owners, who can cancel the deletion or stop the caller. \
+            `casemate-cloud deletions status` lists the keys and their callers.",
+    } example { "keys_at_risk": { "called": 2 } }
+    MATERIAL_EXPIRES("material_expires", Warning, Ticket("KeyMaterialExpires", "0s")) {
+        summary: "The imported material of {some} keys expires within three days.",
+        action: "Tell their owners, who can import it again with a later expiry. \
+            `casemate-cloud deletions status` lists the keys.",
+    } example { "keys_at_risk": { "expiring": 2 } }
 }
 
 fn judge(seen: &Observation, found: &mut Findings) {
@@ -90,6 +100,12 @@ fn judge(seen: &Observation, found: &mut Findings) {
     }
     for (proxy, cause) in &seen.failing_proxies {
         found.add(&XKS_PROXY_FAILS, &[proxy]).because(Some(cause));
+    }
+    let KeysAtRisk { called, expiring } = seen.keys_at_risk;
+    for (row, count) in [(&PENDING_DELETION_CALLED, called), (&MATERIAL_EXPIRES, expiring)] {
+        if count > 0 {
+            found.add(row, &[&count]);
+        }
     }
 }
 
