@@ -6,6 +6,7 @@ pub(crate) mod batches;
 mod changes;
 mod own_changes;
 mod quota;
+mod recent;
 mod search;
 #[cfg(test)]
 mod tests;

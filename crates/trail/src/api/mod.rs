@@ -1,6 +1,7 @@
 //! The `cloudtrail` service.
 
 mod console;
+mod counts;
 mod lookup;
 mod public_keys;
 
@@ -14,6 +15,11 @@ use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
 type Handler = for<'a> fn(&'a CloudTrail, &'a Call<'a>) -> Reply<'a>;
 
 const OPERATIONS: &[Operation<Handler>] = &[
+    Operation {
+        name: "CountEvents",
+        effect: Effect::Read,
+        handler: |service, call| Box::pin(counts::events(&service.history, call)),
+    },
     Operation {
         name: "ListPublicKeys",
         effect: Effect::Read,

@@ -1,0 +1,69 @@
+//! Passes over an account's newest reads and failed calls, without keeping them.
+
+use casemate_aws_wire::{Error, Result};
+
+use super::{History, batches};
+use crate::gzip;
+
+const BATCHES_PER_QUERY: usize = 100;
+/// A pass that has read this much ends with the present second.
+const BYTES_PER_PASS: usize = 8 << 20;
+/// Bounds the pass for an account whose batches have few events each.
+const BATCHES_PER_PASS: usize = 2000;
+
+struct Pass<S> {
+    state: S,
+    visit: fn(&mut S, i64, &str),
+    bytes: usize,
+    batches: usize,
+    /// The second and the id of the last batch that was read.
+    before: (i64, i64),
+    is_cut_short: bool,
+}
+
+impl<S> Pass<S> {
+    fn read(mut self, page: &[casemate_database::HistoryBatch]) -> std::io::Result<Self> {
+        for batch in page {
+            let is_spent = self.bytes >= BYTES_PER_PASS || self.batches >= BATCHES_PER_PASS;
+            if is_spent && batch.second != self.before.0 {
+                return Ok(Self { is_cut_short: true, ..self });
+            }
+            let text = gzip::decompress(&batch.bytes)?;
+            for (_, event) in batches::events(str::from_utf8(&text).map_err(std::io::Error::other)?)
+            {
+                (self.visit)(&mut self.state, batch.second, event);
+            }
+            (self.bytes, self.batches) = (self.bytes + text.len(), self.batches + 1);
+            self.before = (batch.second, batch.id);
+        }
+        Ok(self)
+    }
+}
+
+impl History {
+    /// Visits the events other than changes from the Unix second `first` on, each with its second.
+    /// Returns `state` and the first second that was covered, which is later in a busy account.
+    pub async fn visit_recent<S: Send + 'static>(
+        &self,
+        account: &str,
+        first: i64,
+        state: S,
+        visit: fn(&mut S, i64, &str),
+    ) -> Result<(S, i64)> {
+        self.publish().await?;
+        let before = (i64::MAX, i64::MIN);
+        let mut pass = Pass { state, visit, bytes: 0, batches: 0, before, is_cut_short: false };
+        loop {
+            let page = self
+                .database
+                .history(account, false, first, pass.before, BATCHES_PER_QUERY)
+                .await?;
+            let is_last = page.len() < BATCHES_PER_QUERY;
+            let read = tokio::task::spawn_blocking(move || pass.read(&page));
+            pass = read.await.map_err(Error::internal)?.map_err(Error::internal)?;
+            if pass.is_cut_short || is_last {
+                return Ok((pass.state, if pass.is_cut_short { pass.before.0 } else { first }));
+            }
+        }
+    }
+}

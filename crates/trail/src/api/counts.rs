@@ -1,0 +1,152 @@
+//! `CountEvents`, the console's summary of the recent calls to one resource.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use casemate_aws_wire::{Error, Output, Result, Timestamp};
+use casemate_events::{History, head};
+use casemate_iam::Call;
+use casemate_iam::policy::Access;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+const INTERVALS: i64 = 60;
+const CALLERS_LISTED: usize = 10;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all(deserialize = "PascalCase", serialize = "camelCase"))]
+struct Request {
+    resource_arn: String,
+    #[serde(skip_serializing)]
+    event_names: Vec<String>,
+    seconds: u32,
+}
+
+#[derive(Clone, Copy, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Count {
+    /// Includes the failed calls.
+    calls: u32,
+    errors: u32,
+}
+
+impl Count {
+    const fn plus(self, other: Self) -> Self {
+        Self { calls: self.calls + other.calls, errors: self.errors + other.errors }
+    }
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Caller {
+    arn: String,
+    count: Count,
+    operations: BTreeSet<String>,
+    error_codes: BTreeSet<String>,
+    /// In Unix seconds.
+    last_call: i64,
+}
+
+struct Counter {
+    /// The resource, as an event spells it.
+    member: String,
+    event_names: Vec<String>,
+    seconds: BTreeMap<i64, Count>,
+    callers: BTreeMap<String, Caller>,
+}
+
+/// The rest of the string that begins with `start`. None of those that are read here has an escape.
+fn text_after<'a>(json: &'a str, start: &str) -> Option<&'a str> {
+    Some(json.split_once(start)?.1.split_once('"')?.0)
+}
+
+impl Counter {
+    fn new(request: Request) -> Self {
+        let member = format!(r#""ARN":{}"#, Value::from(request.resource_arn));
+        Self {
+            member,
+            event_names: request.event_names,
+            seconds: BTreeMap::new(),
+            callers: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, second: i64, event: &str) {
+        // An encryption context can have a member of the same name, but it precedes the resources.
+        let resources = event.rsplit_once(r#""resources":["#);
+        if !resources.is_some_and(|(_, list)| list.contains(&self.member)) {
+            return;
+        }
+        let Some((identity, call)) = head(event).split_once(r#""eventName":""#) else { return };
+        let name = call.split('"').next().unwrap_or_default();
+        if !self.event_names.iter().any(|it| it == name) {
+            return;
+        }
+        let error = text_after(call, r#""errorCode":""#);
+        let count = Count { calls: 1, errors: error.is_some().into() };
+        let in_second = self.seconds.entry(second).or_default();
+        *in_second = in_second.plus(count);
+        let arn = text_after(identity, r#""arn":""#).unwrap_or_default();
+        let new = || Caller { arn: arn.into(), ..Caller::default() };
+        let caller = self.callers.entry(arn.into()).or_insert_with(new);
+        (caller.count, caller.last_call) = (caller.count.plus(count), caller.last_call.max(second));
+        caller.operations.insert(name.into());
+        caller.error_codes.extend(error.map(Into::into));
+    }
+
+    /// Divides the seconds from `first` to `last` into intervals of equal length, oldest first.
+    fn intervals(&self, first: i64, last: i64) -> Vec<Value> {
+        let length = (last - first).max(0) / INTERVALS + 1;
+        let starts = (0..INTERVALS).map(|index| first + index * length).filter(|it| *it <= last);
+        let interval = |start: i64| {
+            let counts = self.seconds.range(start..start + length).map(|(_, count)| *count);
+            json!({ "Start": start, "Count": counts.fold(Count::default(), Count::plus) })
+        };
+        starts.map(interval).collect()
+    }
+}
+
+pub(super) async fn events(history: &History, call: &Call<'_>) -> Result<Output> {
+    if !call.origin.console {
+        return Err(Error::unknown_operation(call.operation));
+    }
+    let request: Request = call.input.parse()?;
+    call.record_parameters(&request);
+    call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;
+    let now = Timestamp::now().seconds();
+    let (account, wanted) = (&call.caller.account, now + 1 - i64::from(request.seconds));
+    let (counter, first) =
+        history.visit_recent(account, wanted, Counter::new(request), Counter::add).await?;
+    // Another front end's clock may be ahead.
+    let last = counter.seconds.keys().next_back().map_or(now, |newest| now.max(*newest));
+    let mut callers = Vec::from_iter(counter.callers.values());
+    callers.sort_by_key(|it| Reverse(it.count.calls));
+    callers.truncate(CALLERS_LISTED);
+    call.reply(&json!({
+        "Since": first,
+        "Truncated": first > wanted,
+        "Intervals": counter.intervals(first, last),
+        "Callers": callers,
+        "OtherCallers": counter.callers.len() - callers.len(),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Counter, Request};
+
+    #[test]
+    fn every_call_is_in_one_interval_whatever_the_period() {
+        let event =
+            r#"{"arn":"a","eventName":"Sign","requestParameters":0,"resources":[{"ARN":"k"}]}"#;
+        let event_names = vec!["Sign".into()];
+        let mut counter =
+            Counter::new(Request { resource_arn: "k".into(), event_names, seconds: 0 });
+        for last in 1..200 {
+            counter.add(last, event);
+            let intervals = counter.intervals(1, last);
+            let calls = intervals.iter().map(|it| it["Count"]["Calls"].as_i64().unwrap());
+            assert_eq!(calls.sum::<i64>(), last);
+        }
+    }
+}
