@@ -1,4 +1,4 @@
-"""Headless Chromium, driven as a user drives it. Set CASEMATE_SCREENSHOTS to a directory to keep a picture of each step."""
+"""Headless Chromium, driven as a user drives it. Set CASEMATE_SCREENSHOTS to a directory to keep pictures of each step."""
 
 import base64
 import contextlib
@@ -29,6 +29,10 @@ FLAGS = [
     "--window-size=1360,1000",
     "--hide-scrollbars",
 ]
+WIDTHS = {"phone": 375, "desktop": 1360}
+# The texts of the states, results and controls that reach beyond the window.
+OUT_OF_SIGHT = """return [...document.querySelectorAll("main, .badge, td, a, button, input, select")]
+    .filter(it => it.checkVisibility() && it.getBoundingClientRect().right > arguments[0]).map(it => it.outerHTML.slice(0, 200))"""
 
 
 def program(name):
@@ -39,7 +43,10 @@ def program(name):
 
 def key_fingerprint(front_end):
     host, port = front_end.address.split(":")
-    certificate = ssl.get_server_certificate((host, int(port)), ca_certs=front_end.cloud.ca)
+    return fingerprint(ssl.get_server_certificate((host, int(port)), ca_certs=front_end.cloud.ca))
+
+
+def fingerprint(certificate):
     pem = run("openssl", "x509", "-noout", "-pubkey", input=certificate).stdout
     return base64.b64encode(hashlib.sha256(base64.b64decode("".join(pem.splitlines()[1:-1]))).digest()).decode()
 
@@ -139,6 +146,15 @@ class Browser(contextlib.AbstractContextManager):
         self.enter(account.credentials["AccessKeyId"], Keys.TAB, account.credentials["SecretAccessKey"])
         self.see(account.id)
 
+    def resize(self, width, height):
+        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False})
+
     def picture(self, name):
-        if directory := os.environ.get("CASEMATE_SCREENSHOTS"):
-            self.driver.save_screenshot(Path(directory, f"{name}.png"))
+        """Checks that the page fits a phone and a desktop."""
+        for device, width in WIDTHS.items():
+            self.resize(width, 600)
+            assert self.driver.execute_script(OUT_OF_SIGHT, width) == [], f"{name} on a {device}"
+            if directory := os.environ.get("CASEMATE_SCREENSHOTS"):
+                self.resize(width, min(2400, self.driver.execute_script("return document.documentElement.scrollHeight")))
+                self.driver.save_screenshot(Path(directory, f"{name}-{device}.png"))
+        self.driver.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})

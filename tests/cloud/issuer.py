@@ -138,6 +138,9 @@ class Server(ThreadingHTTPServer):
     def redeem(self, name, fields, authorization):
         if authorization != "Basic " + base64.b64encode(f"{CLIENT_ID}:{quote_plus(CLIENT_SECRET)}".encode()).decode():
             return 401, {"error": "invalid_client"}
+        # As at Okta.
+        if "client_id" in fields:
+            return 401, {"error": "invalid_request"}
         asked = self.codes.pop(fields["code"], {})
         challenge = encode(hashlib.sha256(fields["code_verifier"].encode()).digest())
         if (asked.get("code_challenge"), asked.get("redirect_uri")) != (challenge, fields["redirect_uri"]):

@@ -14,8 +14,8 @@ from tenant import policy, refused
 from visitor import BASE, Visitor, unthrottled, visit
 
 MARKUP = "</textarea></title>\"'><script>alert(1)</script><b id=injected>&amp;"
-LISTS = ["clusters", "clusters/new", "backups", "keys", "keys/new", "aliases", "key-stores", "key-stores/new", "events"]
-TABS = ["", "/policy", "/grants", "/rotation"]
+LISTS = ["home", "users", "roles", "clusters", "clusters/new", "backups", "keys", "keys/new", "aliases", "key-stores", "key-stores/new", "events"]
+TABS = ["", "/policy", "/grants", "/rotation", "/access", "/try"]
 
 
 @pytest.fixture
@@ -121,9 +121,16 @@ def test_user_text_stays_text_and_every_page_has_the_content_security_policy(roo
     key = create_key(root, Description=MARKUP)
     document = policy({"Sid": MARKUP, "Principal": {"AWS": root.id}, "Action": "kms:*", "Resource": "*"})
     root.kms.create_grant(KeyId=key, GranteePrincipal=root.id, Operations=["Decrypt"], Constraints={"EncryptionContextEquals": {"a": MARKUP}})
+    trust = policy({"Principal": {"Service": MARKUP}, "Action": "sts:AssumeRole"})
+    root.iam.create_role(RoleName="marked", Description=MARKUP, AssumeRolePolicyDocument=trust)
     cluster, visitor = root.create_cluster(), visit(root)
     echoing = [
         visitor.get("keys"),
+        visitor.get("roles"),
+        visitor.post("users", name=MARKUP),
+        visitor.post(f"keys/{key}", action="tag", tag_key=MARKUP),
+        visitor.post(f"keys/{key}/access", action="add-user", arn=MARKUP),
+        visitor.post(f"keys/{key}/try", action="Encrypt", message=MARKUP, context=f"a={MARKUP}"),
         visitor.get(f"keys/{key}"),
         visitor.get(f"keys/{key}/grants"),
         visitor.get("keys", q=MARKUP),
@@ -176,7 +183,11 @@ def test_iam_decides_and_the_history_gives_the_reason(root):
 
 
 def test_the_consoles_own_operations_are_not_in_the_api(root):
-    for call, target in [(root.kms.list_keys, "TrentService.SearchKeys"), (root.hsm.describe_clusters, "BaldrApiService.DescribeClusterHealth")]:
+    for call, target in [
+        (root.kms.list_keys, "TrentService.SearchKeys"),
+        (root.hsm.describe_clusters, "BaldrApiService.DescribeClusterHealth"),
+        (root.client("cloudtrail").lookup_events, "CloudTrail_20131101.CountEvents"),
+    ]:
         call.__self__.meta.events.register("before-sign", lambda request, target=target, **_: request.headers.replace_header("X-Amz-Target", target))
         with refused("UnknownOperationException"):
             call()
@@ -319,7 +330,7 @@ def test_dev_up_prints_a_link_that_signs_in_once(tmp_path):
             first, second = Visitor(front_end), Visitor(front_end)
             second.cookie = "__Host-casemate=" + link.split("=")[1]
             assert not second.is_signed_in()
-            assert first.get(first.get(link).headers["location"]).headers["location"] == f"{BASE}/clusters"
+            assert first.get(first.get(link).headers["location"]).headers["location"] == f"{BASE}/home"
             assert "123456789012" in first.get("clusters").text
             assert "already used" in second.get(link).text and not second.is_signed_in()
         finally:

@@ -39,6 +39,8 @@ def check_keys_by_keyboard(browser, account):
     browser.see("The key was created.")
     browser.picture("key")
 
+    browser.click("Rotation")
+    browser.picture("key-rotation")
     browser.click("Policy")
     browser.fill(policy='{"Statement": 5}')
     browser.click("Validate")
@@ -154,6 +156,9 @@ def encrypting(kms, key):
 def check_key_store(browser, account, cluster):
     cluster.casemate("user", "create", "--username", "kmsuser", "--role", "crypto-user", "--password", "kmspassword", env=ADMIN)
     browser.click("Custom key stores")
+    browser.click("Create external key store")
+    browser.picture("key-store-external")
+    browser.click("Custom key stores")
     browser.click("Create key store")
     browser.fill(name="payments", kmsuser_password="wrongpassword")
     browser.upload("trust_anchor", cluster.ca)
@@ -161,6 +166,9 @@ def check_key_store(browser, account, cluster):
     browser.click("Create key store")
     browser.click("Connect")
     browser.see("Invalid credentials")
+    browser.click("Home")
+    browser.see("Key store failed", "#attention")
+    browser.click("payments")
     browser.click("Disconnect")
     browser.click("Disconnect key store")
     browser.fill(kmsuser_password="kmspassword")
@@ -209,6 +217,10 @@ def test_the_picture_follows_an_hsm_that_is_killed_and_replaced(tmp_path):
         assert leader(browser) != victim
         browser.see("Degraded", "#hsms")
         browser.picture("cluster-fault")
+        browser.click("Home")
+        browser.see("2 of 3 HSMs are active", "#attention")
+        browser.picture("home-degraded")
+        browser.click("payments")
 
         lose(directory)
         cloud.front_end.kill()

@@ -1,7 +1,5 @@
 """OIDC providers, AssumeRoleWithWebIdentity and the console's sign-in through an issuer."""
 
-import base64
-import hashlib
 import http.client
 import json
 import secrets
@@ -17,7 +15,7 @@ import pytest
 from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from browser import Browser
+from browser import Browser, fingerprint
 from installation import Cloud, toml
 from issuer import AUDIENCE, CLIENT_ID, CLIENT_SECRET, DISCOVERY, SUBJECT, Key, Server, encode
 from opentofu import workspace
@@ -591,9 +589,7 @@ def test_a_sign_in_works_once_and_only_in_the_browser_that_began_it(cloud, serve
 def test_a_browser_signs_in_through_the_issuer(cloud, account, server, directory, trust, tmp_path):
     role, server.person = trust("people"), {"sub": "auth0|2", "email": "unverified@example.com"}
     permit(account, role, {"Action": "*", "Resource": "*"})
-    pem = run("openssl", "x509", "-noout", "-pubkey", "-in", directory / "tls.crt").stdout
-    fingerprint = base64.b64encode(hashlib.sha256(base64.b64decode("".join(pem.splitlines()[1:-1]))).digest()).decode()
-    with Browser(cloud.front_end, tmp_path, also_trusted=[fingerprint]) as browser:
+    with Browser(cloud.front_end, tmp_path, also_trusted=[fingerprint((directory / "tls.crt").read_text())]) as browser:
         browser.driver.get(f"{browser.url}/console/")
         browser.fill(role=role)
         browser.picture("sign-in-with-issuer")
@@ -612,6 +608,8 @@ def test_a_wrong_issuer_table_stops_the_front_end_and_names_the_cause(cloud, dir
         ([url | {"keys_file": str(directory / "ca.crt")}], "not a JSON Web Key Set"),
         ([url | {"allow_customer_patterns": True}], "needs `shared = true`"),
         ([url | {"customer_claims": ["a"]}], "needs `shared = true`"),
+        ([url | {"console": console | {"scopes": ["email"]}}], 'must include "openid"'),
+        ([url | {"console": console | {"scopes": ["openid email"]}}], "one scope in each string"),
         ([url | {"keys": "a"}], "unknown field `keys`"),
         ([url | {"console": console}, url | {"url": "https://127.0.0.1:2", "console": console}], "only one issuer"),
     ]:

@@ -1,7 +1,9 @@
 """A visitor of the console who speaks plain HTTP."""
 
 import contextlib
+import html
 import http.client
+import re
 import ssl
 from html.parser import HTMLParser
 from urllib.parse import urlencode
@@ -32,6 +34,11 @@ class Page(HTMLParser):
 
     def find(self, tag, **wanted):
         return [found for name, found in self.elements if name == tag and wanted.items() <= found.items()]
+
+    def contents(self, tag, element_id=None):
+        """The text of the first such element, as a browser reads it."""
+        attribute = f' id="{element_id}"' if element_id else ""
+        return html.unescape(re.search(f"<{tag}{attribute}[^>]*>\n?(.*?)</{tag}>", self.body, re.DOTALL)[1])
 
     def ids(self, section):
         """The resources of a section to which the page links."""

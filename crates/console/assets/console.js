@@ -108,5 +108,9 @@ if (address.searchParams.has("done")) {
   history.replaceState(null, "", address);
 }
 
+// Nor does reloading send a form again whose result is shown only once.
+if (document.querySelector("[data-once]")) history.replaceState(null, "", address);
+
+for (const place of document.querySelectorAll("[data-origin]")) place.textContent = location.origin;
 showScriptedControls(document);
 if (served.size) setTimeout(keepLive, REFRESH_MILLIS);

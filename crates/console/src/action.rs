@@ -17,16 +17,23 @@ const NOTICES: &[(&str, &str)] = &[
     ("CreateHsm", "The HSM was requested."),
     ("CreateKey", "The key was created."),
     ("CreateKeyOnly", "The key was created, but its alias was rejected. Add the alias below."),
+    (
+        "CreateUser",
+        "The user was created. It may do nothing until a policy or a key gives it access.",
+    ),
+    ("DeleteAccessKey", "The access key was deleted."),
     ("DeleteAlias", "The alias was deleted."),
     ("DeleteBackup", "The backup will be deleted in 7 days."),
     ("DeleteCluster", "The deletion of the cluster was requested."),
     ("DeleteCustomKeyStore", "The key store was deleted."),
     ("DeleteHsm", "The deletion of the HSM was requested."),
+    ("DeleteImportedKeyMaterial", "The key material was deleted."),
     ("DisableKey", "The key is disabled."),
     ("DisableKeyRotation", "Automatic rotation is off."),
     ("DisconnectCustomKeyStore", "The key store is disconnected."),
     ("EnableKey", "The key is enabled."),
     ("EnableKeyRotation", "Automatic rotation is on."),
+    ("ImportKeyMaterial", "The key material was imported."),
     ("InitializeCluster", "The certificate was accepted."),
     ("ModifyBackupAttributes", "The backup's expiry was changed."),
     ("ModifyCluster", "The backup retention was changed."),
@@ -35,10 +42,12 @@ const NOTICES: &[(&str, &str)] = &[
     ("RevokeGrant", "The grant was revoked."),
     ("RotateKeyOnDemand", "The key has new material."),
     ("ScheduleKeyDeletion", "The key is scheduled for deletion."),
+    ("TagResource", "The tag was saved."),
+    ("UntagResource", "The tag was removed."),
+    ("UpdateAccessKey", "The access key's status was changed."),
     ("UpdateAlias", "The alias now points to this key."),
     ("UpdateCustomKeyStore", "The key store was updated."),
     ("UpdateKeyDescription", "The description was saved."),
-    ("ValidateKeyPolicy", "The policy is valid and does not lock you out. It is not saved yet."),
 ];
 
 pub(crate) fn notice(operation: &str) -> Option<&'static str> {
@@ -57,11 +66,13 @@ pub(crate) struct Confirmation {
     pub(crate) consequence: String,
     /// Whether the user must type `delete`.
     pub(crate) typed: bool,
+    /// Whether the subject is a key whose aliases and use are shown first.
+    pub(crate) stops_key: bool,
 }
 
 enum Afterwards {
     Reload,
-    /// Shows the form again with what was typed.
+    /// Shows the form again with what was typed, and with the reply.
     Stay,
     Open(&'static str),
     /// Opens the page in this section whose id is at this JSON pointer in the reply.
@@ -78,7 +89,8 @@ pub(crate) struct Action {
 
 pub(crate) enum Outcome {
     Redirect(String),
-    Notice(Option<&'static str>),
+    /// The page shows the API's reply, which no URL may carry.
+    Reply(Value),
     Ask(Confirmation),
 }
 
@@ -90,7 +102,13 @@ impl Action {
     pub(crate) fn confirm(self, verb: &'static str, subject: &str, consequence: &str) -> Self {
         let (subject, consequence) = (subject.into(), consequence.into());
         Self {
-            confirmation: Some(Confirmation { verb, subject, consequence, typed: false }),
+            confirmation: Some(Confirmation {
+                verb,
+                subject,
+                consequence,
+                typed: false,
+                stops_key: false,
+            }),
             ..self
         }
     }
@@ -98,6 +116,13 @@ impl Action {
     pub(crate) fn by_typing(self) -> Self {
         Self {
             confirmation: self.confirmation.map(|it| Confirmation { typed: true, ..it }),
+            ..self
+        }
+    }
+
+    pub(crate) fn stopping_key(self) -> Self {
+        Self {
+            confirmation: self.confirmation.map(|it| Confirmation { stops_key: true, ..it }),
             ..self
         }
     }
@@ -123,7 +148,7 @@ impl Action {
         }
         let reply: Value = cx.call(service, operation, input).await?;
         Ok(Outcome::Redirect(match afterwards {
-            Afterwards::Stay => return Ok(Outcome::Notice(notice(operation))),
+            Afterwards::Stay => return Ok(Outcome::Reply(reply)),
             Afterwards::Reload => cx.url(&[], &[("done", operation)]),
             Afterwards::Open(section) => format!("{}/{section}?done={operation}", cx.base),
             Afterwards::OpenCreated(section, pointer) => {

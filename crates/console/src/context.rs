@@ -12,7 +12,9 @@ use crate::request::Request;
 use crate::services::Services;
 
 pub(crate) const CLOUDHSM: &str = "cloudhsm";
+pub(crate) const CLOUDTRAIL: &str = "cloudtrail";
 pub(crate) const EC2: &str = "ec2";
+pub(crate) const IAM: &str = "iam";
 pub(crate) const KMS: &str = "kms";
 
 pub(crate) struct Context<'a> {

@@ -1,7 +1,10 @@
 //! The fields of a form or a query.
 
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use casemate_aws_wire::limits::QUERY_PARAMETERS;
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Blob, Error, Result};
 use zeroize::Zeroizing;
 
 /// Values are wiped, because some forms carry a secret.
@@ -47,6 +50,29 @@ impl Fields {
     /// The checked boxes of a group.
     pub(crate) fn all(&self, name: &str) -> Vec<&str> {
         self.pairs().filter(|(known, _)| *known == name).map(|(_, value)| value).collect()
+    }
+
+    /// Base64, in which white space is ignored. `label` names the field in the error.
+    pub(crate) fn binary(&self, name: &str, label: &str) -> Result<Blob> {
+        let bytes = BASE64_STANDARD.decode(String::from_iter(self.text(name).split_whitespace()));
+        let bytes = bytes.ok().filter(|it| !it.is_empty());
+        bytes
+            .map(Blob::from)
+            .ok_or_else(|| Error::validation(format!("Enter the {label} in Base64.")))
+    }
+
+    /// Reads one `name=value` per line. `None` if there is no line.
+    pub(crate) fn encryption_context(&self) -> Result<Option<BTreeMap<&str, &str>>> {
+        let (mut pairs, lines) = (BTreeMap::new(), self.text("context").lines());
+        for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.trim().is_empty()) {
+            let invalid =
+                |why| Error::validation(format!("Line {number} of the encryption context {why}."));
+            let (name, value) = line.split_once('=').ok_or_else(|| invalid("is not name=value"))?;
+            if pairs.insert(name.trim(), value.trim()).is_some() {
+                return Err(invalid("repeats a name"));
+            }
+        }
+        Ok(Some(pairs).filter(|it| !it.is_empty()))
     }
 
     pub(crate) fn days(&self) -> Result<u32> {

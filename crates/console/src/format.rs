@@ -2,15 +2,51 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use casemate_aws_wire::{Timestamp, now_millis};
 use serde::Deserialize;
 
 const DAY_MILLIS: i64 = 86_400_000;
 
 #[derive(Clone, Copy, Deserialize)]
+#[serde(try_from = "WireTime")]
 pub(crate) struct Time(Timestamp);
 
+/// IAM sends times as text, and the other services as numbers.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum WireTime {
+    Text(String),
+    Number(Timestamp),
+}
+
+impl TryFrom<WireTime> for Time {
+    type Error = &'static str;
+
+    fn try_from(time: WireTime) -> Result<Self, Self::Error> {
+        match time {
+            WireTime::Text(text) => Timestamp::parse(&text).map(Self).ok_or("invalid time"),
+            WireTime::Number(time) => Ok(Self(time)),
+        }
+    }
+}
+
+/// A time that is `millis` ahead, in the largest unit of which it has two.
+fn distance(millis: i64) -> String {
+    let units = [(DAY_MILLIS, "days"), (3_600_000, "hours"), (60_000, "minutes")];
+    let unit = units.into_iter().find(|(length, _)| millis.abs() >= 2 * length);
+    let amount =
+        unit.map(|(length, name)| format!("{} {name}", (millis.abs() + length / 2) / length));
+    let amount = amount.unwrap_or_else(|| "a moment".into());
+    if millis > 0 { format!("in {amount}") } else { format!("{amount} ago") }
+}
+
 impl Time {
+    /// Such as "3 hours ago" or "in 7 days".
+    pub(crate) fn relative(&self) -> String {
+        distance(self.0.0 - now_millis())
+    }
+
     pub(crate) fn day(&self) -> String {
         format!("{:.10}", self.0.iso8601())
     }
@@ -39,10 +75,12 @@ impl State {
     /// The class that colors its badge.
     pub(crate) fn tone(&self) -> &'static str {
         match self.0.as_str() {
-            "ACTIVE" | "READY" | "CONNECTED" | "HEALTHY" | "Enabled" | "CURRENT" => "good",
+            "ACTIVE" | "READY" | "CONNECTED" | "HEALTHY" | "Enabled" | "Active" | "CURRENT" => {
+                "good"
+            }
             "DEGRADED" | "FAILED" | "UNREACHABLE" | "NO_MAJORITY" | "DISK_FAILED" | "DISK_FULL"
             | "Unavailable" => "bad",
-            "DELETED" | "DISCONNECTED" | "Disabled" => "off",
+            "DELETED" | "DISCONNECTED" | "Disabled" | "Inactive" => "off",
             "UNINITIALIZED" | "INITIALIZED" => "warn",
             name if name.to_uppercase().starts_with("PENDING") => "warn",
             _ => "busy",
@@ -79,9 +117,26 @@ pub(crate) fn principal(arn: &str) -> &str {
     resource.split_once('/').map_or(resource, |(_, name)| name)
 }
 
+/// A SubjectPublicKeyInfo as PEM.
+pub(crate) fn public_key_pem(der: &[u8]) -> String {
+    let lines = String::from_iter(der.chunks(48).map(|it| BASE64_STANDARD.encode(it) + "\n"));
+    format!("-----BEGIN PUBLIC KEY-----\n{lines}-----END PUBLIC KEY-----\n")
+}
+
+/// One word of a POSIX shell.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{State, count};
+    use super::{DAY_MILLIS, State, count, distance};
+
+    #[test]
+    fn a_distance_is_rounded_to_its_unit() {
+        let texts = [7 * DAY_MILLIS - 1, 3_600_000, -5, -DAY_MILLIS].map(distance);
+        assert_eq!(texts, ["in 7 days", "in 60 minutes", "a moment ago", "24 hours ago"]);
+    }
 
     #[test]
     fn states_and_counts_read_as_text() {

@@ -39,6 +39,11 @@ pub(crate) fn redirect(location: &str) -> Response {
     with_header(new(303, "text/plain", ""), "location", location)
 }
 
+pub(crate) fn download(name: &str, content_type: &str, content: String) -> Response {
+    let disposition = format!("attachment; filename=\"{name}\"");
+    with_header(new(200, content_type, content), "content-disposition", &disposition)
+}
+
 pub(crate) fn render(template: &impl Template) -> Result<String> {
     template.render().map_err(Error::internal)
 }
@@ -59,10 +64,14 @@ pub(crate) fn not_found() -> Error {
 pub(crate) fn status_of(error: &Error) -> u16 {
     match error.code {
         Code::AccessDeniedException | Code::UnauthorizedOperation => 403,
-        Code::ThrottlingException | Code::RequestLimitExceeded => 429,
+        Code::ThrottlingException | Code::Throttling | Code::RequestLimitExceeded => 429,
         code if code.as_str().contains("NotFound") => 404,
         _ => error.status,
     }
+}
+
+pub(crate) fn is_denial(error: &Error) -> bool {
+    status_of(error) == 403
 }
 
 pub(crate) fn headline(error: &Error) -> &'static str {

@@ -12,7 +12,7 @@ use crate::request::{Request, destination};
 use crate::response::{self, Response, rejected};
 use crate::sessions::{Token, is_invalid_credential};
 use crate::shared::Shared;
-use crate::single_sign_on::{go_to_issuer, return_from_issuer};
+use crate::single_sign_on::{go_to_issuer, retry_at_issuer, return_from_issuer, wanted_role};
 
 #[derive(Template)]
 #[template(path = "sign_in.html")]
@@ -35,7 +35,7 @@ fn show_form(shared: &Shared, request: &Request<'_>, error: Option<&Error>) -> R
         csrf: token.csrf(),
         access_key_id: request.form.text("access_key_id"),
         issuer: shared.services.federation().console_issuer().map(|it| it.label.as_str()),
-        role: request.form.text("role"),
+        role: &wanted_role(request),
         action: format!("/console/sign-in?{}", fields::encode([("next", next)])),
         error,
     };
@@ -59,6 +59,9 @@ pub(crate) async fn serve(shared: &Shared, request: &Request<'_>) -> Result<Resp
 
 /// Answers the issuer's redirect.
 pub(crate) async fn serve_callback(shared: &Shared, request: &Request<'_>) -> Result<Response> {
+    if let Some(page) = retry_at_issuer(shared, request).await {
+        return page.or_else(|error| show_form(shared, request, Some(&error)));
+    }
     complete_sign_in(shared, request, return_from_issuer(shared, request).await).await
 }
 

@@ -17,6 +17,7 @@ use crate::fetch::{Server, read_secret, send};
 use crate::{Claims, invalid_token};
 
 const CALLBACK: &str = "/console/sign-in/callback";
+const BASIC_SCOPES: &str = "openid email";
 
 /// The unguessable values of one sign-in, which must be bound to the browser that began it.
 pub struct Attempt {
@@ -26,11 +27,14 @@ pub struct Attempt {
     pub nonce: String,
     /// The PKCE code verifier.
     pub verifier: Zeroizing<String>,
+    /// Whether the issuer has refused the scopes of an earlier attempt.
+    pub is_retry: bool,
 }
 
 struct Endpoints {
     authorization: Url,
     token: Url,
+    offers_groups: bool,
 }
 
 /// The console as a client of an issuer.
@@ -42,6 +46,7 @@ pub struct CodeFlow {
     client_secret_file: Option<PathBuf>,
     redirect_url: String,
     token_url: Option<Url>,
+    scopes: Option<String>,
     server: Server,
     endpoints: Cache<Endpoints>,
 }
@@ -56,7 +61,20 @@ async fn discover(
         // Only the browser goes there, so it may be on any server.
         authorization: https_url(member, document[member].as_str().unwrap_or_default())?,
         token: token_url.map_or_else(discovered, Ok)?,
+        offers_groups: Claims::values_of(&document["scopes_supported"]).contains(&"groups".into()),
     })
+}
+
+/// The `scope` parameter, as RFC 6749 section 3.3 defines it.
+fn scope_parameter(scopes: &[String]) -> std::result::Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_graphic() && !b"\"\\".contains(&byte);
+    if let Some(wrong) = scopes.iter().find(|it| it.is_empty() || !it.bytes().all(is_allowed)) {
+        return Err(format!("`console.scopes` needs one scope in each string, but has {wrong:?}"));
+    }
+    if !scopes.iter().any(|it| it == "openid") {
+        return Err("`console.scopes` must include \"openid\"".into());
+    }
+    Ok(scopes.join(" "))
 }
 
 impl CodeFlow {
@@ -64,7 +82,7 @@ impl CodeFlow {
         issuer: &IssuerConfig,
         console: &ConsoleConfig,
     ) -> std::result::Result<Self, String> {
-        let ConsoleConfig { name, client_id, client_secret_file, redirect_url, token_url } =
+        let ConsoleConfig { name, client_id, client_secret_file, redirect_url, token_url, scopes } =
             console.clone();
         if https_url("console.redirect_url", &redirect_url)?.path() != CALLBACK {
             return Err(format!("the path of `console.redirect_url` must be {CALLBACK}"));
@@ -77,6 +95,7 @@ impl CodeFlow {
             client_secret_file,
             redirect_url,
             token_url: token_url.map(|url| https_url("console.token_url", &url)).transpose()?,
+            scopes: scopes.as_deref().map(scope_parameter).transpose()?,
             server: Server::new(issuer)?,
             endpoints: Cache::new(&issuer.url),
         })
@@ -87,13 +106,28 @@ impl CodeFlow {
         self.endpoints.get(Instant::now(), |_| true, load).await?.ok_or_else(unreachable_issuer)
     }
 
+    /// Whether to try again with fewer scopes after the issuer has answered with `error`. An issuer
+    /// can offer `groups` and still refuse it to this client.
+    #[must_use]
+    pub fn should_retry(&self, attempt: &Attempt, error: &str) -> bool {
+        error == "invalid_scope" && self.scopes.is_none() && !attempt.is_retry
+    }
+
     /// Where to send the browser.
     pub async fn authorization_url(&self, attempt: &Attempt) -> Result<String> {
         let challenge = BASE64_URL_SAFE_NO_PAD.encode(sha256(&[attempt.verifier.as_bytes()]));
-        let mut url = self.endpoints().await?.authorization.clone();
+        let endpoints = self.endpoints().await?;
+        let scopes = match &self.scopes {
+            Some(configured) => configured.clone(),
+            None if endpoints.offers_groups && !attempt.is_retry => {
+                format!("{BASIC_SCOPES} groups")
+            }
+            None => BASIC_SCOPES.into(),
+        };
+        let mut url = endpoints.authorization.clone();
         url.query_pairs_mut().extend_pairs([
             ("response_type", "code"),
-            ("scope", "openid email"),
+            ("scope", &scopes),
             ("client_id", &self.client_id),
             ("redirect_uri", &self.redirect_url),
             ("state", &attempt.state),
@@ -131,9 +165,12 @@ impl CodeFlow {
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", &self.redirect_url),
-            ("client_id", &self.client_id),
             ("code_verifier", attempt.verifier.as_str()),
         ];
+        // Okta takes a client id beside HTTP Basic for a second credential, and refuses the request.
+        let public_client =
+            self.client_secret_file.is_none().then_some(("client_id", &*self.client_id));
+        let fields = fields.into_iter().chain(public_client);
         let form = Serializer::new(String::new()).extend_pairs(fields).finish();
         let request = self.server.client.post(url.clone()).body(form);
         let mut request = request.header("content-type", "application/x-www-form-urlencoded");

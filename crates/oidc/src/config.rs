@@ -37,6 +37,7 @@ pub(crate) struct ConsoleConfig {
     pub(crate) client_secret_file: Option<PathBuf>,
     pub(crate) redirect_url: String,
     pub(crate) token_url: Option<String>,
+    pub(crate) scopes: Option<Vec<String>>,
 }
 
 /// What identifies an issuer: its URL without `https://` and without a final slash.

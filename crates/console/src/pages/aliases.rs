@@ -33,6 +33,10 @@ struct List<'a> {
     pager: Pager,
 }
 
+pub(super) async fn of_key(cx: &Context<'_>, id: &str) -> Result<Aliases> {
+    cx.call(KMS, "ListAliases", json!({ "KeyId": id, "Limit": 100 })).await
+}
+
 /// Users may leave out the prefix.
 pub(super) fn full_name(name: &str) -> String {
     format!("alias/{}", name.strip_prefix("alias/").unwrap_or(name))

@@ -212,12 +212,7 @@ pub(super) async fn csr(cx: &Context<'_>, id: &str) -> Result<Response> {
     let csr = describe(cx, id).await?.cluster.certificates.cluster_csr;
     let message = "A cluster has a CSR only from its first HSM's start until it is initialized.";
     let csr = csr.ok_or_else(|| Error::new(Code::NotFound, message))?;
-    let name = format!("attachment; filename=\"{id}.csr\"");
-    Ok(response::with_header(
-        response::new(200, "application/pkcs10", csr),
-        "content-disposition",
-        &name,
-    ))
+    Ok(response::download(&format!("{id}.csr"), "application/pkcs10", csr))
 }
 
 pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {

@@ -96,6 +96,20 @@ struct List<'a> {
     pager: Pager,
 }
 
+/// Every cluster that is in one of `states`.
+pub(super) async fn in_states(cx: &Context<'_>, states: &[&str]) -> Result<Vec<Cluster>> {
+    let (mut clusters, mut token) = (Vec::new(), None);
+    loop {
+        let input = json!({ "Filters": { "states": states }, "NextToken": token });
+        let page: Clusters = cx.call(CLOUDHSM, "DescribeClusters", input).await?;
+        clusters.extend(page.clusters);
+        token = page.next_token;
+        if token.is_none() {
+            return Ok(clusters);
+        }
+    }
+}
+
 pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
     let input = json!({ "NextToken": cx.marker() });
     let Clusters { clusters, next_token } = cx.call(CLOUDHSM, "DescribeClusters", input).await?;

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::content::Content;
-use crate::context::{Context, Pager};
+use crate::context::{CLOUDTRAIL, Context, Pager};
 use crate::format;
 
 const KINDS: [(&str, &str); 4] = [
@@ -107,7 +107,7 @@ pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
         "Until": cx.query.text("until"),
         "NextToken": cx.marker().unwrap_or_default(),
     });
-    let Events { events, next_token } = cx.call("cloudtrail", "LookupEvents", input).await?;
+    let Events { events, next_token } = cx.call(CLOUDTRAIL, "LookupEvents", input).await?;
     let pager = cx.pager(next_token.as_deref());
     Content::new("Event history", &List { cx, kinds: &KINDS, services: &SERVICES, events, pager })
 }

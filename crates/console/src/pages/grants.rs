@@ -45,20 +45,8 @@ struct List<'a> {
 impl List<'_> {
     /// The operations that can be granted on the key, and whether each is checked.
     fn operations(&self) -> Vec<(&'static str, bool)> {
-        let own = match self.key.key_usage.as_str() {
-            _ if self.key.is_symmetric() => {
-                "Encrypt Decrypt ReEncryptFrom ReEncryptTo GenerateDataKey \
-                 GenerateDataKeyWithoutPlaintext GenerateDataKeyPair \
-                 GenerateDataKeyPairWithoutPlaintext"
-            }
-            "ENCRYPT_DECRYPT" => "Encrypt Decrypt ReEncryptFrom ReEncryptTo GetPublicKey",
-            "SIGN_VERIFY" => "Sign Verify GetPublicKey",
-            "GENERATE_VERIFY_MAC" => "GenerateMac VerifyMac",
-            "KEY_AGREEMENT" => "DeriveSharedSecret GetPublicKey",
-            _ => "Encapsulate Decapsulate GetPublicKey",
-        };
         let checked = self.cx.form.all("operation");
-        let names = own.split(' ').chain(["DescribeKey", "CreateGrant", "RetireGrant"]);
+        let names = self.key.operations().chain(["DescribeKey", "CreateGrant", "RetireGrant"]);
         names.map(|name| (name, checked.contains(&name))).collect()
     }
 }
@@ -69,20 +57,6 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key) -> Result<Content> {
     Content::new("Grants", &List { cx, key, grants, pager: cx.pager(next_marker.as_deref()) })
 }
 
-/// Reads one `name=value` per line.
-fn constraints(text: &str) -> Result<Option<Value>> {
-    let mut pairs = BTreeMap::new();
-    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let invalid =
-            |why| Error::validation(format!("Line {number} of the encryption context {why}."));
-        let (name, value) = line.split_once('=').ok_or_else(|| invalid("is not name=value"))?;
-        if pairs.insert(name.trim(), value.trim()).is_some() {
-            return Err(invalid("repeats a name"));
-        }
-    }
-    Ok((!pairs.is_empty()).then(|| json!({ "EncryptionContextSubset": pairs })))
-}
-
 pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let form = cx.form;
     match form.text("action") {
@@ -90,12 +64,14 @@ pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
             Err(Error::validation("Choose at least one operation."))
         }
         "create" => {
+            let constraints =
+                form.encryption_context()?.map(|it| json!({ "EncryptionContextSubset": it }));
             let input = json!({
                 "KeyId": id,
                 "Name": form.optional("name"),
                 "GranteePrincipal": form.text("grantee"),
                 "Operations": form.all("operation"),
-                "Constraints": constraints(form.text("context"))?,
+                "Constraints": constraints,
             });
             Ok(Action::new(KMS, "CreateGrant", input))
         }

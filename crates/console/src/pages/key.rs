@@ -1,30 +1,55 @@
 //! One KMS key: the heading that its tabs share, and the overview.
 
 use askama::Template;
-use casemate_aws_wire::Result;
-use serde_json::json;
+use casemate_aws_wire::{Blob, Result};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::aliases::{self, Aliases};
 use super::content::Content;
-use super::key_metadata::{Described, Key};
-use super::{grants, policy, rotation};
+use super::key_metadata::Key;
+use super::usage::Usage;
+use super::{access, grants, import, policy, rotation, trial};
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, KMS};
+use crate::format;
+use crate::response::{self, Response};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tab {
     Overview,
+    Access,
     Policy,
     Grants,
     Rotation,
+    Import,
+    Trial,
 }
 
-const TABS: [(Tab, &str, &str); 4] = [
+const TABS: [(Tab, &str, &str); 7] = [
     (Tab::Overview, "", "Overview"),
+    (Tab::Access, "/access", "Access"),
     (Tab::Policy, "/policy", "Policy"),
     (Tab::Grants, "/grants", "Grants"),
     (Tab::Rotation, "/rotation", "Rotation"),
+    (Tab::Import, "/import", "Import"),
+    (Tab::Trial, "/try", "Try"),
 ];
+
+impl Tab {
+    pub(super) fn parse(segment: &str) -> Option<Self> {
+        TABS.iter().find(|(_, path, _)| path.strip_prefix('/') == Some(segment)).map(|row| row.0)
+    }
+
+    fn exists_for(self, key: &Key) -> bool {
+        match self {
+            Self::Overview | Self::Policy | Self::Grants | Self::Rotation => true,
+            Self::Access => key.is_own(),
+            Self::Import => key.is_imported(),
+            Self::Trial => key.is_own() && trial::supports(key),
+        }
+    }
+}
 
 #[derive(Template)]
 #[template(path = "key.html")]
@@ -33,8 +58,27 @@ struct Page<'a> {
     key: &'a Key,
     title: &'a str,
     /// Whether it is the current one, its path and its title.
-    tabs: [(bool, &'a str, &'a str); 4],
+    tabs: Vec<(bool, &'a str, &'a str)>,
     tab: &'a Content,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Tags {
+    tags: Vec<Tag>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Tag {
+    tag_key: String,
+    tag_value: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct PublicKey {
+    public_key: Blob,
 }
 
 #[derive(Template)]
@@ -43,26 +87,46 @@ struct Overview<'a> {
     cx: &'a Context<'a>,
     key: &'a Key,
     aliases: &'a Result<Aliases>,
+    tags: Result<Tags>,
+    usage: Usage,
 }
 
-pub(super) async fn show(cx: &Context<'_>, id: &str, current: Tab) -> Result<Content> {
-    let Described { key_metadata: key } =
-        &cx.call(KMS, "DescribeKey", json!({ "KeyId": id })).await?;
-    let input = json!({ "KeyId": id, "Limit": 100 });
-    let aliases: &Result<Aliases> = &cx.call(KMS, "ListAliases", input).await;
+pub(super) async fn show(
+    cx: &Context<'_>,
+    id: &str,
+    current: Tab,
+    reply: &Value,
+) -> Result<Content> {
+    let key = &Key::describe(cx, id).await?;
+    let aliases = &aliases::of_key(cx, id).await;
     let tab = match current {
-        Tab::Overview => Content::new("Overview", &Overview { cx, key, aliases }),
-        Tab::Policy => policy::show(cx, key).await,
+        _ if !current.exists_for(key) => Err(response::not_found()),
+        Tab::Overview => {
+            let tags = cx.call(KMS, "ListResourceTags", json!({ "KeyId": id })).await;
+            let usage = Usage::read(cx, id, cx.query.text("period")).await;
+            Content::new("Overview", &Overview { cx, key, aliases, tags, usage })
+        }
+        Tab::Access => access::show(cx, key).await,
+        Tab::Policy => policy::show(cx, key, reply).await,
         Tab::Grants => grants::show(cx, key).await,
         Tab::Rotation => rotation::show(cx, key).await,
+        Tab::Import => import::show(cx, key, reply),
+        Tab::Trial => trial::show(cx, key, reply),
     };
     let tab = &tab.or_else(|error| Content::failure(&error))?;
     let first = aliases.as_ref().ok().and_then(|it| it.aliases.first());
     let title = first.map_or(id, |alias| &alias.alias_name);
-    let tabs = TABS.map(|(tab, path, title)| (tab == current, path, title));
+    let tabs = TABS.into_iter().filter(|(tab, ..)| tab.exists_for(key));
+    let tabs = tabs.map(|(tab, path, title)| (tab == current, path, title)).collect();
     let page =
         Content::new(&format!("{} · {title}", tab.title), &Page { cx, key, title, tabs, tab })?;
     Ok(Content { status: tab.status, ..page })
+}
+
+pub(super) async fn public_key(cx: &Context<'_>, id: &str) -> Result<Response> {
+    let PublicKey { public_key } = cx.call(KMS, "GetPublicKey", json!({ "KeyId": id })).await?;
+    let pem = format::public_key_pem(&public_key);
+    Ok(response::download(&format!("{id}.pem"), "application/x-pem-file", pem))
 }
 
 pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
@@ -83,12 +147,28 @@ pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
             &format!("Applications that name this alias will use the key {id} from now on."),
         ),
         "delete-alias" => return aliases::action(cx),
+        "tag" => {
+            let tag = json!({ "TagKey": form.text("tag_key"), "TagValue": form.text("tag_value") });
+            Action::new(KMS, "TagResource", json!({ "KeyId": id, "Tags": [tag] }))
+        }
+        "untag" => {
+            let input = json!({ "KeyId": id, "TagKeys": [form.verbatim("tag")] });
+            let consequence =
+                "Policies that allow or deny access by this tag no longer apply to the key.";
+            Action::new(KMS, "UntagResource", input).confirm(
+                "Remove tag",
+                form.text("tag"),
+                consequence,
+            )
+        }
         "enable" => call("EnableKey"),
-        "disable" => call("DisableKey").confirm(
-            "Disable key",
-            id,
-            "Every cryptographic operation with this key fails until you enable it again.",
-        ),
+        "disable" => call("DisableKey")
+            .confirm(
+                "Disable key",
+                id,
+                "Every cryptographic operation with this key fails until you enable it again.",
+            )
+            .stopping_key(),
         "delete" => {
             let days = form.days()?;
             let input = json!({ "KeyId": id, "PendingWindowInDays": days });
@@ -97,7 +177,7 @@ pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
                  nothing that it encrypted can be decrypted. Until then you can cancel the deletion."
             );
             let action = Action::new(KMS, "ScheduleKeyDeletion", input);
-            action.confirm("Schedule key deletion", id, &consequence).by_typing()
+            action.confirm("Schedule key deletion", id, &consequence).by_typing().stopping_key()
         }
         "undelete" => call("CancelKeyDeletion"),
         _ => return Err(unknown_action()),

@@ -1,7 +1,10 @@
 //! A KMS key as `DescribeKey` returns it.
 
+use casemate_aws_wire::Result;
 use serde::Deserialize;
+use serde_json::json;
 
+use crate::context::{Context, KMS};
 use crate::format::{State, Time};
 
 /// Each `KeyUsage` with its title and the key specs that can have it.
@@ -40,6 +43,17 @@ pub(super) struct Key {
     pub(super) xks_key_configuration: Option<ExternalKey>,
     pub(super) creation_date: Time,
     pub(super) deletion_date: Option<Time>,
+    pub(super) valid_to: Option<Time>,
+    /// Set while imported material is present.
+    pub(super) expiration_model: Option<String>,
+    pub(super) current_key_material_id: Option<String>,
+    #[serde(
+        default,
+        alias = "EncryptionAlgorithms",
+        alias = "SigningAlgorithms",
+        alias = "MacAlgorithms"
+    )]
+    pub(super) algorithms: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -49,6 +63,36 @@ pub(super) struct ExternalKey {
 }
 
 impl Key {
+    pub(super) async fn describe(cx: &Context<'_>, id: &str) -> Result<Self> {
+        let described: Described = cx.call(KMS, "DescribeKey", json!({ "KeyId": id })).await?;
+        Ok(described.key_metadata)
+    }
+
+    /// What an application can do with the key, as policies and grants name it.
+    pub(super) fn operations(&self) -> std::str::Split<'static, char> {
+        let names = match self.key_usage.as_str() {
+            _ if self.is_symmetric() => {
+                "Encrypt Decrypt ReEncryptFrom ReEncryptTo GenerateDataKey \
+                 GenerateDataKeyWithoutPlaintext GenerateDataKeyPair \
+                 GenerateDataKeyPairWithoutPlaintext"
+            }
+            "ENCRYPT_DECRYPT" => "Encrypt Decrypt ReEncryptFrom ReEncryptTo GetPublicKey",
+            "SIGN_VERIFY" => "Sign Verify GetPublicKey",
+            "GENERATE_VERIFY_MAC" => "GenerateMac VerifyMac",
+            "KEY_AGREEMENT" => "DeriveSharedSecret GetPublicKey",
+            _ => "Encapsulate Decapsulate GetPublicKey",
+        };
+        names.split(' ')
+    }
+
+    pub(super) fn is_pair(&self) -> bool {
+        !self.is_symmetric() && self.key_usage != "GENERATE_VERIFY_MAC"
+    }
+
+    pub(super) fn is_imported(&self) -> bool {
+        self.origin == "EXTERNAL"
+    }
+
     pub(super) fn usage(&self) -> &str {
         let known = TYPES.iter().find(|(usage, ..)| *usage == self.key_usage);
         known.map_or(self.key_usage.as_str(), |(_, title, _)| title)

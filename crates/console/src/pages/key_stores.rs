@@ -6,10 +6,10 @@ use casemate_aws_wire::Result;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::clusters::{Cluster, Clusters};
+use super::clusters::{self, Cluster};
 use super::content::Content;
 use crate::action::{Action, unknown_action};
-use crate::context::{CLOUDHSM, Context, KMS, Pager};
+use crate::context::{Context, KMS, Pager};
 use crate::fields::Fields;
 use crate::format::{State, Time};
 
@@ -26,7 +26,7 @@ pub(super) struct Store {
     pub(super) custom_key_store_id: String,
     pub(super) custom_key_store_name: String,
     pub(super) connection_state: State,
-    connection_error_code: Option<State>,
+    pub(super) connection_error_code: Option<State>,
     cloud_hsm_cluster_id: Option<String>,
     /// Set for an external key store.
     pub(super) xks_proxy_configuration: Option<Proxy>,
@@ -72,16 +72,8 @@ pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
 }
 
 pub(super) async fn form(cx: &Context<'_>) -> Result<Content> {
-    let (mut clusters, mut token) = (Vec::new(), None);
-    loop {
-        let input = json!({ "Filters": { "states": ["ACTIVE"] }, "NextToken": token });
-        let page: Clusters = cx.call(CLOUDHSM, "DescribeClusters", input).await?;
-        clusters.extend(page.clusters);
-        token = page.next_token;
-        if token.is_none() {
-            return Content::new("Create a custom key store", &Form { cx, clusters });
-        }
-    }
+    let clusters = clusters::in_states(cx, &["ACTIVE"]).await?;
+    Content::new("Create a custom key store", &Form { cx, clusters })
 }
 
 pub(super) fn external_form(cx: &Context<'_>) -> Result<Content> {

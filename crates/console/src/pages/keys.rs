@@ -1,7 +1,7 @@
 //! Searching and creating KMS keys.
 
 use askama::Template;
-use casemate_aws_wire::{Result, validate};
+use casemate_aws_wire::{Error, Result};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -77,26 +77,35 @@ pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
     let form = cx.form;
     let (usage, spec) = form.text("type").split_once(' ').unzip();
     let (store, alias) = (form.optional("store"), form.optional("alias").map(aliases::full_name));
-    // A key cannot be deleted for a week, so a mistyped alias must not leave one behind.
-    let allowed = |c: char| c.is_ascii_alphanumeric() || "/_-".contains(c);
-    let valid = alias.iter().all(|name| name.len() <= 256 && name.chars().all(allowed));
-    validate::require("alias", valid, "have at most 250 letters, digits, /, _ and -")?;
-    let xks_key_id = form.optional("xks_key_id");
+    // A key cannot be deleted for a week, so a mistyped or taken alias must not leave one behind.
+    if let Some(name) = &alias {
+        cx.call::<IgnoredAny>(KMS, "ValidateAlias", json!({ "AliasName": name })).await?;
+    }
+    let (xks_key_id, is_imported) =
+        (form.optional("xks_key_id"), form.text("material") == "import");
+    let origin = match (is_imported, store, xks_key_id) {
+        (true, None, None) => Some("EXTERNAL"),
+        (true, ..) => {
+            return Err(Error::validation("Material cannot be imported into a custom key store."));
+        }
+        (false, _, Some(_)) => Some("EXTERNAL_KEY_STORE"),
+        (false, _, None) => store.map(|_| "AWS_CLOUDHSM"),
+    };
     let input = json!({
         "Description": form.optional("description"),
         "KeySpec": spec,
         "KeyUsage": usage,
         "CustomKeyStoreId": store,
         "XksKeyId": xks_key_id,
-        "Origin": xks_key_id.map(|_| "EXTERNAL_KEY_STORE").or_else(|| store.map(|_| "AWS_CLOUDHSM")),
+        "Origin": origin,
     });
     let Described { key_metadata: key } = cx.call(KMS, "CreateKey", input).await?;
-    let mut done = "CreateKey";
+    let (mut tab, mut done) = (if is_imported { "/import" } else { "" }, "CreateKey");
     if let Some(name) = alias {
         let input = json!({ "AliasName": name, "TargetKeyId": key.key_id });
         if cx.call::<IgnoredAny>(KMS, "CreateAlias", input).await.is_err() {
-            done = "CreateKeyOnly";
+            (tab, done) = ("", "CreateKeyOnly");
         }
     }
-    Ok(Outcome::Redirect(format!("{}/keys/{}?done={done}", cx.base, key.key_id)))
+    Ok(Outcome::Redirect(format!("{}/keys/{}{tab}?done={done}", cx.base, key.key_id)))
 }

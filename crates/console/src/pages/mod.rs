@@ -1,5 +1,6 @@
 //! The pages of one region, and the layout around them. A form posts to the page that shows it.
 
+mod access;
 mod aliases;
 mod backups;
 mod cluster;
@@ -7,33 +8,44 @@ mod clusters;
 mod content;
 mod events;
 mod grants;
+mod home;
+mod identities;
+mod import;
 mod key;
 mod key_metadata;
 mod key_stores;
 mod keys;
+mod members;
 mod policy;
 mod rotation;
+mod trial;
+mod usage;
+mod user;
 
 use askama::Template;
 use casemate_aws_wire::{Error, Result};
+use serde_json::Value;
 
 use self::content::Content;
 use self::key::Tab;
+use self::usage::Dependents;
 use crate::action::{self, Confirmation, Outcome, unknown_action};
 use crate::context::Context;
 use crate::response::{self, Response, not_found};
 
 /// The navigation: each group with its sections' paths and titles.
-const NAVIGATION: [(&str, &[(&str, &str)]); 3] = [
-    ("CloudHSM", &[("clusters", "Clusters"), ("backups", "Backups")]),
+const NAVIGATION: [(&str, &[(&str, &str)]); 5] = [
+    ("", &[("home", "Home")]),
     ("KMS", &[("keys", "Keys"), ("aliases", "Aliases"), ("key-stores", "Custom key stores")]),
+    ("CloudHSM", &[("clusters", "Clusters"), ("backups", "Backups")]),
+    ("IAM", &[("users", "Users"), ("roles", "Roles")]),
     ("Audit", &[("events", "Event history")]),
 ];
 
 /// The section with this path, or else the first.
 pub(crate) fn section(path: &str) -> &'static str {
     let mut paths = NAVIGATION.iter().flat_map(|(_, sections)| *sections).map(|(path, _)| *path);
-    paths.find(|known| *known == path).unwrap_or("clusters")
+    paths.find(|known| *known == path).unwrap_or("home")
 }
 
 #[derive(Template)]
@@ -52,10 +64,25 @@ struct Layout<'a> {
 struct Question<'a> {
     cx: &'a Context<'a>,
     question: &'a Confirmation,
+    dependents: Option<Dependents>,
+}
+
+impl Question<'_> {
+    /// On a phone, a focused control would scroll the warning out of sight.
+    fn has_warning(&self) -> bool {
+        self.dependents.as_ref().is_some_and(|it| it.usage.is_recent() || it.usage.last.is_err())
+    }
+}
+
+async fn ask(cx: &Context<'_>, question: &Confirmation) -> Result<Content> {
+    let dependents =
+        if question.stops_key { Some(Dependents::read(cx, &question.subject).await) } else { None };
+    Content::new(question.verb, &Question { cx, question, dependents })
 }
 
 #[derive(Clone, Copy)]
 enum Page<'a> {
+    Home,
     Clusters,
     NewCluster,
     Cluster(&'a str),
@@ -64,10 +91,14 @@ enum Page<'a> {
     Keys,
     NewKey,
     Key(&'a str, Tab),
+    PublicKey(&'a str),
     Aliases,
     KeyStores,
     NewKeyStore,
     NewExternalKeyStore,
+    Users,
+    User,
+    Roles,
     Events,
 }
 
@@ -77,7 +108,8 @@ impl<'a> Page<'a> {
         let segments: Vec<_> = path.split('/').collect();
         Some(match segments[..] {
             _ if !plain => return None,
-            ["" | "clusters"] => Self::Clusters,
+            ["" | "home"] => Self::Home,
+            ["clusters"] => Self::Clusters,
             ["clusters", "new"] => Self::NewCluster,
             ["clusters", id] => Self::Cluster(id),
             ["clusters", id, "csr"] => Self::Csr(id),
@@ -85,13 +117,16 @@ impl<'a> Page<'a> {
             ["keys"] => Self::Keys,
             ["keys", "new"] => Self::NewKey,
             ["keys", id] => Self::Key(id, Tab::Overview),
-            ["keys", id, "policy"] => Self::Key(id, Tab::Policy),
-            ["keys", id, "grants"] => Self::Key(id, Tab::Grants),
-            ["keys", id, "rotation"] => Self::Key(id, Tab::Rotation),
+            ["keys", id, "public-key"] => Self::PublicKey(id),
+            ["keys", id, tab] => Self::Key(id, Tab::parse(tab)?),
             ["aliases"] => Self::Aliases,
             ["key-stores"] => Self::KeyStores,
             ["key-stores", "new"] => Self::NewKeyStore,
             ["key-stores", "new", "external"] => Self::NewExternalKeyStore,
+            ["users"] => Self::Users,
+            // The name is in the query, because a user can be called `..`.
+            ["users", "details"] => Self::User,
+            ["roles"] => Self::Roles,
             ["events"] => Self::Events,
             _ => return None,
         })
@@ -104,31 +139,48 @@ impl<'a> Page<'a> {
             Self::Backups => backups::action(cx),
             Self::NewKey => return keys::create(cx).await,
             Self::Key(id, Tab::Overview) => key::action(cx, id),
-            Self::Key(id, Tab::Policy) => policy::action(cx, id),
+            Self::Key(id, Tab::Access) => access::action(cx, id).await,
+            Self::Key(id, Tab::Policy) => return policy::submit(cx, id).await,
+            Self::Key(id, Tab::Import) => return import::submit(cx, id).await,
+            Self::Key(id, Tab::Trial) => return trial::submit(cx, id).await,
             Self::Key(id, Tab::Grants) => grants::action(cx, id),
             Self::Key(id, Tab::Rotation) => rotation::action(cx, id),
             Self::Aliases => aliases::action(cx),
             Self::KeyStores | Self::NewKeyStore | Self::NewExternalKeyStore => {
                 key_stores::action(cx)
             }
-            Self::Clusters | Self::Csr(_) | Self::Keys | Self::Events => Err(unknown_action()),
+            Self::Users => return identities::create_user(cx).await,
+            Self::User => user::action(cx),
+            Self::Home
+            | Self::Clusters
+            | Self::Csr(_)
+            | Self::Keys
+            | Self::PublicKey(_)
+            | Self::Roles
+            | Self::Events => Err(unknown_action()),
         };
         action?.perform(cx).await
     }
 
-    async fn show(self, cx: &Context<'_>) -> Result<Content> {
+    /// `reply` is null, unless a form's result is shown.
+    async fn show(self, cx: &Context<'_>, reply: &Value) -> Result<Content> {
         match self {
+            Self::Home => home::show(cx).await,
             Self::Clusters => clusters::list(cx).await,
             Self::NewCluster => clusters::form(cx).await,
             Self::Cluster(id) | Self::Csr(id) => cluster::show(cx, id).await,
             Self::Backups => backups::list(cx).await,
             Self::Keys => keys::list(cx).await,
             Self::NewKey => keys::form(cx).await,
-            Self::Key(id, tab) => key::show(cx, id, tab).await,
+            Self::Key(id, tab) => key::show(cx, id, tab, reply).await,
+            Self::PublicKey(id) => key::show(cx, id, Tab::Overview, reply).await,
             Self::Aliases => aliases::list(cx).await,
             Self::KeyStores => key_stores::list(cx).await,
             Self::NewKeyStore => key_stores::form(cx).await,
             Self::NewExternalKeyStore => key_stores::external_form(cx),
+            Self::Users => identities::users(cx).await,
+            Self::User => user::show(cx, reply).await,
+            Self::Roles => identities::roles(cx).await,
             Self::Events => events::list(cx).await,
         }
     }
@@ -143,23 +195,22 @@ pub(crate) async fn serve(cx: &Context<'_>, path: &str) -> Result<Response> {
             Ok(download) => return Ok(download),
             Err(error) => Err(error),
         },
+        Some(Page::PublicKey(id)) if !cx.is_post => match key::public_key(cx, id).await {
+            Ok(download) => return Ok(download),
+            Err(error) => Err(error),
+        },
         Some(page) if cx.is_post => match page.submit(cx).await {
             Ok(Outcome::Redirect(location)) => return Ok(response::redirect(&location)),
-            Ok(Outcome::Ask(question)) => {
-                Content::new(question.verb, &Question { cx, question: &question })
-            }
-            Ok(Outcome::Notice(text)) => {
-                notice = text;
-                page.show(cx).await
-            }
+            Ok(Outcome::Ask(question)) => ask(cx, &question).await,
+            Ok(Outcome::Reply(reply)) => page.show(cx, &reply).await,
             Err(failure) => {
                 error = Some(failure);
-                page.show(cx).await
+                page.show(cx, &Value::Null).await
             }
         },
         Some(page) => {
             notice = action::notice(cx.query.text("done"));
-            page.show(cx).await
+            page.show(cx, &Value::Null).await
         }
     };
     let content = content.or_else(|error| Content::failure(&error))?;

@@ -1,0 +1,150 @@
+//! Choosing a key's users and administrators. Their statements have the same `Sid` as those that
+//! AWS's console writes, so a policy that was copied from there can be edited here.
+
+use askama::Template;
+use casemate_aws_wire::{Error, Result};
+use serde_json::{Value, json};
+
+use super::content::Content;
+use super::identities::{self, Identity};
+use super::key_metadata::Key;
+use super::members::{self, Document, is_named, is_unique_id};
+use super::policy;
+use crate::action::{Action, unknown_action};
+use crate::context::{Context, KMS};
+
+const ADMINISTRATION: &str = "CancelKeyDeletion Create* Delete* Describe* Disable* Enable* Get* \
+    ImportKeyMaterial List* Put* Revoke* RotateKeyOnDemand ScheduleKeyDeletion TagResource \
+    UntagResource Update*";
+
+struct Group {
+    /// In forms.
+    name: &'static str,
+    sid: &'static str,
+    title: &'static str,
+    /// The actions of a new statement, without their prefix.
+    actions: fn(&Key) -> Vec<&'static str>,
+}
+
+static GROUPS: [Group; 2] = [
+    Group {
+        name: "user",
+        sid: "Allow use of the key",
+        title: "Key users",
+        actions: |key| key.operations().chain(["DescribeKey"]).collect(),
+    },
+    Group {
+        name: "administrator",
+        sid: "Allow access for Key Administrators",
+        title: "Key administrators",
+        actions: |_| ADMINISTRATION.split(' ').collect(),
+    },
+];
+
+#[derive(Template)]
+#[template(path = "key_access.html")]
+struct Page<'a> {
+    cx: &'a Context<'a>,
+    key: &'a Key,
+    groups: &'a [Group],
+    document: Document,
+    choices: Vec<(&'static str, Vec<Identity>)>,
+    /// Why users or roles are missing from the choices.
+    unlisted: Option<Error>,
+}
+
+impl Page<'_> {
+    fn statements(&self, group: &Group) -> Vec<&Value> {
+        self.document.statements.iter().filter(|it| is_named(it, group.sid)).collect()
+    }
+
+    fn members(&self, group: &Group) -> Vec<&str> {
+        self.statements(group).into_iter().flat_map(members::principals).collect()
+    }
+
+    /// What a new member may do.
+    fn permissions(&self, group: &Group) -> String {
+        let Some(statement) = self.statements(group).first().copied() else {
+            return (group.actions)(self.key).join(", ");
+        };
+        let actions = members::texts(&statement["Action"]).join(", ").replace("kms:", "");
+        if statement["Condition"].is_null() {
+            actions
+        } else {
+            actions + ", under the policy's conditions"
+        }
+    }
+
+    fn other_statements(&self) -> usize {
+        let is_other = |it: &&Value| !GROUPS.iter().any(|group| is_named(it, group.sid));
+        self.document.statements.iter().filter(is_other).count()
+    }
+
+    fn delegates_to_iam(&self) -> bool {
+        let account = &self.cx.caller.account;
+        let root = format!("arn:aws:iam::{account}:root");
+        let allows = self.document.statements.iter().filter(|it| it["Effect"] == "Allow");
+        allows.flat_map(members::principals).any(|it| it == root || it == account)
+    }
+}
+
+pub(super) async fn show(cx: &Context<'_>, key: &Key) -> Result<Content> {
+    let document = Document::parse(&policy::read(cx, &key.key_id).await?)?;
+    let (mut choices, mut unlisted) = (Vec::new(), None);
+    for (title, operation) in [("Users", "ListUsers"), ("Roles", "ListRoles")] {
+        match identities::all(cx, operation).await {
+            Ok(list) if list.is_empty() => {}
+            Ok(list) => choices.push((title, list)),
+            Err(error) => unlisted = Some(error),
+        }
+    }
+    Content::new("Access", &Page { cx, key, groups: &GROUPS, document, choices, unlisted })
+}
+
+pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
+    let (verb, group) = cx.form.text("action").split_once('-').ok_or_else(unknown_action)?;
+    let group = GROUPS.iter().find(|it| it.name == group).ok_or_else(unknown_action)?;
+    let principal = cx.form.optional("principal").xor(cx.form.optional("arn"));
+    let principal = principal
+        .ok_or_else(|| Error::validation("Either choose a user or role, or enter an ARN."))?;
+    let mut document = Document::parse(&policy::read(cx, id).await?)?;
+    let mut consequences = Vec::new();
+    let question = match verb {
+        "add" if !principal.starts_with("arn:") => {
+            return Err(Error::validation("Enter an ARN, such as arn:aws:iam::ACCOUNT:role/NAME."));
+        }
+        "add" => {
+            let actions = (group.actions)(&Key::describe(cx, id).await?).into_iter();
+            document.add(
+                group.sid,
+                principal,
+                &Vec::from_iter(actions.map(|it| format!("kms:{it}"))),
+            );
+            "Give access"
+        }
+        "remove" => {
+            document.remove(group.sid, |it| it == principal);
+            consequences.push(format!(
+                "This principal is no longer a key {}. It keeps any access that other statements, \
+                 IAM policies or grants give it.",
+                group.name
+            ));
+            "Remove access"
+        }
+        _ => return Err(unknown_action()),
+    };
+    let gone = Vec::from_iter(GROUPS.iter().flat_map(|it| document.remove(it.sid, is_unique_id)));
+    if !gone.is_empty() {
+        consequences.push(format!(
+            "Saving also removes these deleted or renamed principals: {}.",
+            gone.join(", ")
+        ));
+    }
+    let action =
+        Action::new(KMS, "PutKeyPolicy", json!({ "KeyId": id, "Policy": document.into_text() }));
+    Ok(if consequences.is_empty() {
+        action
+    } else {
+        action.confirm(question, principal, &consequences.join(" "))
+    })
+}

@@ -1,0 +1,180 @@
+//! The home page: what the principal may see, and what needs attention.
+
+use askama::Template;
+use casemate_aws_wire::{Error, Result};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::clusters::{self, Cluster};
+use super::content::Content;
+use super::identities::{self, Identity};
+use super::key_stores::{self, Store};
+use crate::context::{Context, KMS};
+use crate::fields;
+use crate::format::Time;
+use crate::response::is_denial;
+
+const EXISTING: [&str; 7] = [
+    "CREATE_IN_PROGRESS",
+    "UNINITIALIZED",
+    "INITIALIZE_IN_PROGRESS",
+    "INITIALIZED",
+    "ACTIVE",
+    "UPDATE_IN_PROGRESS",
+    "DEGRADED",
+];
+const URGENT_DAYS: i64 = 3;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Deadlines {
+    total_keys: usize,
+    deletions: DueKeys,
+    expiries: DueKeys,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct DueKeys {
+    keys: Vec<DueKey>,
+    truncated: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct DueKey {
+    key_id: String,
+    alias: Option<String>,
+    date: Time,
+    last_refused_call: Option<Time>,
+}
+
+/// Something that needs attention.
+struct Item {
+    is_urgent: bool,
+    label: &'static str,
+    name: String,
+    /// Relative to the region.
+    path: String,
+    text: String,
+}
+
+impl Item {
+    fn of_key(key: &DueKey, label: &'static str, tab: &str, text: String) -> Self {
+        let is_urgent = key.last_refused_call.is_some() || key.date.days_left() < URGENT_DAYS;
+        let name = key.alias.as_ref().unwrap_or(&key.key_id).clone();
+        Self { is_urgent, label, name, path: format!("keys/{}{tab}", key.key_id), text }
+    }
+
+    fn of_deletion(key: &DueKey) -> Self {
+        let text = format!("Its waiting period ends on {} ({}).", key.date, key.date.relative());
+        match key.last_refused_call {
+            Some(time) => Self::of_key(
+                key,
+                "Still called",
+                "",
+                format!("This key is pending deletion, but was called {}. {text}", time.relative()),
+            ),
+            None => Self::of_key(key, "Pending deletion", "", text),
+        }
+    }
+
+    fn of_expiry(key: &DueKey) -> Self {
+        let text =
+            format!("Its imported material expires on {} ({}).", key.date, key.date.relative());
+        Self::of_key(key, "Expires", "/import", text)
+    }
+
+    fn of_store(store: &Store) -> Option<Self> {
+        let cause = store.connection_error_code.as_ref().map(|it| format!("{it}. "));
+        store.connection_state.is("FAILED").then(|| Self {
+            is_urgent: true,
+            label: "Key store failed",
+            name: store.custom_key_store_name.clone(),
+            path: "key-stores".into(),
+            text: cause.unwrap_or_default() + "Its keys cannot be used.",
+        })
+    }
+
+    fn of_cluster(cluster: &Cluster) -> Option<Self> {
+        let is_urgent = cluster.state.is("DEGRADED");
+        let message = cluster.state_message.as_deref().unwrap_or_default();
+        (is_urgent || cluster.hsms.iter().any(|it| it.state.is("DEGRADED"))).then(|| Self {
+            is_urgent,
+            label: "Cluster degraded",
+            name: cluster.title().into(),
+            path: format!("clusters/{}", cluster.cluster_id),
+            text: format!(
+                "{} of {} HSMs are active. {message}",
+                cluster.active_hsms(),
+                cluster.hsms.len()
+            ),
+        })
+    }
+
+    fn of_role(role: &Identity) -> Option<Self> {
+        let text = role.warnings().into_iter().next()?;
+        let path = format!("roles?{}", fields::encode([("q", role.name.as_str())]));
+        Some(Self { is_urgent: false, label: "Trust policy", name: role.name.clone(), path, text })
+    }
+}
+
+#[derive(Template)]
+#[template(path = "home.html")]
+struct Page<'a> {
+    cx: &'a Context<'a>,
+    /// The path, title and size of each section that the principal may list.
+    sections: Vec<(&'static str, &'static str, usize)>,
+    /// The titles of the other sections.
+    denied: Vec<&'static str>,
+    failures: Vec<(&'static str, Error)>,
+    items: Vec<Item>,
+    has_more_keys: bool,
+}
+
+impl Page<'_> {
+    fn may_list_keys(&self) -> bool {
+        self.sections.iter().any(|(path, ..)| *path == "keys")
+    }
+
+    fn add<T>(
+        &mut self,
+        path: &'static str,
+        title: &'static str,
+        read: Result<T>,
+        size: fn(&T) -> usize,
+    ) -> Option<T> {
+        match &read {
+            Ok(content) => self.sections.push((path, title, size(content))),
+            Err(error) if is_denial(error) => self.denied.push(title),
+            Err(error) => self.failures.push((title, error.clone())),
+        }
+        read.ok()
+    }
+}
+
+pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
+    let (sections, denied, failures, items, has_more_keys) = Default::default();
+    let mut page = Page { cx, sections, denied, failures, items, has_more_keys };
+
+    let keys = cx.call::<Deadlines>(KMS, "ListKeyDeadlines", json!({})).await;
+    if let Some(Deadlines { deletions, expiries, .. }) =
+        page.add("keys", "Keys", keys, |it| it.total_keys)
+    {
+        page.items.extend(deletions.keys.iter().map(Item::of_deletion));
+        page.items.extend(expiries.keys.iter().map(Item::of_expiry));
+        page.has_more_keys = deletions.truncated || expiries.truncated;
+    }
+    let stores = key_stores::describe(cx).await.map(|it| it.custom_key_stores);
+    let stores = page.add("key-stores", "Custom key stores", stores, Vec::len);
+    page.items.extend(stores.iter().flatten().filter_map(Item::of_store));
+    let clusters =
+        page.add("clusters", "Clusters", clusters::in_states(cx, &EXISTING).await, Vec::len);
+    page.items.extend(clusters.iter().flatten().filter_map(Item::of_cluster));
+    page.add("users", "Users", identities::all(cx, "ListUsers").await, Vec::len);
+    let roles = page.add("roles", "Roles", identities::all(cx, "ListRoles").await, Vec::len);
+    page.items.extend(roles.iter().flatten().filter_map(Item::of_role));
+
+    page.items.sort_by_key(|it| !it.is_urgent);
+    Content::new("Home", &page)
+}

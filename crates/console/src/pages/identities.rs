@@ -1,0 +1,142 @@
+//! The lists of IAM users and roles.
+
+use std::collections::BTreeSet;
+
+use askama::Template;
+use casemate_aws_wire::Result;
+use casemate_iam::policy::{Policy, PolicyKind};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::content::Content;
+use super::members::{items, texts};
+use crate::action::Outcome;
+use crate::context::{Context, IAM, Pager};
+use crate::fields;
+use crate::format::Time;
+
+const PAGE_ROWS: usize = 50;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listed {
+    #[serde(alias = "Users", alias = "Roles")]
+    identities: Vec<Identity>,
+    marker: Option<String>,
+}
+
+/// A user or a role.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Identity {
+    #[serde(alias = "UserName", alias = "RoleName")]
+    pub(super) name: String,
+    pub(super) arn: String,
+    pub(super) create_date: Time,
+    description: Option<String>,
+    /// URL-encoded.
+    assume_role_policy_document: Option<String>,
+}
+
+impl Identity {
+    fn trust_document(&self) -> String {
+        let encoded = self.assume_role_policy_document.as_deref().unwrap_or_default();
+        form_urlencoded::parse(encoded.as_bytes()).map(|(text, _)| text).collect()
+    }
+
+    fn trust_policy(&self) -> Value {
+        serde_json::from_str(&self.trust_document()).unwrap_or_default()
+    }
+
+    /// The principals of the trust policy's Allow statements.
+    fn trusted(&self) -> String {
+        let policy = self.trust_policy();
+        let allows = items(&policy["Statement"]).iter().filter(|it| it["Effect"] == "Allow");
+        let named = allows
+            .map(|it| &it["Principal"])
+            .flat_map(|it| [it, &it["AWS"], &it["Federated"], &it["Service"]]);
+        let short =
+            |name: &str| name.split_once(":oidc-provider/").map_or(name, |it| it.1).to_owned();
+        Vec::from_iter(BTreeSet::from_iter(named.flat_map(texts).map(short))).join(", ")
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut policy = self.trust_policy();
+        let mut statements = items(&policy["Statement"]).to_vec();
+        if statements.iter().all(|it| it["Effect"] == "Allow") {
+            return Vec::new();
+        }
+        // IAM shows a deleted principal by its unique id, which does not parse.
+        for named in statements.iter_mut().filter_map(|it| it.pointer_mut("/Principal/AWS")) {
+            if !texts(named).contains(&"*") {
+                *named = json!(self.arn);
+            }
+        }
+        policy["Statement"] = statements.into();
+        let document = policy.to_string();
+        let policy = Policy::parse(&document, PolicyKind::Trust);
+        policy.map(|it| it.claim_warnings(&document, PolicyKind::Trust)).unwrap_or_default()
+    }
+}
+
+/// Every result of `ListUsers` or `ListRoles`. An account has at most 1,000 of each.
+pub(super) async fn all(cx: &Context<'_>, operation: &str) -> Result<Vec<Identity>> {
+    let (mut identities, mut marker) = (Vec::new(), None);
+    loop {
+        let page: Listed =
+            cx.call(IAM, operation, json!({ "MaxItems": "1000", "Marker": marker })).await?;
+        identities.extend(page.identities);
+        marker = page.marker;
+        if marker.is_none() {
+            return Ok(identities);
+        }
+    }
+}
+
+/// The requested page of those whose name contains the searched text.
+async fn search(cx: &Context<'_>, operation: &str) -> Result<(Vec<Identity>, Pager)> {
+    let [text, after] = ["q", "after"].map(|name| cx.query.text(name).to_lowercase());
+    let mut found = all(cx, operation).await?;
+    found.retain(|it| {
+        let name = it.name.to_lowercase();
+        name > after && name.contains(&text)
+    });
+    let last = found.get(PAGE_ROWS - 1).filter(|_| found.len() > PAGE_ROWS);
+    let pager = cx.pager(last.map(|it| it.name.as_str()));
+    found.truncate(PAGE_ROWS);
+    Ok((found, pager))
+}
+
+#[derive(Template)]
+#[template(path = "users.html")]
+struct Users<'a> {
+    cx: &'a Context<'a>,
+    users: Vec<Identity>,
+    pager: Pager,
+}
+
+#[derive(Template)]
+#[template(path = "roles.html")]
+struct Roles<'a> {
+    cx: &'a Context<'a>,
+    roles: Vec<Identity>,
+    pager: Pager,
+}
+
+pub(super) async fn users(cx: &Context<'_>) -> Result<Content> {
+    let (users, pager) = search(cx, "ListUsers").await?;
+    Content::new("Users", &Users { cx, users, pager })
+}
+
+pub(super) async fn roles(cx: &Context<'_>) -> Result<Content> {
+    let (roles, pager) = search(cx, "ListRoles").await?;
+    Content::new("Roles", &Roles { cx, roles, pager })
+}
+
+pub(super) async fn create_user(cx: &Context<'_>) -> Result<Outcome> {
+    let name = cx.form.text("name");
+    cx.call::<IgnoredAny>(IAM, "CreateUser", json!({ "UserName": name })).await?;
+    let query = fields::encode([("name", name), ("done", "CreateUser")]);
+    Ok(Outcome::Redirect(format!("{}/users/details?{query}", cx.base)))
+}

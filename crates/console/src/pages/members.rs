@@ -1,0 +1,106 @@
+//! Reads and changes the principals of single statements in a key policy, and keeps the rest.
+
+use casemate_aws_wire::{Error, Result};
+use serde_json::{Value, json};
+
+/// A single value is a list of one.
+pub(super) fn items(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(list) => list,
+        Value::Null => &[],
+        single => std::slice::from_ref(single),
+    }
+}
+
+pub(super) fn texts(value: &Value) -> Vec<&str> {
+    items(value).iter().filter_map(Value::as_str).collect()
+}
+
+/// A policy shows a user or role that was deleted or renamed by its unique id, and cannot be saved so.
+pub(super) fn is_unique_id(principal: &str) -> bool {
+    principal.starts_with("AIDA") || principal.starts_with("AROA")
+}
+
+pub(super) fn principals(statement: &Value) -> Vec<&str> {
+    texts(&statement["Principal"]["AWS"])
+}
+
+/// Whether a statement is an Allow with this `Sid` that lists its actions and names only AWS principals.
+pub(super) fn is_named(statement: &Value, sid: &str) -> bool {
+    statement["Sid"] == sid
+        && statement["Effect"] == "Allow"
+        && !statement["Action"].is_null()
+        && statement["Principal"].as_object().is_some_and(|it| it.keys().eq(["AWS"]))
+}
+
+pub(super) struct Document {
+    root: Value,
+    pub(super) statements: Vec<Value>,
+}
+
+impl Document {
+    /// `text` is a policy that KMS has accepted.
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        let root: Value =
+            serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(Error::internal)?;
+        Ok(Self { statements: items(&root["Statement"]).to_vec(), root })
+    }
+
+    /// Adds a principal to a statement, which is created with `actions` if the policy lacks it.
+    pub(super) fn add(&mut self, sid: &str, principal: &str, actions: &[String]) {
+        match self.statements.iter_mut().find(|it| is_named(it, sid)) {
+            Some(statement) if principals(statement).contains(&principal) => {}
+            Some(statement) => {
+                statement["Principal"]["AWS"] =
+                    [principals(statement), vec![principal]].concat().into();
+            }
+            None => self.statements.push(json!({
+                "Sid": sid,
+                "Effect": "Allow",
+                "Principal": { "AWS": [principal] },
+                "Action": actions,
+                "Resource": "*",
+            })),
+        }
+    }
+
+    /// Removes the selected principals and returns them. A statement goes with its last principal.
+    pub(super) fn remove(&mut self, sid: &str, is_selected: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut removed = Vec::new();
+        self.statements.retain_mut(|statement| {
+            if !is_named(statement, sid) {
+                return true;
+            }
+            let mut kept = Vec::from_iter(principals(statement).into_iter().map(str::to_owned));
+            removed.extend(kept.extract_if(.., |it| is_selected(it)));
+            statement["Principal"]["AWS"] = json!(kept);
+            !kept.is_empty()
+        });
+        removed
+    }
+
+    pub(super) fn into_text(mut self) -> String {
+        self.root["Statement"] = self.statements.into();
+        self.root.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::Document;
+
+    #[test]
+    fn a_change_keeps_conditions_and_never_touches_a_deny() {
+        let statement = |effect, principals| json!({ "Sid": "s", "Effect": effect, "Principal": { "AWS": principals }, "Action": "x", "Condition": 1 });
+        let deny = statement("Deny", json!("a"));
+        let policy = json!({ "Id": "i", "Statement": [deny, statement("Allow", json!("a"))] });
+        let mut document = Document::parse(&policy.to_string()).unwrap();
+        document.add("s", "b", &[]);
+        document.add("s", "b", &[]);
+        assert_eq!(document.statements[1], statement("Allow", json!(["a", "b"])));
+        assert_eq!(document.remove("s", |_| true), ["a", "b"]);
+        assert_eq!(document.into_text(), json!({ "Id": "i", "Statement": [deny] }).to_string());
+    }
+}

@@ -1,0 +1,142 @@
+//! A key's last use, and its recent calls with their callers.
+
+use casemate_aws_wire::Result;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::aliases::{self, Aliases};
+use crate::context::{CLOUDTRAIL, Context, KMS};
+use crate::format::{self, Time};
+
+/// Each period's name in the query, its title and its seconds.
+type Period = (&'static str, &'static str, u32);
+
+const DAY: Period = ("day", "24 hours", 86_400);
+const PERIODS: [Period; 3] = [("hour", "1 hour", 3600), DAY, ("month", "30 days", 30 * 86_400)];
+/// The calls that fail when a key is disabled or deleted.
+const OPERATIONS: &str = "Decapsulate Decrypt DeriveSharedSecret Encapsulate Encrypt GenerateDataKey \
+    GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext GenerateDataKeyWithoutPlaintext \
+    GenerateMac GetPublicKey ReEncrypt Sign Verify VerifyMac";
+const RECENT_DAYS: i64 = 30;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Tracked {
+    key_last_usage: LastUse,
+}
+
+/// Empty if the key was never used.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct LastUse {
+    #[serde(default)]
+    pub(super) operation: String,
+    pub(super) timestamp: Option<Time>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Count {
+    pub(super) calls: u32,
+    pub(super) errors: u32,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Interval {
+    pub(super) start: Time,
+    pub(super) count: Count,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Caller {
+    pub(super) arn: String,
+    pub(super) count: Count,
+    pub(super) operations: Vec<String>,
+    pub(super) error_codes: Vec<String>,
+    pub(super) last_call: Time,
+}
+
+impl Caller {
+    /// A principal of another account keeps its ARN.
+    pub(super) fn name(&self, cx: &Context<'_>) -> &str {
+        let is_own = self.arn.split(':').nth(4) == Some(&cx.caller.account);
+        if is_own { format::principal(&self.arn) } else { &self.arn }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Calls {
+    pub(super) since: Time,
+    /// Whether the account has too many events to count the whole period.
+    pub(super) truncated: bool,
+    pub(super) intervals: Vec<Interval>,
+    pub(super) callers: Vec<Caller>,
+    pub(super) other_callers: u32,
+}
+
+impl Calls {
+    pub(super) fn total(&self) -> Count {
+        let counts = || self.intervals.iter().map(|it| &it.count);
+        Count {
+            calls: counts().map(|it| it.calls).sum(),
+            errors: counts().map(|it| it.errors).sum(),
+        }
+    }
+
+    pub(super) fn peak(&self) -> u32 {
+        self.intervals.iter().map(|it| it.count.calls).max().unwrap_or_default()
+    }
+
+    /// The heights of an interval's two bars, out of 100. A single call stays visible.
+    pub(super) fn heights(&self, interval: &Interval) -> Count {
+        let height = |count: u32| if count == 0 { 0 } else { (100 * count / self.peak()).max(3) };
+        Count { calls: height(interval.count.calls), errors: height(interval.count.errors) }
+    }
+}
+
+/// Each part fails alone, because each needs a permission of its own.
+pub(super) struct Usage {
+    pub(super) last: Result<LastUse>,
+    pub(super) calls: Result<Calls>,
+    period: Period,
+}
+
+impl Usage {
+    pub(super) async fn read(cx: &Context<'_>, id: &str, period: &str) -> Self {
+        let period = PERIODS.into_iter().find(|(name, ..)| *name == period).unwrap_or(DAY);
+        let last = cx.call::<Tracked>(KMS, "GetKeyLastUsage", json!({ "KeyId": id })).await;
+        let input = json!({
+            "ResourceArn": format!("arn:aws:kms:{}:{}:key/{id}", cx.region, cx.caller.account),
+            "EventNames": Vec::from_iter(OPERATIONS.split(' ')),
+            "Seconds": period.2,
+        });
+        let calls = cx.call(CLOUDTRAIL, "CountEvents", input).await;
+        Self { last: last.map(|it| it.key_last_usage), calls, period }
+    }
+
+    /// Whether each period is the shown one, its name and its title.
+    pub(super) fn periods(&self) -> [(bool, &'static str, &'static str); 3] {
+        PERIODS.map(|(name, title, _)| (name == self.period.0, name, title))
+    }
+
+    pub(super) fn is_recent(&self) -> bool {
+        let mut last = self.last.iter().filter_map(|it| it.timestamp);
+        last.any(|time| time.days_left() >= -RECENT_DAYS)
+            || self.calls.iter().any(|it| !it.callers.is_empty())
+    }
+}
+
+/// What the user sees before they stop a key.
+pub(super) struct Dependents {
+    pub(super) aliases: Result<Aliases>,
+    pub(super) usage: Usage,
+}
+
+impl Dependents {
+    pub(super) async fn read(cx: &Context<'_>, id: &str) -> Self {
+        Self { aliases: aliases::of_key(cx, id).await, usage: Usage::read(cx, id, "month").await }
+    }
+}
