@@ -60,7 +60,10 @@ impl Api {
         let load = async {
             let kubeconfig = Kubeconfig::read_from(&config.kubeconfig)?;
             let options = KubeConfigOptions::default();
-            Ok(Client::try_from(Config::from_custom_kubeconfig(kubeconfig, &options).await?)?)
+            let mut settings = Config::from_custom_kubeconfig(kubeconfig, &options).await?;
+            // HTTPS_PROXY is meant for issuers and stores. This client would refuse to start with it.
+            settings.proxy_url = None;
+            Ok(Client::try_from(settings)?)
         };
         let client = runtime.block_on(load).map_err(|error: Box<dyn std::error::Error>| {
             io::Error::other(format!("`kubernetes.kubeconfig`: {error}"))
