@@ -60,6 +60,15 @@ trail:
   # s3://BUCKET/PREFIX, apart from the backups, because tenants read it.
   url: ""
 
+# The HTTP proxy through which the front ends reach OIDC issuers and the https:// stores of `backup` and `trail`.
+proxy:
+  # http://HOST:PORT
+  url: ""
+  # Instead, a Secret whose key `url` is that URL, for one with a password.
+  urlSecret: ""
+  # Domains, addresses and address blocks to reach directly. Names that end in .svc or .cluster.local always are.
+  noProxy: []
+
 serviceAccount:
   annotations: {}
 

@@ -14,7 +14,7 @@ def render(settings, **options):
 
 def test_an_upgrade_that_reuses_the_values_of_the_first_chart_changes_no_behavior():
     newer = ["assignedIds", "backup", "oidcIssuers", "oidcSecret", "xksEndpoints", "xksSecret", "databaseCaSecret", "serviceAccount", "trail", "recovery.from", "hsms.securityGroups", "frontEnd.logFormat", "frontEnd.podAnnotations"]
-    newer += ["service.externalTrafficPolicy", "service.proxyProtocolFrom"]
+    newer += ["service.externalTrafficPolicy", "service.proxyProtocolFrom", "proxy"]
     rendered = render(",".join(f"{key}=null" for key in newer)).stdout
     assert rendered == render("frontEnd.replicas=2").stdout
     assert "runAsUser: 65532" in rendered and "security_groups" not in rendered and "[backup]" not in rendered
@@ -25,6 +25,19 @@ def test_a_balancer_can_preserve_the_addresses_of_clients():
     documents = {it["kind"]: it for it in yaml.safe_load_all(render(service).stdout)}
     assert documents["Service"]["spec"]["externalTrafficPolicy"] == "Local"
     assert tomllib.loads(documents["ConfigMap"]["data"]["cloud.toml"])["proxy_protocol_from"] == ["192.0.2.0/28"]
+
+
+def test_the_front_ends_and_the_recovery_job_get_the_proxy():
+    def variables(kind, settings):
+        (pod,) = (it["spec"]["template"]["spec"] for it in yaml.safe_load_all(render(settings).stdout) if it["kind"] == kind)
+        return {it["name"]: it.get("value") or it["valueFrom"] for it in pod["containers"][0]["env"] if "PROXY" in it["name"]}
+
+    assert variables("StatefulSet", "proxy.noProxy={a.test}") == {}
+    direct = variables("StatefulSet", "proxy.url=http://proxy.test:3128,proxy.noProxy={a.test,192.0.2.0/24}")
+    assert direct == {"HTTPS_PROXY": "http://proxy.test:3128", "NO_PROXY": ".svc,.cluster.local,a.test,192.0.2.0/24"}
+    secret = variables("Job", "proxy.urlSecret=egress,proxy.noProxy=null,recovery.backup=a.backup")
+    assert secret == {"HTTPS_PROXY": {"secretKeyRef": {"name": "egress", "key": "url"}}, "NO_PROXY": ".svc,.cluster.local"}
+    assert "exclude each other" in render("proxy.url=a,proxy.urlSecret=b", check=False).stderr
 
 
 def test_issuers_become_tables_of_the_configuration():

@@ -72,6 +72,18 @@ env:
   {{- with .Values.frontEnd.logFormat }}
   - {name: CASEMATE_CLOUD_LOG_FORMAT, value: {{ quote . }}}
   {{- end }}
+  {{- with .Values.proxy }}
+  {{- if and .url .urlSecret }}{{ fail "proxy.url and proxy.urlSecret exclude each other" }}{{ end }}
+  {{- if or .url .urlSecret }}
+  - name: HTTPS_PROXY
+    {{- if .url }}
+    value: {{ quote .url }}
+    {{- else }}
+    valueFrom: {secretKeyRef: {name: {{ quote .urlSecret }}, key: url}}
+    {{- end }}
+  - {name: NO_PROXY, value: {{ list ".svc,.cluster.local" (join "," .noProxy) | compact | join "," | quote }}}
+  {{- end }}
+  {{- end }}
 resources: {{ toJson .Values.frontEnd.resources }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
