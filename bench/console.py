@@ -4,11 +4,13 @@ import argparse
 import contextlib
 import sys
 import time
+import uuid
 from statistics import median
 
 from browser import Browser
 from installation import Cloud
 from kms import Load, signed
+from records import editor
 from tenant import Account
 from visitor import BASE, Visitor, visit
 
@@ -31,12 +33,37 @@ def create_keys(cloud: Cloud, user: Account, count: int) -> list[str]:
     return keys
 
 
+def copy_keys(cloud: Cloud, count: int) -> None:
+    """Adds copies of one key's records. They share its object in the HSM, and are listed before the other keys."""
+    with editor(cloud.directory) as database:
+        key, scope, body = database.execute("SELECT id, scope, body FROM kms_keys WHERE body NOT LIKE '%alias/%' LIMIT 1").fetchone()
+        old, ids = key[-36:], sorted(str(uuid.uuid4()) for _ in range(count))
+        database.executemany("INSERT INTO kms_keys VALUES (?, ?, ?)", ((key.replace(old, it), scope, body.replace(old, it)) for it in ids))
+        text = '"ISENABLED {} data key of another customer for the billing service"'
+        database.executemany("INSERT INTO kms_search VALUES (?, ?, ?)", ((f"0/{key.replace(old, it)}", scope, text.format(it)) for it in ids))
+        database.execute("UPDATE kms_key_counts SET body = json_set(body, '$.keys', (body ->> 'keys') + ?) WHERE id = ?", (count, scope))
+
+
+def add_activity(cloud: Cloud, user: Account, keys: list[str], calls: int) -> None:
+    """Adds 100 users, schedules the deletion of one key in 20, and calls one key."""
+    for number in range(100):
+        user.iam.create_user(UserName=f"app-{number}")
+    address, file = cloud.front_end.address, cloud.directory / "requests"
+    # wrk sends a few requests more than it counts, and a repeated deletion would fail.
+    deletions = [{"KeyId": key} for key in keys[2 : len(keys) // 20 + 200]]
+    encryption = {"KeyId": keys[1], "Plaintext": "AAAA"}
+    for operation, inputs, count in [("ScheduleKeyDeletion", deletions, len(keys) // 20), ("Encrypt", [encryption], calls)]:
+        file.write_text("\0".join(signed(address, user.credentials, operation, inputs)))
+        Load(address, file, []).send(count)
+
+
 def pages(visitor: Visitor, keys: list[str], cluster: str) -> dict[str, tuple[str, str]]:
     """Each page's path, and a text that shows it to be the right one."""
     oldest, middle = keys[0], len(keys) // 2
     marker = visitor.get("keys", q=f"customer {middle // 100:04}").next.split("after=")[1]
     return {
         "an empty list, for comparison": ("key-stores", "No custom key stores"),
+        "home": ("home", "More keys are due later"),
         "keys": ("keys", "Next page"),
         "keys, a page in the middle": (f"keys?after={marker}", "First page"),
         "search by description": (f"keys?q=billing+customer+{middle:06}", f"customer {middle:06}"),
@@ -44,8 +71,12 @@ def pages(visitor: Visitor, keys: list[str], cluster: str) -> dict[str, tuple[st
         "search without a match": ("keys?q=billing+nothing", "No matching keys"),
         "one key": (f"keys/{oldest}", "alias/customer-0"),
         "its policy": (f"keys/{oldest}/policy", "Enable IAM User Permissions"),
+        "a busy key": (f"keys/{keys[1]}", "succeeded"),
+        "its access": (f"keys/{keys[1]}/access", "app-99"),
+        "trying it": (f"keys/{keys[1]}/try", "aws kms encrypt"),
+        "users": ("users", "Next page"),
         "aliases": ("aliases", "alias/customer-0"),
-        "event history": ("events", "CreateAlias"),
+        "event history": ("events", "ConsoleLogin"),
         "event search without a match": ("events?q=nothing", "No matching events"),
         "a cluster of three HSMs": (f"clusters/{cluster}", "Availability zones"),
     }
@@ -66,14 +97,17 @@ def measure(visitor: Visitor, browser: Browser, path: str, expected: str) -> tup
 
 def main() -> int:
     parser = argparse.ArgumentParser("bench/console", description=__doc__)
-    parser.add_argument("--keys", type=int, default=100_000, help="the number of keys to create, at least 300")
+    parser.add_argument("--keys", type=int, default=100_000, help="the number of keys, at least 300")
+    parser.add_argument("--created", type=int, help="create only this many through the API, at least 300; SQL copies the rest")
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")
     options = parser.parse_args()
     count, rounds = (300, 1) if options.quick else (max(options.keys, 300), 9)
-    with contextlib.redirect_stdout(sys.stderr), Cloud(kms={"keys": 2 * count, "writes_per_second": 0}) as cloud:
+    with contextlib.redirect_stdout(sys.stderr), Cloud(kms={"keys": 2 * count, "writes_per_second": 0, "requests_per_second": 0}) as cloud:
         account = cloud.create_account()
         user = account.create_user("bench", {"Action": "*", "Resource": "*"})
-        keys, visitor = create_keys(cloud, user, count), visit(user)
+        keys, visitor = create_keys(cloud, user, min(count, max(options.created or count, 300))), visit(user)
+        copy_keys(cloud, count - len(keys))
+        add_activity(cloud, user, keys, count // 5)
         cluster = account.create_cluster().bring_up("abc")
         with Browser(cloud.front_end, cloud.directory) as browser:
             browser.sign_in(user)
