@@ -14,9 +14,10 @@ PAGES = {
 # What the pages of third-party programs install.
 CONDA = {"kms-cosign": "cosign=3.0.4", "kms-mariadb": "vault=2.0.1", "kms-s3": "seaweedfs=4.18", "kms-sops": "go-sops=3.13.1"}
 CONDA["kms-vault"] = CONDA["kms-mariadb"]
-CONDA["aws-tools"] = CONDA["kms-mariadb"]
+CONDA["aws-tools"] = CONDA["kms-from-vault"] = CONDA["kms-mariadb"]
 PIP = {"aws-tools": ["ansible==12.3.0", "c7n==0.9.53"]}
 SLOW = {*CONDA, "first-cloud", "production-cloud", "kms-python", "kms-kubernetes", "kms-external-key-stores", "backup", "leaks", "trail", "own-signers"}
+SLOW |= {"kms-import", "kms-exit", "kms-from-aws"}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.
 ISOLATED = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
@@ -36,6 +37,8 @@ def commands(name):
     if name == "kms-s3":
         first = PAGES["first-cloud"].read_text()
         text = first[: first.index("## Sign through PKCS#11")] + text
+    if name == "kms-exit":
+        text = PAGES["kms-import"].read_text().split("## Withdraw it")[0] + text
     if name == "kms-mariadb":
         text = PAGES["kms-vault"].read_text() + text
     return "".join(re.findall(r"```sh with=cloud\n(.*?)```", text, re.DOTALL))
