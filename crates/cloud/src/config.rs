@@ -51,6 +51,8 @@ pub(crate) struct Config {
     database: Option<String>,
     /// A file that holds that URL, and so keeps its password out of the configuration.
     database_file: Option<PathBuf>,
+    /// The report on Patroni and etcd that the playbook's service writes.
+    pub(crate) database_machines_file: Option<PathBuf>,
     events: Option<PathBuf>,
     #[serde(default)]
     pub(crate) event_log: casemate_events::EventSettings,
@@ -147,10 +149,12 @@ impl Config {
         let mut config: Self = parse(path)?;
         config.shared = shared_settings::digests(&config, &parse(path)?);
         let base = std::path::absolute(path)?.with_file_name("");
-        let Self { database_file, events, tls, hsms, kubernetes, .. } = &mut config;
+        let Self { database_file, database_machines_file, events, tls, hsms, kubernetes, .. } =
+            &mut config;
         let kubeconfig = kubernetes.as_mut().map(|table| &mut table.kubeconfig);
         let optional = [
             database_file,
+            database_machines_file,
             events,
             &mut tls.certificate,
             &mut tls.key,

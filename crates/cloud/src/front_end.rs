@@ -20,7 +20,7 @@ use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
 use crate::front_ends::Presence;
 use crate::health::monitor::Monitor;
-use crate::health::{listener, polls, serving, socket};
+use crate::health::{listener, machines, polls, serving, socket};
 use crate::server::listener::Listener;
 use crate::server::router::Router;
 use crate::server::tls::Certificate;
@@ -63,6 +63,7 @@ pub(crate) fn run(
     tracing::info!("{integrity}");
     let runtime = Runtime::new()?;
     let mut front_end = FrontEnd::listen(&config, transport, &runtime)?;
+    machines::follow(Arc::clone(&front_end.monitor), config.database_machines_file.clone())?;
     let url = config.prepare_database_url().exit(Exit::Configuration)?;
     signals::notify("READY=1\nSTATUS=Waiting for the database");
     let Some(database) = runtime.block_on(front_end.wait_for_database(&url))? else {

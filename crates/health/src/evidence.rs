@@ -40,6 +40,7 @@ evidence! {
     FRONT_ENDS("front_ends", [Survives], 30, "list of the front ends");
     HOSTS("hosts", [Survives], 30, "list of the pool's hosts");
     STANDBYS("standbys", [Survives], 30, "list of the database's standbys");
+    MACHINES("database_machines", [Survives], 30, "report on Patroni and etcd");
 }
 
 impl Evidence {

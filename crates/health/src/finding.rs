@@ -14,6 +14,7 @@ pub(crate) enum Subject {
     Cluster(String),
     Daemon(String),
     Host(Ipv4Addr),
+    Machine(String),
     SpareHosts,
 }
 

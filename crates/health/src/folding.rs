@@ -5,7 +5,8 @@ use std::net::Ipv4Addr;
 use casemate_control_plane::Remedy;
 
 use crate::finding::{Finding, Subject};
-use crate::observation::Observation;
+use crate::machines::is_fenced;
+use crate::observation::{Observation, is_down};
 
 fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> bool {
     let find = |address| seen.hosts_down().find(|it| it.address == address);
@@ -13,7 +14,7 @@ fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> boo
     let Some(host) = find(address).filter(|_| !effect.has_command()) else { return false };
     let mut daemons = seen.stranded.iter().filter(|it| it.address == address);
     match &effect.subject {
-        None => false,
+        None | Some(Subject::Machine(_)) => false,
         // The hosts of one machine fail together, and the first stands for all.
         Some(Subject::Host(other)) => find(*other).is_some_and(|it| {
             address < *other && it.machine.is_some() && it.machine == host.machine
@@ -30,6 +31,10 @@ fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> boo
 fn explains(seen: &Observation, cause: &Finding, effect: &Finding) -> bool {
     match (&cause.subject, &effect.subject) {
         (Some(Subject::Host(address)), _) => host_explains(seen, *address, effect),
+        (Some(Subject::Machine(name)), Some(Subject::Host(address))) => {
+            let mut hosts = seen.hosts.iter().flatten().filter(|it| is_down(it) || is_fenced(it));
+            hosts.any(|it| it.address == *address && it.machine.as_ref() == Some(name))
+        }
         (Some(own), Some(other)) => own == other,
         _ => true,
     }

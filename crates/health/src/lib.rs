@@ -16,6 +16,7 @@ mod finding;
 mod folding;
 #[cfg(test)]
 mod generated;
+mod machines;
 pub mod observation;
 mod redundancy;
 mod report;
@@ -29,6 +30,7 @@ mod units;
 pub use calls::{CallCounts, CallWindow, RecentCalls};
 pub use claims::Verdict;
 pub use finding::Finding;
+pub use machines::DatabaseMachines;
 pub use report::Report;
 pub use row::{Alert, Answer, Claim, Row, Severity, Step};
 pub use table::rows;

@@ -15,6 +15,7 @@ use casemate_kms::{KeyCheck, StoreHealth};
 use serde::{Deserialize, Serialize};
 
 use crate::calls::RecentCalls;
+use crate::machines::DatabaseMachines;
 
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
 /// Within this time of its start, a front end has run every check once.
@@ -101,6 +102,8 @@ pub struct Observation {
     pub layout: Option<Layout>,
     /// Absent for SQLite.
     pub standbys: Option<Standbys>,
+    /// Absent without `database_machines_file`.
+    pub database_machines: Option<DatabaseMachines>,
     /// The files of the default SQLite database.
     pub database_files: Vec<String>,
     pub restorable: Restorable,

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use casemate_control_plane::Voter;
 
 use crate::evidence::{self, Evidence};
+use crate::machines::{Etcd, Server};
 use crate::observation::{Layout, Observation};
 use crate::row::Answer;
 
@@ -16,6 +17,7 @@ type Part = fn(&Observation) -> Objection;
 const PARTS: &[(Evidence, Part)] = &[
     (evidence::MEMBERS, service_clusters),
     (evidence::STANDBYS, database),
+    (evidence::MACHINES, failover),
     (evidence::FRONT_ENDS, front_ends),
 ];
 
@@ -73,6 +75,20 @@ fn database(seen: &Observation) -> Objection {
         _ => return None,
     };
     Some((answer, reason.into()))
+}
+
+fn failover(seen: &Observation) -> Objection {
+    let all = seen.database_machines.as_ref()?;
+    let mut standbys = all.machines.iter().filter(|it| it.server == Server::Replicating);
+    let reason = match all.machines.iter().find(|it| it.etcd == Etcd::Healthy) {
+        None => "etcd has no majority".into(),
+        Some(vital) if all.healthy_etcd_members() <= all.majority() => {
+            format!("etcd would have no majority without {}", vital.name)
+        }
+        Some(_) if standbys.any(|it| it.is_candidate && !it.is_held) => return None,
+        Some(_) => "Patroni has no standby that it may promote".into(),
+    };
+    Some((Answer::No, reason))
 }
 
 fn front_ends(seen: &Observation) -> Objection {

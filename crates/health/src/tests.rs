@@ -36,6 +36,18 @@ fn voters(healthy: &[bool]) -> Value {
     (1..).zip(healthy).map(voter).collect()
 }
 
+/// Each machine as the states of its etcd and its server. The first two are Patroni's candidates,
+/// and a later one has more writes.
+pub(crate) fn machines<const N: usize>(states: [&str; N]) -> Value {
+    let machine = |(number, state): (u8, &str)| {
+        let words = Vec::from_iter(state.split(' '));
+        json!({ "name": format!("m{number}"), "etcd": words[0], "server": words[1],
+            "position": (words[1] != "silent").then_some([1, number]),
+            "is_candidate": number < 3, "is_held": words.contains(&"held") })
+    };
+    json!({ "time": 0, "is_paused": false, "machines": Vec::from_iter((1..).zip(states).map(machine)) })
+}
+
 /// A healthy installation on three machines, with these changes.
 fn observation(patches: &[&Value]) -> Observation {
     let fresh =
@@ -58,6 +70,8 @@ fn observation(patches: &[&Value]) -> Observation {
         "disks": { "state": { "free": 10, "size": 100 } },
         "certificates": { "api": 9_000_000 },
     });
+    json["database_machines"] =
+        machines(["healthy primary", "healthy replicating", "healthy replicating"]);
     patches.iter().for_each(|patch| merge(&mut json, patch));
     serde_json::from_value(json).unwrap()
 }
@@ -310,4 +324,49 @@ fn a_dead_machine_is_one_finding_with_its_effects() {
     let text = text(&patch);
     assert_eq!(text.matches("  Effect: ").count(), 5, "{text}");
     assert!(text.contains("First: The host 10.0.0.2 has a fault. Repair it.\n"), "{text}");
+}
+
+#[test]
+fn the_third_claim_needs_a_spare_member_of_etcd_and_a_standby_that_may_lead() {
+    let (primary, standby) = ("healthy primary", "healthy replicating");
+    for (all, answer) in [
+        (Value::Null, Answer::Yes),
+        (machines([primary, standby, "silent replicating"]), Answer::No),
+        (machines([primary, standby, standby, "unhealthy replicating"]), Answer::No),
+        (machines([primary, standby, standby, standby, "silent silent"]), Answer::Yes),
+        (machines([primary, "healthy replicating held", standby]), Answer::No),
+        (machines([primary, "healthy silent", standby]), Answer::No),
+    ] {
+        let report = report(&json!({ "database_machines": all }));
+        assert_eq!(report.claims[&Claim::Survives].answer, answer, "{all}");
+    }
+}
+
+#[test]
+fn a_wait_for_a_primary_names_the_missing_machine_and_the_most_advanced() {
+    let all = machines(["silent silent", "healthy detached", "healthy detached"]);
+    let text = text(&json!({ "database": { "too_stale": true }, "database_machines": all }));
+    assert!(text.contains("Cause: m1 may have later") && text.contains("promote` on m3"), "{text}");
+}
+
+#[test]
+fn a_fenced_hsm_names_the_rebuild_of_its_machine() {
+    let host = |number, state, fault: Option<&str>| {
+        json!({ "address": format!("10.0.0.{number}"), "zone": "a", "machine": "m2",
+            "attested": false, "state": state, "version": "1", "fault": fault })
+    };
+    let hosts = [host(8, "free", None), host(9, "stopped", Some("this member is fenced"))];
+    let patch = json!({ "hosts": hosts });
+    assert_eq!(causes(&report(&patch)), ["machine_fault"]);
+    assert!(text(&patch).contains("rebuild.yml -e casemate_machine=m2`"));
+}
+
+#[test]
+fn the_last_machine_advises_no_command_that_needs_the_database() {
+    let text = text(&json!({
+        "database": { "too_stale": true },
+        "database_machines": machines(["unhealthy detached", "silent silent", "silent silent"]),
+        "service_clusters": { "service-1": { "members": { "has_majority": false } } },
+    }));
+    assert!(text.contains("recover.yml") && !text.contains("cluster recover"), "{text}");
 }

@@ -12,6 +12,7 @@ pub(crate) mod drills;
 pub(crate) mod gauges;
 mod handshake;
 pub(crate) mod listener;
+pub(crate) mod machines;
 pub(crate) mod monitor;
 pub(crate) mod offline;
 pub(crate) mod polls;

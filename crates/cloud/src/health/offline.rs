@@ -10,7 +10,7 @@ use casemate_health::observation::{Observation, OpenFailure, OpenFault, Phase};
 use tokio::runtime::Runtime;
 
 use super::monitor::Monitor;
-use super::polls;
+use super::{machines, polls};
 use crate::backend::Backend;
 use crate::backup::empty_database;
 use crate::config::{Config, DriverKind};
@@ -84,7 +84,9 @@ fn enter_error(seen: &mut Observation, config: &Config, error: &Error) {
 /// Also returns the exit code with which other commands fail to open the installation.
 pub(crate) fn observe(file: &Path, config: &Config) -> (Observation, Option<Exit>) {
     let monitor = Monitor::new(config, Phase::NotRunning);
-    match Backend::open_even_if_handed_over(file) {
+    let opened = Backend::open_even_if_handed_over(file);
+    machines::poll(&monitor, config.database_machines_file.as_deref());
+    match opened {
         Ok(backend) => {
             polls::run_once(&monitor, &backend);
             let needed_restore = empty_database::needed_restore(&backend).unwrap_or_default();

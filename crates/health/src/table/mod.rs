@@ -8,6 +8,7 @@ mod database;
 mod events;
 mod front_ends;
 mod keys;
+mod machines;
 mod maintenance;
 mod opening;
 mod policies;
@@ -31,6 +32,7 @@ pub(crate) struct Section {
 pub(crate) const SECTIONS: &[Section] = &[
     opening::SECTION,
     front_ends::SECTION,
+    machines::SECTION,
     database::SECTION,
     clusters::SECTION,
     continuity::SECTION,

@@ -23,6 +23,22 @@ fn caches(seen: &Observation) -> Option<String> {
     Some(format!("{state}; {keys} keys, {credentials} credentials, about {bytes}"))
 }
 
+fn database_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
+    let database = &seen.database;
+    row(
+        "database",
+        format!("{} {}", if database.works() { "ok" } else { "failing" }, database.server),
+    );
+    if let Some(standbys) = seen.standbys.as_ref().filter(|it| !it.expected.is_empty()) {
+        let (count, expected) = (standbys.streaming.len(), standbys.expected.len());
+        row("database standbys", format!("{count} of {expected} replicate"));
+    }
+    if let Some(all) = &seen.database_machines {
+        let (healthy, count) = (all.healthy_etcd_members(), all.machines.len());
+        row("etcd", format!("{healthy} of {count} members healthy"));
+    }
+}
+
 fn network_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
     if let Some(enforced) =
         seen.network.as_ref().map(|it| it.enforced).or(seen.security_groups_enforced)
@@ -92,15 +108,7 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
             format!("{name}, version {}", other.version.as_deref().unwrap_or("unknown")),
         );
     }
-    let database = &seen.database;
-    row(
-        "database",
-        format!("{} {}", if database.works() { "ok" } else { "failing" }, database.server),
-    );
-    if let Some(standbys) = seen.standbys.as_ref().filter(|it| !it.expected.is_empty()) {
-        let (count, expected) = (standbys.streaming.len(), standbys.expected.len());
-        row("database standbys", format!("{count} of {expected} replicate"));
-    }
+    database_rows(seen, &mut row);
     if let Some(text) = caches(seen) {
         row("caches", text);
     }

@@ -1,0 +1,123 @@
+//! Patroni and etcd on the playbook's machines.
+
+use casemate_control_plane::quoted;
+
+use crate::evidence;
+use crate::finding::{Findings, Subject};
+use crate::machines::{DatabaseMachines, Etcd, Machine, Server, is_fenced};
+use crate::observation::Observation;
+use crate::row::Alert::{Page, Ticket};
+use crate::row::Answer::No;
+use crate::row::Claim::Survives;
+use crate::row::section;
+#[cfg(test)]
+use crate::tests::machines;
+
+const NO_DATABASE: &[&str] =
+    &["database_unreachable", "database_read_only", "opening_database", "standby_missing"];
+
+section! {
+    "The playbook's machines",
+    MACHINES_LOST("machines_lost", Critical, Page("DatabaseDown", "1m")) {
+        summary: "Too few machines answer to elect the database's primary.",
+        action: "Start the other machines and their etcd, or repair the network to them. If they \
+            are lost for good, list new ones in the inventory, and run \
+            `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine.",
+        denies: &[(Survives, No, "etcd has no majority")],
+        explains: &[NO_DATABASE, &["cluster_down", "no_majority", "service_blocked", "host_fault"]],
+    } example { "database": { "too_stale": true },
+        "database_machines": machines(["unhealthy detached", "silent silent", "silent silent"]) }
+    NO_PRIMARY("no_primary", Critical, Page("DatabaseDown", "1m")) {
+        summary: "The database has no primary.",
+        action: "Start every machine and its Patroni, which then elects one within a minute.",
+        denies: &[(Survives, No, "the database has no primary")],
+        explains: &[NO_DATABASE],
+    } example { "database": { "too_stale": true },
+        "database_machines": machines(["silent silent", "healthy detached", "healthy detached"]) }
+    ETCD_NO_MAJORITY("etcd_no_majority", Critical, Page("NoFailover", "2m")) {
+        summary: "etcd has no majority, so the loss of any machine would stop the database.",
+        action: "Run `systemctl start etcd` on those machines, and restart nothing else until then. \
+            If their etcd has lost its data, run \
+            `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine.",
+        denies: &[(Survives, No, "etcd has no majority")],
+    } example { "database_machines": machines(["unhealthy primary", "silent replicating", "silent replicating"]) }
+    MACHINE_FAULT("machine_fault", Warning, Ticket("MachineFault", "5m")) {
+        summary: "The machine {of a database server} has a fault.",
+        action: "Start, rebuild or replace it.",
+        explains: &[&["standby_missing", "host_fault"]],
+    } example { "database_machines": machines(["healthy primary", "healthy replicating", "silent detached"]) }
+    FAILOVER_PAUSED("failover_paused", Warning, Ticket("NoFailover", "30m")) {
+        summary: "Patroni is paused, and would promote no standby.",
+        action: "Run `patronictl -c /etc/patroni/config.yml resume` as root.",
+        denies: &[(Survives, No, "Patroni is paused")],
+    } example { "database_machines": { "is_paused": true } }
+}
+
+fn judge(seen: &Observation, found: &mut Findings) {
+    let recent = seen.database_machines.as_ref().filter(|_| evidence::MACHINES.is_recent(seen));
+    let Some(all) = recent else { return };
+    // A primary can outlive its Patroni.
+    let has_primary =
+        seen.database.works() || all.machines.iter().any(|it| it.server == Server::Primary);
+    // A member is healthy only as part of a majority, even if this machine cannot reach the rest.
+    if all.healthy_etcd_members() == 0 {
+        let silent = all.names(|it| it.etcd == Etcd::Silent);
+        let row = if has_primary { &ETCD_NO_MAJORITY } else { &MACHINES_LOST };
+        found.add(row, &[]).because(silent.map(|it| format!("etcd does not answer on {it}")));
+    } else if has_primary {
+        for machine in &all.machines {
+            judge_machine(seen, machine, found);
+        }
+    } else {
+        explain_wait(all, found);
+    }
+    if all.is_paused {
+        found.add(&FAILOVER_PAUSED, &[]);
+    }
+}
+
+fn explain_wait(all: &DatabaseMachines, found: &mut Findings) {
+    let missing = all.names(|it| it.position.is_none());
+    let cause = match (missing, all.names(|it| it.is_candidate)) {
+        (Some(missing), _) => Some(format!("{missing} may have later writes, and is not running")),
+        (None, names) => names.map(|it| format!("only {it} may lead, and only with every write")),
+    };
+    let finding = found.add(&NO_PRIMARY, &[]).because(cause);
+    let running = all.machines.iter().filter(|it| it.position.is_some());
+    if let Some(Machine { name, .. }) = running.max_by_key(|it| it.position) {
+        finding.action += &format!(
+            " To end the wait otherwise, run `sudo casemate-database promote` on {name}, which has \
+             the most writes of the running servers. That gives up any write that only the others have."
+        );
+    }
+}
+
+fn judge_machine(seen: &Observation, machine: &Machine, found: &mut Findings) {
+    let Machine { name, etcd, server, is_held, .. } = machine;
+    let mut hosts = seen.hosts.iter().flatten().filter(|it| it.machine.as_ref() == Some(name));
+    let faults = [
+        (*etcd == Etcd::Silent, "etcd does not answer"),
+        (*etcd == Etcd::Unhealthy, "etcd is unhealthy"),
+        (*server == Server::Silent, "Patroni does not answer"),
+        (*server == Server::Detached, "PostgreSQL does not replicate"),
+        (*server == Server::Replicating && *is_held, "casemate-database does not let it lead yet"),
+        (hosts.any(is_fenced), "an HSM is fenced"),
+    ];
+    let faults = Vec::from_iter(faults.into_iter().filter(|it| it.0).map(|it| it.1));
+    if faults.is_empty() {
+        return;
+    }
+    let first = if (*etcd, *server) == (Etcd::Silent, Server::Silent) {
+        "Start it, or replace it if it is lost."
+    } else {
+        "If this lasts, see `journalctl -u etcd -u patroni -u casemate-database` on that machine."
+    };
+    let action = format!(
+        "{first} If its disk was rolled back or is damaged, rebuild it from its peers: run \
+         `ansible-playbook -i inventory.yml ansible/rebuild.yml -e casemate_machine={}` on the \
+         operator's machine.",
+        quoted(name)
+    );
+    let finding = found.add(&MACHINE_FAULT, &[name]).because(Some(faults.join("; ")));
+    finding.advise(action).about(Subject::Machine(name.clone()));
+}
