@@ -1,8 +1,10 @@
-"""Waits until PostgreSQL can lose a server, and creates Casemate's role and database."""
+"""Applies Patroni's settings, waits until PostgreSQL can lose a server, and creates Casemate's role and database."""
 
+import json
 from typing import Any
 
-from ansible.module_utils.casemate_system import StepError, retry, run, serve
+from ansible.module_utils.casemate_machines import check_failover
+from ansible.module_utils.casemate_system import retry, run, serve
 
 IDENTITY = "/etc/casemate/patroni.pem"
 TLS = f"sslmode=verify-full sslrootcert=/etc/casemate/ca.crt sslcert={IDENTITY} sslkey={IDENTITY}"
@@ -20,15 +22,9 @@ def on_primary(members: list[str], statement: str) -> list[str]:
     return run("psql", "--no-psqlrc", "--no-align", "--tuples-only", "--command", statement, server).split()
 
 
-def check_replication(members: list[str]) -> None:
-    standbys = on_primary(members, "SELECT sync_state FROM pg_stat_replication WHERE state = 'streaming' AND application_name <> 'pg_basebackup'")
-    if len(standbys) < len(members) - 1 or "sync" not in standbys:
-        raise StepError(f"PostgreSQL needs {len(members) - 1} standbys, one of them synchronous, but has {standbys}; see `journalctl -u patroni`")
-
-
-def converge(members: list[str], steady_seconds: int) -> dict[str, Any]:
-    retry(lambda: check_replication(members), steady_seconds)
-    changed = False
+def converge(members: list[str], settings: dict[str, Any] | None) -> dict[str, Any]:
+    changed = bool(settings and retry(lambda: run("/usr/local/sbin/casemate-database", "configure", stdin=json.dumps(settings))))
+    retry(check_failover, steady_seconds=1)
     for query, statement in SET_UP:
         if not on_primary(members, query):
             on_primary(members, statement)
@@ -37,4 +33,4 @@ def converge(members: list[str], steady_seconds: int) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    serve(converge, members={"type": "list", "elements": "str", "required": True}, steady_seconds={"type": "int", "default": 0})
+    serve(converge, members={"type": "list", "elements": "str", "required": True}, settings={"type": "dict"})

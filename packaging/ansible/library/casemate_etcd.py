@@ -1,12 +1,15 @@
-"""Makes etcd's membership match the inventory, or waits until all members are healthy."""
+"""Makes etcd's membership match the inventory, has it load a new CA, or checks its health."""
 
 import json
+import shutil
 from pathlib import Path
 from typing import Any
 
-from ansible.module_utils.casemate_system import Unit, retry, run, serve, write
+from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, run, serve, write
 
-TLS = ("--cacert=/etc/casemate/ca.crt", "--cert=/etc/casemate/etcd.pem", "--key=/etc/casemate/etcd.pem")
+AUTHORITY = "/etc/casemate/election-ca.crt"
+DATA = Path("/var/lib/etcd/casemate")
+ELECTION_SECONDS, HEALTH_SECONDS = 20, 60
 
 
 def peer_url(address: str) -> str:
@@ -14,7 +17,10 @@ def peer_url(address: str) -> str:
 
 
 def etcdctl(addresses: list[str], *arguments: str) -> str:
-    return run("etcdctl", *TLS, "--endpoints=" + ",".join(f"https://{it}:2379" for it in addresses), *arguments)
+    # Release 0.6 has only one CA.
+    authority = AUTHORITY if Path(AUTHORITY).exists() else "/etc/casemate/ca.crt"
+    tls = f"--cacert={authority}", "--cert=/etc/casemate/etcd.pem", "--key=/etc/casemate/etcd.pem"
+    return run("etcdctl", *tls, "--endpoints=" + ",".join(f"https://{it}:2379" for it in addresses), *arguments)
 
 
 def listed(addresses: list[str]) -> dict[str, dict[str, Any]]:
@@ -46,23 +52,67 @@ def join(address: str, members: list[str]) -> None:
     start([address] + [it for it in others if peer_url(it) in present], "existing")
 
 
+def has_majority(members: list[str]) -> bool:
+    try:
+        retry(lambda: etcdctl(members, "get", "/service/casemate/leader"), seconds=ELECTION_SECONDS)
+    except StepError:
+        return False
+    return True
+
+
+def trust() -> bool:
+    """etcd reads its CA only at its start. All members restart at once, while Patroni's failsafe mode keeps the primary."""
+    etcd, patroni = Unit("etcd"), Unit("patroni")
+    if not DATA.exists() or not etcd.is_running() or not is_newer([AUTHORITY], etcd.started_at()):
+        return False
+    if patroni.state["ActiveState"] == "active":
+        patroni.reload_for([AUTHORITY])
+    etcd.control("restart", "--no-block")
+    return True
+
+
+def discard() -> None:
+    """etcd holds only Patroni's leases and settings, which a primary writes again."""
+    for name in ("patroni", "etcd"):
+        Unit(name).control("stop")
+    if DATA.exists():
+        shutil.rmtree(DATA)
+
+
 def converge(state: str, address: str, members: list[str]) -> dict[str, Any]:
-    if state == "pruned":
-        return {"changed": retry(lambda: prune(members))}
+    changed = state in ("founded", "joined", "discarded")
     if state == "founded":
         start(members, "new")
+    elif state == "started":
+        # etcd is ready only once a majority runs.
+        changed = Unit("etcd").start("--no-block")
+    elif state == "pruned":
+        if not members or not has_majority(members):
+            raise StepError("etcd has no majority; see `journalctl -u etcd`. If most machines have lost their data, run recover.yml")
+        changed = retry(lambda: prune(members))
     elif state == "joined":
         retry(lambda: join(address, members))
         retry(lambda: etcdctl([address], "endpoint", "health"))
+    elif state == "trusting":
+        changed = trust()
+    elif state == "lost":
+        changed = Unit("etcd").start("--no-block")
+        if has_majority(members):
+            raise StepError("etcd has a majority, so this is no case for recover.yml: install.yml replaces a lost machine")
+    elif state == "discarded":
+        discard()
     else:
-        retry(lambda: etcdctl(members, "endpoint", "health"))
-    return {"changed": state != "healthy"}
+        try:
+            retry(lambda: etcdctl(members, "endpoint", "health"), seconds=HEALTH_SECONDS)
+        except StepError as error:
+            raise StepError(f"a member of etcd is unhealthy, and `casemate-cloud status` names the repair: {error}") from None
+    return {"changed": changed}
 
 
 if __name__ == "__main__":
     serve(
         converge,
-        state={"choices": ["founded", "pruned", "joined", "healthy"], "required": True},
+        state={"choices": ["founded", "started", "pruned", "joined", "trusting", "lost", "discarded", "healthy"], "required": True},
         address={},
         members={"type": "list", "elements": "str", "required": True},
     )

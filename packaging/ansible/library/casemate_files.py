@@ -7,14 +7,25 @@ from ansible.module_utils.casemate_system import serve, write
 
 FILE = {
     "path": {"required": True},
-    "content": {"required": True, "no_log": True},
+    "content": {"no_log": True, "default": ""},
+    # A file on the machine, in place of `content`.
+    "source": {},
+    "only_if_absent": {"type": "bool", "default": False},
     "mode": {"default": "0644"},
     "group": {"default": "root"},
 }
 
 
-def write_all(files: list[dict[str, str]]) -> dict[str, Any]:
-    written = [it["path"] for it in files if write(Path(it["path"]), it["content"].encode(), int(it["mode"], 8), group=it["group"])]
+def write_one(file: dict[str, Any]) -> bool:
+    path = Path(file["path"])
+    if file["only_if_absent"] and path.exists():
+        return False
+    content = Path(file["source"]).read_bytes() if file["source"] else file["content"].encode()
+    return write(path, content, int(file["mode"], 8), group=file["group"])
+
+
+def write_all(files: list[dict[str, Any]]) -> dict[str, Any]:
+    written = [it["path"] for it in files if write_one(it)]
     return {"changed": bool(written), "written": written}
 
 

@@ -1,13 +1,17 @@
-"""Waits until a front end serves, or until the installation is also redundant, upgraded and backed up."""
+"""Waits for a state of the installation, and returns what `status` then says."""
 
 import time
 from typing import Any
 
-from ansible.module_utils.casemate_cloud import describe, redundant, serving
-from ansible.module_utils.casemate_system import StepError, retry, serve
+from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, describe, redundant, serving
+from ansible.module_utils.casemate_machines import await_peers, check_peers
+from ansible.module_utils.casemate_system import WAIT_SECONDS, StepError, retry, serve
+
+LOSSES = MERGEABLE | {"restored_with_losses", "merge_conflicts"}
 
 
 def settled(since: float) -> dict[str, Any]:
+    """Fails unless the installation is redundant, upgraded and backed up."""
     report = redundant()
     state = report["state"]
     streams = (state["backup"] or {}).get("streams", {})
@@ -19,11 +23,49 @@ def settled(since: float) -> dict[str, Any]:
     return report
 
 
-def wait(state: str) -> dict[str, Any]:
+def survivable() -> dict[str, Any]:
+    """Fails unless all machines are healthy. A site's own database may hide its standbys, which leaves the claim unknown."""
+    check_peers()
+    report = redundant()
+    claim = report["claims"]["survives"]
+    if claim["answer"] == "no" or claim["answer"] != "yes" and report["state"]["database_machines"]:
+        raise StepError(f"the installation may not survive the loss of a machine: {claim['reason']}")
+    if faults := [describe(it) for it in report["findings"] if it["id"] in ("machine_fault", "relay_fault", "key_store_down")]:
+        raise StepError(" ".join(faults))
+    return report
+
+
+def compared(since: float) -> dict[str, Any]:
+    """Fails until the database has been compared with the store, which precedes its backup, and the keys with the HSMs."""
+    report, elapsed = serving(), time.monotonic() - since
+    checks, lag = report["state"]["checks"], report["state"]["backup"]["streams"]["metadata"]["lag_seconds"]
+    if lag is None or lag > elapsed or not checks or checks["time"] - (checks["keys"]["completed"] or 0) > 1000 * elapsed:
+        raise StepError(" ".join(["The backup or the check of the keys has not run."] + [describe(it) for it in report["findings"]]))
+    return report
+
+
+def wait(state: str, seconds: int, is_steady: bool) -> dict[str, Any]:
+    if state == "restartable":
+        await_peers()
+        return {}
     start = time.monotonic()
-    report = retry(serving if state == "serving" else lambda: settled(start))
-    return {"findings": [describe(it) for it in report["findings"]], "last_drill": (report["state"]["checks"] or {}).get("last_drill")}
+    attempt = {"serving": serving, "survivable": survivable, "settled": lambda: settled(start), "compared": lambda: compared(start)}[state]
+    report = retry(attempt, STEADY_SECONDS if is_steady or state == "compared" else 0, seconds)
+    set_aside = [it for it in report["state"].get("hosts", []) if it.get("set_aside")]
+    ids = {it["id"] for it in report["findings"]}
+    return {
+        "findings": [describe(it) for it in report["findings"] if "follows_from" not in it],
+        "last_drill": (report["state"]["checks"] or {}).get("last_drill"),
+        "releases": [f"casemate-cloud pool release {it['address']} --daemon {it['daemon']}" for it in set_aside],
+        "needs_merge": bool(ids & MERGEABLE),
+        "has_losses": bool(ids & LOSSES),
+    }
 
 
 if __name__ == "__main__":
-    serve(wait, state={"choices": ["serving", "settled"], "required": True})
+    serve(
+        wait,
+        state={"choices": ["serving", "restartable", "survivable", "settled", "compared"], "required": True},
+        seconds={"type": "int", "default": WAIT_SECONDS},
+        is_steady={"type": "bool", "default": False},
+    )

@@ -1,10 +1,10 @@
-"""Starts the pool hosts of a machine, or renews those with a former CA or program."""
+"""Starts the pool hosts of a machine, renews those with a former CA or program, or frees those that an older disk has occupied."""
 
 import re
 from pathlib import Path
 from typing import Any
 
-from ansible.module_utils.casemate_cloud import await_redundancy, cloud, pool
+from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, serving
 from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve, write
 
 
@@ -25,6 +25,11 @@ class Host:
             self.configure()
         return self.unit.start() or is_new
 
+    def reset(self) -> None:
+        """An older disk may trust a CA that no front end has any more."""
+        self.configure()
+        self.unit.control("restart")
+
     def check_resumed(self) -> None:
         report = pool()[self.address]
         if report["state"] in ("stopped", "unusable") and not report.get("set_aside"):
@@ -44,9 +49,28 @@ class Host:
         return True
 
 
+def free(addresses: list[str]) -> list[str]:
+    """Releases the daemons that were replaced after the disk's snapshot. `status` offers that only for a cluster that has gone on without them."""
+    report = retry(serving, STEADY_SECONDS)
+    # After lost writes, such a daemon may have the only copy.
+    if any(it["id"] in MERGEABLE for it in report["findings"]):
+        return []
+    commands = [it["command"][1:] for it in report["state"]["reconciler"]["unknown_remedy"] if it["do"] == "run"]
+    releases = [it for it in commands if it[:2] == ["pool", "release"] and it[2] in addresses]
+    for command in releases:
+        cloud(*command)
+    return [it[2] for it in releases]
+
+
 def converge(state: str, addresses: list[str]) -> dict[str, Any]:
     if state == "started":
         changed = [it for it in addresses if Host(it).start()]
+    elif state == "reset":
+        changed = addresses
+        for address in addresses:
+            Host(address).reset()
+    elif state == "freed":
+        changed = free(addresses)
     else:
         reports = retry(pool)
         changed = [it for it in addresses if Host(it).renew(reports[it])]
@@ -54,4 +78,5 @@ def converge(state: str, addresses: list[str]) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    serve(converge, state={"choices": ["started", "renewed"], "required": True}, addresses={"type": "list", "elements": "str", "required": True})
+    states = ["started", "reset", "renewed", "freed"]
+    serve(converge, state={"choices": states, "required": True}, addresses={"type": "list", "elements": "str", "required": True})

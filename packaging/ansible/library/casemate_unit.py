@@ -3,26 +3,34 @@
 A handler would be forgotten if the run failed before it.
 """
 
-from pathlib import Path
 from typing import Any
 
+from ansible.module_utils.casemate_machines import await_peers, front_end_health, settings
 from ansible.module_utils.casemate_system import Unit, is_newer, serve
 
 
+def is_in_service(name: str) -> bool:
+    """Whether its restart interrupts anything. A front end that fails may need the restart, as may all the others."""
+    if name == "casemate-cloud":
+        return front_end_health(settings()["address"])[0]
+    return name in ("etcd", "patroni", "keepalived")
+
+
 def converge(name: str, restart_for: list[str], reload_for: list[str], stop_first: list[str]) -> dict[str, Any]:
-    unit, reloaded = Unit(name), Path(f"/run/casemate-reloaded-{name}")
+    unit = Unit(name)
     if unit.start():
         return {"changed": True}
-    started = unit.started_at()
-    if is_newer(restart_for, started):
+    if not is_newer(restart_for, unit.started_at()):
+        return {"changed": unit.reload_for(reload_for)}
+    if is_in_service(name):
+        await_peers()
+    try:
         for other in stop_first:
             Unit(other).control("stop")
         unit.control("restart")
-    elif is_newer(reload_for, max(started, reloaded.stat().st_mtime if reloaded.exists() else 0)):
-        unit.control("reload")
-        reloaded.touch()
-    else:
-        return {"changed": False}
+    finally:
+        for other in stop_first:
+            Unit(other).start()
     return {"changed": True}
 
 

@@ -11,6 +11,8 @@ CREDENTIALS = Path("/var/lib/casemate-cloud/credentials.json")
 SEALING_KEY = CREDENTIALS.with_suffix(".json.tpm")
 # A front end reports what it last polled, so one good answer may be from before a restart.
 STEADY_SECONDS = 6
+# The findings that call for `restore merge`.
+MERGEABLE = {"database_lost_writes", "cluster_lost_writes", "material_missing"}
 
 
 def cloud(*arguments: str, codes: tuple[int, ...] = (0,), config: str = CONFIG, stdin: str = "") -> str:

@@ -46,9 +46,9 @@ def run(*command: str, codes: tuple[int, ...] = (0,), stdin: str = "") -> str:
     return done.stdout
 
 
-def retry(attempt: Callable[[], T], steady_seconds: float = 0) -> T:
+def retry(attempt: Callable[[], T], steady_seconds: float = 0, seconds: int = WAIT_SECONDS) -> T:
     """Repeats an attempt until it has succeeded for `steady_seconds` without a failure."""
-    deadline, since = time.monotonic() + WAIT_SECONDS, None
+    deadline, since = time.monotonic() + seconds, None
     while True:
         try:
             result = attempt()
@@ -58,7 +58,7 @@ def retry(attempt: Callable[[], T], steady_seconds: float = 0) -> T:
         except (StepError, OSError) as error:
             since = None
             if time.monotonic() > deadline:
-                raise StepError(f"gave up after {WAIT_SECONDS} seconds: {error}") from None
+                raise StepError(f"gave up after {seconds} seconds: {error}") from None
         time.sleep(1)
 
 
@@ -102,14 +102,26 @@ class Unit:
     def started_at(self) -> float:
         return float(run("date", "+%s.%N", "--date", self.state["ExecMainStartTimestamp"]))
 
+    def is_running(self) -> bool:
+        return self.state["ActiveState"] in ("active", "activating", "reloading") and bool(self.state["ExecMainStartTimestamp"])
+
+    def reload_for(self, files: list[str]) -> bool:
+        """Reloads it if it has not read these files yet. Returns whether it did."""
+        reloaded = Path(f"/run/casemate-reloaded-{self.name}")
+        if not is_newer(files, max(self.started_at(), reloaded.stat().st_mtime if reloaded.exists() else 0)):
+            return False
+        self.control("reload")
+        reloaded.touch()
+        return True
+
     def control(self, *action: str) -> None:
         if self.state["NeedDaemonReload"] == "yes":
             run("systemctl", "daemon-reload")
         run("systemctl", *action, self.name)
 
-    def start(self) -> bool:
+    def start(self, *options: str) -> bool:
         """Enables and starts it. Returns whether that was necessary."""
         if (self.state["ActiveState"], self.state["UnitFileState"]) == ("active", "enabled"):
             return False
-        self.control("enable", "--now")
+        self.control("enable", "--now", *options)
         return True

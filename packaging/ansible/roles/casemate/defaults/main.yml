@@ -13,10 +13,15 @@ casemate_database_url: ""
 casemate_database_ca: ""
 casemate_api_identity: ""
 casemate_certificate_days: 397
+casemate_wal_keep_mb: 1024
+casemate_https_proxy: ""
+casemate_no_proxy: ""
+ansible_python_interpreter: /usr/bin/python3
 
 # For one run, with --extra-vars.
 casemate_restore: false
 casemate_drill: false
 casemate_ca_step: ""
 casemate_credentials_from: ""
+casemate_machine: ""
 casemate_rotation_ignore: []

@@ -11,6 +11,7 @@
         content: "{{ lookup('file', casemate_secrets ~ '/ca.crt', rstrip=false) }}"
       - path: /etc/casemate/api.pem
         content: "{{ lookup('file', casemate_api_identity or casemate_secrets ~ '/api.pem', rstrip=false) }}"
+        only_if_absent: "{{ casemate_authority.is_ca_lost and not casemate_api_identity }}"
         group: casemate-cloud
         mode: "0640"
       - path: /etc/casemate/database-url
@@ -19,6 +20,27 @@
         mode: "0640"
       - path: /etc/systemd/system/casemate-standby@.service.d/addresses.conf
         content: "{{ lookup('template', 'addresses.conf.j2') }}"
+      - path: /etc/casemate/proxy.env
+        content: "{{ lookup('template', 'proxy.env.j2') }}"
+        mode: "0600"
+      - path: /etc/systemd/system/casemate-cloud.service.d/proxy.conf
+        content: "[Service]\nEnvironmentFile=/etc/casemate/proxy.env\n"
+      - path: /etc/casemate/machines.json
+        content: "{{ casemate_machine_settings | to_nice_json }}"
+      - path: /usr/local/lib/casemate/address_rules.py
+        content: "{{ lookup('file', 'address_rules.py', rstrip=false) }}"
+      - path: /usr/local/lib/casemate/address_service.py
+        content: "{{ lookup('file', 'address_service.py', rstrip=false) }}"
+      - path: /etc/systemd/system/casemate-addresses.service
+        content: "{{ lookup('file', 'casemate-addresses.service', rstrip=false) }}"
+
+- name: Start the service that keeps the addresses
+  casemate_unit:
+    name: casemate-addresses
+    restart_for:
+      - /usr/local/lib/casemate/address_rules.py
+      - /usr/local/lib/casemate/address_service.py
+      - /etc/systemd/system/casemate-addresses.service
 
 - name: Copy the files that the stores and the database need
   casemate_files:
@@ -38,6 +60,8 @@
     files:
       - path: /etc/keepalived/keepalived.conf
         content: "{{ lookup('template', 'keepalived.conf.j2') }}"
+      - path: /etc/systemd/system/keepalived.service.d/casemate.conf
+        content: "{{ lookup('file', 'keepalived-unit.conf', rstrip=false) }}"
   when: casemate_virtual_address != ''
 
 - name: Write a sample for the site's balancer

@@ -12,3 +12,9 @@
 - name: Show the drill's result
   ansible.builtin.debug:
     msg: "{{ casemate_result.stdout_lines }}"
+
+- name: Wait until the front end has read that result
+  casemate_health:
+    state: serving
+    is_steady: true
+  register: casemate_status

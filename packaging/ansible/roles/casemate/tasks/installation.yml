@@ -27,16 +27,26 @@
 
 - name: Distribute the credentials
   ansible.builtin.include_tasks: credentials.yml
-  when: casemate_credentials_from != '' or casemate_all | map(attribute='credentials') is not all
+  when: casemate_credentials_from != '' or casemate_rebuilt != '' or casemate_all | map(attribute='credentials') is not all
 
 - name: Start the pool's hosts
   casemate_hosts:
     state: started
     addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
 
+- name: Give the hosts of a rebuilt machine the current installation CA
+  casemate_hosts:
+    state: reset
+    addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
+  when: inventory_hostname == casemate_rebuilt and casemate_distributed is changed
+
 - name: Restore the installation
   ansible.builtin.include_tasks: restore.yml
   when: casemate_is_first and (casemate_found.is_restoring or not casemate_found.credentials and casemate_restore | bool)
+
+- name: Recover the service clusters
+  ansible.builtin.include_tasks: recovery_clusters.yml
+  when: casemate_is_first and casemate_recovers
 
 - name: Start the front end
   casemate_unit:

@@ -7,6 +7,11 @@
     fail_msg: A rotation is under way. Finish it with rotate-credentials.yml, or pass casemate_credentials_from={{ inventory_hostname }} to repair first.
     quiet: true
 
+- name: Refuse to interfere with a recovery
+  ansible.builtin.fail:
+    msg: A recovery is under way. Finish it with recover.yml.
+  when: casemate_found.is_recovering and not casemate_recovers
+
 - name: Refuse to create a second installation, or to restore without a key
   ansible.builtin.assert:
     that: (casemate_keys | length > 0) == (casemate_restore | bool)
@@ -22,6 +27,8 @@
     bundles: "{{ (casemate_all | selectattr('credentials') | list + casemate_all | selectattr('has_etcd') | list) | map(attribute='authorities') | list }}"
     api_names: "{{ [casemate_name, casemate_virtual_address] | select | list + casemate_addresses }}"
     database_addresses: "{{ casemate_addresses if casemate_has_patroni else [] }}"
+    election_bundles: "{{ [] if casemate_recovers else casemate_all | selectattr('has_etcd') | map(attribute='election_authorities') | list }}"
+  register: casemate_issued
   when: casemate_is_first
 
 - name: Install the packages
@@ -29,6 +36,13 @@
 
 - name: Configure the front end
   ansible.builtin.import_tasks: configuration.yml
+
+- name: Stop the survivors' front ends
+  ansible.builtin.systemd:
+    name: "{{ item }}"
+    state: stopped
+  loop: "{{ (['keepalived'] if casemate_virtual_address else []) + ['casemate-cloud'] }}"
+  when: casemate_recovers
 
 - name: Set up the database
   ansible.builtin.include_tasks: database.yml

@@ -4,7 +4,7 @@
     - name: Restart etcd if it has changed
       casemate_unit:
         name: etcd
-        restart_for: [/etc/casemate/ca.crt, /etc/casemate/etcd.pem, /etc/systemd/system/etcd.service.d/casemate.conf, /usr/bin/etcd]
+        restart_for: [/etc/casemate/election-ca.crt, /etc/casemate/etcd.pem, /etc/systemd/system/etcd.service.d/casemate.conf, /usr/bin/etcd]
       notify: Wait for etcd
 
     - name: Let etcd recover
@@ -14,8 +14,9 @@
       casemate_unit:
         name: patroni
         restart_for:
+          # The sessions of a former CA must end.
           - /etc/casemate/ca.crt
-          - /etc/casemate/patroni.pem
+          - /etc/systemd/system/patroni.service.d/casemate.conf
           - /usr/bin/patroni
           - /usr/lib/postgresql/{{ casemate_postgresql.stdout }}/bin/postgres
       notify: Wait for synchronous replication
@@ -31,7 +32,7 @@
   casemate_unit:
     name: casemate-cloud
     restart_for: >-
-      {{ ['/etc/casemate/cloud.toml', '/etc/casemate/database-url', casemate_state ~ '/credentials.json', '/usr/bin/casemate-cloud']
+      {{ ['/etc/casemate/cloud.toml', '/etc/casemate/database-url', '/etc/casemate/proxy.env', casemate_state ~ '/credentials.json', '/usr/bin/casemate-cloud']
       + casemate_store_files | map(attribute='path') | list }}
     reload_for: [/etc/casemate/api.pem]
     # This hands the clients' address to another machine.
@@ -44,5 +45,5 @@
 - name: Offer the clients' address
   casemate_unit:
     name: keepalived
-    restart_for: [/etc/keepalived/keepalived.conf]
+    restart_for: "{{ casemate_keepalived_files }}"
   when: casemate_virtual_address != ''

@@ -9,6 +9,7 @@
       - casemate_trail.url is defined
       - casemate_ca_step in ['', 'add', 'switch', 'drop']
       - casemate_credentials_from in [''] + groups.casemate
+      - casemate_wal_keep_mb | string is match('[0-9]+$') and casemate_wal_keep_mb | int >= 128
     fail_msg: The group casemate needs three to nine machines, a name and both stores. --limit and --check are not supported.
     quiet: true
 
@@ -25,13 +26,15 @@
 
 - name: Choose the machine that runs the installation's commands
   vars:
-    casemate_machines: "{{ groups.casemate | map('extract', hostvars, 'casemate_found') | list }}"
-    casemate_named: "{{ groups.casemate | zip(casemate_machines) | list }}"
+    # The disk of a machine that is being rebuilt says nothing about the installation.
+    casemate_trusted: "{{ groups.casemate | reject('eq', casemate_rebuilt) | list }}"
+    casemate_machines: "{{ casemate_trusted | map('extract', hostvars, 'casemate_found') | list }}"
+    casemate_named: "{{ casemate_trusted | zip(casemate_machines) | list }}"
   ansible.builtin.set_fact:
     casemate_all: "{{ casemate_machines }}"
     casemate_first: >-
       {{ casemate_credentials_from or (casemate_named | selectattr('1.is_rotating') | list + casemate_named | selectattr('1.is_restoring') | list
-         + casemate_named | selectattr('1.credentials') | list + casemate_named)[0][0] }}
+         + casemate_named | selectattr('1.is_recovering') | list + casemate_named | selectattr('1.credentials') | list + casemate_named)[0][0] }}
 
 - name: Check that the front ends will have different names
   ansible.builtin.assert:

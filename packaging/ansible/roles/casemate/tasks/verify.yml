@@ -1,5 +1,35 @@
+- name: Give etcd and Patroni of release 0.6 a CA of their own
+  when: hostvars[casemate_first].casemate_issued.has_one_ca | default(false)
+  block:
+    - name: Replace their certificates
+      ansible.builtin.import_tasks: election_identity.yml
+
+    - name: Wait for etcd and Patroni
+      casemate_database:
+        members: "{{ casemate_addresses }}"
+      when: casemate_is_first
+
+- name: Free the hosts whose daemons an older disk has brought back
+  casemate_hosts:
+    state: freed
+    addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
+  when: inventory_hostname == casemate_rebuilt
+
 - name: Renew the pool's hosts
   ansible.builtin.import_tasks: renew_hosts.yml
+
+- name: Check the clients' address
+  when: casemate_virtual_address != ''
+  block:
+    - name: Look for the address
+      ansible.builtin.command: ip -oneline address show to {{ casemate_virtual_address }}
+      register: casemate_holding
+      changed_when: false
+
+    - name: Refuse several holders
+      ansible.builtin.fail:
+        msg: Every machine has {{ casemate_virtual_address }}. Let VRRP, which is IP protocol 112, pass between them.
+      when: casemate_is_first and groups.casemate | map('extract', hostvars, ['casemate_holding', 'stdout']) is all
 
 - name: Verify the installation
   when: casemate_is_first

@@ -18,7 +18,8 @@
 
     - name: Run casemate-cloud {{ casemate_command.split()[:2] | join(' ') }}
       ansible.builtin.command:
-        cmd: timeout 6h casemate-cloud {{ casemate_command }}
+        # A task's `environment` would put the proxy's password into sudo's log.
+        cmd: sh -ac '[ ! -e "$0" ] || . "$0"; exec "$@"' /etc/casemate/proxy.env timeout 6h casemate-cloud {{ casemate_command }}
         chdir: "{{ casemate_lent }}"
       register: casemate_result
       changed_when: true

@@ -12,11 +12,48 @@ casemate_has_patroni: "{{ casemate_database_url == '' }}"
 casemate_interface: "{{ casemate_link.stdout.split()[1] }}"
 casemate_store_files: "{{ casemate_backup | casemate_store_files('backup') + casemate_trail | casemate_store_files('trail') }}"
 
+casemate_authority: "{{ hostvars[casemate_first].casemate_issued }}"
+# recover.yml and rebuild.yml set these as facts.
+casemate_recovers: false
+casemate_rebuilt: ""
+casemate_keepalived_files: [/etc/keepalived/keepalived.conf, /etc/systemd/system/keepalived.service.d/casemate.conf]
+
+# What the services in /usr/local/lib/casemate know of the inventory.
+casemate_machine_settings:
+  address: "{{ casemate_own_address }}"
+  machines: "{{ dict(groups.casemate | map('extract', hostvars) | map('casemate_address') | zip(groups.casemate)) }}"
+  interface: "{{ casemate_interface }}"
+  hsm_addresses: "{{ casemate_hsm_addresses }}"
+  virtual_address: "{{ casemate_virtual_address }}"
+  has_patroni: "{{ casemate_has_patroni }}"
+
+# Patroni keeps these in etcd, and every run applies them again.
+casemate_patroni_settings:
+  ttl: 20
+  loop_wait: 2
+  retry_timeout: 9
+  primary_start_timeout: 30
+  failsafe_mode: true
+  synchronous_mode: true
+  synchronous_mode_strict: true
+  postgresql:
+    use_pg_rewind: true
+    remove_data_directory_on_rewind_failure: true
+    # Patroni drops the slot of a machine that is down, so a fixed amount of WAL serves it better.
+    use_slots: false
+    parameters:
+      wal_keep_size: "{{ casemate_wal_keep_mb }}MB"
+      # pg_basebackup still uses a slot.
+      max_slot_wal_keep_size: "{{ casemate_wal_keep_mb }}MB"
+      # Commits wait this long for a synchronous standby that has gone silent.
+      wal_sender_timeout: 10s
+      wal_receiver_timeout: 10s
+
 casemate_debian_packages: >-
   {{ ['ca-certificates', 'iproute2']
      + (['postgresql', 'patroni', 'python3-etcd', 'etcd-server', 'etcd-client'] if casemate_has_patroni else [])
      + (['tpm2-tools'] if casemate_seal | bool else [])
-     + (['keepalived', 'curl'] if casemate_virtual_address else []) }}
+     + (['keepalived', 'iputils-arping'] if casemate_virtual_address else []) }}
 
 casemate_patroni_url: "postgres://casemate@{{ casemate_addresses | join(',') }}/casemate?sslmode=verify-full\
   &sslrootcert=/etc/casemate/ca.crt&sslcert=/etc/casemate/database.pem&sslkey=/etc/casemate/database.pem"

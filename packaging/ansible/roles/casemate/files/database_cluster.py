@@ -1,0 +1,86 @@
+"""Calls Patroni and etcd on the machines."""
+
+import base64
+import http.client
+import json
+import ssl
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from database_rules import Records, Server, Survey
+
+PATRONI, ETCD = 8008, 2379
+PREFIX = "/service/casemate/"
+TIMEOUT_SECONDS = 3
+ANSWER_BYTES_MAX = 1 << 22
+FAILURES = (OSError, http.client.HTTPException, ValueError)
+
+
+class RefusedError(Exception):
+    """Its message is shown to the operator."""
+
+
+def member(address: str) -> str:
+    return "server_" + address.replace(".", "_")
+
+
+class Cluster:
+    """The inventory and the certificates, as they were when this object was created."""
+
+    def __init__(self) -> None:
+        self.settings = json.loads(Path("/etc/casemate/machines.json").read_text())
+        self.own = member(self.settings["address"])
+        self.addresses = {member(it): it for it in self.settings["machines"]}
+        self.names = {member(address): name for address, name in self.settings["machines"].items()}
+        self.tls = ssl.create_default_context(cafile="/etc/casemate/election-ca.crt")
+        self.tls.load_cert_chain("/etc/casemate/election.pem")
+
+    def call(self, name: str, port: int, request: str, body: object = None, timeout: int = TIMEOUT_SECONDS) -> tuple[int, str]:
+        method, path = request.split()
+        connection = http.client.HTTPSConnection(self.addresses[name], port, timeout=timeout, context=self.tls)
+        try:
+            connection.request(method, path, None if body is None else json.dumps(body))
+            answer = connection.getresponse()
+            return answer.status, answer.read(ANSWER_BYTES_MAX).decode()
+        finally:
+            connection.close()
+
+    def ask(self, name: str, port: int, request: str, body: object = None) -> dict[str, Any]:
+        """The result is empty if there is no answer."""
+        try:
+            return json.loads(self.call(name, port, request, body)[1])
+        except FAILURES:
+            return {}
+
+    def command(self, request: str, body: object = None) -> str:
+        """Commands this machine's Patroni."""
+        status, text = self.call(self.own, PATRONI, request, body, timeout=30)
+        if status >= 300:
+            raise RefusedError(f"Patroni answers {request} with {status}: {text}")
+        return text
+
+    def records(self, name: str) -> Records | None:
+        """The read is linearizable, so a member with an older disk gives no outdated answer."""
+        first, end = (base64.b64encode(it.encode()).decode() for it in (PREFIX, PREFIX + "~"))
+        answer = self.ask(name, ETCD, "POST /v3/kv/range", {"key": first, "range_end": end})
+        if "header" not in answer:
+            return None
+        pairs = [[base64.b64decode(it.get(part, "")).decode() for part in ("key", "value")] for it in answer.get("kvs", [])]
+        values = {key.removeprefix(PREFIX): value for key, value in pairs}
+        sync, status, config = (json.loads(values.get(key) or "{}") for key in ("sync", "status", "config"))
+        return Records(
+            leader=values.get("leader"),
+            last_primary=sync.get("leader"),
+            synchronous=frozenset((sync.get("sync_standby") or "").split(",")),
+            last_offset=status.get("optime"),
+            is_paused=bool(config.get("pause")),
+        )
+
+    def survey(self) -> Survey:
+        with ThreadPoolExecutor(2 * len(self.addresses)) as threads:
+            servers = {it: threads.submit(self.ask, it, PATRONI, "GET /patroni") for it in self.addresses}
+            health = {it: threads.submit(self.ask, it, ETCD, "GET /health") for it in self.addresses}
+        etcd = {name: {"true": "healthy", None: "silent"}.get(it.result().get("health"), "unhealthy") for name, it in health.items()}
+        records = next((self.records(name) for name, it in etcd.items() if it == "healthy"), None)
+        return Survey({name: Server.parse(it.result()) for name, it in servers.items()}, records, etcd)

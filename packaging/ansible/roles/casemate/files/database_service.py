@@ -1,0 +1,182 @@
+"""Looks after this machine's PostgreSQL, and leaves the elections to Patroni.
+
+Patroni trusts a server's disk. So a server starts with the tag `nofailover`, called the hold here, until it has shown that its data is current.
+"""
+
+import argparse
+import json
+import os
+import pwd
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import database_rules as rules
+from database_cluster import FAILURES, Cluster, RefusedError
+
+RUNTIME = Path("/run/casemate-database")
+# Patroni merges all files of this directory.
+CONFIG = RUNTIME / "patroni"
+HOLD = CONFIG / "hold.yml"
+DATA = Path("/var/lib/postgresql/casemate")
+TLS = "sslmode=verify-full sslrootcert=/etc/casemate/ca.crt sslcert=/etc/casemate/patroni.pem sslkey=/etc/casemate/patroni.pem"
+PAUSE_SECONDS = 2
+STALL_SECONDS, STALL_SECONDS_MAX = 30, 3600
+
+
+def run_program(name: str, *arguments: str) -> str | None:
+    """Runs a program of the data's version of PostgreSQL. Returns its output if it succeeds."""
+    try:
+        program = f"/usr/lib/postgresql/{(DATA / 'PG_VERSION').read_text().strip()}/bin/{name}"
+        return subprocess.run([program, *arguments], capture_output=True, text=True, env={}, timeout=5, check=True).stdout
+    except (OSError, subprocess.SubprocessError):
+        return None
+
+
+def stored_position() -> rules.Position | None:
+    """The position of a server that takes no connections, for example because it lacks the WAL that would make it consistent."""
+    output = run_program("pg_controldata", str(DATA))
+    if not output:
+        return None
+    values = {name: value.strip() for name, _, value in (line.partition(":") for line in output.splitlines())}
+    offsets = [values[it].split("/") for it in ("Latest checkpoint location", "Minimum recovery ending location")]
+    timelines = [int(values[it]) for it in ("Latest checkpoint's TimeLineID", "Min recovery ending loc's timeline")]
+    return max(timelines), max(int(high, 16) << 32 | int(low, 16) for high, low in offsets)
+
+
+def write_hold() -> None:
+    HOLD.write_text("tags: {nofailover: true}\n")
+
+
+def hold() -> None:
+    """Keep this server from leading."""
+    write_hold()
+    Cluster().command("POST /reload")
+    # Patroni reloads in its next cycle. The primary may then choose another synchronous standby, which takes two more.
+    time.sleep(4 * PAUSE_SECONDS)
+
+
+def release() -> None:
+    """Let this server lead, without any check."""
+    HOLD.unlink(missing_ok=True)
+    Cluster().command("POST /reload")
+
+
+def start() -> None:
+    """Run Patroni."""
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    CONFIG.mkdir(exist_ok=True)
+    if not (CONFIG / "config.yml").is_symlink():
+        (CONFIG / "config.yml").symlink_to("/etc/patroni/config.yml")
+    # If only Patroni has crashed, its server still runs on the same data.
+    if run_program("pg_isready", "--host=/run/postgresql") is None:
+        write_hold()
+        # The holder of the leader's lease would be promoted despite its tag. No fixed delay suffices, because etcd extends leases when it starts.
+        print("Waiting until etcd shows that this server does not have the leader's lease.")
+        while not (records := Cluster().survey().records) or records.leader == Cluster().own:
+            time.sleep(1)
+    os.execv("/usr/bin/patroni", ["/usr/bin/patroni", str(CONFIG)])
+
+
+class Rebuilder:
+    """Has Patroni copy the primary's data once this standby has stalled."""
+
+    def __init__(self) -> None:
+        self.position: rules.Position | None = None
+        self.since, self.delay = time.monotonic(), STALL_SECONDS
+
+    def check(self, cluster: Cluster, earlier: rules.Survey, now: rules.Survey) -> None:
+        before, self.position = self.position, now.servers[cluster.own].position or stored_position()
+        if rules.replicates(cluster.own, earlier, now):
+            self.delay = STALL_SECONDS
+        if not rules.is_stalled(cluster.own, before, self.position, now) or not self.reaches(cluster.addresses[now.primary() or cluster.own]):
+            self.since = time.monotonic()
+        elif time.monotonic() - self.since >= self.delay:
+            # `force` cancels Patroni's wait for the start. It would also cancel a rewind.
+            cluster.command("POST /reinitialize", {"force": now.servers[cluster.own].state == "starting"})
+            print(f"Rebuilding this standby, which has stayed at {self.position} for {self.delay} seconds.")
+            # A large copy can need longer than that to start.
+            self.since, self.delay = time.monotonic(), min(2 * self.delay, STALL_SECONDS_MAX)
+
+    @staticmethod
+    def reaches(primary: str) -> bool:
+        """Patroni deletes the data before it connects, and a copy would not repair the network."""
+        return run_program("psql", "--no-psqlrc", "--command=IDENTIFY_SYSTEM", f"host={primary} user=replicator replication=true {TLS}") is not None
+
+
+def publish(cluster: Cluster, earlier: rules.Survey, now: rules.Survey) -> None:
+    machines = [{"name": cluster.names[it], "address": cluster.addresses[it], **rules.describe(it, earlier, now)} for it in now.servers]
+    new = RUNTIME / "machines.new"
+    new.write_text(json.dumps({"time": int(time.time()), "is_paused": bool(now.records and now.records.is_paused), "machines": machines}))
+    new.replace(RUNTIME / "machines.json")
+
+
+def watch() -> None:
+    """Report on all machines, end the hold, and rebuild a stalled standby."""
+    began, now, rebuilder = time.monotonic(), Cluster().survey(), Rebuilder()
+    while True:
+        time.sleep(max(0, began + PAUSE_SECONDS - time.monotonic()))
+        began, cluster = time.monotonic(), Cluster()
+        earlier, now = now, cluster.survey()
+        publish(cluster, earlier, now)
+        try:
+            if now.servers[cluster.own].is_held and rules.may_lead(cluster.own, earlier, now):
+                print("This server's data is current, so it may lead.")
+                release()
+            rebuilder.check(cluster, earlier, now)
+        except (RefusedError, *FAILURES) as error:
+            print(error)
+
+
+def promote() -> None:
+    """End a wait for a primary. Writes that only a missing server has are lost."""
+    cluster, deadline = Cluster(), time.monotonic() + 60
+    while (now := cluster.survey()).primary() != cluster.own:
+        positions = now.positions()
+        if not now.records:
+            raise RefusedError("etcd has no majority; see `casemate-cloud status`")
+        if (leader := now.records.leader or now.primary()) and leader != cluster.own:
+            raise RefusedError(f"{cluster.names.get(leader, leader)} leads already")
+        if time.monotonic() > deadline:
+            raise RefusedError("Patroni has not promoted this server; see `journalctl -u patroni`")
+        if not leader and cluster.own in positions:
+            best = max(positions, key=positions.__getitem__)
+            if positions[best] > positions[cluster.own]:
+                raise RefusedError(f"{cluster.names[best]} has more writes, so run this command there")
+            if now.servers[cluster.own].is_held:
+                release()
+            else:
+                cluster.command("POST /failover", {"candidate": cluster.own})
+        time.sleep(PAUSE_SECONDS)
+    print("This machine has the primary. If writes were lost, `casemate-cloud status` names the command that merges them from the backup store.")
+
+
+def configure() -> None:
+    """Merge the JSON on standard input into the settings that Patroni keeps in etcd."""
+    cluster = Cluster()
+    if json.loads(cluster.command("GET /config")) != json.loads(cluster.command("PATCH /config", json.load(sys.stdin))):
+        print("The settings have changed.")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="casemate-database", epilog="Only `promote` is meant for operators.")
+    commands = parser.add_subparsers(required=True, metavar="COMMAND")
+    for function in (promote, start, watch, configure, hold, release):
+        commands.add_parser(function.__name__, help=function.__doc__).set_defaults(function=function)
+    arguments, user = parser.parse_args(), pwd.getpwnam("postgres")
+    if os.getuid() == 0:
+        os.initgroups(user.pw_name, user.pw_gid)
+        os.setgid(user.pw_gid)
+        os.setuid(user.pw_uid)
+    elif os.getuid() != user.pw_uid:
+        sys.exit("casemate-database: run this as root")
+    try:
+        arguments.function()
+    except (RefusedError, *FAILURES) as error:
+        sys.exit(f"casemate-database: {error}")
+
+
+if __name__ == "__main__":
+    main()
