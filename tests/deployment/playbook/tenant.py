@@ -1,4 +1,4 @@
-"""A tenant of the installation, on the operator's system: tenant.py set-up | create-keys | load | verify | encrypt | decrypt."""
+"""A tenant of the installation, on the operator's system: tenant.py set-up | replace-hsms | create-keys | load | verify | encrypt | decrypt."""
 
 import itertools
 import json
@@ -85,6 +85,18 @@ def set_up() -> None:
     store = kms.create_custom_key_store(CustomKeyStoreName="own", CloudHsmClusterId=name, TrustAnchorCertificate=anchor, KeyStorePassword="userpassword")
     kms.connect_custom_key_store(CustomKeyStoreId=store["CustomKeyStoreId"])
     await_store()
+
+
+def replace_hsms() -> None:
+    """Continues from the most advanced copy of a cluster that has lost its majority."""
+    api = client("cloudhsmv2")
+    cluster = api.describe_clusters()["Clusters"][0]
+    for hsm in cluster["Hsms"]:
+        api.delete_hsm(ClusterId=cluster["ClusterId"], HsmId=hsm["HsmId"])
+    wait_for(api.describe_clusters, lambda found: not found["Clusters"][0]["Hsms"])
+    for count, hsm in enumerate(cluster["Hsms"], 1):
+        api.create_hsm(ClusterId=cluster["ClusterId"], AvailabilityZone=hsm["AvailabilityZone"], IpAddress=hsm["EniIp"])
+        await_cluster(count, "ACTIVE")
 
 
 def create_keys() -> None:
@@ -174,4 +186,4 @@ def decrypt() -> None:
 
 
 if __name__ == "__main__":
-    {"set-up": set_up, "create-keys": create_keys, "load": load, "verify": verify, "encrypt": encrypt, "decrypt": decrypt}[sys.argv[1]]()
+    {it.__name__.replace("_", "-"): it for it in (set_up, replace_hsms, create_keys, load, verify, encrypt, decrypt)}[sys.argv[1]]()
