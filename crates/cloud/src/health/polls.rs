@@ -284,6 +284,9 @@ fn queues(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Res
 }
 
 fn keys_at_risk(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {
+    if monitor.kms.get().is_none() {
+        return Ok(());
+    }
     let counts = runtime.block_on(casemate_kms::KeysAtRisk::count(database))?;
     monitor.update(|seen| seen.keys_at_risk = counts);
     Ok(())
