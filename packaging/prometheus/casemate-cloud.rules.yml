@@ -48,7 +48,7 @@ groups:
         labels: {severity: ticket, id: settings_differ}
         annotations: {summary: "The front ends differ in a shared setting.", description: "Set the same value in each cloud.toml, and restart those front ends. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCacheOverflows
-        expr: casemate_cloud_finding{id="cache_overflows"} > 0
+        expr: casemate_cloud_cache_overflows == 1 and on (job, instance) (casemate_cloud_finding{id="cache_overflows"} > 0) or on (job, instance) (casemate_cloud_finding{id="cache_overflows"} > 0)
         for: 15m
         labels: {severity: ticket, id: cache_overflows}
         annotations: {summary: "Not all records fit in the cache, so some fail while the database is down.", description: "Raise `limits.preload_mib`, and restart the front end. `casemate-cloud status` has the details."}
@@ -68,10 +68,35 @@ groups:
         labels: {severity: ticket, id: rotation_unfinished}
         annotations: {summary: "A rotation of the credentials is unfinished, so the old ones may still work.", description: "Unless it is running, run `casemate-cloud rotate credentials --resume`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDiskLow
-        expr: casemate_cloud_finding{id="disk_low"} > 0
+        expr: casemate_cloud_disk_free_bytes / casemate_cloud_disk_size_bytes < 0.1 and on (job, instance) (casemate_cloud_finding{id="disk_low"} > 0) or on (job, instance) (casemate_cloud_finding{id="disk_low"} > 0)
         for: 10m
         labels: {severity: ticket, id: disk_low}
         annotations: {summary: "The front end's or an HSM's disk has only a tenth free.", description: "Free or enlarge it. With a full disk, HSMs and SQLite reject writes. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDatabaseDown
+        expr: casemate_cloud_finding{id="machines_lost"} > 0
+        for: 1m
+        labels: {severity: page, id: machines_lost}
+        annotations: {summary: "Too few machines answer to elect the database's primary.", description: "Start the other machines and their etcd, or repair the network to them. If they are lost for good, list new ones in the inventory, and run `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDatabaseDown
+        expr: casemate_cloud_finding{id="no_primary"} > 0
+        for: 1m
+        labels: {severity: page, id: no_primary}
+        annotations: {summary: "The database has no primary.", description: "Start every machine and its Patroni, which then elects one within a minute. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNoFailover
+        expr: casemate_cloud_finding{id="etcd_no_majority"} > 0
+        for: 2m
+        labels: {severity: page, id: etcd_no_majority}
+        annotations: {summary: "etcd has no majority, so the loss of any machine would stop the database.", description: "Run `systemctl start etcd` on those machines, and restart nothing else until then. If their etcd has lost its data, run `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMachineFault
+        expr: casemate_cloud_finding{id="machine_fault"} > 0
+        for: 5m
+        labels: {severity: ticket, id: machine_fault}
+        annotations: {summary: "The machine of a database server has a fault.", description: "Start, rebuild or replace it. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudNoFailover
+        expr: casemate_cloud_finding{id="failover_paused"} > 0
+        for: 30m
+        labels: {severity: ticket, id: failover_paused}
+        annotations: {summary: "Patroni is paused, and would promote no standby.", description: "Run `patronictl -c /etc/patroni/config.yml resume` as root. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDatabaseDown
         expr: casemate_cloud_finding{id="database_unreachable"} > 0
         for: 1m
@@ -108,22 +133,22 @@ groups:
         labels: {severity: ticket, id: records_unverified}
         annotations: {summary: "Records are not authenticated, so a writer of the database can use any key.", description: "Upgrade all front ends, then run `casemate-cloud rotate credentials`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudHsmDown
-        expr: casemate_cloud_finding{id="hsms_failed"} > 0
+        expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted and on (job, instance) (casemate_cloud_finding{id="hsms_failed"} > 0) or on (job, instance) (casemate_cloud_finding{id="hsms_failed"} > 0)
         for: 5m
         labels: {severity: ticket, id: hsms_failed}
         annotations: {summary: "A service cluster has HSMs in the error state.", description: "Check their hardware, and restart them, which repeats their self-tests. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNoMajority
-        expr: casemate_cloud_finding{id="no_majority"} > 0 or on (job, instance) casemate_cloud_service_cluster_majority == 0
+        expr: casemate_cloud_service_cluster_majority == 0 and on (job, instance) (casemate_cloud_finding{id="no_majority"} > 0 or on (job, instance) casemate_cloud_service_cluster_majority == 0) or on (job, instance) (casemate_cloud_finding{id="no_majority"} > 0 or on (job, instance) casemate_cloud_service_cluster_majority == 0)
         for: 1m
         labels: {severity: page, id: no_majority}
         annotations: {summary: "The service cluster of some keys has no majority.", description: "Bring the HSMs back with their disks; the reconciler starts those that have stopped. If most disks are lost, stop the front ends and run `casemate-cloud cluster recover`, which restores the cluster. `casemate-cloud status` has the details."}
       - alert: CasemateCloudHsmDown
-        expr: casemate_cloud_finding{id="cluster_not_set_up"} > 0
+        expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted and on (job, instance) (casemate_cloud_finding{id="cluster_not_set_up"} > 0) or on (job, instance) (casemate_cloud_finding{id="cluster_not_set_up"} > 0)
         for: 5m
         labels: {severity: ticket, id: cluster_not_set_up}
         annotations: {summary: "The service cluster that was added last is not set up yet.", description: "Wait, or fix the cause. `casemate-cloud status` has the details."}
       - alert: CasemateCloudHsmDown
-        expr: casemate_cloud_finding{id="hsm_down"} > 0
+        expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted and on (job, instance) (casemate_cloud_finding{id="hsm_down"} > 0) or on (job, instance) (casemate_cloud_finding{id="hsm_down"} > 0)
         for: 5m
         labels: {severity: ticket, id: hsm_down}
         annotations: {summary: "A service cluster has too few healthy HSMs.", description: "The reconciler restarts or replaces them. If this lasts, fix the cause. `casemate-cloud status` has the details."}
@@ -178,22 +203,22 @@ groups:
         labels: {severity: page, id: maintenance_stuck}
         annotations: {summary: "Maintenance of a cluster is stuck.", description: "Restart this front end. `casemate-cloud status` has the details."}
       - alert: CasemateCloudMaintenanceFails
-        expr: casemate_cloud_finding{id="maintenance_fails"} > 0
+        expr: casemate_cloud_reconciler_failing_jobs > 0 and on (job, instance) (casemate_cloud_finding{id="maintenance_fails"} > 0) or on (job, instance) (casemate_cloud_finding{id="maintenance_fails"} > 0)
         for: 10m
         labels: {severity: ticket, id: maintenance_fails}
         annotations: {summary: "Maintenance of a cluster fails.", description: "Fix the cause; the step is retried. `casemate-cloud status` has the details."}
       - alert: CasemateCloudMaintenanceBlocked
-        expr: casemate_cloud_finding{id="service_blocked"} > 0
+        expr: casemate_cloud_reconciler_blocked_clusters{owner="provider"} > 0 and on (job, instance) (casemate_cloud_finding{id="service_blocked"} > 0) or on (job, instance) (casemate_cloud_finding{id="service_blocked"} > 0)
         for: 5m
         labels: {severity: ticket, id: service_blocked}
         annotations: {summary: "Maintenance of a service cluster is blocked.", description: "The repair depends on the cause. `casemate-cloud status` has the details."}
       - alert: CasemateCloudMaintenanceBlocked
-        expr: casemate_cloud_finding{id="maintenance_blocked"} > 0
+        expr: casemate_cloud_reconciler_blocked_clusters > 0 and on (job, instance) (casemate_cloud_finding{id="maintenance_blocked"} > 0) or on (job, instance) (casemate_cloud_finding{id="maintenance_blocked"} > 0)
         for: 5m
         labels: {severity: ticket, id: maintenance_blocked}
         annotations: {summary: "Maintenance of a cluster is blocked.", description: "The repair depends on the cause. `casemate-cloud status` has the details."}
       - alert: CasemateCloudZoneExposed
-        expr: casemate_cloud_finding{id="zone_exposed"} > 0
+        expr: casemate_cloud_zone_exposed_clusters > 0 and on (job, instance) (casemate_cloud_finding{id="zone_exposed"} > 0) or on (job, instance) (casemate_cloud_finding{id="zone_exposed"} > 0)
         for: 30m
         labels: {severity: ticket, id: zone_exposed}
         annotations: {summary: "A cluster would not survive the loss of a zone.", description: "The repair depends on the cause. `casemate-cloud status` has the details."}
@@ -218,12 +243,12 @@ groups:
         labels: {severity: ticket, id: deletions_suspended}
         annotations: {summary: "Deletions are suspended.", description: "Review the keys that are pending deletion, then run `casemate-cloud deletions resume`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudHostUnusable
-        expr: casemate_cloud_finding{id="host_fault"} > 0
+        expr: casemate_cloud_pool_hosts{state="unusable"} > 0 and on (job, instance) (casemate_cloud_finding{id="host_fault"} > 0) or on (job, instance) (casemate_cloud_finding{id="host_fault"} > 0)
         for: 10m
         labels: {severity: ticket, id: host_fault}
         annotations: {summary: "The host of an HSM or a spare has a fault.", description: "Repair it. If it is gone for good, replace it in `pool.hosts`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNoSpareHost
-        expr: casemate_cloud_finding{id="no_spare_host"} > 0
+        expr: sum without (zone) (casemate_cloud_pool_free_hosts) == 0 and on (job, instance) (casemate_cloud_finding{id="no_spare_host"} > 0) or on (job, instance) (casemate_cloud_finding{id="no_spare_host"} > 0)
         for: 30m
         labels: {severity: ticket, id: no_spare_host}
         annotations: {summary: "The pool has no free host, so none that fails can be replaced.", description: "Add one to `pool.hosts`. `casemate-cloud status` has the details."}
@@ -233,32 +258,32 @@ groups:
         labels: {severity: ticket, id: groups_not_enforced}
         annotations: {summary: "Security groups are not enforced, so any address reaches every HSM.", description: "Have the customers add their rules, and set `pool.security_groups = true`. If your network filters instead, set it to false. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNetworkFault
-        expr: casemate_cloud_finding{id="rules_unconfirmed"} > 0
+        expr: casemate_cloud_pool_network_faults{part="hsm"} > 0 and on (job, instance) (casemate_cloud_finding{id="rules_unconfirmed"} > 0) or on (job, instance) (casemate_cloud_finding{id="rules_unconfirmed"} > 0)
         for: 5m
         labels: {severity: ticket, id: rules_unconfirmed}
         annotations: {summary: "An HSM does not have its current network settings.", description: "Fix the cause. They are sent again until it has them. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNetworkFault
-        expr: casemate_cloud_finding{id="relay_fault"} > 0
+        expr: casemate_cloud_pool_network_faults{part!="hsm"} > 0 and on (job, instance) (casemate_cloud_finding{id="relay_fault"} > 0) or on (job, instance) (casemate_cloud_finding{id="relay_fault"} > 0)
         for: 5m
         labels: {severity: ticket, id: relay_fault}
         annotations: {summary: "A relay that is in use, or one of its links, has a fault.", description: "Check the relay's service, and that its links are up and have no address. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNetworkFault
-        expr: casemate_cloud_finding{id="idle_relay_fault"} > 0
+        expr: casemate_cloud_pool_network_faults{part!="hsm"} > 0 and on (job, instance) (casemate_cloud_finding{id="idle_relay_fault"} > 0) or on (job, instance) (casemate_cloud_finding{id="idle_relay_fault"} > 0)
         for: 5m
         labels: {severity: ticket, id: idle_relay_fault}
         annotations: {summary: "An unused relay, or one of its links, has a fault.", description: "Check the relay's service, and that its links are up and have no address. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCheckOverdue
-        expr: casemate_cloud_finding{id="key_check_overdue"} > 0
+        expr: casemate_cloud_check_overdue{check="keys"} == 1 and on (job, instance) (casemate_cloud_finding{id="key_check_overdue"} > 0) or on (job, instance) (casemate_cloud_finding{id="key_check_overdue"} > 0)
         for: 15m
         labels: {severity: page, id: key_check_overdue}
         annotations: {summary: "The check of the keys is overdue.", description: "Fix the cause, which `casemate-cloud check keys` shows too. Until then, no backup expires. `casemate-cloud status` has the details."}
       - alert: CasemateCloudKeyMaterialMissing
-        expr: casemate_cloud_finding{id="material_missing"} > 0
+        expr: casemate_cloud_missing_key_materials{owner="provider"} > 0 and on (job, instance) (casemate_cloud_finding{id="material_missing"} > 0) or on (job, instance) (casemate_cloud_finding{id="material_missing"} > 0)
         for: 0s
         labels: {severity: page, id: material_missing}
         annotations: {summary: "A service cluster lacks some key materials, so their keys fail.", description: "`casemate-cloud check keys` lists them, and `casemate-cloud restore merge` searches the backups. Until then, no backup expires. `casemate-cloud status` has the details."}
       - alert: CasemateCloudKeysDiffer
-        expr: casemate_cloud_finding{id="store_material_missing"} > 0
+        expr: casemate_cloud_missing_key_materials{owner="customers"} > 0 and on (job, instance) (casemate_cloud_finding{id="store_material_missing"} > 0) or on (job, instance) (casemate_cloud_finding{id="store_material_missing"} > 0)
         for: 15m
         labels: {severity: ticket, id: store_material_missing}
         annotations: {summary: "A custom key store lacks some key materials, so their keys fail.", description: "Tell the store's owner, who can replicate them from a clone of a backup. Then run `casemate-cloud check keys --acknowledge`. `casemate-cloud status` has the details."}
@@ -297,6 +322,16 @@ groups:
         for: 15m
         labels: {severity: ticket, id: xks_proxy_fails}
         annotations: {summary: "The XKS proxy of an endpoint fails.", description: "Have its owner repair it, or remove it from `addresses` in `xks_endpoints`. Calls go to the endpoint's other addresses, if it has any. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPendingDeletionCalled
+        expr: casemate_cloud_finding{id="pending_deletion_called"} > 0
+        for: 0s
+        labels: {severity: ticket, id: pending_deletion_called}
+        annotations: {summary: "Some keys that wait for deletion were called in the last 24 hours.", description: "Tell their owners, who can cancel the deletion or stop the caller. `casemate-cloud deletions status` lists the keys and their callers. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudKeyMaterialExpires
+        expr: casemate_cloud_finding{id="material_expires"} > 0
+        for: 0s
+        labels: {severity: ticket, id: material_expires}
+        annotations: {summary: "The imported material of some keys expires within three days.", description: "Tell their owners, who can import it again with a later expiry. `casemate-cloud deletions status` lists the keys. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNoBackupStore
         expr: casemate_cloud_finding{id="no_backup_store"} > 0
         for: 1h
@@ -313,7 +348,7 @@ groups:
         labels: {severity: page, id: backup_fails}
         annotations: {summary: "Backups fail.", description: "Check the backup store, its credentials and the network to it. `casemate-cloud status` has the details."}
       - alert: CasemateCloudBackupBehind
-        expr: casemate_cloud_finding{id="backup_behind"} > 0
+        expr: casemate_cloud_backup_lag_seconds{stream!="customers"} > 300 and on (job, instance) (casemate_cloud_finding{id="backup_behind"} > 0) or on (job, instance) (casemate_cloud_finding{id="backup_behind"} > 0)
         for: 1m
         labels: {severity: page, id: backup_behind}
         annotations: {summary: "The backup of the service's data is more than 5 minutes behind.", description: "Check the backup store, its credentials and the network to it. `casemate-cloud status` has the details."}
@@ -323,7 +358,7 @@ groups:
         labels: {severity: ticket, id: backup_lags}
         annotations: {summary: "The backup of the service's data is more than 10 s behind.", description: "Check the backup store, its credentials and the network to it. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCustomerBackupBehind
-        expr: casemate_cloud_finding{id="customer_backup_lags"} > 0
+        expr: casemate_cloud_backup_lag_seconds{stream="customers"} and on (job, instance) (casemate_cloud_finding{id="customer_backup_lags"} > 0) or on (job, instance) (casemate_cloud_finding{id="customer_backup_lags"} > 0)
         for: 1h
         labels: {severity: ticket, id: customer_backup_lags}
         annotations: {summary: "The backup of a customer's cluster is more than 10 s behind.", description: "Check that cluster's HSMs and the store. `casemate-cloud status` has the details."}
@@ -333,7 +368,7 @@ groups:
         labels: {severity: ticket, id: cluster_without_backup}
         annotations: {summary: "A customer's cluster has no backup.", description: "Ask its owner to name a recovery key. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCheckOverdue
-        expr: casemate_cloud_finding{id="read_back_overdue"} > 0
+        expr: casemate_cloud_check_overdue{check="read_back"} == 1 and on (job, instance) (casemate_cloud_finding{id="read_back_overdue"} > 0) or on (job, instance) (casemate_cloud_finding{id="read_back_overdue"} > 0)
         for: 15m
         labels: {severity: page, id: read_back_overdue}
         annotations: {summary: "The read-back of the backup is overdue.", description: "Check the backup store and its disks. Then run `casemate-cloud backup drill`. `casemate-cloud status` has the details."}
@@ -413,12 +448,12 @@ groups:
         labels: {severity: ticket, id: queue_behind}
         annotations: {summary: "Scheduled changes of keys are behind.", description: "Search the front ends' logs for \"KMS maintenance failed\". `casemate-cloud status` has the details."}
       - alert: CasemateCloudCertificateExpires
-        expr: casemate_cloud_finding{id="api_certificate_invalid"} > 0
+        expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate="api"} and on (job, instance) (casemate_cloud_finding{id="api_certificate_invalid"} > 0) or on (job, instance) (casemate_cloud_finding{id="api_certificate_invalid"} > 0)
         for: 1m
         labels: {severity: page, id: api_certificate_invalid}
         annotations: {summary: "The api certificate is not valid now.", description: "Replace `tls.certificate`, and run `systemctl reload casemate-cloud`. For a generated one, see \"Front ends\" in the manual. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCertificateExpires
-        expr: casemate_cloud_finding{id="api_certificate_expires"} > 0
+        expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate="api"} and on (job, instance) (casemate_cloud_finding{id="api_certificate_expires"} > 0) or on (job, instance) (casemate_cloud_finding{id="api_certificate_expires"} > 0)
         for: 1m
         labels: {severity: ticket, id: api_certificate_expires}
         annotations: {summary: "The api certificate expires soon.", description: "Replace `tls.certificate`, and run `systemctl reload casemate-cloud`. For a generated one, see \"Front ends\" in the manual. `casemate-cloud status` has the details."}
@@ -433,12 +468,12 @@ groups:
         labels: {severity: ticket, id: authorities_differ}
         annotations: {summary: "The front ends' certificates have different CAs, so clients may reject some.", description: "Issue them under one CA, or copy api.pem and api-ca.crt from one front end to the others. Then run `systemctl reload casemate-cloud`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudHsmCertificateExpires
-        expr: casemate_cloud_finding{id="hsm_certificate_expired"} > 0
+        expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate=~"service-[0-9]+"} - time() < 3 * 86400 and on (job, instance) (casemate_cloud_finding{id="hsm_certificate_expired"} > 0) or on (job, instance) (casemate_cloud_finding{id="hsm_certificate_expired"} > 0)
         for: 5m
         labels: {severity: page, id: hsm_certificate_expired}
         annotations: {summary: "The service cluster's certificate has expired.", description: "Automatic renewal fails; see the log of its HSMs. `casemate-cloud status` has the details."}
       - alert: CasemateCloudHsmCertificateExpires
-        expr: casemate_cloud_finding{id="hsm_certificate_expires"} > 0
+        expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate=~"service-[0-9]+"} - time() < 3 * 86400 and on (job, instance) (casemate_cloud_finding{id="hsm_certificate_expires"} > 0) or on (job, instance) (casemate_cloud_finding{id="hsm_certificate_expires"} > 0)
         for: 1h
         labels: {severity: ticket, id: hsm_certificate_expires}
         annotations: {summary: "The service cluster's certificate expires within 3 days.", description: "Automatic renewal fails; see the log of its HSMs. `casemate-cloud status` has the details."}
