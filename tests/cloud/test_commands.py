@@ -167,7 +167,7 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
 
         kill_everything(installed)
         shutil.rmtree(state)
-        assert "`casemate-cloud restore all`" in as_root("casemate-cloud status").stderr
+        assert re.search(r"Run: (sudo )?casemate-cloud restore all$", as_root("casemate-cloud status").stdout, re.MULTILINE)
         # An operator who creates the directory by hand may leave its group as it is.
         state.mkdir(exist_ok=True)
         os.chown(state, SERVICE_USER, 0)

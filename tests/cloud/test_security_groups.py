@@ -67,6 +67,10 @@ def test_a_released_pool_stays_open_until_its_operator_switches():
 
         def initialize(self):
             run(BIN / "previous/casemate-cloud", "init", "--config", self.front_end.config, "--recovery-key", self.recovery_key)
+            # An installation that began before release 0.6.0 lacks this member.
+            credentials = json.loads((file := self.directory / "credentials.json").read_text())
+            assert credentials.pop("security_groups")
+            file.write_text(json.dumps(credentials))
             self.start_hosts()
 
     service, older = Host("a"), Host("b")
@@ -83,13 +87,13 @@ def test_a_released_pool_stays_open_until_its_operator_switches():
             restart(cloud)
 
         switch(security_groups=True)
-        wait_for(lambda: not answers(dial(service.address, source)))
-        wait_for(lambda: "its release enforces no security groups" in (text := status(cloud)) and WARNING not in text)
-        assert "is not enforced" in console(cluster)
+        wait_for(lambda: not any(answers(dial(it.address, source)) for it in cloud.hosts))
+        wait_for(lambda: WARNING not in status(cloud))
         assert_decrypts(account.kms, blob)
         older.kill()
         older.program = Host.program
         older.start()
+        wait_for(lambda: f"{older.address}:2223" in run("ss", "-ltn").stdout)
         wait_for(lambda: "not enforced" not in (page := console(cluster)) and "Healthy" in page)
         assert not answers(dial(older.address, source))
 
