@@ -116,7 +116,9 @@ def test_the_alerts_fire_in_real_faults_and_end_with_them(tmp_path):
 
         calm()
         exported = {series["__name__"] for series in prometheus.query('{job="casemate-cloud"}')}
-        assert set(re.findall(r"casemate_cloud_\w+", RULES.read_text())) <= exported
+        # test_pool.py and test_relays.py read those that only the pool driver exports.
+        missing = set(re.findall(r"casemate_cloud_\w+", RULES.read_text())) - exported
+        assert missing == {"casemate_cloud_pool_hosts", "casemate_cloud_pool_free_hosts", "casemate_cloud_pool_network_faults"}
         for panel in json.loads(DASHBOARD.read_text())["panels"]:
             for target in panel["targets"]:
                 wait_for(lambda target=target: prometheus.query(target["expr"]), lambda target=target: target)
