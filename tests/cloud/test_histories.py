@@ -16,7 +16,7 @@ from processes import BIN, wait_for
 from remedies import finding, paste, wait_for_finding, wait_for_lines
 from signers import error_of
 from snapshots import Snapshot, empty, start_later
-from tenant import Account
+from tenant import Account, policy
 
 pytestmark = pytest.mark.slow
 LOST = "The database has lost writes."
@@ -212,6 +212,44 @@ def test_conflicts_show_both_values_and_stay_until_they_are_decided(cloud):
     assert account.id in wait_for_finding(cloud, "conflict")["cause"]
     cloud.command("restore", "resolve", "--all", "--keep")
     wait_for(lambda: not finding(cloud, "conflict"))
+
+
+def test_changes_under_permissions_that_the_merge_takes_back_are_conflicts(cloud):
+    account, suspended = cloud.create_account(), cloud.create_account()
+    kms, iam, deny = account.kms, account.iam, policy(EVERYTHING | {"Effect": "Deny"})
+    users = {name: account.create_user(name, EVERYTHING) for name in ("denied", "member", "assumer", "idle", "trusted")}
+    managed = iam.create_policy(PolicyName="managed", PolicyDocument=policy(EVERYTHING))["Policy"]["Arn"]
+    iam.create_group(GroupName="team")
+    iam.attach_group_policy(GroupName="team", PolicyArn=managed)
+    iam.add_user_to_group(GroupName="team", UserName="member")
+    root = {"Principal": {"AWS": account.id}}
+    role = iam.create_role(RoleName="admin", AssumeRolePolicyDocument=policy(root | {"Action": "sts:AssumeRole"}))["Role"]["Arn"]
+    grantee, narrowed, granted = account.create_user("grantee"), create(kms), create(kms)
+    terms = {"GranteePrincipal": grantee.identity[0], "Operations": ["Decrypt"]}
+    parent = kms.create_grant(KeyId=granted, **terms | {"Operations": ["CreateGrant", "Decrypt"]})["GrantId"]
+    dump = shipped_dump(cloud)
+    for name in ("denied", "assumer", "idle"):
+        iam.put_user_policy(UserName=name, PolicyName="deny", PolicyDocument=deny)
+    iam.create_policy_version(PolicyArn=managed, PolicyDocument=deny, SetAsDefault=True)
+    kms.put_key_policy(KeyId=narrowed, Policy=policy(root | {"Action": "kms:PutKeyPolicy", "Resource": "*"}))
+    kms.revoke_grant(KeyId=granted, GrantId=parent)
+    cloud.command("account", "suspend", "--account-id", suspended.id)
+    roll_back(cloud, dump)
+    for name, caller in (("first", users["denied"]), ("second", users["member"]), ("third", suspended)):
+        caller.create_user(name)
+    users["assumer"].sts.assume_role(RoleArn=role, RoleSessionName="lasting")
+    users["idle"].iam.list_users()
+    users["trusted"].kms.create_grant(KeyId=narrowed, **terms)
+    grantee.kms.create_grant(KeyId=granted, **terms)
+
+    merge(cloud, code=1)
+    expected = {"denied": "first", "managed": "second", suspended.id: "third", "assumer": "lasting"}
+    expected |= dict.fromkeys((narrowed.split("/")[1], parent), "CreateGrant")
+    found = conflicts(cloud)
+    assert set(found) == set(expected) and all(expected[name] in it["reason"] for name, it in found.items())
+    assert [name for name, it in users.items() if not error_of(it.iam.list_users)] == ["trusted"]
+    cloud.command("restore", "resolve", "--all", "--keep")
+    assert not conflicts(cloud) and error_of(users["denied"].iam.list_users)
 
 
 def test_without_a_base_every_difference_is_a_conflict_and_keys_return(cloud):

@@ -70,7 +70,8 @@ def test_every_generated_operation_can_succeed(cloud):
 
 def assert_both_histories_hold(states, conflicts):
     """Outside a conflict, the result has what either history added, and nothing that either removed."""
-    reasons = {it["record"]: it["reason"] for it in conflicts}
+    # A conflict that only asks for a review must not change the result.
+    reasons = {it["record"]: it["reason"] for it in conflicts if not it["reason"].startswith("the merge changes what it permits")}
     touched = " ".join(it for it in states[0] | states[2] if states[0].get(it) != states[2].get(it))
     for identity in set().union(*states):
         base, lost, current, merged = ({fact for fact in it.get(identity, ()) if fact[0] not in DERIVED} for it in states)

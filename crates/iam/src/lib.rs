@@ -39,7 +39,7 @@ pub use caller::{Basis, Caller, CallerKind, Session};
 pub use events::{Activity, CallLog};
 pub use federation::{Federation, OpenTrust, WebIdentity};
 pub use gateway::{Gateway, Reply, Service, ServiceInfo};
-pub use merge::merge_rules;
+pub use merge::{InterimCalls, merge_rules};
 pub use operation::{Effect, Operation};
 pub use rate::{AccountLimiter, RateLimiter};
 pub use records::{Account, AccountState};

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const SCHEMA: Schema =
     Schema { component: "iam-oidc", migrations: &[Migration::Tables(&[Provider::TABLE])] };
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Provider {
     pub(crate) account: String,
     /// The URL without `https://`, as in the ARN and in condition keys.

@@ -1,43 +1,16 @@
 //! Which lost access keys may return, and what follows from those that a merge revokes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use casemate_database::{Draft, Effect, Merged, Record as _, Result, Shape};
-use serde_json::Value;
 
+use super::InterimCalls;
 use crate::events::KeyOwner;
 use crate::records::{AccessKey, Entity, SESSIONS};
 use crate::revocation::Cutoff;
 
 /// A key's secret never changes, although its ciphertext does.
 const ACCESS_KEY: Shape = Shape { derived: &["secret", "deactivations"], ..Shape::TAGGED };
-const CALLS_SHOWN: usize = 20;
-const CALL_CHARACTERS_SHOWN: usize = 300;
-
-/// The first changes that each credential has made since the histories diverged.
-#[derive(Default)]
-pub(super) struct Calls(BTreeMap<String, BTreeSet<String>>);
-
-impl Calls {
-    pub(super) fn add(&mut self, event: &str) {
-        let event: Value = serde_json::from_str(event).unwrap_or_default();
-        let Some(id) = event["userIdentity"]["accessKeyId"].as_str() else { return };
-        let calls = self.0.entry(id.into()).or_default();
-        let [time, name] =
-            ["eventTime", "eventName"].map(|it| event[it].as_str().unwrap_or_default());
-        // An event has each parameter as it was sent too, with a capital letter.
-        let parameters =
-            event["requestParameters"].as_object().cloned().unwrap_or_default().into_iter();
-        let parameters =
-            Value::from_iter(parameters.filter(|it| it.0.starts_with(char::is_lowercase)));
-        calls.insert(
-            format!("{time} {name} {parameters}").chars().take(CALL_CHARACTERS_SHOWN).collect(),
-        );
-        if calls.len() > CALLS_SHOWN {
-            calls.pop_last();
-        }
-    }
-}
 
 /// Whether the operator has revoked such credentials while this one was lost.
 fn is_cut_off(draft: &mut Draft<'_>, key: &AccessKey) -> Result<bool> {
@@ -89,22 +62,21 @@ fn check_returning(
 fn check_revoked(
     draft: &mut Draft<'_>,
     merged: &mut Merged<AccessKey>,
-    calls: &Calls,
+    calls: &InterimCalls,
     sessions: &[AccessKey],
 ) {
     let Some(key) = merged.current.as_ref().filter(|_| !draft.is_decided()) else { return };
-    let mut made = calls.0.get(&key.id).cloned().unwrap_or_default();
+    let mut revoked = vec![key.id.clone()];
     for session in sessions {
         let source = session.session.as_ref().and_then(|it| it.source.as_ref());
         if source.is_some_and(|it| it.access_key_id == key.id)
             && draft.is_new::<AccessKey>(&session.id)
         {
             draft.delete::<AccessKey>(&session.id);
-            made.extend(calls.0.get(&session.id).cloned().unwrap_or_default());
+            revoked.push(session.id.clone());
         }
     }
-    if !made.is_empty() {
-        let made = Vec::from_iter(made.into_iter().take(CALLS_SHOWN)).join(", ");
+    if let Some(made) = calls.describe(&revoked) {
         merged.flag(format!("it is revoked again, but the changes that it made in the meantime stay, beginning with {made}"));
     }
 }
@@ -121,7 +93,7 @@ fn is_revoked(key: &Merged<AccessKey>) -> bool {
 pub(super) fn plan(
     draft: &mut Draft<'_>,
     merged_entities: &BTreeMap<String, bool>,
-    calls: &Calls,
+    calls: &InterimCalls,
 ) -> Result<()> {
     let mut keys = draft.merge::<AccessKey>(&ACCESS_KEY)?;
     // The holder of a lost session asks for another.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use casemate_database::{Draft, Merged, Record, Result, Shape};
 
+use super::InterimCalls;
 use crate::instance_profiles::InstanceProfile;
 use crate::records::{AccessKey, Entity};
 
@@ -87,6 +88,23 @@ fn drop_broken_references(merged: &mut [Merged<Entity>], others: &[Entity]) {
     }
 }
 
+/// Everything in an entity that a decision about access can depend on.
+fn permissions(entity: &Entity) -> impl PartialEq + use<> {
+    let Entity { tags, inline, attached, boundary, groups, trust_policy, mut versions, .. } =
+        entity.clone();
+    let document = versions.by_id.remove(&versions.default).map(|it| it.document);
+    (entity.arn(), tags, inline, attached, boundary, groups, trust_policy, document)
+}
+
+/// The unique ids of an entity and of those that refer to it, directly or through a group.
+fn dependents(entity: &Entity, all: &[Entity]) -> Vec<String> {
+    let handles = handles(entity);
+    let direct = all.iter().filter(|it| references(it).any(|it| handles.contains(it)));
+    let direct = BTreeSet::from_iter(direct.chain([entity]).map(|it| it.unique_id.clone()));
+    let members = all.iter().filter(|it| !it.groups.is_disjoint(&direct));
+    members.map(|it| &it.unique_id).chain(&direct).cloned().collect()
+}
+
 fn plan_profiles(draft: &mut Draft<'_>) -> Result<()> {
     let mut profiles = draft.merge::<InstanceProfile>(&PROFILE)?;
     let others = untouched(draft, &profiles)?;
@@ -97,7 +115,7 @@ fn plan_profiles(draft: &mut Draft<'_>) -> Result<()> {
 }
 
 /// Returns, by unique id, whether the database has changed a merged entity or it is in conflict.
-pub(super) fn plan(draft: &mut Draft<'_>) -> Result<BTreeMap<String, bool>> {
+pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<BTreeMap<String, bool>> {
     let mut merged = draft.merge::<Entity>(&ENTITY)?;
     let others = untouched(draft, &merged)?;
     for entity in &mut merged {
@@ -122,10 +140,12 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<BTreeMap<String, bool>> {
     }
     drop_broken_references(&mut merged, &others);
     let mut changed = BTreeMap::new();
-    for entity in &merged {
-        draft.accept(entity)?;
+    let before = Vec::from_iter(merged.iter().filter_map(|it| it.current.clone()).chain(others));
+    for entity in &mut merged {
         let id = entity.result.as_ref().or(entity.current.as_ref()).map(|it| it.unique_id.clone());
         changed.extend(id.map(|id| (id, entity.has_changed || entity.is_conflict())));
+        calls.review(draft, entity, permissions, |it| dependents(it, &before));
+        draft.accept(entity)?;
     }
     plan_profiles(draft).map(|()| changed)
 }

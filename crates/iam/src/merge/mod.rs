@@ -1,12 +1,15 @@
 //! How IAM's records merge. Those of one account belong together.
 
+mod calls;
 mod credentials;
 mod entities;
 
-use casemate_database::{Database, Draft, Merge, Record as _, Result, Rules, Shape};
+use std::sync::Arc;
+
+use casemate_database::{Draft, Record as _, Result, Rules, Shape};
 use serde_json::Value;
 
-use self::credentials::Calls;
+pub use self::calls::InterimCalls;
 use crate::events::DELETED_KEYS;
 use crate::federation::Provider;
 use crate::instance_profiles::InstanceProfile;
@@ -18,7 +21,7 @@ const ACCOUNT: Shape = Shape { derived: &["created", "suspensions", "resumed"], 
 const PROVIDER: Shape =
     Shape { sets: &["tags", "client_ids"], derived: &["created"], ..Shape::TAGGED };
 
-fn plan_account(draft: &mut Draft<'_>) -> Result<()> {
+fn plan_account(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
     use AccountState::{Closed, Deleted, Deleting, Suspended};
     for mut account in draft.merge::<Account>(&ACCOUNT)? {
         if let (Some(lost), Some(current)) = (account.lost.clone(), account.current.clone()) {
@@ -42,34 +45,35 @@ fn plan_account(draft: &mut Draft<'_>) -> Result<()> {
             continue;
         }
         draft.account = account.lost.iter().map(|it| it.id.as_str()).collect();
+        calls.review(draft, &mut account, Account::is_active, |it| vec![it.id.clone()]);
         draft.accept(&account)?;
     }
     Ok(())
 }
 
-fn plan(draft: &mut Draft<'_>, calls: &Calls) -> Result<()> {
-    plan_account(draft)?;
-    let changed = entities::plan(draft)?;
+fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
+    plan_account(draft, calls)?;
+    let changed = entities::plan(draft, calls)?;
     credentials::plan(draft, &changed, calls)?;
-    draft.merge::<Provider>(&PROVIDER)?.iter().try_for_each(|it| draft.accept(it))
+    for mut provider in draft.merge::<Provider>(&PROVIDER)? {
+        calls.review(draft, &mut provider, |it| it.client_ids.clone(), |it| vec![it.arn()]);
+        draft.accept(&provider)?;
+    }
+    Ok(())
 }
 
 fn account_of(table: &str, record: &Value) -> Value {
     record[if table == Account::TABLE { "id" } else { "account" }].clone()
 }
 
-/// The rules for accounts, identities and credentials. It reads the events since the histories
-/// diverged, to find what was done with credentials that the merge revokes.
-pub async fn merge_rules(database: &Database, merge: &Merge) -> Result<Vec<Rules>> {
+/// The rules for accounts, identities and credentials.
+#[must_use]
+pub fn merge_rules(calls: Arc<InterimCalls>) -> Vec<Rules> {
     const TABLES: &[&str] =
         &[Account::TABLE, Entity::TABLE, AccessKey::TABLE, Provider::TABLE, InstanceProfile::TABLE];
-    let mut calls = Calls::default();
-    for Account { id, .. } in database.all().await? {
-        casemate_events::visit_own_changes(database, merge, &id, &mut |it| calls.add(it)).await?;
-    }
-    Ok(vec![
+    vec![
         Rules::new(TABLES, account_of, move |draft| plan(draft, &calls)),
         Rules::quiet(&[Cutoff::TABLE, DELETED_KEYS, LastUse::TABLE]),
         Rules::skipped(&["iam_session_expiries"]),
-    ])
+    ]
 }

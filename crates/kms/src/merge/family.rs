@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use casemate_aws_wire::Arn;
 use casemate_database::{Draft, Merged, Record as _, Result, Shape};
+use casemate_iam::InterimCalls;
 
 use super::materials::{self, object_ids};
 use crate::model::deadline::Deadline;
@@ -65,7 +66,7 @@ fn save(draft: &mut Draft<'_>, mut key: Key) -> Result<()> {
     draft.put(&key)
 }
 
-fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>) -> Result<()> {
+fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) -> Result<()> {
     postpone_deletion(key, draft.end_time());
     if !draft.is_decided() {
         materials::combine(key);
@@ -77,6 +78,7 @@ fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>) -> Result<()> {
     if let (Some(result), Some(other)) = (&mut key.result, &key.alternative) {
         result.enabled &= other.enabled;
     }
+    calls.review(draft, key, |it| (it.policy.clone(), it.tags.clone()), |it| vec![it.arn()]);
     draft.accept(key)?;
     let kept = object_ids(&key.result);
     // The database may have the disposal that precedes a creation, without its cancellation.
@@ -169,6 +171,7 @@ fn plan_grant(
     draft: &mut Draft<'_>,
     mut merged: Merged<Grant>,
     keys: &[Merged<Key>],
+    calls: &InterimCalls,
 ) -> Result<()> {
     let Some(grant) = merged.lost.clone().or_else(|| merged.current.clone()) else { return Ok(()) };
     draft.account = Arn::parse(&grant.key_arn).map_or("", |it| it.account).into();
@@ -182,6 +185,10 @@ fn plan_grant(
             merged.hold("its key may have changed since, so it has not returned");
         }
     }
+    // No other operation of a grant creates anything.
+    if grant.terms.operations.iter().any(|it| it == "CreateGrant") {
+        calls.review(draft, &mut merged, |_| (), |it| vec![it.key_arn.clone()]);
+    }
     let is_retirable = grant.terms.retiring_principal.is_some()
         || grant.terms.retiring_service_principal.is_some();
     match merged.result.clone().filter(|_| is_retirable) {
@@ -191,10 +198,13 @@ fn plan_grant(
     draft.accept(&merged)
 }
 
-pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
+pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
     let mut keys = draft.merge::<Key>(&KEY)?;
-    keys.iter_mut().try_for_each(|it| plan_key(draft, it))?;
+    keys.iter_mut().try_for_each(|it| plan_key(draft, it, calls))?;
     unite_regions(draft, &keys)?;
     draft.merge(&ALIAS)?.into_iter().try_for_each(|it| plan_alias(draft, it))?;
-    draft.merge(&Shape::TAGGED)?.into_iter().try_for_each(|it| plan_grant(draft, it, &keys))
+    draft
+        .merge(&Shape::TAGGED)?
+        .into_iter()
+        .try_for_each(|it| plan_grant(draft, it, &keys, calls))
 }

@@ -5,8 +5,10 @@ mod materials;
 mod stores;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use casemate_database::{Database, Draft, Merge, Record as _, Result, Rules, Secrets, Shape};
+use casemate_iam::InterimCalls;
 use serde_json::Value;
 
 pub use self::materials::LostMaterial;
@@ -42,7 +44,11 @@ pub async fn migrate(database: &Database) -> Result<()> {
 }
 
 /// The rules for keys, grants and key stores. Without `secrets`, it compares ciphertexts.
-pub async fn merge_rules(merge: &mut Merge, secrets: Option<&Secrets>) -> Result<Vec<Rules>> {
+pub async fn merge_rules(
+    merge: &mut Merge,
+    secrets: Option<&Secrets>,
+    calls: Arc<InterimCalls>,
+) -> Result<Vec<Rules>> {
     if let Some(secrets) = secrets {
         merge.compare_as_plaintext::<Store>(secrets, "/password").await?;
         merge.compare_as_plaintext::<Store>(secrets, "/next_password").await?;
@@ -57,7 +63,9 @@ pub async fn merge_rules(merge: &mut Merge, secrets: Option<&Secrets>) -> Result
             stores::plan,
         ),
         Rules::appended(&[OuterKey::TABLE]),
-        Rules::new(&[Key::TABLE, Alias::TABLE, Grant::TABLE], key_id, family::plan),
+        Rules::new(&[Key::TABLE, Alias::TABLE, Grant::TABLE], key_id, move |it| {
+            family::plan(it, &calls)
+        }),
         Rules::new(
             &[Disposal::TABLE],
             |_, it| it["id"].clone(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use casemate_backup::{Archive, LostHistories, METADATA};
 use casemate_control_plane::copies::{CopySource, format_time};
@@ -11,7 +12,7 @@ use casemate_database::{
     Secrets,
 };
 use casemate_events::PendingEvent;
-use casemate_iam::Activity;
+use casemate_iam::{Activity, InterimCalls};
 use casemate_kms::LostMaterial;
 use casemate_recovery::Fact;
 use casemate_recovery::histories::Verdict;
@@ -27,9 +28,10 @@ use crate::recovery::scratch::Scratch;
 pub(super) fn rules(backend: &Backend, merge: &mut Merge, can_decrypt: bool) -> Result<Vec<Rules>> {
     let Backend { database, installation, runtime, .. } = backend;
     let secrets = can_decrypt.then(|| Secrets::new(installation.clone()));
-    let mut rules = runtime.block_on(casemate_iam::merge_rules(database, merge))?;
+    let calls = Arc::new(runtime.block_on(InterimCalls::read(database, merge))?);
+    let mut rules = casemate_iam::merge_rules(calls.clone());
     rules.extend(installation.merge_rules());
-    rules.extend(runtime.block_on(casemate_kms::merge_rules(merge, secrets.as_ref()))?);
+    rules.extend(runtime.block_on(casemate_kms::merge_rules(merge, secrets.as_ref(), calls))?);
     rules.extend(casemate_events::merge_rules());
     rules.extend([
         casemate_trail::merge_rules(),
