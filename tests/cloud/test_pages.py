@@ -16,7 +16,7 @@ CONDA = {"kms-cosign": "cosign=3.0.4", "kms-mariadb": "vault=2.0.1", "kms-s3": "
 CONDA["kms-vault"] = CONDA["kms-mariadb"]
 CONDA["aws-tools"] = CONDA["kms-from-vault"] = CONDA["kms-mariadb"]
 PIP = {"aws-tools": ["ansible==12.3.0", "c7n==0.9.53"]}
-SLOW = {*CONDA, "first-cloud", "production-cloud", "kms-python", "kms-kubernetes", "kms-external-key-stores", "backup", "leaks", "trail", "own-signers"}
+SLOW = {*CONDA, "first-cloud", "first-key", "production-cloud", "kms-python", "kms-kubernetes", "kms-external-key-stores", "backup", "leaks", "trail", "own-signers"}
 SLOW |= {"kms-import", "kms-exit", "kms-from-aws"}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.
 ISOLATED = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
