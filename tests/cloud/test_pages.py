@@ -17,7 +17,7 @@ CONDA["kms-vault"] = CONDA["kms-mariadb"]
 CONDA["aws-tools"] = CONDA["kms-from-vault"] = CONDA["kms-mariadb"]
 PIP = {"aws-tools": ["ansible==12.3.0", "c7n==0.9.53"]}
 SLOW = {*CONDA, "first-cloud", "first-key", "production-cloud", "kms-python", "kms-kubernetes", "kms-external-key-stores", "backup", "leaks", "trail", "own-signers"}
-SLOW |= {"kms-import", "kms-exit", "kms-from-aws"}
+SLOW |= {"kms-import", "kms-exit", "kms-from-aws", "key-rotation"}
 # Those programs use fixed ports and know public services, so they get a network with only loopback.
 ISOLATED = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
