@@ -12,6 +12,7 @@ import types
 import pytest
 from daemons import freeze, running
 from processes import BIN, ROOT, loopback_network, run, wait_for
+from test_pages import commands
 from visitor import visit
 
 # An old AWS CLI that went astray would call Amazon, so it gets a network without a route.
@@ -23,27 +24,59 @@ def dev(action, directory, *options, **more):
 
 
 def debians_cli():
-    """Unpacks Debian's AWS CLI without installing it, and returns its root."""
+    """Unpacks Debian's AWS CLI and boto3 without installing them, and returns their root."""
     root = ROOT / "target/debian-awscli"
-    if not (root / "usr/bin/aws").exists():
+    packages = ["awscli", "python3-boto3", "python3-cryptography"]
+    if not (root / "usr/lib/python3/dist-packages/boto3").exists():
         root.mkdir(parents=True, exist_ok=True)
-        plan = run("apt-get", "--simulate", "install", "--no-install-recommends", "awscli").stdout
-        run("apt-get", "download", *{"awscli", *re.findall(r"^Inst (\S+)", plan, re.MULTILINE)}, cwd=root)
+        plan = run("apt-get", "--simulate", "install", "--no-install-recommends", *packages).stdout
+        run("apt-get", "download", *{*packages, *re.findall(r"^Inst (\S+)", plan, re.MULTILINE)}, cwd=root)
         for package in root.glob("*.deb"):
             run("dpkg-deb", "--extract", package, root)
     return root
 
 
+def run_with_debians_clients(script, directory):
+    root = debians_cli()
+    env = {"PATH": f"{root}/usr/bin:{BIN}:/usr/bin:/usr/sbin", "PYTHONPATH": f"{root}/usr/lib/python3/dist-packages", "HOME": str(directory)}
+    env |= {"AWS_ACCESS_KEY_ID": "none", "AWS_SECRET_ACCESS_KEY": "none", "AWS_ENDPOINT_URL": "https://127.0.0.1:1", "AWS_PAGER": ""}
+    script = f"trap 'casemate-cloud dev wipe' EXIT\naws --version\n{script}"
+    printed = run(*WITHOUT_ROUTE, "timeout", 900, "bash", "-euo", "pipefail", "-c", script, cwd=directory, env=env, timeout=1000).stdout
+    assert "aws-cli/2.9." in printed
+    return printed
+
+
 @pytest.mark.slow
 def test_the_readmes_commands_reach_the_local_cloud_with_debians_aws_cli(tmp_path):
-    root = debians_cli()
     (block,) = [it for it in re.findall(r"```console\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL) if "make cloud" in it]
-    commands = "".join(re.findall(r"^\$ ((?:.*\\\n)*.*\n)", block, re.MULTILINE)).replace("make cloud", "casemate-cloud dev up")
-    script = f"trap 'casemate-cloud dev wipe' EXIT\naws --version\n{commands}sh -c 'aws sts get-caller-identity'"
-    env = {"PATH": f"{root}/usr/bin:{BIN}:/usr/bin:/usr/sbin", "PYTHONPATH": f"{root}/usr/lib/python3/dist-packages", "HOME": str(tmp_path)}
-    env |= {"AWS_ACCESS_KEY_ID": "none", "AWS_SECRET_ACCESS_KEY": "none", "AWS_ENDPOINT_URL": "https://127.0.0.1:1", "AWS_PAGER": ""}
-    printed = run(*WITHOUT_ROUTE, "bash", "-euo", "pipefail", "-c", script, cwd=tmp_path, env=env).stdout
-    assert "aws-cli/2.9." in printed and "\na secret\n" in printed and "123456789012:root" in printed
+    script = "".join(re.findall(r"^\$ ((?:.*\\\n)*.*\n)", block, re.MULTILINE)).replace("make cloud", "casemate-cloud dev up")
+    printed = run_with_debians_clients(f"{script}sh -c 'aws sts get-caller-identity'", tmp_path)
+    assert "\na secret\n" in printed and "123456789012:root" in printed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("page", "result"), [("first-key", "\na secret\n"), ("first-cloud", "Verified OK")], ids=["first-key", "first-cloud"])
+def test_a_tutorial_runs_with_debians_clients(tmp_path, page, result):
+    (tmp_path / "target").mkdir()
+    (tmp_path / "target/debug").symlink_to(BIN)
+    assert result in run_with_debians_clients(commands(page), tmp_path)
+
+
+@pytest.mark.slow
+def test_the_escrow_keeps_each_material_and_its_check_finds_a_wrong_file(tmp_path):
+    before, after = commands("kms-exit").split("for sample in")
+    mistakes = """
+        openssl rand -out other.bin 32
+        (set +e; escrow other.bin; test $? != 0)
+        KEY=$(aws kms create-key --origin EXTERNAL --query KeyMetadata.KeyId --output text)
+        get_parameters "$KEY" RSAES_OAEP_SHA_256
+        wrap other.bin
+        upload "$KEY" --expiration-model KEY_MATERIAL_DOES_NOT_EXPIRE
+        escrow material.bin
+    """
+    check, rehearsal = after.split("\n", 1)
+    printed = run_with_debians_clients(f"{before}{mistakes}(for sample in{check}) 2>&1 || true\n{rehearsal}", tmp_path)
+    assert printed.count(".sample\n") == 2 and printed.count("the material is wrong") == 1
 
 
 @pytest.mark.slow
