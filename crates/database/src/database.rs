@@ -38,7 +38,7 @@ impl Database {
     /// For reading the database of an earlier release, whose front ends would refuse a migrated one.
     pub fn open_unmigrated(url: &str) -> Result<Self> {
         let pool = Pool::new(url)?;
-        let queues = Queues::new(pool.size);
+        let queues = Queues::new(pool.dialect.engine, pool.size);
         let (health, authenticator) = (Health::default(), Authenticator::default());
         let shared = Shared { pool, queues, feed: Feed::new(), health, authenticator };
         Ok(Self { shared: Arc::new(shared) })

@@ -19,6 +19,9 @@ pub enum Error {
     /// No server can take the operation at present.
     #[error("database: {0}")]
     Unavailable(String),
+    /// A tenant's write was refused, because too many wait. Nothing was written.
+    #[error("database: too many writes are waiting")]
+    Overloaded,
     /// A stored document does not have the form of its record type.
     #[error("database: malformed record: {0}")]
     Record(#[from] serde_json::Error),
@@ -67,7 +70,7 @@ impl Error {
         const SQLITE_BUSY: &str = "5";
         // Insufficient resources, a statement timeout, a read-only server, a lock timeout.
         const STATES: [&str; 4] = ["53", "57014", "25006", "55P03"];
-        matches!(self, Self::Timeout(..) | Self::Unavailable(_))
+        matches!(self, Self::Timeout(..) | Self::Unavailable(_) | Self::Overloaded)
             || self.is_disconnection()
             || self.has_state(&STATES)
             || self.code().is_some_and(|code| code == SQLITE_BUSY)
@@ -124,6 +127,10 @@ impl From<Error> for casemate_aws_wire::Error {
 
 impl From<&Error> for casemate_aws_wire::Error {
     fn from(error: &Error) -> Self {
+        if matches!(error, Error::Overloaded) {
+            let message = "Rate exceeded: the service has too many writes waiting.".into();
+            return Self { message, ..Self::throttled() };
+        }
         let internal = Self::internal(error);
         let Error::Refused(refusal) = error else { return internal };
         let message = format!("The service refused its record {refusal}. Tell its operator.");

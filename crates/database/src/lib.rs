@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "every failure is an `Error` of the storage layer")]
 
+mod admission;
 mod authentication;
 mod blobs;
 mod cache;
@@ -32,6 +33,7 @@ mod transaction;
 mod transfer;
 mod views;
 
+pub use admission::Admission;
 pub use authentication::{RecordKeys, Refusal, Review, Trust};
 pub use cache::{Cache, Evict, Reservation};
 pub use database::Database;

@@ -1,24 +1,32 @@
 //! Write locks. Writers first queue in this process, so that they hold no connection while they
 //! wait, and then take advisory locks in PostgreSQL. SQLite has one writer at a time.
+//!
+//! Tenants' calls must first get one of a few lanes. The installation's own work needs none, so it
+//! waits only for the calls that have one, however many more are queued.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use casemate_crypto::digest::sha256;
-use tokio::sync::{Mutex as Queue, OwnedMutexGuard, RwLock, Semaphore};
+use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, RwLock, Semaphore};
 
+use crate::admission::Backlog;
 use crate::engine::{Boxed, Connection, Engine, Purpose};
 use crate::error::within;
 use crate::{Database, Result, lock};
 
 const LOCK_DEADLINE: Duration = Duration::from_secs(30);
+/// An admitted call is throttled after all if later ones of other accounts delay it this long.
+const CALL_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Whom a transaction excludes.
 #[derive(Clone, Copy)]
 pub(crate) enum Exclude<'a> {
     Everyone,
     Account(&'a str),
+    /// Like `Account`, for a tenant's call.
+    Call(&'a str),
     /// Other transactions that add revisions to the journal.
     Sealers,
     /// The transaction relies on row locks.
@@ -36,7 +44,7 @@ impl Exclude<'_> {
         const REVISION: &str = "SELECT latest FROM revision FOR UPDATE";
         match self {
             Self::Everyone => format!("{REVISION}; SELECT pg_advisory_xact_lock(2223, 0)"),
-            Self::Account(account) => {
+            Self::Account(account) | Self::Call(account) => {
                 format!("{}; SELECT pg_advisory_xact_lock_shared(2223, 0)", advisory_lock(account))
             }
             Self::Sealers => REVISION.into(),
@@ -48,47 +56,107 @@ impl Exclude<'_> {
 /// A place at the head of this process's queues, given up when dropped.
 pub(crate) type Turn = Box<dyn Send + Sync>;
 
-pub(crate) struct Queues {
-    everyone: Arc<RwLock<()>>,
-    accounts: Mutex<HashMap<String, Weak<Queue<()>>>>,
-    /// Leaves a third of the connections to reads, which a writer may itself be waiting for.
-    writers: Arc<Semaphore>,
-}
+/// A queue for each name.
+#[derive(Default)]
+struct NamedQueues(Mutex<HashMap<String, Weak<Queue<()>>>>);
 
-impl Queues {
-    pub(crate) fn new(pool_size: usize) -> Self {
-        let writers = Arc::new(Semaphore::new(pool_size * 2 / 3));
-        Self { everyone: Arc::default(), accounts: Mutex::default(), writers }
-    }
-
-    async fn account(&self, account: &str) -> OwnedMutexGuard<()> {
+impl NamedQueues {
+    async fn wait(&self, name: &str) -> OwnedMutexGuard<()> {
         let queue = {
-            let mut accounts = lock(&self.accounts);
-            accounts.get(account).and_then(Weak::upgrade).unwrap_or_else(|| {
-                accounts.retain(|_, queue| queue.strong_count() > 0);
+            let mut queues = lock(&self.0);
+            queues.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
+                if queues.len() == queues.capacity() {
+                    queues.retain(|_, queue| queue.strong_count() > 0);
+                }
                 let queue = Arc::default();
-                accounts.insert(account.into(), Arc::downgrade(&queue));
+                queues.insert(name.into(), Arc::downgrade(&queue));
                 queue
             })
         };
         queue.lock_owned().await
     }
+}
 
-    /// An account has one writer in the shared queue, so accounts take turns on SQLite too.
-    async fn wait(&self, engine: Engine, exclude: Exclude<'_>) -> Turn {
-        let everyone = Arc::clone(&self.everyone);
-        match (exclude, engine) {
-            (Exclude::Account(account), Engine::Sqlite) => {
-                Box::new((self.account(account).await, everyone.write_owned().await))
+/// A call's right to compete for the write lock. It reports how long it was held.
+struct Lane {
+    _permit: OwnedSemaphorePermit,
+    _account: OwnedMutexGuard<()>,
+    since: Instant,
+    backlog: Arc<Mutex<Backlog>>,
+}
+
+impl Drop for Lane {
+    fn drop(&mut self) {
+        lock(&self.backlog).note_turn(self.since, Instant::now());
+    }
+}
+
+pub(crate) struct Queues {
+    engine: Engine,
+    everyone: Arc<RwLock<()>>,
+    accounts: NamedQueues,
+    /// Leaves a third of the connections to reads, which a writer may itself be waiting for.
+    writers: Arc<Semaphore>,
+    /// Only one call of an account waits for a lane, so accounts take turns.
+    calls: NamedQueues,
+    lanes: Arc<Semaphore>,
+    pub(crate) backlog: Arc<Mutex<Backlog>>,
+}
+
+impl Queues {
+    pub(crate) fn new(engine: Engine, pool_size: usize) -> Self {
+        let writers = pool_size * 2 / 3;
+        let lanes = if engine == Engine::Sqlite { 1 } else { writers };
+        Self {
+            engine,
+            everyone: Arc::default(),
+            accounts: NamedQueues::default(),
+            writers: Arc::new(Semaphore::new(writers)),
+            calls: NamedQueues::default(),
+            lanes: Arc::new(Semaphore::new(lanes)),
+            backlog: Arc::new(Mutex::new(Backlog::new(lanes))),
+        }
+    }
+
+    async fn lane(&self, account: &str) -> Result<Lane> {
+        let mut lane = std::pin::pin!(async {
+            let account = self.calls.wait(account).await;
+            let permit = Arc::clone(&self.lanes).acquire_owned().await;
+            let permit = permit.or(Err(sqlx::Error::PoolClosed))?;
+            let (since, backlog) = (Instant::now(), Arc::clone(&self.backlog));
+            Ok(Lane { _permit: permit, _account: account, since, backlog })
+        });
+        loop {
+            if let Ok(lane) = tokio::time::timeout(CALL_DEADLINE, &mut lane).await {
+                return lane;
             }
-            (Exclude::Account(account), Engine::Postgres) => Box::new((
-                self.account(account).await,
+            let mut backlog = lock(&self.backlog);
+            if backlog.is_moving() {
+                return Err(backlog.refuse());
+            }
+        }
+    }
+
+    async fn wait(&self, exclude: Exclude<'_>) -> Result<Turn> {
+        let lane = match exclude {
+            Exclude::Call(account) => Some(self.lane(account).await?),
+            _ => None,
+        };
+        let everyone = Arc::clone(&self.everyone);
+        let turn: Turn = match (exclude, self.engine) {
+            (Exclude::Account(account) | Exclude::Call(account), Engine::Sqlite) => {
+                Box::new((self.accounts.wait(account).await, everyone.write_owned().await, lane))
+            }
+            (Exclude::Account(account) | Exclude::Call(account), Engine::Postgres) => Box::new((
+                self.accounts.wait(account).await,
                 Arc::clone(&self.writers).acquire_owned().await,
                 everyone.read_owned().await,
+                lane,
             )),
             (Exclude::Everyone, _) | (_, Engine::Sqlite) => Box::new(everyone.write_owned().await),
             (Exclude::Sealers | Exclude::Nobody, Engine::Postgres) => Box::new(()),
-        }
+        };
+        Ok(turn)
     }
 }
 
@@ -110,9 +178,13 @@ impl Database {
         exclude: Exclude<'a>,
     ) -> Boxed<'a, Writer> {
         let begin = async move {
-            let turn = self.shared.queues.wait(self.engine(), exclude).await;
+            let turn = self.shared.queues.wait(exclude).await?;
             loop {
-                let mut connection = self.shared.pool.acquire().await?;
+                let mut connection = match self.engine() {
+                    // All other writers wait for this one, so it must not queue behind reads.
+                    Engine::Sqlite => self.shared.pool.reserved(),
+                    Engine::Postgres => self.shared.pool.acquire().await?,
+                };
                 match connection.begin(purpose, &exclude.advisory_locks()).await {
                     Err(error) if error.is_lock_timeout() => {}
                     result => return result.map(|()| Writer { connection, _turn: turn }),

@@ -19,6 +19,11 @@ impl Database {
         self.transaction(Exclude::Account(account)).await
     }
 
+    /// Like [`Self::begin_for`], for a tenant's call. Every other kind of writer goes first.
+    pub async fn begin_call(&self, account: &str) -> Result<Transaction> {
+        self.transaction(Exclude::Call(account)).await
+    }
+
     async fn transaction(&self, exclude: Exclude<'_>) -> Result<Transaction> {
         let writer = self.writer(Purpose::Write, exclude).await?;
         let mode =
@@ -244,6 +249,21 @@ impl Transaction {
     /// Deletes a record if it exists.
     pub async fn delete<R: Record>(&mut self, id: &str) -> Result<()> {
         self.delete_where(R::TABLE, "id = $1", id).await
+    }
+
+    /// Deletes those of the records that exist.
+    pub async fn delete_many<R: Record>(&mut self, ids: &[String]) -> Result<()> {
+        if self.mode == Mode::Rehearsal {
+            return Ok(());
+        }
+        for ids in ids.chunks(BATCH_ROWS) {
+            let (table, list) = (R::TABLE, placeholders(1, ids.len()));
+            // A cached plan could date from when the table was small, and would then scan it.
+            let sql = format!("DELETE FROM {table} WHERE id IN {list} RETURNING id, scope");
+            let ids = Vec::from_iter(ids.iter().map(String::as_str));
+            self.change(table, Statement::uncached(sql).texts(ids)).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the records of a scope.

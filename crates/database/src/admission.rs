@@ -1,0 +1,150 @@
+//! Refuses the tenants' writes that the database could not commit soon, before they cost anything.
+//!
+//! Accounts take turns at the write lock. So a call waits for at most as many calls of each other
+//! account as its own account has in progress, itself included. It is admitted if those would take
+//! less than [`WAIT`] at the recent pace. Busy accounts are therefore refused before quiet ones.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use crate::{Database, Error, Result, lock};
+
+const WAIT: Duration = Duration::from_secs(1);
+/// So many calls may always be ahead, because a short stall is no overload.
+const AHEAD_MIN: u32 = 64;
+/// Bounds the queue when the pace was measured on cheaper writes.
+const AHEAD_MAX: u32 = 512;
+const CALLS_PER_ACCOUNT: u32 = 256;
+/// The pace is a moving average over about this many transactions.
+const SMOOTHING: u32 = 32;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The tenants' calls that write and have not been answered.
+pub(crate) struct Backlog {
+    by_account: HashMap<String, u32>,
+    total: u32,
+    /// How many of their transactions run at once.
+    lanes: u32,
+    /// How long one occupies its lane.
+    pace: Duration,
+    last_turn: Option<Instant>,
+    last_warning: Option<Instant>,
+}
+
+impl Backlog {
+    pub(crate) fn new(lanes: usize) -> Self {
+        let lanes = u32::try_from(lanes).unwrap_or(u32::MAX);
+        let (by_account, total, last_turn, last_warning) = Default::default();
+        Self { by_account, total, lanes, pace: WAIT / AHEAD_MIN, last_turn, last_warning }
+    }
+
+    fn enter(&mut self, account: &str) -> bool {
+        let own = self.by_account.get(account).copied().unwrap_or(0);
+        let others = u32::try_from(self.by_account.len()).unwrap_or(u32::MAX) - own.min(1);
+        let ahead = others.saturating_mul(own + 1).min(self.total - own);
+        let is_soon = ahead < AHEAD_MAX && self.pace * ahead / self.lanes < WAIT;
+        let is_admitted = own < CALLS_PER_ACCOUNT && (ahead < AHEAD_MIN || is_soon);
+        if is_admitted {
+            self.by_account.insert(account.into(), own + 1);
+            self.total += 1;
+        }
+        is_admitted
+    }
+
+    fn leave(&mut self, account: &str) {
+        self.total -= 1;
+        match self.by_account.get_mut(account) {
+            Some(calls) if *calls > 1 => *calls -= 1,
+            _ => drop(self.by_account.remove(account)),
+        }
+    }
+
+    /// Records that a transaction has occupied its lane from `start` to `end`.
+    pub(crate) fn note_turn(&mut self, start: Instant, end: Instant) {
+        self.pace = (self.pace * (SMOOTHING - 1) + (end - start).min(WAIT)) / SMOOTHING;
+        self.last_turn = Some(end);
+    }
+
+    /// Whether the queue advances, as opposed to waiting for a database that hangs.
+    pub(crate) fn is_moving(&self) -> bool {
+        self.last_turn.is_some_and(|at| at.elapsed() < WAIT)
+    }
+
+    /// The error for a refused call. It also tells the operator, once a minute.
+    pub(crate) fn refuse(&mut self) -> Error {
+        if self.last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            self.last_warning = Some(Instant::now());
+            tracing::warn!(
+                calls = self.total,
+                accounts = self.by_account.len(),
+                "tenants write faster than the database commits; throttling the excess"
+            );
+        }
+        Error::Overloaded
+    }
+}
+
+/// Counts a call as in progress until it is dropped.
+pub struct Admission<'a> {
+    backlog: &'a Mutex<Backlog>,
+    account: &'a str,
+}
+
+impl Drop for Admission<'_> {
+    fn drop(&mut self) {
+        lock(self.backlog).leave(self.account);
+    }
+}
+
+impl Database {
+    /// Admits a call of `account` that is going to write, or fails with [`Error::Overloaded`].
+    pub fn admit_write<'a>(&'a self, account: &'a str) -> Result<Admission<'a>> {
+        let backlog = &*self.shared.queues.backlog;
+        let mut locked = lock(backlog);
+        if locked.enter(account) {
+            Ok(Admission { backlog, account })
+        } else {
+            Err(locked.refuse())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backlog(lanes: usize, millis: u64) -> Backlog {
+        let (mut backlog, start) = (Backlog::new(lanes), Instant::now());
+        (0..1_000).for_each(|_| backlog.note_turn(start, start + Duration::from_millis(millis)));
+        backlog
+    }
+
+    fn admitted(backlog: &mut Backlog, accounts: usize) -> usize {
+        (0..1_000).filter(|call| backlog.enter(&(call % accounts).to_string())).count()
+    }
+
+    #[test]
+    fn a_thousand_writers_queue_for_one_second_of_work() {
+        let queue = |(lanes, millis)| admitted(&mut backlog(lanes, millis), 1_000);
+        assert_eq!([(1, 5), (4, 10), (1, 500), (1, 0)].map(queue), [200, 400, 64, 512]);
+    }
+
+    #[test]
+    fn busy_accounts_are_refused_before_a_quiet_one() {
+        for accounts in [1, 2, 50] {
+            let mut backlog = backlog(1, 10);
+            assert!(admitted(&mut backlog, accounts) <= 256);
+            assert!(!backlog.enter("0") && backlog.enter("quiet"), "{accounts}");
+        }
+    }
+
+    #[test]
+    fn an_answered_call_makes_room_and_is_forgotten() {
+        let mut backlog = backlog(1, 10);
+        let count = admitted(&mut backlog, 1_000);
+        (0..count).for_each(|account| backlog.leave(&account.to_string()));
+        assert!(backlog.by_account.is_empty());
+        assert_eq!(admitted(&mut backlog, 1_000), count);
+    }
+}
