@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use casemate_control_plane::{CloudHsm, Ec2, Installation};
 use casemate_database::{Preloader, Secrets};
-use casemate_iam::{Gateway, Iam, Sts};
+use casemate_iam::{AccountLimiter, Gateway, Iam, Quota, Sts};
 use casemate_kms::{Endpoints, Kms};
 use casemate_oidc::Issuers;
 use casemate_trail::CloudTrail;
@@ -42,24 +42,25 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
 
     gateway.limit_cpu(config.limits.cpu_percent);
     iam.permit_issuers(Issuers::new(&config.oidc_issuers).exit(Exit::Configuration)?);
-    let rate = config.limits.requests_per_second;
-    gateway.register(iam.clone(), rate);
-    gateway.register(Arc::new(Sts(Arc::clone(iam))), rate);
-    gateway.register(Arc::new(Ec2::new(database.clone(), config.api_settings())), rate);
+    let rate = || AccountLimiter::with_quota(Quota::Requests, config.limits.requests_per_second);
+    gateway.register(iam.clone(), rate());
+    gateway.register(Arc::new(Sts(Arc::clone(iam))), rate());
+    gateway.register(Arc::new(Ec2::new(database.clone(), config.api_settings())), rate());
     let installation = Arc::clone(&backend.installation);
     let cloud_hsm = CloudHsm::new(database.clone(), config.api_settings(), installation);
-    gateway.register(Arc::new(cloud_hsm), rate);
+    gateway.register(Arc::new(cloud_hsm), rate());
     let tagging = Arc::new(Tagging::new(database.clone()));
-    gateway.register(tagging.clone(), rate);
+    gateway.register(tagging.clone(), rate());
     let cloud_trail = CloudTrail::new(database.clone(), Arc::clone(&events.history));
-    gateway.register(Arc::new(cloud_trail), CloudTrail::CALLS_PER_SECOND);
+    gateway.register(Arc::new(cloud_trail), AccountLimiter::new(CloudTrail::CALLS_PER_SECOND));
 
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));
     let endpoints = Endpoints::new(&config.xks_endpoints).exit(Exit::Configuration)?;
     let kms = Kms::open(database.clone(), secrets, clusters, endpoints, config.kms.clone());
     let kms = runtime.block_on(kms)?;
-    gateway.register(kms.clone(), config.kms.requests_per_second);
+    let kms_rate = AccountLimiter::with_quota(Quota::KmsRequests, config.kms.requests_per_second);
+    gateway.register(kms.clone(), kms_rate);
 
     runtime.spawn(Arc::clone(&kms).maintain(backend.lease_holder()?));
     runtime.spawn(delete_expired_sessions(Arc::clone(iam)));

@@ -14,6 +14,7 @@ use crate::caller::{Caller, CallerKind};
 use crate::directory::Directory;
 use crate::instance_profiles::{self, InstanceProfile};
 use crate::limits::{ACCOUNTS_CACHED, CREDENTIALS_CACHED, LAST_USE_MINUTES, LOOKUPS_PER_SECOND};
+use crate::quotas::{self, Overrides};
 use crate::rate::RateLimiter;
 use crate::records::{AccessKey, Account, Entity, SCHEMA};
 use crate::sessions;
@@ -37,7 +38,7 @@ pub(crate) struct Credential {
 struct Derived {
     /// By credential scope, newest first.
     signing_keys: Vec<(String, Arc<SigningKey>)>,
-    /// Valid while its directory and its suspensions are the cached ones.
+    /// Valid while its directory, suspensions and quotas are the cached ones.
     caller: Option<(Weak<Directory>, Arc<Caller>)>,
 }
 
@@ -98,6 +99,8 @@ pub struct Iam {
     pub(crate) instance_profiles: Views<Sorted<InstanceProfile>>,
     /// Its only scope is the empty one, which has all accounts.
     pub(crate) suspensions: Views<Suspensions>,
+    /// Its only scope is the empty one too.
+    pub(crate) quotas: Views<Overrides>,
     pub(crate) issuers: OnceLock<casemate_oidc::Issuers>,
     lookups: RateLimiter,
     pub(crate) unsaved_uses: Mutex<HashMap<String, LastUse>>,
@@ -113,6 +116,7 @@ impl Iam {
         crate::events::migrate(&database).await?;
         database.migrate(&sessions::SCHEMA).await?;
         database.migrate(&crate::revocation::SCHEMA).await?;
+        database.migrate(&quotas::SCHEMA).await?;
         database.migrate(&uses::SCHEMA).await?;
         database.migrate(&crate::federation::SCHEMA).await?;
         database.migrate(&instance_profiles::SCHEMA).await?;
@@ -126,6 +130,7 @@ impl Iam {
             directories: Views::new(&database, ACCOUNTS_CACHED),
             instance_profiles: Views::new(&database, ACCOUNTS_CACHED),
             suspensions: Views::new(&database, 1),
+            quotas: Views::new(&database, 1),
             issuers: OnceLock::new(),
             lookups: RateLimiter::new(LOOKUPS_PER_SECOND),
             unsaved_uses: Mutex::default(),
@@ -269,9 +274,11 @@ impl Iam {
             Some(suspensions) => suspensions,
             None => Box::pin(self.updated_suspensions(&credential.key)).await?,
         };
+        let quotas = self.overrides().await?;
         if let Some((source, caller)) = &credential.derived().caller
             && source.as_ptr() == Arc::as_ptr(&directory)
             && Arc::ptr_eq(&caller.basis.suspensions, &suspensions)
+            && Arc::ptr_eq(&caller.basis.quotas, &quotas)
         {
             return Ok(Arc::clone(caller));
         }
@@ -280,7 +287,8 @@ impl Iam {
         if let Some(name) = directory.missing_guard(key.principal_id()) {
             return Err(self.database.refuse_missing(Entity::TABLE, name).into());
         }
-        let caller = Arc::new(directory.caller(key, suspensions)?.ok_or_else(unrecognized)?);
+        let caller =
+            Arc::new(directory.caller(key, suspensions, quotas)?.ok_or_else(unrecognized)?);
         credential.derived().caller = Some((Arc::downgrade(&directory), Arc::clone(&caller)));
         Ok(caller)
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::WebIdentity;
 use crate::directory::Entry;
 use crate::policy::{Policy, time};
+use crate::quotas::Overrides;
 use crate::records::Entity;
 use crate::suspensions::Suspensions;
 
@@ -108,6 +109,7 @@ pub struct Basis {
     /// The user or role, its groups and its managed policies.
     pub(crate) entries: Vec<Arc<Entry>>,
     pub(crate) suspensions: Arc<Suspensions>,
+    pub(crate) quotas: Arc<Overrides>,
     /// See [`Caller::rate_key`].
     pub(crate) rate_key: String,
 }

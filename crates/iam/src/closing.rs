@@ -8,7 +8,7 @@ use crate::federation::Provider;
 use crate::instance_profiles::InstanceProfile;
 use crate::records::{Account, AccountState, Entity};
 use crate::uses::LastUse;
-use crate::{Activity, Iam};
+use crate::{Activity, Iam, quotas};
 
 fn enter(account: &mut Account, state: AccountState, now: i64) {
     match (account.is_active(), state == AccountState::Active) {
@@ -84,6 +84,7 @@ impl Iam {
         transaction.delete_scope::<Provider>(id).await?;
         transaction.delete_scope::<InstanceProfile>(id).await?;
         transaction.delete_scope::<LastUse>(id).await?;
+        quotas::delete_all(&mut transaction, id).await?;
         transaction.put(&Account { state: AccountState::Deleted, ..account }).await?;
         Ok(Activity::service("casemate", "DeleteAccount").account(id).commit(transaction).await?)
     }

@@ -9,6 +9,7 @@ use casemate_database::{Record as _, View, footprint};
 use crate::builtin;
 use crate::caller::{Basis, Caller, CallerKind, Session};
 use crate::policy::{Policy, PolicyKind, same_key};
+use crate::quotas::Overrides;
 use crate::records::{AccessKey, Entity, Kind};
 use crate::suspensions::Suspensions;
 
@@ -169,6 +170,7 @@ impl Directory {
         &self,
         key: &AccessKey,
         suspensions: Arc<Suspensions>,
+        quotas: Arc<Overrides>,
     ) -> Result<Option<Caller>> {
         let interruptions = key.deactivations.wrapping_add(suspensions.count(&key.account));
         let rate_key = key.session.as_ref().map_or_else(
@@ -178,7 +180,7 @@ impl Directory {
         let mut caller = Caller {
             access_key_id: key.id.clone(),
             access_key_version: (key.created, interruptions),
-            basis: Basis { entries: Vec::new(), suspensions, rate_key },
+            basis: Basis { entries: Vec::new(), suspensions, quotas, rate_key },
             via_service: key.via_service.clone(),
             session: key.session.clone(),
             ..Caller::root(&key.account)

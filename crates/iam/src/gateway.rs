@@ -83,8 +83,8 @@ impl Gateway {
     }
 
     /// Adds a service with its limit of calls per second and account.
-    pub fn register(&mut self, service: Arc<dyn Service>, per_second: u32) {
-        self.services.push((service, AccountLimiter::new(per_second)));
+    pub fn register(&mut self, service: Arc<dyn Service>, limiter: AccountLimiter) {
+        self.services.push((service, limiter));
     }
 
     /// The registered services.
@@ -136,10 +136,16 @@ impl Gateway {
     }
 
     async fn perform(&self, service: &dyn Service, call: &Call<'_>) -> Result<Output> {
-        let name = service.info().name;
+        let (name, effect) = (service.info().name, service.effect(call.operation));
+        let _admission = match effect {
+            Some(Effect::Write | Effect::Prepare) => {
+                Some(self.database.admit_write(&call.caller.account)?)
+            }
+            Some(Effect::Read) | None => None,
+        };
         let is_global = matches!(name, "iam" | "sts");
         let call = if is_global { &call.in_region(GLOBAL_REGION) } else { call };
-        call.details().operation = Some((name, service.effect(call.operation)));
+        call.details().operation = Some((name, effect));
         let mut recorder = Recorder { events: &self.events, service: name, call, outcome: None };
         let result = service.call(call).await;
         debug_assert!(

@@ -50,6 +50,7 @@ async fn load_credentials(iam: Arc<Iam>, ids: Vec<String>, _room: usize) -> Resu
 
 async fn load_accounts(iam: Arc<Iam>, ids: Vec<String>, mut room: usize) -> Result<Loaded> {
     iam.suspensions.get("").await?;
+    iam.quotas.get("").await?;
     let mut loaded = Vec::new();
     for id in &ids {
         let bytes = iam.directories.get(id).await?.footprint();

@@ -6,9 +6,14 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Error, Result};
 
-use crate::Caller;
+use crate::{Caller, Quota};
 
 const BURST: Duration = Duration::from_secs(2);
+
+/// The time that it takes to replace a token, or zero without a limit.
+fn interval(per_second: u32) -> Duration {
+    Duration::from_secs(1).checked_div(per_second).unwrap_or_default()
+}
 
 /// A token bucket per key. A bucket holds two seconds of requests.
 pub struct RateLimiter {
@@ -21,8 +26,7 @@ impl RateLimiter {
     /// Zero means no limit.
     #[must_use]
     pub fn new(per_second: u32) -> Self {
-        let interval = Duration::from_secs(1).checked_div(per_second).unwrap_or_default();
-        Self { interval, full_at: Mutex::default() }
+        Self { interval: interval(per_second), full_at: Mutex::default() }
     }
 
     /// Takes a token, or fails with the throttling error.
@@ -55,6 +59,7 @@ impl RateLimiter {
 /// quiet one finds a token.
 pub struct AccountLimiter {
     interval: Duration,
+    quota: Option<Quota>,
     accounts: Mutex<HashMap<String, SharedBucket>>,
 }
 
@@ -99,27 +104,34 @@ impl AccountLimiter {
     /// Zero means no limit.
     #[must_use]
     pub fn new(per_second: u32) -> Self {
-        let interval = Duration::from_secs(1).checked_div(per_second).unwrap_or_default();
-        Self { interval, accounts: Mutex::default() }
+        Self { interval: interval(per_second), quota: None, accounts: Mutex::default() }
+    }
+
+    /// Like [`Self::new`], but an account for which the operator has set `quota` gets that rate.
+    #[must_use]
+    pub fn with_quota(quota: Quota, per_second: u32) -> Self {
+        Self { quota: Some(quota), ..Self::new(per_second) }
     }
 
     /// Takes a token of the caller's account, or fails with the throttling error.
     pub fn admit(&self, caller: &Caller) -> Result<()> {
-        if self.interval.is_zero() {
+        let own = self.quota.and_then(|quota| caller.basis.quotas.get(&caller.account, quota));
+        let token = own.map_or(self.interval, interval);
+        if token.is_zero() {
             return Ok(());
         }
-        self.admit_at(&caller.account, caller.rate_key(), Instant::now())
+        self.take(&caller.account, caller.rate_key(), token, Instant::now())
     }
 
-    fn admit_at(&self, account: &str, principal: &str, now: Instant) -> Result<()> {
+    fn take(&self, account: &str, principal: &str, token: Duration, now: Instant) -> Result<()> {
         let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(bucket) = accounts.get_mut(account) {
-            return bucket.take(principal, self.interval, now);
+            return bucket.take(principal, token, now);
         }
         if accounts.len() == accounts.capacity() {
             accounts.retain(|_, bucket| bucket.full_at > now);
         }
-        let bucket = SharedBucket { full_at: now + self.interval, taken: HashMap::new() };
+        let bucket = SharedBucket { full_at: now + token, taken: HashMap::new() };
         accounts.insert(account.into(), bucket);
         Ok(())
     }
@@ -127,7 +139,13 @@ impl AccountLimiter {
 
 #[cfg(test)]
 mod tests {
-    use super::{AccountLimiter, Duration, Instant, RateLimiter};
+    use super::{AccountLimiter, Duration, Instant, RateLimiter, Result};
+
+    impl AccountLimiter {
+        fn admit_at(&self, account: &str, principal: &str, now: Instant) -> Result<()> {
+            self.take(account, principal, self.interval, now)
+        }
+    }
 
     #[test]
     fn a_principal_that_is_alone_gets_the_accounts_burst_and_rate() {

@@ -14,7 +14,7 @@ use crate::{Call, Caller, builtin};
 impl Call<'_> {
     /// Starts the call's transaction on the records of `account`, and confirms the caller in it.
     pub async fn begin(&self, database: &Database, account: &str) -> Result<Transaction> {
-        let mut transaction = database.begin_for(account).await?;
+        let mut transaction = database.begin_call(account).await?;
         self.caller.confirm(&mut transaction).await?;
         if account != self.caller.account
             && transaction.get::<Account>(account).await?.is_some_and(|it| !it.is_active())

@@ -9,6 +9,7 @@ use casemate_iam::{Account, AccountState, Credentials, EndedByAccount};
 use casemate_kms::PolicyRepair;
 use serde_json::{Value, json};
 
+use super::account_quotas::Quotas;
 use super::arguments::Configured;
 use super::exec::Exec;
 use crate::backend::{Backend, START_TIMEOUT};
@@ -16,12 +17,14 @@ use crate::error::Result;
 
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 /// Front ends hear of a change within this time. They cache access keys that were never used, too.
-const PROPAGATION: Duration = Duration::from_secs(1);
+pub(super) const PROPAGATION: Duration = Duration::from_secs(1);
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Group {
     #[command(flatten)]
     Manage(Action),
+    /// Show an account's quotas, or change them while the service runs
+    Quotas(Quotas),
     /// Run a command in one of an account's subnets, as an instance would
     Exec(Exec),
 }
@@ -108,6 +111,7 @@ impl Configured<Group> {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self.action {
             Group::Manage(action) => action.run(&self.config.path).map(|()| ExitCode::SUCCESS),
+            Group::Quotas(quotas) => quotas.run(&self.config.path).map(|()| ExitCode::SUCCESS),
             Group::Exec(exec) => exec.run(&self.config.path),
         }
     }

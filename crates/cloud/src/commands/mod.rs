@@ -2,6 +2,7 @@
 #![expect(clippy::print_stdout, reason = "commands print their results")]
 
 mod account;
+mod account_quotas;
 mod arguments;
 mod audit;
 mod backup;

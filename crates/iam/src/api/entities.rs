@@ -12,7 +12,7 @@ use super::names::check_policy_path;
 use super::request::{Conditions, Outcome, Request, conflict};
 use super::{versions, view};
 use crate::federation::OpenTrust;
-use crate::limits::{ENTITIES_PER_KIND, TRUST_POLICY_SIZE};
+use crate::limits::TRUST_POLICY_SIZE;
 use crate::policy::{Policy, PolicyKind};
 use crate::records::{AccessKey, Entity, Kind};
 use crate::{builtin, principals};
@@ -85,7 +85,7 @@ fn new_entity(
     request.authorize_creation(&tagging, &entity.arn(), &entity.tags, boundary)?;
     require_free_name(request, &entity)?;
     let existing = request.all(kind).filter(|other| other.account == entity.account).count();
-    check_quota(&format!("{}PerAccount", plural(kind)), existing + 1, ENTITIES_PER_KIND)?;
+    check_quota(&format!("{}PerAccount", plural(kind)), existing + 1, request.entities_quota())?;
     if let Some(arn) = boundary {
         entity.boundary = Some(request.find(Kind::Policy, arn)?.arn());
     }

@@ -10,7 +10,6 @@ use super::input::{
 use super::request::{Conditions, Outcome, Request, conflict, not_found, page_of};
 use super::{linked_roles, view};
 use crate::instance_profiles::InstanceProfile;
-use crate::limits::ENTITIES_PER_KIND;
 use crate::records::{Entity, Kind};
 
 input! {
@@ -58,7 +57,11 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
         let message = format!("Instance Profile {name} already exists.");
         return Err(Error::new(Code::EntityAlreadyExists, message).with_status(409));
     }
-    check_quota("InstanceProfilesPerAccount", profiles.records().len() + 1, ENTITIES_PER_KIND)?;
+    check_quota(
+        "InstanceProfilesPerAccount",
+        profiles.records().len() + 1,
+        request.entities_quota(),
+    )?;
     let result = described(request, &profile);
     Ok(Outcome::StoreProfile(profile, result))
 }

@@ -7,7 +7,6 @@ use serde_json::json;
 use super::entities::store_and_describe;
 use super::input::{NoMembers, check_name, check_quota};
 use super::request::{Conditions, Outcome, Request, not_found};
-use crate::limits::ENTITIES_PER_KIND;
 use crate::records::{Entity, Kind};
 
 /// Service principals without `.amazonaws.com`, and their roles without `AWSServiceRoleFor`.
@@ -112,7 +111,7 @@ pub(super) fn create(request: &Request<'_>, input: Create) -> Result<Outcome> {
             "Service role name {name} has been taken in this account, please try a different suffix."
         )));
     }
-    check_quota("RolesPerAccount", request.all(Kind::Role).count() + 1, ENTITIES_PER_KIND)?;
+    check_quota("RolesPerAccount", request.all(Kind::Role).count() + 1, request.entities_quota())?;
     Ok(store_and_describe(request, role))
 }
 

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use super::{linked_roles, names, view};
 use crate::directory::Directory;
 use crate::instance_profiles::InstanceProfile;
-use crate::limits::PAGE_BYTES;
+use crate::limits::{ENTITIES_PER_KIND, PAGE_BYTES};
 use crate::policy::{Access, tag_context};
 use crate::records::{Entity, Kind};
-use crate::{Call, CallerKind, Effect, Iam, builtin};
+use crate::{Call, CallerKind, Effect, Iam, Quota, builtin};
 
 /// The parameters that name an entity or a page, which are read here for all operations alike.
 const COMMON: [&str; 6] = ["GroupName", "Marker", "MaxItems", "PolicyArn", "RoleName", "UserName"];
@@ -103,6 +103,10 @@ impl<'a> Request<'a> {
 
     pub(super) fn account(&self) -> &'a str {
         &self.call.caller.account
+    }
+
+    pub(super) fn entities_quota(&self) -> usize {
+        self.call.caller.quota(Quota::EntitiesPerKind, ENTITIES_PER_KIND)
     }
 
     /// Decodes and checks the operation's own members. The event gets no other parameter.

@@ -71,7 +71,7 @@ impl Federation {
             let params = input.params()?;
             let (role, token) = (params.required("RoleArn")?, params.required("WebIdentityToken")?);
             let caller = self.identify(role, token, origin).await?.into_caller();
-            self.call(&caller, input, origin).await
+            self.call(caller, input, origin).await
         };
         result.await.map_err(translate)
     }
@@ -108,7 +108,7 @@ impl Federation {
         });
         let body = body.to_string();
         let input = Input { protocol: Protocol::Json, body: body.as_bytes() };
-        let output = self.call(&identity.into_caller(), input, origin).await?;
+        let output = self.call(identity.into_caller(), input, origin).await?;
         let issued: Value = serde_json::from_slice(&output).map_err(Error::internal)?;
         self.iam
             .resume(issued["Credentials"]["AccessKeyId"].as_str().unwrap_or_default(), origin)
@@ -140,7 +140,14 @@ impl Federation {
             .transpose()
     }
 
-    async fn call(&self, caller: &Caller, input: Input<'_>, origin: &Origin<'_>) -> Result<Output> {
+    async fn call(
+        &self,
+        mut caller: Caller,
+        input: Input<'_>,
+        origin: &Origin<'_>,
+    ) -> Result<Output> {
+        caller.basis.quotas = self.iam.overrides().await?;
+        let caller = &caller;
         let directory = self.iam.directory(&caller.account).await?;
         let trial = Call::new(OPERATION, REGION, caller, origin, input);
         let request = trial.read::<Request>();

@@ -73,6 +73,7 @@ pub fn merge_rules(calls: Arc<InterimCalls>) -> Vec<Rules> {
         &[Account::TABLE, Entity::TABLE, AccessKey::TABLE, Provider::TABLE, InstanceProfile::TABLE];
     vec![
         Rules::new(TABLES, account_of, move |draft| plan(draft, &calls)),
+        crate::quotas::merge_rules(),
         Rules::quiet(&[Cutoff::TABLE, DELETED_KEYS, LastUse::TABLE]),
         Rules::skipped(&["iam_session_expiries"]),
     ]
