@@ -40,6 +40,7 @@ pub use database::Database;
 pub use engine::Engine;
 pub use error::{Error, Result};
 pub use history::{HistoryBatch, HistoryStream};
+pub use journal::bookmark::Bookmark;
 pub use journal::lost::{Branch, Fork, Ledger, LostWrites};
 pub use journal::position::{Position, Shipping};
 pub use last_known::LastKnown;

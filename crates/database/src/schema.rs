@@ -87,16 +87,35 @@ async fn widen_search_index(connection: &mut Connection, table: &str) -> Result<
     Ok(())
 }
 
+async fn applied(connection: &mut Connection, component: &str) -> Result<i64> {
+    let count = Statement::new("SELECT COUNT(*) FROM migrations WHERE component = $1");
+    connection.one(count.text(component)).await?.integer(0)
+}
+
 impl Database {
+    /// Whether a read shows that a migration has nothing to do. A command must poll for SQLite's
+    /// write lock, which takes long beside a busy front end. [`OWN`] always takes the lock, because
+    /// it creates the table of versions.
+    async fn is_migrated(&self, schema: &Schema) -> Result<bool> {
+        let may_widen = schema.migrations.iter().any(|it| matches!(it, Migration::SearchTable(_)));
+        if self.engine() != Engine::Sqlite || schema.component == OWN.component || may_widen {
+            return Ok(false);
+        }
+        let applied = applied(&mut self.shared.pool.acquire().await?, schema.component).await?;
+        Ok(usize::try_from(applied) == Ok(schema.migrations.len()))
+    }
+
     /// Applies the migrations that the database lacks, all or none.
     pub async fn migrate(&self, schema: &Schema) -> Result<()> {
+        if self.is_migrated(schema).await? {
+            return Ok(());
+        }
         let mut writer = self.writer(Purpose::Bulk, Exclude::Nobody).await?;
         let connection = &mut writer.connection;
         let create = "CREATE TABLE IF NOT EXISTS migrations \
                       (component TEXT, version BIGINT, PRIMARY KEY (component, version))";
         connection.execute(Statement::script(create)).await?;
-        let count = Statement::new("SELECT COUNT(*) FROM migrations WHERE component = $1");
-        let applied = connection.one(count.text(schema.component)).await?.integer(0)?;
+        let applied = applied(connection, schema.component).await?;
         let split =
             usize::try_from(applied).ok().and_then(|at| schema.migrations.split_at_checked(at));
         let (done, pending) = split.ok_or(Error::NewerSchema(schema.component, applied))?;

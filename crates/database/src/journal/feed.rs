@@ -135,26 +135,33 @@ impl Feed {
     }
 }
 
-struct Tail {
+pub(super) struct Tail {
     /// Absent if the journal does not continue from the given cursor.
-    changes: Option<Vec<Change>>,
+    pub(super) changes: Option<Vec<Change>>,
     cursor: Cursor,
     polled: Polled,
 }
 
 /// Reads the journal after `seen`, and decodes the rows that contain `word`.
-async fn read_tail(connection: &mut Connection, seen: Option<&Cursor>, word: &str) -> Result<Tail> {
+pub(super) async fn read_tail(
+    connection: &mut Connection,
+    seen: Option<&Cursor>,
+    word: &str,
+) -> Result<Tail> {
+    // There is an unsealed row for each recent write of any account, so the database filters them.
+    let (has_word, pattern) = (connection.dialect().contains)(2, word);
     // From the cursor on if it is near the end, and otherwise the latest revision alone.
     let select = Statement::new(format!(
         "SELECT revision, records FROM changes WHERE revision >= \
            (SELECT CASE WHEN latest - $1 BETWEEN 0 AND {REVISIONS_PER_POLL} THEN $1 ELSE latest END FROM revision) \
-         UNION ALL SELECT {UNSEALED}, records FROM unsealed \
+         UNION ALL SELECT {UNSEALED}, body FROM (SELECT records AS body FROM unsealed) AS recent \
+           WHERE {has_word} \
          UNION ALL SELECT {ROLE}, {} UNION ALL SELECT {STARTED}, {}",
         connection.dialect().role,
         connection.dialect().started
     ));
     let from = seen.map_or(-REVISIONS_PER_POLL - 1, |seen| seen.revision);
-    let rows = connection.fetch(select.integer(from)).await?;
+    let rows = connection.fetch(select.integer(from).text(&pattern)).await?;
     let mut polled = Polled { unsealed: false, writable: false };
     let (mut changes, mut last, mut started, mut continuous) = (Vec::new(), None, "", false);
     for row in &rows {

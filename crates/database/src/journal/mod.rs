@@ -9,6 +9,7 @@
 //! reads and writes `changes`. One trigger makes its lock exclude today's writers, and another
 //! journals blobs.
 
+pub(crate) mod bookmark;
 pub(crate) mod feed;
 pub(crate) mod lost;
 pub(crate) mod position;

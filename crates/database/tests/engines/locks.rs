@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use casemate_database::{Cache, Database, Entry, Error, Evict, Since};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::servers::{Servers, connect, run_sql};
@@ -37,6 +39,48 @@ async fn accounts_exclude_themselves_but_not_each_other() {
     assert!(is_blocked(first.begin_for("b")).await && is_blocked(second.begin_for("b")).await);
     drop(held);
     second.put_for("b", &item("b", 2)).await.unwrap();
+}
+
+#[tokio::test]
+async fn other_work_waits_only_for_the_calls_that_have_a_lane() {
+    let servers = Servers::get();
+    for (url, lanes) in [(servers.sqlite(), 1), (servers.postgres_alone().await, 16)] {
+        let (database, mut calls) = (open(&url).await, JoinSet::new());
+        let (held, (queued, mut queue)) = (database.begin().await.unwrap(), unbounded_channel());
+        for account in 0..1_000 {
+            let (database, queued) = (database.clone(), queued.clone());
+            calls.spawn(async move {
+                queued.send(()).unwrap();
+                let mut transaction = database.begin_call(&account.to_string()).await.unwrap();
+                transaction.put(&item(account, 1)).await.unwrap();
+                transaction.commit().await.unwrap();
+            });
+            queue.recv().await.unwrap();
+        }
+        drop(held);
+        let mut own = database.begin().await.unwrap();
+        assert_eq!(own.count::<Item>("all").await.unwrap(), lanes);
+        calls.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn a_bookmark_finds_the_later_writes_of_any_front_end() {
+    let servers = Servers::get();
+    for url in servers.both().await {
+        let other = open(&url).await;
+        other.put(&item("earlier", 1)).await.unwrap();
+        let database = open(&url).await;
+        let bookmark = database.bookmark();
+        other.put(&item("deleted", 1)).await.unwrap();
+        other.put(&item("sealed", 1)).await.unwrap();
+        other.put_for("a", &item("unsealed", 1)).await.unwrap();
+        let mut transaction = database.begin().await.unwrap();
+        transaction.delete_many::<Item>(&["absent".into(), "deleted".into()]).await.unwrap();
+        let mut written = transaction.written_since::<Item>(&bookmark).await.unwrap().unwrap();
+        written.sort_by(|one, other| one.id.cmp(&other.id));
+        assert_eq!(written, [item("sealed", 1), item("unsealed", 1)]);
+    }
 }
 
 #[tokio::test]
