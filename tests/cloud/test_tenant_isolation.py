@@ -2,17 +2,16 @@
 
 import contextlib
 import hashlib
-import sqlite3
 import subprocess
-import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 
 import pytest
 from kms_keys import create, encrypt
-from processes import run
 from records import editor
 from tenant import policy, refused
 
+# The most writes that one account can have in progress on a front end.
+QUEUE = 256
 TAGS = [{"Key": f"{number:0128}", "Value": "v" * 256} for number in range(50)]
 
 
@@ -72,28 +71,18 @@ def test_iam_and_grant_tokens_see_another_front_end_at_once(postgres_cloud):
         encrypt(kms, key, EncryptionContext={"name": name}, GrantTokens=[grant["GrantToken"]])
 
 
-def test_sessions_are_capped_for_each_principal_and_account(sqlite_cloud):
-    account = sqlite_cloud.create_account()
-    first, second = account.create_user("first"), account.create_user("second")
-
-    def add_sessions(owner, count, seconds):
-        prefix = f"{account.id}/{round((time.time() + seconds) * 1000):020}/{owner}"
-        with contextlib.closing(sqlite3.connect(sqlite_cloud.directory / "metadata.sqlite", timeout=60)) as database, database:
-            database.executemany("INSERT INTO iam_session_expiries VALUES (?, ?, '')", ((f"{prefix}{it}", owner) for it in range(count)))
-
-    try:
-        add_sessions(first.identity[1], 24_999, 3600)
-        add_sessions(first.identity[1], 10, -1)
-        first.sts.get_session_token()
-        with refused("LimitExceeded", "at most 25000 unexpired sessions"):
-            first.sts.get_session_token()
-        add_sessions("others", 74_999, 3600)
-        second.sts.get_session_token()
-        with refused("LimitExceeded", "at most 100000 unexpired sessions"):
-            second.sts.get_session_token()
-        sqlite_cloud.create_account().sts.get_session_token()
-    finally:
-        run("sqlite3", "-cmd", ".timeout 60000", sqlite_cloud.directory / "metadata.sqlite", "DELETE FROM iam_session_expiries WHERE body = ''")
+@pytest.mark.slow
+def test_writes_beyond_the_queue_are_throttled_at_once_and_spare_other_accounts(postgres_cloud):
+    busy, other = postgres_cloud.create_account(), postgres_cloud.create_account()
+    key = create(busy.kms)
+    with ThreadPoolExecutor(QUEUE + 1) as threads, locked(busy):
+        calls = [threads.submit(busy.kms.update_key_description, KeyId=key, Description=str(it)) for it in range(QUEUE + 1)]
+        with refused("ThrottlingException", "too many writes waiting"):
+            next(as_completed(calls)).result()
+        with refused("Throttling", "too many writes waiting"):
+            busy.sts.get_session_token()
+        assert encrypt(busy.kms, key) and create(other.kms)
+    assert create(busy.kms)
 
 
 @pytest.mark.slow

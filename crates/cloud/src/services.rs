@@ -92,8 +92,13 @@ async fn remember_clusters(installation: Arc<Installation>) {
 }
 
 async fn delete_expired_sessions(iam: Arc<Iam>) {
-    loop {
-        if let Err(error) = iam.delete_expired_sessions().await {
+    const ROUNDS_PER_DAY: u8 = 144;
+    for round in (0..ROUNDS_PER_DAY).cycle() {
+        let mut deleted = iam.delete_expired_sessions().await;
+        if round == 0 {
+            deleted = deleted.and(iam.delete_unindexed_sessions().await);
+        }
+        if let Err(error) = deleted {
             tracing::warn!(%error, "cannot delete expired sessions");
         }
         tokio::time::sleep(Duration::from_secs(600)).await;

@@ -17,6 +17,7 @@ use crate::limits::{ACCOUNTS_CACHED, CREDENTIALS_CACHED, LAST_USE_MINUTES, LOOKU
 use crate::quotas::{self, Overrides};
 use crate::rate::RateLimiter;
 use crate::records::{AccessKey, Account, Entity, SCHEMA};
+use crate::session_counts::SessionCounts;
 use crate::sessions;
 use crate::suspensions::Suspensions;
 use crate::uses::{self, LastUse, UNKNOWN};
@@ -103,6 +104,7 @@ pub struct Iam {
     pub(crate) quotas: Views<Overrides>,
     pub(crate) issuers: OnceLock<casemate_oidc::Issuers>,
     lookups: RateLimiter,
+    pub(crate) session_counts: SessionCounts,
     pub(crate) unsaved_uses: Mutex<HashMap<String, LastUse>>,
 }
 
@@ -133,6 +135,7 @@ impl Iam {
             quotas: Views::new(&database, 1),
             issuers: OnceLock::new(),
             lookups: RateLimiter::new(LOOKUPS_PER_SECOND),
+            session_counts: SessionCounts::default(),
             unsaved_uses: Mutex::default(),
             database,
             secrets,
@@ -277,7 +280,7 @@ impl Iam {
         let quotas = self.overrides().await?;
         if let Some((source, caller)) = &credential.derived().caller
             && source.as_ptr() == Arc::as_ptr(&directory)
-            && Arc::ptr_eq(&caller.basis.suspensions, &suspensions)
+            && caller.basis.suspensions.is_same(&suspensions)
             && Arc::ptr_eq(&caller.basis.quotas, &quotas)
         {
             return Ok(Arc::clone(caller));

@@ -26,6 +26,7 @@ mod quotas;
 mod rate;
 mod records;
 mod revocation;
+mod session_counts;
 mod sessions;
 mod stored_policies;
 mod sts;

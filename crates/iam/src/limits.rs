@@ -1,6 +1,6 @@
 //! Limits of IAM, STS and events. `docs/reference/limits.md` is generated from this file.
 
-/// Users, groups, roles, managed policies or instance profiles per account.
+/// Users, groups, roles, managed policies or instance profiles per account, by default.
 pub const ENTITIES_PER_KIND: usize = 1000;
 /// Access keys per user.
 pub const KEYS_PER_USER: usize = 2;
@@ -18,10 +18,10 @@ pub const INLINE_SIZE: usize = 10_240;
 pub const TRUST_POLICY_SIZE: usize = 4096;
 /// Characters of a session policy.
 pub const SESSION_POLICY_SIZE: usize = 2048;
-/// Unexpired sessions of one role or user.
-pub const SESSIONS_PER_PRINCIPAL: usize = 25_000;
-/// Unexpired sessions per account.
-pub const SESSIONS_PER_ACCOUNT: usize = 100_000;
+/// Unexpired sessions of one role or user, by default.
+pub const SESSIONS_PER_PRINCIPAL: usize = 100_000;
+/// Unexpired sessions per account, by default.
+pub const SESSIONS_PER_ACCOUNT: usize = 200_000;
 /// Minutes after a recorded use of an access key or session during which a front end records no
 /// further one.
 pub const LAST_USE_MINUTES: i64 = 15;
@@ -39,10 +39,11 @@ pub const CPU_BURST_MILLIS: u64 = 500;
 /// Lookups of uncached access keys per second and client address, which bounds the queries that
 /// unauthenticated requests cause.
 pub const LOOKUPS_PER_SECOND: u32 = 200;
-/// Access keys and sessions that a front end caches. A session counts until it is deleted, about an
-/// hour after it expires.
+/// Access keys and sessions that a front end caches on use, beyond those that fit in
+/// `limits.preload_mib`.
 pub const CREDENTIALS_CACHED: usize = 65_536;
-/// Accounts whose users, roles and policies a front end caches.
+/// Accounts whose users, roles and policies a front end caches on use, beyond those that fit in
+/// `limits.preload_mib`.
 pub const ACCOUNTS_CACHED: usize = 10_000;
 /// Client ids of an OIDC provider.
 pub const CLIENT_IDS_PER_PROVIDER: usize = 100;
@@ -67,5 +68,5 @@ pub const EVENT_FAILURE_BYTES: usize = 2 * 1024;
 pub const EVENT_TEXT_BYTES: usize = 1024;
 /// Resources in one event.
 pub const EVENT_RESOURCES: usize = 100;
-/// Deleted access keys per account whose later use still reaches the account's events.
+/// Deleted access keys per account whose later use still reaches the account's events, at least.
 pub const DELETED_KEYS_REMEMBERED: usize = 1000;

@@ -14,6 +14,7 @@ use crate::records::AccessKey;
 use crate::{Activity, Credentials, Iam};
 
 const PAGE: usize = 200;
+const UNLOCKED_PASSES: usize = 3;
 
 pub(crate) const SCHEMA: Schema =
     Schema { component: "iam-cutoffs", migrations: &[Migration::Tables(&[Cutoff::TABLE])] };
@@ -97,7 +98,8 @@ impl Iam {
     /// Ends the `selected` credentials, and returns the last transaction for its event.
     ///
     /// The first pass commits page by page. Their holder can obtain more meanwhile, so a second
-    /// pass excludes all writers. Every later write then finds its caller revoked.
+    /// pass excludes all writers, and reads the credentials that were written since the first began.
+    /// Every later write then finds its caller revoked.
     async fn end_credentials(
         &self,
         ending: Ending,
@@ -105,22 +107,25 @@ impl Iam {
     ) -> Result<(Transaction, EndedByAccount)> {
         let is_pending =
             |key: &AccessKey| (key.active || ending == Ending::Delete) && selected(key);
-        let (mut ended, mut after) = (EndedByAccount::new(), String::new());
-        loop {
-            let pending = self.next_keys(&mut after, &is_pending).await?;
-            if pending.is_empty() {
+        let (mut ended, mut bookmark) = (EndedByAccount::new(), self.database.bookmark());
+        for pass in 1..=UNLOCKED_PASSES {
+            let count = self.end_by_pages(ending, &is_pending, &mut ended).await?;
+            if count <= PAGE || pass == UNLOCKED_PASSES {
                 break;
             }
-            let ids = Vec::from_iter(pending.into_iter().map(|key| key.id));
-            let mut transaction = self.database.begin().await?;
-            let current = transaction.get_many(&ids).await?;
-            for key in current {
-                end(&mut transaction, key, ending, &mut ended).await?;
-            }
-            transaction.commit().await?;
+            // Another pass keeps the many writes of this one from being read under the lock.
+            bookmark = self.database.bookmark();
         }
         let mut transaction = self.database.begin().await?;
-        after.clear();
+        let written = transaction.written_since::<AccessKey>(&bookmark).await?;
+        if let Some(mut written) = written {
+            written.retain(is_pending);
+            for key in written {
+                end(&mut transaction, key, ending, &mut ended).await?;
+            }
+            return Ok((transaction, ended));
+        }
+        let mut after = String::new();
         loop {
             let pending = self.next_keys(&mut after, &is_pending).await?;
             if pending.is_empty() {
@@ -129,6 +134,30 @@ impl Iam {
             for key in pending {
                 end(&mut transaction, key, ending, &mut ended).await?;
             }
+        }
+    }
+
+    /// Returns the number of credentials that it found.
+    async fn end_by_pages(
+        &self,
+        ending: Ending,
+        selected: &(dyn Fn(&AccessKey) -> bool + Sync),
+        ended: &mut EndedByAccount,
+    ) -> Result<usize> {
+        let (mut after, mut count) = (String::new(), 0);
+        loop {
+            let pending = self.next_keys(&mut after, selected).await?;
+            if pending.is_empty() {
+                return Ok(count);
+            }
+            count += pending.len();
+            let ids = Vec::from_iter(pending.into_iter().map(|key| key.id));
+            let mut transaction = self.database.begin().await?;
+            let current = transaction.get_many(&ids).await?;
+            for key in current {
+                end(&mut transaction, key, ending, ended).await?;
+            }
+            transaction.commit().await?;
         }
     }
 

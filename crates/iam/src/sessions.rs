@@ -1,5 +1,7 @@
 //! Stores temporary credentials within their quotas, and deletes them after they expire.
 
+use std::time::Instant;
+
 use casemate_aws_wire::{Code, Error, Result, now_millis};
 use casemate_database::{Migration, Record, Schema, Transaction};
 use serde::{Deserialize, Serialize};
@@ -8,9 +10,10 @@ use crate::caller::Source;
 use crate::events::remember_deleted_key;
 use crate::limits::{SESSIONS_PER_ACCOUNT, SESSIONS_PER_PRINCIPAL};
 use crate::records::{AccessKey, Account, Entity, SESSIONS};
+use crate::session_counts::Holder;
 use crate::uses::LastUse;
 use crate::writing::confirm_entities;
-use crate::{Call, Caller, CallerKind, Iam, Session};
+use crate::{Call, Caller, CallerKind, Iam, Quota, Session};
 
 pub(crate) const SCHEMA: Schema =
     Schema { component: "iam-sessions", migrations: &[Migration::Tables(&[Expiry::TABLE])] };
@@ -88,9 +91,9 @@ pub(crate) async fn delete_root_sessions(
     transaction: &mut Transaction,
     account: &str,
 ) -> Result<()> {
-    for expiry in transaction.list::<Expiry>(account).await? {
-        transaction.delete::<AccessKey>(&expiry.access_key_id).await?;
-    }
+    let expiries = transaction.list::<Expiry>(account).await?;
+    let ids = Vec::from_iter(expiries.into_iter().map(|expiry| expiry.access_key_id));
+    transaction.delete_many::<AccessKey>(&ids).await?;
     Ok(transaction.delete_scope::<Expiry>(account).await?)
 }
 
@@ -112,6 +115,43 @@ fn source(caller: &Caller, key: &AccessKey) -> Source {
 }
 
 impl Iam {
+    async fn count_sessions(
+        &self,
+        transaction: &mut Transaction,
+        holder: &Holder,
+    ) -> Result<usize> {
+        if let Some(count) = self.session_counts.recent(holder, Instant::now()) {
+            return Ok(count);
+        }
+        let (account, owner) = holder;
+        let (after, before) = (format!("{account}/{:020}", now_millis()), format!("{account}/~"));
+        let count = transaction.count_between::<Expiry>(owner.as_deref(), &after, &before).await?;
+        self.session_counts.note_count(holder, count, Instant::now());
+        Ok(count)
+    }
+
+    /// Counts a new session against the quotas of its account, which the transaction has locked.
+    async fn admit_session(
+        &self,
+        transaction: &mut Transaction,
+        caller: &Caller,
+        key: &AccessKey,
+    ) -> Result<()> {
+        let quota = |quota, default| caller.quota_of(&key.account, quota, default);
+        let account = (key.account.clone(), None);
+        let principal = (key.account.clone(), Some(key.principal_id().into()));
+        let valid = self.count_sessions(transaction, &account).await?;
+        check_quota(valid, quota(Quota::Sessions, SESSIONS_PER_ACCOUNT), "An account")?;
+        let own_quota = quota(Quota::SessionsPerPrincipal, SESSIONS_PER_PRINCIPAL);
+        if valid >= own_quota {
+            let own = self.count_sessions(transaction, &principal).await?;
+            check_quota(own, own_quota, "A role or user")?;
+        }
+        self.session_counts.note_new_session(&account);
+        self.session_counts.note_new_session(&principal);
+        Ok(())
+    }
+
     /// Begins the call's transaction and puts the session in it. `role` is as it was authorized.
     pub(crate) async fn put_session(
         &self,
@@ -120,19 +160,10 @@ impl Iam {
         mut session: Session,
         role: Option<&Entity>,
     ) -> Result<Transaction> {
-        let (after, before) =
-            (format!("{}/{:020}", key.account, now_millis()), format!("{}/~", key.account));
         let mut transaction = call.begin(&self.database, &key.account).await?;
         confirm_entities(&mut transaction, role.as_slice()).await?;
-        let valid = transaction.count_between::<Expiry>(None, &after, &before).await?;
-        check_quota(valid, SESSIONS_PER_ACCOUNT, "An account")?;
-        if valid >= SESSIONS_PER_PRINCIPAL {
-            let own = transaction
-                .count_between::<Expiry>(Some(key.principal_id()), &after, &before)
-                .await?;
-            check_quota(own, SESSIONS_PER_PRINCIPAL, "A role or user")?;
-        }
         let caller = call.caller;
+        self.admit_session(&mut transaction, caller, &key).await?;
         session.source = Some(source(caller, &key));
         session.suspensions =
             caller.session.as_ref().map(|it| it.suspensions.clone()).unwrap_or_default();
@@ -146,38 +177,51 @@ impl Iam {
         Ok(transaction)
     }
 
-    /// Deletes temporary credentials that expired more than an hour ago.
-    pub async fn delete_expired_sessions(&self) -> casemate_database::Result<()> {
-        let cutoff = now_millis().min(self.database.now().await?) - EXPIRED_KEPT_MILLIS;
-        self.sweep(Some(SESSIONS), |key: &AccessKey| {
-            key.session.iter().any(|it| it.expires < cutoff)
-        })
-        .await?;
-        self.sweep(None, |expiry: &Expiry| expiry.expires < cutoff).await
+    async fn deletion_cutoff(&self) -> casemate_database::Result<i64> {
+        Ok(now_millis().min(self.database.now().await?) - EXPIRED_KEPT_MILLIS)
     }
 
-    async fn sweep<R: Record>(
-        &self,
-        scope: Option<&str>,
-        expired: impl Fn(&R) -> bool,
-    ) -> casemate_database::Result<()> {
-        let mut after = String::new();
+    /// Deletes temporary credentials that expired more than an hour ago. Of an account that has
+    /// none, it reads only the earliest expiry.
+    pub async fn delete_expired_sessions(&self) -> casemate_database::Result<()> {
+        let (cutoff, mut after) = (self.deletion_cutoff().await?, String::new());
+        while let Some(earliest) = self.database.scan::<Expiry>(&after, 1).await?.pop() {
+            if earliest.expires >= cutoff {
+                after = format!("{}/~", earliest.account);
+                continue;
+            }
+            let mut page = self.database.scan::<Expiry>(&after, PAGE).await?;
+            page.retain(|expiry| expiry.expires < cutoff);
+            self.delete_expired(&page).await?;
+            after = earliest.id();
+        }
+        Ok(())
+    }
+
+    /// Also finds the sessions that have no record of their expiry, such as those of release 0.3.0.
+    /// It reads all sessions.
+    pub async fn delete_unindexed_sessions(&self) -> casemate_database::Result<()> {
+        let (cutoff, mut after) = (self.deletion_cutoff().await?, String::new());
         loop {
-            let mut page: Vec<R> = match scope {
-                Some(scope) => self.database.page(scope, &after, PAGE).await?,
-                None => self.database.scan(&after, PAGE).await?,
-            };
+            let page = self.database.page::<AccessKey>(SESSIONS, &after, PAGE).await?;
             let Some(last) = page.last() else { return Ok(()) };
             after = last.id();
-            page.retain(&expired);
-            if !page.is_empty() {
-                // No decision depends on an expired session, so no account is locked.
-                let mut transaction = self.database.begin_for(SESSIONS).await?;
-                for record in &page {
-                    transaction.delete::<R>(&record.id()).await?;
-                }
-                transaction.commit().await?;
-            }
+            let mut expired = Vec::from_iter(page.iter().map(Expiry::of));
+            expired.retain(|expiry| expiry.expires < cutoff);
+            self.delete_expired(&expired).await?;
         }
+    }
+
+    async fn delete_expired(&self, expired: &[Expiry]) -> casemate_database::Result<()> {
+        if expired.is_empty() {
+            return Ok(());
+        }
+        let (keys, ids): (Vec<_>, Vec<_>) =
+            expired.iter().map(|it| (it.access_key_id.clone(), it.id())).unzip();
+        // No decision depends on an expired session, so no account is locked.
+        let mut transaction = self.database.begin_for(SESSIONS).await?;
+        transaction.delete_many::<AccessKey>(&keys).await?;
+        transaction.delete_many::<Expiry>(&ids).await?;
+        transaction.commit().await
     }
 }

@@ -4,6 +4,7 @@
 //! is valid while those numbers hold, so ending sessions needs neither a clock nor a deletion.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use casemate_aws_wire::{Error, Result};
 use casemate_database::View;
@@ -14,19 +15,21 @@ use crate::records::{Account, AccountState};
 
 /// The accounts that were ever suspended or closed, by id.
 #[derive(Clone, Default)]
-pub(crate) struct Suspensions(BTreeMap<String, (u32, AccountState)>);
+pub(crate) struct Suspensions(Arc<BTreeMap<String, (u32, AccountState)>>);
 
 impl View for Suspensions {
     type Record = Account;
 
     fn insert(&mut self, account: Account) {
         if account.suspensions > 0 || !account.is_active() {
-            self.0.insert(account.id, (account.suspensions, account.state));
+            Arc::make_mut(&mut self.0).insert(account.id, (account.suspensions, account.state));
         }
     }
 
     fn remove(&mut self, id: &str) {
-        self.0.remove(id);
+        if self.0.contains_key(id) {
+            Arc::make_mut(&mut self.0).remove(id);
+        }
     }
 }
 
@@ -35,6 +38,11 @@ impl Suspensions {
         let mut suspensions = Self::default();
         accounts.into_iter().for_each(|account| suspensions.insert(account));
         suspensions
+    }
+
+    /// Whether one is an unchanged copy of the other.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
     }
 
     /// The accounts whose deletion has begun, or is due at the time `now`.
@@ -59,7 +67,7 @@ impl Suspensions {
             if id == account || session.is_some_and(|it| it.suspensions.contains_key(&id)) {
                 return None;
             }
-            view.0.entry(id).or_default().1 = AccountState::Suspended;
+            Arc::make_mut(&mut view.0).entry(id).or_default().1 = AccountState::Suspended;
         }
         Some(view)
     }
@@ -90,6 +98,17 @@ impl Suspensions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_suspension_invalidates_the_cached_callers_and_a_new_account_does_not() {
+        let before = Suspensions::default();
+        let mut after = before.clone();
+        after.remove("a");
+        after.insert(Account::new("a", ""));
+        assert!(after.is_same(&before));
+        after.insert(Account { state: AccountState::Suspended, ..Account::new("b", "") });
+        assert!(!after.is_same(&before));
+    }
 
     #[test]
     fn an_account_that_cannot_be_read_stops_only_what_depends_on_it() {

@@ -97,6 +97,8 @@ impl Iam {
         let exists = if used.id.starts_with("AROA") {
             let directory = self.directories.get(&used.account).await;
             directory.map(|it| it.by_unique_id(&used.id).is_some())
+        } else if self.credentials.get(&used.id).is_some() {
+            Ok(true)
         } else {
             self.database.get::<AccessKey>(&used.id).await.map(|key| key.is_some())
         };

@@ -95,11 +95,13 @@ pub(crate) async fn remember_deleted_key(
     transaction: &mut Transaction,
     key: &AccessKey,
 ) -> Result<()> {
-    if transaction.count::<KeyOwner>(&key.account).await? >= DELETED_KEYS_REMEMBERED {
-        let known = transaction.list::<KeyOwner>(&key.account).await?;
-        if let Some(oldest) = known.iter().min_by_key(|owner| owner.deleted) {
-            transaction.delete::<KeyOwner>(&oldest.access_key_id).await?;
-        }
+    // The margin lets a hundred deletions share one reading of the list.
+    const MARGIN: usize = 100;
+    if transaction.count::<KeyOwner>(&key.account).await? >= DELETED_KEYS_REMEMBERED + MARGIN {
+        let mut known = transaction.list::<KeyOwner>(&key.account).await?;
+        known.sort_by_key(|owner| owner.deleted);
+        let oldest = Vec::from_iter(known.iter().take(MARGIN).map(KeyOwner::id));
+        transaction.delete_many::<KeyOwner>(&oldest).await?;
     }
     transaction.put(&KeyOwner { deleted: Some(now_millis()), ..KeyOwner::of(key) }).await
 }

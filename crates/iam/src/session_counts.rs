@@ -1,0 +1,77 @@
+//! Remembers large counts of unexpired sessions, so that not every new session counts them again.
+//!
+//! A count is reused for a time in proportion to its size, which bounds the rows that an account
+//! makes the database read each second. It includes the sessions that this front end has issued
+//! since, but not those of other front ends, and not the expiries.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A smaller count is never reused, so a small quota is exact.
+const REUSED_FROM: usize = 1_000;
+const REUSE_PER_SESSION: Duration = Duration::from_micros(100);
+
+/// An account, and one of its principals or `None` for all.
+pub(crate) type Holder = (String, Option<String>);
+
+struct Count {
+    sessions: usize,
+    valid_until: Instant,
+}
+
+#[derive(Default)]
+pub(crate) struct SessionCounts(Mutex<HashMap<Holder, Count>>);
+
+impl SessionCounts {
+    fn counts(&self) -> MutexGuard<'_, HashMap<Holder, Count>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn recent(&self, holder: &Holder, now: Instant) -> Option<usize> {
+        self.counts().get(holder).filter(|it| now < it.valid_until).map(|it| it.sessions)
+    }
+
+    pub(crate) fn note_count(&self, holder: &Holder, sessions: usize, now: Instant) {
+        if sessions < REUSED_FROM {
+            return;
+        }
+        let mut counts = self.counts();
+        if counts.len() == counts.capacity() {
+            counts.retain(|_, count| now < count.valid_until);
+        }
+        let valid_until = now + REUSE_PER_SESSION * u32::try_from(sessions).unwrap_or(u32::MAX);
+        counts.insert(holder.clone(), Count { sessions, valid_until });
+    }
+
+    pub(crate) fn note_new_session(&self, holder: &Holder) {
+        if let Some(count) = self.counts().get_mut(holder) {
+            count.sessions += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::SESSIONS_PER_PRINCIPAL;
+
+    #[test]
+    fn twenty_five_sessions_a_second_stay_within_the_quota_at_a_constant_cost() {
+        const PER_HOUR: usize = 25 * 3600;
+        let (counts, holder) = (SessionCounts::default(), Holder::default());
+        let (mut now, mut rows_read) = (Instant::now(), 0);
+        for issued in 0..3 * PER_HOUR {
+            let unexpired = issued.min(PER_HOUR);
+            let assumed = counts.recent(&holder, now).unwrap_or_else(|| {
+                counts.note_count(&holder, unexpired, now);
+                rows_read += unexpired;
+                unexpired
+            });
+            assert!((unexpired..SESSIONS_PER_PRINCIPAL).contains(&assumed), "{issued}");
+            counts.note_new_session(&holder);
+            now += Duration::from_millis(40);
+        }
+        assert!(rows_read / (3 * PER_HOUR) <= 410, "{rows_read}");
+    }
+}
