@@ -202,6 +202,7 @@ def test_closing_can_be_undone_until_it_deletes_the_keys_and_clusters():
         wait_for(cluster.backups)
         blob, spared = encrypt(tenant.kms, key), encrypt(neighbor.kms, create(neighbor.kms))
         named = "--account-id", tenant.id
+        operate(cloud, "quotas", *named, "--set", "kms.keys=9")
 
         def listed():
             return next(it for it in operate(cloud, "list") if it["Account"] == tenant.id)
@@ -219,7 +220,7 @@ def test_closing_can_be_undone_until_it_deletes_the_keys_and_clusters():
         operate(cloud, "close", *named, "--waiting-days", 7)
         edit_account(cloud, tenant, "$.state.Closed.delete_at", 1)
         wait_for(lambda: listed()["State"] == "DELETED", listed, timeout=300)
-        for table in "kms_keys", "kms_aliases", "kms_stores", "access_keys", "iam_entities", "iam_instance_profiles", "iam_last_uses":
+        for table in "kms_keys", "kms_aliases", "kms_stores", "access_keys", "iam_entities", "iam_instance_profiles", "iam_last_uses", "account_quotas":
             assert query(cloud, f"SELECT id FROM {table} WHERE instr(body, :id)", id=tenant.id) == [], table
         assert query(cloud, "SELECT body ->> 'state' FROM clusters") == [("DELETED",)]
         wait_for(lambda: not query(cloud, "SELECT id FROM kms_disposals"))
