@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::journal::Change;
-use crate::{Database, Loaded, Record, footprint};
+use crate::{Charge, Database, Loaded, Record, footprint};
 
 /// Which entry a write to a table invalidates.
 #[derive(Clone, Copy)]
@@ -39,6 +39,9 @@ impl Evict {
 }
 
 struct Entries<V> {
+    /// What a preloader accounts for. Nothing else displaces these.
+    kept: HashMap<String, Arc<V>>,
+    /// What was loaded on use, and is not kept.
     values: HashMap<String, Arc<V>>,
     /// The keys that are being loaded. An invalidation removes its key, and the load is then not
     /// stored. Loads of other keys are, so one tenant's writes do not keep another's out.
@@ -50,7 +53,16 @@ struct Entries<V> {
 
 impl<V> Entries<V> {
     fn new() -> Self {
-        Self { values: HashMap::new(), loading: HashMap::new(), displaced: Vec::new() }
+        Self {
+            kept: HashMap::new(),
+            values: HashMap::new(),
+            loading: HashMap::new(),
+            displaced: Vec::new(),
+        }
+    }
+
+    fn get(&self, key: &str) -> Option<Arc<V>> {
+        self.kept.get(key).or_else(|| self.values.get(key)).cloned()
     }
 
     fn insert(&mut self, key: String, value: Arc<V>, capacity: usize) {
@@ -65,9 +77,11 @@ impl<V> Entries<V> {
 
     fn evict(&mut self, key: Option<&str>) {
         if let Some(key) = key {
+            self.kept.remove(key);
             self.values.remove(key);
             self.loading.remove(key);
         } else {
+            self.kept.clear();
             self.values.clear();
             self.loading.clear();
         }
@@ -111,7 +125,8 @@ pub struct Cache<V> {
 }
 
 impl<V: Send + Sync + 'static> Cache<V> {
-    /// `rules` lists the tables from which the values are derived.
+    /// `rules` lists the tables from which the values are derived. `capacity` bounds the values
+    /// that are not [kept](Self::keep).
     #[must_use]
     pub fn new(database: &Database, capacity: usize, rules: &[(&'static str, Evict)]) -> Self {
         let entries = Arc::new(RwLock::new(Entries::new()));
@@ -128,7 +143,23 @@ impl<V: Send + Sync + 'static> Cache<V> {
     /// The cached value, if there is one.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<Arc<V>> {
-        self.entries.read().unwrap_or_else(PoisonError::into_inner).values.get(key).cloned()
+        self.entries.read().unwrap_or_else(PoisonError::into_inner).get(key)
+    }
+
+    /// The cached value, which from now on stays until it is invalidated or released.
+    #[must_use]
+    pub fn keep(&self, key: &str) -> Option<Arc<V>> {
+        let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
+        let used = entries.values.remove_entry(key);
+        entries.kept.extend(used);
+        entries.get(key)
+    }
+
+    /// Drops a value that was kept.
+    pub fn release(&self, key: &str) {
+        let value = self.entries.write().unwrap_or_else(PoisonError::into_inner).kept.remove(key);
+        // Freeing a large value must not hold up the readers.
+        drop(value);
     }
 
     /// The cached value, or else the one that `load` finds. Absence is not cached.
@@ -144,7 +175,7 @@ impl<V: Send + Sync + 'static> Cache<V> {
         // Boxing keeps the future of a cache hit small.
         let Some(value) = Box::pin(load()).await?.map(Arc::new) else { return Ok(None) };
         let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
-        if registered.is_current(&entries) {
+        if registered.is_current(&entries) && !entries.kept.contains_key(key) {
             entries.insert(key.to_owned(), Arc::clone(&value), self.capacity);
         }
         Ok(Some(value))
@@ -155,7 +186,7 @@ impl<V: Send + Sync + 'static> Cache<V> {
     pub fn reserve<'a>(&'a self, keys: &'a [String]) -> Reservation<'a, V> {
         let missing = keys.iter().filter(|key| self.get(key).is_none());
         let loads = missing.map(|key| (key.as_str(), Load::start(&self.entries, key))).collect();
-        Reservation { loads, capacity: self.capacity }
+        Reservation { loads }
     }
 
     /// Loads values that consist of one record each, for a [`crate::Preloader`].
@@ -163,6 +194,7 @@ impl<V: Send + Sync + 'static> Cache<V> {
         &self,
         database: &Database,
         ids: &[String],
+        owner: fn(&R) -> &str,
     ) -> crate::Result<Loaded>
     where
         V: From<R> + Borrow<R>,
@@ -171,15 +203,14 @@ impl<V: Send + Sync + 'static> Cache<V> {
         for record in database.get_many::<R>(&reservation.keys()).await? {
             reservation.store(&record.id(), record.into());
         }
-        let bytes = |value: Arc<V>| footprint::<V>(Borrow::<R>::borrow(&*value));
-        Ok(ids.iter().map(|id| self.get(id).map(bytes)).collect())
+        let charge = |record: &R| Charge::new(owner(record), footprint::<V>(record));
+        Ok(ids.iter().map(|id| Some(charge(Borrow::<R>::borrow(&*self.keep(id)?)))).collect())
     }
 }
 
 /// Keys that are being loaded ahead of use.
 pub struct Reservation<'a, V> {
     loads: BTreeMap<&'a str, Load<'a, V>>,
-    capacity: usize,
 }
 
 impl<V> Reservation<'_, V> {
@@ -189,12 +220,12 @@ impl<V> Reservation<'_, V> {
         self.loads.keys().map(|key| (*key).to_owned()).collect()
     }
 
-    /// Caches a value, unless a write has invalidated it since the reservation.
+    /// Keeps a value, unless a write has invalidated it since the reservation.
     pub fn store(&self, key: &str, value: V) {
         let Some(load) = self.loads.get(key) else { return };
         let mut entries = load.entries.write().unwrap_or_else(PoisonError::into_inner);
-        if load.is_current(&entries) && !entries.values.contains_key(key) {
-            entries.insert(key.to_owned(), Arc::new(value), self.capacity);
+        if load.is_current(&entries) && entries.get(key).is_none() {
+            entries.kept.insert(key.to_owned(), Arc::new(value));
         }
     }
 }

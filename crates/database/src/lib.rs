@@ -48,7 +48,7 @@ pub use merge::{
     Base, Comparison, Conflict, Draft, Effect, Merge, Merged, Preview, Reported, Rules, Shape, Unit,
 };
 pub use monitor::State;
-pub use preload::{CacheState, Loaded, Preload, Preloader, Source, footprint};
+pub use preload::{CacheState, Charge, Loaded, Preload, Preloader, Source, footprint};
 pub use records::Record;
 pub use replication::Replication;
 pub use schema::{Migration, Schema};

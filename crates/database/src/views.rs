@@ -25,6 +25,11 @@ pub trait View: Clone + Default + Send + Sync + 'static {
 
     /// Removes a record if the view has it.
     fn remove(&mut self, id: &str);
+
+    /// Whether the view is known to have this version already, which spares replacing it.
+    fn has(&self, _record: &Self::Record) -> bool {
+        false
+    }
 }
 
 /// The records themselves.
@@ -105,6 +110,8 @@ type Scopes<V> = RwLock<HashMap<String, Arc<Scope<V>>>>;
 pub struct Views<V> {
     database: Database,
     scopes: Arc<Scopes<V>>,
+    /// These scopes count as in use.
+    kept: Mutex<HashMap<String, Arc<Scope<V>>>>,
     capacity: usize,
 }
 
@@ -121,7 +128,7 @@ fn notify<V: View>(scopes: &Scopes<V>, changes: Option<&[Change]>) {
 }
 
 impl<V: View> Views<V> {
-    /// Keeps up to about `capacity` scopes.
+    /// Holds up to about `capacity` scopes besides those that are [kept](Self::keep).
     #[must_use]
     pub fn new(database: &Database, capacity: usize) -> Self {
         let scopes = Arc::new(Scopes::<V>::default());
@@ -129,7 +136,23 @@ impl<V: View> Views<V> {
         database.shared.feed.subscribe(Box::new(move |changes| {
             weak.upgrade().map(|scopes| notify(&scopes, changes)).is_some()
         }));
-        Self { database: database.clone(), scopes, capacity }
+        Self { database: database.clone(), scopes, kept: Mutex::default(), capacity }
+    }
+
+    /// Protects a scope's view from being displaced, until it is released.
+    pub fn keep(&self, name: &str) {
+        let scope = self.scope(name);
+        lock(&self.kept).insert(name.into(), scope);
+    }
+
+    /// Drops a scope's view, unless it is being updated.
+    pub fn release(&self, name: &str) {
+        lock(&self.kept).remove(name);
+        let mut scopes = self.scopes.write().unwrap_or_else(PoisonError::into_inner);
+        let is_idle = scopes.get(name).is_some_and(|scope| Arc::strong_count(scope) == 1);
+        let scope = is_idle.then(|| scopes.remove(name));
+        // Freeing a large view must not hold up the readers.
+        drop((scopes, scope));
     }
 
     /// The view, if [`Self::get`] would not have to read anything.
@@ -161,8 +184,9 @@ impl<V: View> Views<V> {
     }
 
     fn scope(&self, name: &str) -> Arc<Scope<V>> {
+        let capacity = self.capacity + lock(&self.kept).len();
         let mut scopes = self.scopes.write().unwrap_or_else(PoisonError::into_inner);
-        if scopes.len() >= self.capacity && !scopes.contains_key(name) {
+        if scopes.len() >= capacity && !scopes.contains_key(name) {
             // Hash order is random. A scope in use stays, because it must receive notifications.
             let mut position = (0..8).cycle();
             scopes.retain(|_, scope| position.next() != Some(0) || Arc::strong_count(scope) > 1);
@@ -210,13 +234,15 @@ impl<V: View> Views<V> {
         changed.extend(unseen.into_iter().flatten());
         for ids in Vec::from_iter(changed).chunks(BATCH_ROWS) {
             let rows = select_many(&mut snapshot, V::Record::TABLE, ids).await?;
-            let records = self.database.decode(&rows)?;
-            let view = Arc::make_mut(&mut view);
-            ids.iter().for_each(|id| view.remove(id));
-            records
-                .into_iter()
-                .filter(|it: &V::Record| it.scope() == name)
-                .for_each(|it| view.insert(it));
+            let records: Vec<V::Record> = self.database.decode(&rows)?;
+            let (view, mut outdated) = (Arc::make_mut(&mut view), BTreeSet::from_iter(ids));
+            let own = records.into_iter().filter(|it| it.scope() == name);
+            let (known, new): (Vec<_>, Vec<_>) = own.partition(|it| view.has(it));
+            for record in known {
+                outdated.remove(&record.id());
+            }
+            outdated.into_iter().for_each(|id| view.remove(id));
+            new.into_iter().for_each(|it| view.insert(it));
         }
         *load = None;
         let mut state = lock(&scope.state);

@@ -3,27 +3,24 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use casemate_database::{Evict, Loaded, Preloader, Record as _, Result, Source, footprint};
+use casemate_database::{Charge, Evict, Loaded, Preloader, Record as _, Result, Source, footprint};
 
 use crate::Iam;
 use crate::authentication::Credential;
-use crate::limits::{ACCOUNTS_CACHED, CREDENTIALS_CACHED};
 use crate::records::{AccessKey, Account, Entity};
 
-pub(crate) const CREDENTIALS: Source = Source {
+pub(crate) const CREDENTIALS: Source<Iam> = Source {
     name: "credentials",
     table: AccessKey::TABLE,
     rules: &[(AccessKey::TABLE, Evict::Id)],
-    capacity: CREDENTIALS_CACHED,
-    is_bulk: false,
+    release: |iam, id| iam.credentials.release(id),
 };
 
-const ACCOUNTS: Source = Source {
+const ACCOUNTS: Source<Iam> = Source {
     name: "accounts",
     table: Account::TABLE,
     rules: &[(Account::TABLE, Evict::Id), (Entity::TABLE, Evict::Scope)],
-    capacity: ACCOUNTS_CACHED,
-    is_bulk: false,
+    release: |iam, id| iam.directories.release(id),
 };
 
 impl Iam {
@@ -44,8 +41,11 @@ async fn load_credentials(iam: Arc<Iam>, ids: Vec<String>, _room: usize) -> Resu
     for key in keys.into_iter().filter(|key| key.active && accounts.contains(&key.account)) {
         reservation.store(&key.id(), Credential::new(key));
     }
-    let bytes = |id: &String| Some(footprint::<Credential>(&iam.credentials.get(id)?.key));
-    Ok(ids.iter().map(bytes).collect())
+    let charge = |key: &AccessKey| Charge {
+        expires: key.session.as_ref().map(|it| it.expires),
+        ..Charge::new(&key.account, footprint::<Credential>(key))
+    };
+    Ok(ids.iter().map(|id| Some(charge(&iam.credentials.keep(id)?.key))).collect())
 }
 
 async fn load_accounts(iam: Arc<Iam>, ids: Vec<String>, mut room: usize) -> Result<Loaded> {
@@ -53,8 +53,9 @@ async fn load_accounts(iam: Arc<Iam>, ids: Vec<String>, mut room: usize) -> Resu
     iam.quotas.get("").await?;
     let mut loaded = Vec::new();
     for id in &ids {
+        iam.directories.keep(id);
         let bytes = iam.directories.get(id).await?.footprint();
-        loaded.push(Some(bytes));
+        loaded.push(Some(Charge::new(id, bytes)));
         let Some(left) = room.checked_sub(bytes) else { break };
         room = left;
     }

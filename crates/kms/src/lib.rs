@@ -33,6 +33,7 @@ mod maintenance;
 mod material;
 mod merge;
 mod model;
+mod parsed_policies;
 mod preload;
 mod probes;
 mod public_key;

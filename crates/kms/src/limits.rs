@@ -20,7 +20,7 @@ pub(crate) const XKS_RETRY_SECONDS: u64 = 10;
 pub(crate) const XKS_REPORT_SECONDS: u64 = 600;
 /// Bytes of the headers of an XKS proxy's response, and of its body.
 pub(crate) const XKS_RESPONSE_BYTES_MAX: usize = 32 * 1024;
-/// KMS keys that a front end caches, and aliases.
-pub(crate) const KEYS_CACHED: usize = 131_072;
-/// Custom key stores of each type that a front end caches.
+/// KMS keys, and aliases, that a front end caches on use, beyond those that fit in `limits.preload_mib`.
+pub(crate) const KEYS_CACHED: usize = 32_768;
+/// Custom key stores of each type that a front end caches on use, beyond those that fit in `limits.preload_mib`.
 pub(crate) const STORES_CACHED: usize = 10_000;

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use casemate_database::{Evict, Loaded, Preloader, Record as _, Result, Source, footprint};
+use casemate_database::{Charge, Evict, Loaded, Preloader, Record as _, Result, Source, footprint};
 
-use crate::limits::{KEYS_CACHED, STORES_CACHED};
 use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::grant::Grant;
 use crate::model::key::Key;
@@ -14,44 +13,42 @@ use crate::state::{Kms, LoadedKey};
 /// The memory of a parsed policy, for each byte of its text.
 const PARSED_POLICY_FACTOR: usize = 6;
 
-const STORES: Source = Source {
+const STORES: Source<Kms> = Source {
     name: "key_stores",
     table: Store::TABLE,
     rules: &[(Store::TABLE, Evict::Id)],
-    capacity: STORES_CACHED,
-    is_bulk: false,
+    release: |kms, id| kms.hsms.stores.release(id),
 };
 
-const EXTERNAL_STORES: Source = Source {
+const EXTERNAL_STORES: Source<Kms> = Source {
     name: "external_key_stores",
     table: ExternalStore::TABLE,
     rules: &[(ExternalStore::TABLE, Evict::Id)],
-    capacity: STORES_CACHED,
-    is_bulk: false,
+    release: |kms, id| kms.external.stores.release(id),
 };
 
-pub(crate) const KEYS: Source = Source {
+pub(crate) const KEYS: Source<Kms> = Source {
     name: "keys",
     table: Key::TABLE,
     rules: &[(Key::TABLE, Evict::Id), (Grant::TABLE, Evict::Scope)],
-    capacity: KEYS_CACHED,
-    is_bulk: true,
+    release: |kms, id| {
+        kms.keys.release(id);
+        kms.grants.release(id);
+    },
 };
 
-const OUTER_KEYS: Source = Source {
+const OUTER_KEYS: Source<Kms> = Source {
     name: "external_keys",
     table: OuterKey::TABLE,
     rules: &[(OuterKey::TABLE, Evict::Id)],
-    capacity: KEYS_CACHED,
-    is_bulk: true,
+    release: |kms, id| kms.external.outer_keys.release(id),
 };
 
-pub(crate) const ALIASES: Source = Source {
+pub(crate) const ALIASES: Source<Kms> = Source {
     name: "aliases",
     table: Alias::TABLE,
     rules: &[(Alias::TABLE, Evict::Id)],
-    capacity: KEYS_CACHED,
-    is_bulk: true,
+    release: |kms, id| kms.aliases.release(id),
 };
 
 impl Kms {
@@ -59,20 +56,23 @@ impl Kms {
     pub fn preload(self: &Arc<Self>, preloader: &Arc<Preloader>) {
         preloader.fill(STORES, self, load_stores);
         preloader.fill(EXTERNAL_STORES, self, |kms, ids, _| async move {
-            kms.external.stores.preload::<ExternalStore>(&kms.database, &ids).await
+            kms.external
+                .stores
+                .preload::<ExternalStore>(&kms.database, &ids, |it| &it.account)
+                .await
         });
         preloader.fill(KEYS, self, load_keys);
         preloader.fill(OUTER_KEYS, self, |kms, ids, _| async move {
-            kms.external.outer_keys.preload::<OuterKey>(&kms.database, &ids).await
+            kms.external.outer_keys.preload::<OuterKey>(&kms.database, &ids, |it| &it.store).await
         });
         preloader.fill(ALIASES, self, |kms, ids, _| async move {
-            kms.aliases.preload::<Alias>(&kms.database, &ids).await
+            kms.aliases.preload::<Alias>(&kms.database, &ids, |it| &it.account).await
         });
     }
 }
 
 async fn load_stores(kms: Arc<Kms>, ids: Vec<String>, _room: usize) -> Result<Loaded> {
-    let loaded = kms.hsms.stores.preload::<Store>(&kms.database, &ids).await?;
+    let loaded = kms.hsms.stores.preload::<Store>(&kms.database, &ids, |it| &it.account).await?;
     for id in &ids {
         if let Some(store) = kms.hsms.stores.get(id) {
             kms.hsms.remember_cluster(&store).await?;
@@ -86,7 +86,12 @@ async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, mut room: usize) -> Result<L
     let reservation = kms.keys.reserve(&ids);
     // Before the query, because a use leaves memory only once it is stored.
     let unsaved_uses = Vec::from_iter(ids.iter().map(|id| Some(kms.unsaved_uses().get(id)?.time)));
-    let mut stored = kms.key_reader.query(&reservation.keys()).await?;
+    let missing = reservation.keys();
+    let mut stored = kms.key_reader.query(&missing).await?;
+    missing
+        .iter()
+        .filter(|id| !stored.contains_key(*id))
+        .for_each(|id| kms.grants.release(id));
     let mut loaded = Vec::new();
     for (id, unsaved_use) in ids.iter().zip(unsaved_uses) {
         if let Some(stored) = stored.remove(id)
@@ -94,17 +99,23 @@ async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, mut room: usize) -> Result<L
         {
             reservation.store(id, key);
         }
-        let bytes = kms.keys.get(id).map(|key| key_footprint(&key));
-        loaded.push(bytes);
-        let Some(left) = room.checked_sub(bytes.unwrap_or(0)) else { break };
+        let key = kms.keys.keep(id);
+        match &key {
+            Some(key) if key.grants.is_empty() => kms.grants.release(id),
+            Some(_) => kms.grants.keep(id),
+            None => {}
+        }
+        let bytes = key.as_deref().map_or(0, key_footprint);
+        loaded.push(key.map(|key| Charge::new(&key.account, bytes)));
+        let Some(left) = room.checked_sub(bytes) else { break };
         room = left;
     }
     Ok(loaded)
 }
 
-/// A parsed policy is charged to its first key, whose only co-owner is the cache of policies.
+/// A parsed policy is charged to its first key.
 fn key_footprint(key: &LoadedKey) -> usize {
-    let is_first = Arc::strong_count(&key.parsed_policy) <= 2;
+    let is_first = Arc::strong_count(&key.parsed_policy) == 1;
     let policy = if is_first { PARSED_POLICY_FACTOR * key.policy.len() } else { 0 };
     footprint::<LoadedKey>(&key.record) + policy + key.grants.footprint()
 }

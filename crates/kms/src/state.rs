@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use casemate_aws_wire::{Error, Result, SmallString};
 use casemate_database::{Cache, Database, Record, Secrets, Views};
 use casemate_iam::AccountLimiter;
-use casemate_iam::policy::{Policy, PolicyKind};
+use casemate_iam::policy::Policy;
 use serde::{Deserialize, Serialize};
 
 use crate::external::{Endpoints, External};
@@ -21,6 +21,7 @@ use crate::model::external::EXTERNAL_SCHEMA;
 use crate::model::grant_index::Grants;
 use crate::model::key::{Key, KeyState, Origin};
 use crate::model::records::{Alias, LastUse, SCHEMA};
+use crate::parsed_policies::ParsedPolicies;
 use crate::{preload, storage};
 
 /// Per account. A search can occupy a database connection for as long as reading all its keys takes.
@@ -80,8 +81,7 @@ pub struct Kms {
     /// Of the keys that have any. They outlast the entries of `keys`.
     pub(crate) grants: Views<Grants>,
     pub(crate) aliases: Cache<Alias>,
-    /// By document, because most keys of an account have the same policy.
-    policies: Cache<Policy>,
+    policies: ParsedPolicies,
     /// The session key of each service cluster's probe.
     pub(crate) probe_keys: Mutex<BTreeMap<String, casemate_sdk::SecretKey>>,
     unsaved_uses: Mutex<BTreeMap<String, LastUse>>,
@@ -141,7 +141,7 @@ impl Kms {
             key_reader: KeyReader::new(database.clone()),
             grants: Views::new(&database, KEYS_CACHED),
             aliases: Cache::new(&database, KEYS_CACHED, preload::ALIASES.rules),
-            policies: Cache::new(&database, 1_024, &[]),
+            policies: ParsedPolicies::default(),
             write_rate: AccountLimiter::new(quotas.writes_per_second),
             asymmetric_rate: AccountLimiter::new(quotas.asymmetric_per_second),
             rsa_generation_rate: AccountLimiter::new(quotas.rsa_generations_per_second),
@@ -181,10 +181,7 @@ impl Kms {
     ) -> casemate_database::Result<Option<LoadedKey>> {
         let StoredKey { mut record, has_grants, used_at } = stored;
         record.materials.shrink_to_fit();
-        let parse = || async {
-            casemate_database::Result::Ok(Policy::parse(&record.policy, PolicyKind::Resource).ok())
-        };
-        let Some(parsed_policy) = self.policies.get_or_load(&record.policy, parse).await? else {
+        let Some(parsed_policy) = self.policies.get(&record.policy) else {
             return Ok(None);
         };
         let mut grants = Grants::default();

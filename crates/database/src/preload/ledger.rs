@@ -1,35 +1,40 @@
-//! What one cache has loaded ahead of use, and what it must load next. It does no I/O.
+//! What one cache must load next, and what it has had to leave out. It does no I/O.
 
-use std::collections::{BTreeSet, HashMap};
-use std::hash::{BuildHasher as _, RandomState};
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
-use super::{CacheState, Loaded};
+use super::CacheState;
+use super::memory::Displaced;
 use crate::records::BATCH_ROWS;
 
 /// With more outstanding changes, the table is scanned instead.
 const CHANGED_MAX: usize = 20_000;
+/// A larger entry that was displaced waits for a scan. Each of its changes would load it in vain.
+const RELOADED_BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    capacity: usize,
     changed: BTreeSet<String>,
     scan: Option<Scan>,
     /// Counts the scans, so that a batch cannot advance a later one.
     scans: u64,
-    /// The bytes of each entry, by the hash of its id.
-    entries: HashMap<u64, usize>,
-    bytes: usize,
     /// The entries that a gap in the journal has evicted, until the scan ends.
-    former: HashMap<u64, usize>,
-    hasher: RandomState,
-    overflows: bool,
+    former: HashSet<Arc<str>>,
+    too_large: HashSet<Arc<str>>,
+    overflow: Option<Overflow>,
     is_loading: bool,
+}
+
+/// Of the displaced entries, the one that expires last.
+struct Overflow {
+    expires: i64,
+    owner: String,
 }
 
 #[derive(Default)]
 struct Scan {
     after: String,
-    overflows: bool,
+    overflow: Option<Overflow>,
 }
 
 /// Ids to load.
@@ -40,38 +45,47 @@ pub(super) struct Batch {
 }
 
 impl Ledger {
-    pub(super) fn new(capacity: usize) -> Self {
-        Self { capacity, scan: Some(Scan::default()), ..Self::default() }
+    pub(super) fn new() -> Self {
+        Self { scan: Some(Scan::default()), ..Self::default() }
     }
 
     pub(super) fn note_change(&mut self, id: &str) {
-        if self.changed.len() < CHANGED_MAX {
-            self.changed.insert(id.into());
-        } else {
-            self.set(id, None);
+        if self.changed.len() >= CHANGED_MAX {
             self.start_scan();
+        } else if !self.too_large.contains(id) {
+            self.changed.insert(id.into());
         }
     }
 
-    /// The cache was emptied.
-    pub(super) fn note_gap(&mut self) {
-        let entries = std::mem::take(&mut self.entries);
+    /// The cache was emptied of these `entries`.
+    pub(super) fn note_gap(&mut self, entries: HashSet<Arc<str>>) {
         if entries.len() > self.former.len() {
             self.former = entries;
         }
-        self.bytes = 0;
         self.changed.clear();
         self.start_scan();
     }
 
+    pub(super) fn note_displaced(
+        &mut self,
+        Displaced { id, owner, bytes, expires, .. }: Displaced,
+    ) {
+        self.too_large.extend((bytes > RELOADED_BYTES_MAX).then_some(id));
+        for known in self.scan.iter_mut().map(|it| &mut it.overflow).chain([&mut self.overflow]) {
+            if known.as_ref().is_none_or(|it| it.expires <= expires) {
+                *known = Some(Overflow { expires, owner: owner.clone() });
+            }
+        }
+    }
+
     fn start_scan(&mut self) {
+        self.too_large.clear();
         (self.scan, self.scans) = (Some(Scan::default()), self.scans + 1);
     }
 
-    /// Looks for the records that were left out, if deletions have made room.
-    pub(super) fn retry(&mut self, free_bytes: usize) {
-        let has_room = free_bytes > 0 && self.entries.len() < self.capacity;
-        if self.overflows && has_room && self.scan.is_none() {
+    /// Looks for the records that were left out, if there are any.
+    pub(super) fn retry(&mut self, now: i64) {
+        if self.state(now).overflows && self.scan.is_none() {
             self.start_scan();
         }
     }
@@ -83,22 +97,8 @@ impl Ledger {
 
     pub(super) fn take_changed(&mut self) -> Option<Batch> {
         let ids = Vec::from_iter(std::iter::from_fn(|| self.changed.pop_first()).take(BATCH_ROWS));
-        ids.iter().for_each(|id| self.set(id, None));
         self.is_loading = !ids.is_empty();
         self.is_loading.then_some(Batch { ids, scan: None })
-    }
-
-    /// The first of `ids` that the capacity admits, and the bytes that those are charged already.
-    pub(super) fn admit<'a>(&self, ids: &'a [String]) -> (&'a [String], usize) {
-        let (mut free, mut charged) = (self.capacity.saturating_sub(self.entries.len()), 0);
-        for (index, id) in ids.iter().enumerate() {
-            match self.entries.get(&self.hasher.hash_one(id)) {
-                Some(bytes) => charged += bytes,
-                None if free == 0 => return (&ids[..index], charged),
-                None => free -= 1,
-            }
-        }
-        (ids, charged)
     }
 
     /// Takes back a batch that could not be read.
@@ -108,50 +108,39 @@ impl Ledger {
         }
     }
 
-    pub(super) fn settle(&mut self, batch: &Batch, loaded: &Loaded) {
+    pub(super) fn settle(&mut self, batch: &Batch) {
         self.is_loading = false;
-        batch.ids.iter().zip(loaded).for_each(|(id, bytes)| self.set(id, *bytes));
-        let overflows = loaded.len() < batch.ids.len();
-        self.overflows |= overflows;
-        let Some(scan) = &mut self.scan else { return };
-        scan.overflows |= overflows;
-        if batch.scan != Some(self.scans) {
+        let Some(scan) = self.scan.as_mut().filter(|_| batch.scan == Some(self.scans)) else {
             return;
-        }
-        if let Some(last) = batch.ids.get(BATCH_ROWS - 1).filter(|_| !overflows) {
+        };
+        if let Some(last) = batch.ids.get(BATCH_ROWS - 1) {
             scan.after.clone_from(last);
         } else {
-            self.overflows = scan.overflows;
-            (self.scan, self.former) = (None, HashMap::new());
+            self.overflow = scan.overflow.take();
+            (self.scan, self.former) = (None, HashSet::new());
         }
-    }
-
-    fn set(&mut self, id: &str, bytes: Option<usize>) {
-        let hash = self.hasher.hash_one(id);
-        self.bytes -= self.entries.remove(&hash).unwrap_or(0);
-        self.bytes += bytes.unwrap_or(0);
-        self.entries.extend(bytes.map(|bytes| (hash, bytes)));
     }
 
     pub(super) fn is_reloading(&self, id: &str) -> bool {
-        self.former.contains_key(&self.hasher.hash_one(id))
+        self.former.contains(id)
     }
 
-    pub(super) fn state(&self) -> CacheState {
+    /// Without the cache's sizes.
+    pub(super) fn state(&self, now: i64) -> CacheState {
+        let overflow = self.overflow.as_ref().filter(|it| it.expires > now);
         CacheState {
-            entries: self.entries.len(),
-            capacity: self.capacity,
-            bytes: self.bytes,
             filling: self.scan.is_some(),
             updating: self.is_loading || !self.changed.is_empty(),
-            overflows: self.overflows,
+            overflows: overflow.is_some(),
+            affected_owner: overflow.map(|it| it.owner.clone()),
+            ..CacheState::default()
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BATCH_ROWS, Batch, CHANGED_MAX, Ledger};
+    use super::*;
 
     fn page(ledger: &Ledger, rows: usize) -> Option<Batch> {
         let (scan, after) = ledger.scan()?;
@@ -159,63 +148,68 @@ mod tests {
         Some(Batch { ids: ids.take(BATCH_ROWS).collect(), scan: Some(scan) })
     }
 
-    /// Scans a table whose entries take ten bytes. Returns the bytes, and whether any are left out.
-    fn scan(ledger: &mut Ledger, rows: usize) -> (usize, bool) {
+    /// Finishes the scan, and returns how many ids it has listed.
+    fn scan(ledger: &mut Ledger, rows: usize) -> usize {
+        let mut listed = 0;
         while let Some(batch) = page(ledger, rows) {
-            let loaded = vec![Some(10); ledger.admit(&batch.ids).0.len()];
-            ledger.settle(&batch, &loaded);
+            listed += batch.ids.len();
+            ledger.settle(&batch);
         }
-        (ledger.state().bytes, ledger.state().overflows)
+        listed
+    }
+
+    fn displaced(id: &str, bytes: usize) -> Displaced {
+        Displaced { cache: 0, id: id.into(), owner: String::new(), bytes, expires: 9 }
     }
 
     #[test]
-    fn a_table_fits_up_to_the_capacity() {
-        assert_eq!(scan(&mut Ledger::new(400), 0), (0, false));
-        assert_eq!(scan(&mut Ledger::new(400), 400), (4_000, false));
-        assert_eq!(scan(&mut Ledger::new(400), 401), (4_000, true));
+    fn an_overflow_ends_with_its_records_or_with_a_scan_that_displaces_nothing() {
+        let mut ledger = Ledger::new();
+        ledger.note_displaced(displaced("000", 1));
+        assert_eq!(scan(&mut ledger, 401), 401);
+        ledger.retry(9);
+        assert!(!ledger.state(9).overflows && !ledger.state(9).filling);
+        ledger.retry(8);
+        assert!(ledger.state(8).overflows);
+        assert_eq!(scan(&mut ledger, 400), 400);
+        assert!(!ledger.state(8).overflows);
     }
 
     #[test]
-    fn an_overflow_ends_when_deletions_have_made_room() {
-        let mut ledger = Ledger::new(3);
-        scan(&mut ledger, 4);
-        ledger.retry(1);
-        assert!(!ledger.state().filling);
-        ledger.note_change("002");
-        let deleted = ledger.take_changed().unwrap();
-        ledger.settle(&deleted, &vec![None]);
-        ledger.retry(0);
-        assert_eq!(scan(&mut ledger, 2), (20, true));
-        ledger.retry(1);
-        assert_eq!(scan(&mut ledger, 2), (20, false));
+    fn a_change_does_not_reload_a_large_displaced_entry() {
+        let mut ledger = Ledger::new();
+        for (id, bytes) in [("small", RELOADED_BYTES_MAX), ("large", RELOADED_BYTES_MAX + 1)] {
+            ledger.note_displaced(displaced(id, bytes));
+            ledger.note_change(id);
+        }
+        assert_eq!(ledger.take_changed().unwrap().ids, ["small"]);
     }
 
     #[test]
     fn a_gap_restarts_the_scan_and_its_ids_stay_known_until_that_ends() {
-        let mut ledger = Ledger::new(400);
+        let mut ledger = Ledger::new();
         scan(&mut ledger, 300);
-        ledger.note_gap();
+        ledger.note_gap(["299".into()].into());
         let overtaken = page(&ledger, 300).unwrap();
-        ledger.note_gap();
-        ledger.settle(&overtaken, &vec![Some(10); BATCH_ROWS]);
-        assert_eq!(ledger.scan().unwrap().1, "");
+        ledger.note_gap(HashSet::new());
+        ledger.settle(&overtaken);
         assert!(ledger.is_reloading("299") && !ledger.is_reloading("300"));
-        assert_eq!(scan(&mut ledger, 300), (3_000, false));
+        assert_eq!(scan(&mut ledger, 300), 300);
         assert!(!ledger.is_reloading("299"));
     }
 
     #[test]
     fn no_change_is_forgotten() {
-        let mut ledger = Ledger::new(1);
+        let mut ledger = Ledger::new();
         scan(&mut ledger, 0);
         ledger.note_change("a");
         let failed = ledger.take_changed().unwrap();
-        assert!(ledger.state().updating);
+        assert!(ledger.state(0).updating);
         ledger.fail(&failed);
         assert_eq!(ledger.take_changed().unwrap().ids, ["a"]);
         (0..CHANGED_MAX).for_each(|id| ledger.note_change(&id.to_string()));
-        assert!(!ledger.state().filling);
+        assert!(!ledger.state(0).filling);
         ledger.note_change("one more");
-        assert!(ledger.state().filling);
+        assert!(ledger.state(0).filling);
     }
 }

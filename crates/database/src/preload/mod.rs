@@ -4,16 +4,18 @@
 //! each record that changes. The cache itself still evicts at once, so no revocation is undone.
 
 mod ledger;
+mod memory;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use self::ledger::{Batch, Ledger};
+use self::memory::{ENTRY_BYTES, Memory};
 use crate::engine::Statement;
 use crate::journal::Change;
 use crate::records::BATCH_ROWS;
@@ -23,33 +25,52 @@ use crate::{Database, Evict, Result, lock};
 const PAUSE: Duration = Duration::from_millis(100);
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 const OVERFLOW_RETRY: Duration = Duration::from_secs(300);
+/// What was left out is looked for again once this part of the memory is free.
+const RETRY_DIVISOR: usize = 50;
+/// A load ends early at this size, so that room is made before the rest of its batch is loaded.
+const LOAD_BYTES: usize = 4 << 20;
 
-/// For each id in order, the bytes of its entry, or `None` if it gets none. The list ends early if
-/// there is no room for the rest.
-pub type Loaded = Vec<Option<usize>>;
+/// What an entry costs, and whom.
+pub struct Charge {
+    /// Usually an account.
+    pub owner: String,
+    /// An estimate of its memory.
+    pub bytes: usize,
+    /// When a session becomes useless, in Unix milliseconds.
+    pub expires: Option<i64>,
+}
 
-/// A cache to fill.
-#[derive(Clone, Copy)]
-pub struct Source {
+impl Charge {
+    /// For an entry that does not expire.
+    #[must_use]
+    pub fn new(owner: &str, bytes: usize) -> Self {
+        Self { owner: owner.into(), bytes, expires: None }
+    }
+}
+
+/// For each id in order, the charge for its entry, or `None` if it gets none. The list may end
+/// after any id, and the rest is then asked for again.
+pub type Loaded = Vec<Option<Charge>>;
+
+/// A cache of a `T`, to fill.
+pub struct Source<T> {
     /// Its name in the status and the metrics.
     pub name: &'static str,
     /// The table whose ids are the cache's keys.
     pub table: &'static str,
     /// The writes that invalidate an entry.
     pub rules: &'static [(&'static str, Evict)],
-    /// The most entries.
-    pub capacity: usize,
-    /// Whether it leaves a tenth of the memory to the caches on which every call depends.
-    pub is_bulk: bool,
+    /// Drops an entry for which there is no room.
+    pub release: fn(&T, &str),
 }
 
 /// How far a cache is filled.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CacheState {
     /// The entries that were loaded ahead of use.
     pub entries: usize,
-    /// The most entries.
+    /// No more entries could fit in the memory, however small.
     pub capacity: usize,
     /// An estimate of their memory.
     pub bytes: usize,
@@ -59,6 +80,8 @@ pub struct CacheState {
     pub updating: bool,
     /// Whether records were left out for lack of room.
     pub overflows: bool,
+    /// The owner of one of those records.
+    pub affected_owner: Option<String>,
 }
 
 /// Estimates the memory of a cached `V` that holds `record`.
@@ -68,10 +91,21 @@ pub fn footprint<V>(record: &impl Serialize) -> usize {
     KEY_AND_SLOT + size_of::<V>() + text + text / 2
 }
 
+fn now_millis() -> i64 {
+    UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis().try_into().unwrap_or(0))
+}
+
 /// The filling of one cache.
 pub struct Preload {
-    source: Source,
+    /// Its position among the caches.
+    number: usize,
+    name: &'static str,
+    table: &'static str,
+    rules: &'static [(&'static str, Evict)],
+    release: Box<dyn Fn(&str) + Send + Sync>,
     ledger: Mutex<Ledger>,
+    /// Of all caches. No other lock is taken while it is held.
+    memory: Arc<Mutex<Memory>>,
     wake: Notify,
 }
 
@@ -83,15 +117,19 @@ impl Preload {
     }
 
     fn state(&self) -> CacheState {
-        lock(&self.ledger).state()
+        let (entries, bytes) = lock(&self.memory).contents(self.number);
+        CacheState { entries, bytes, ..lock(&self.ledger).state(now_millis()) }
     }
 
     fn note(&self, changes: Option<&[Change]>) {
         let mut ledger = lock(&self.ledger);
-        Evict::for_each(self.source.rules, changes, |id| {
+        Evict::for_each(self.rules, changes, |id| {
             match id {
-                Some(id) => ledger.note_change(id),
-                None => ledger.note_gap(),
+                Some(id) => {
+                    lock(&self.memory).set(self.number, id, None);
+                    ledger.note_change(id);
+                }
+                None => ledger.note_gap(lock(&self.memory).clear(self.number)),
             }
             self.wake.notify_one();
         });
@@ -102,34 +140,47 @@ impl Preload {
 pub struct Preloader {
     database: Database,
     bytes_max: usize,
+    memory: Arc<Mutex<Memory>>,
     caches: Mutex<Vec<Arc<Preload>>>,
 }
 
 impl Preloader {
-    /// Each cache can exceed `bytes_max` by one batch.
+    /// Each cache can exceed `bytes_max` by one load, until room is made for that.
     #[must_use]
     pub fn new(database: &Database, bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { database: database.clone(), bytes_max, caches: Mutex::default() })
+        let memory = Arc::new(Mutex::new(Memory::new(bytes_max)));
+        Arc::new(Self { database: database.clone(), bytes_max, memory, caches: Mutex::default() })
     }
 
     /// Keeps a cache filled for as long as the current runtime lasts. `load` gets `owner`, ids and
-    /// the bytes that are left for them. Tables are scanned one at a time, in the order of these calls.
+    /// the bytes after which it should stop. Tables are scanned one at a time, in the order of these
+    /// calls.
     pub fn fill<T: Send + Sync + 'static, F: Future<Output = Result<Loaded>> + Send + 'static>(
         self: &Arc<Self>,
-        source: Source,
+        Source { name, table, rules, release }: Source<T>,
         owner: &Arc<T>,
         load: fn(Arc<T>, Vec<String>, usize) -> F,
     ) -> Arc<Preload> {
-        let ledger = Mutex::new(Ledger::new(source.capacity));
-        let cache = Arc::new(Preload { source, ledger, wake: Notify::new() });
+        let (mut caches, releaser) = (lock(&self.caches), Arc::downgrade(owner));
+        let cache = Arc::new(Preload {
+            number: caches.len(),
+            name,
+            table,
+            rules,
+            release: Box::new(move |id| releaser.upgrade().iter().for_each(|it| release(it, id))),
+            ledger: Mutex::new(Ledger::new()),
+            memory: Arc::clone(&self.memory),
+            wake: Notify::new(),
+        });
+        caches.push(Arc::clone(&cache));
+        drop(caches);
         // The cache has subscribed earlier, so it evicts an entry before this reloads it.
         let weak = Arc::downgrade(&cache);
         self.database.shared.feed.subscribe(Box::new(move |changes| {
             weak.upgrade().map(|cache| cache.note(changes)).is_some()
         }));
-        lock(&self.caches).push(Arc::clone(&cache));
         let owner = Arc::clone(owner);
-        let load: Load = Box::new(move |ids, room| Box::pin(load(Arc::clone(&owner), ids, room)));
+        let load: Load = Box::new(move |ids| Box::pin(load(Arc::clone(&owner), ids, LOAD_BYTES)));
         tokio::spawn(Task { all: Arc::clone(self), cache: Arc::clone(&cache), load }.run());
         cache
     }
@@ -137,11 +188,31 @@ impl Preloader {
     /// Each cache's state, by name. It does not wait.
     #[must_use]
     pub fn states(&self) -> BTreeMap<String, CacheState> {
-        lock(&self.caches).iter().map(|it| (it.source.name.into(), it.state())).collect()
+        let state =
+            |it: &Preload| CacheState { capacity: self.bytes_max / ENTRY_BYTES, ..it.state() };
+        lock(&self.caches).iter().map(|it| (it.name.into(), state(it))).collect()
+    }
+
+    /// Enters what a cache has loaded, and drops from any cache what then does not fit.
+    fn charge(&self, cache: usize, ids: &[String], loaded: Loaded) {
+        let mut memory = lock(&self.memory);
+        ids.iter().zip(loaded).for_each(|(id, charge)| memory.set(cache, id, charge));
+        let displaced = memory.make_room(now_millis());
+        drop(memory);
+        let caches = lock(&self.caches).clone();
+        for entry in displaced {
+            let cache = &caches[entry.cache];
+            (cache.release)(&entry.id);
+            lock(&cache.ledger).note_displaced(entry);
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        lock(&self.memory).bytes() < self.bytes_max - self.bytes_max / RETRY_DIVISOR
     }
 }
 
-type Load = Box<dyn Fn(Vec<String>, usize) -> crate::engine::Boxed<'static, Loaded> + Send + Sync>;
+type Load = Box<dyn Fn(Vec<String>) -> crate::engine::Boxed<'static, Loaded> + Send + Sync>;
 
 struct Task {
     all: Arc<Preloader>,
@@ -154,7 +225,7 @@ impl Task {
         let mut retried = Instant::now();
         loop {
             let pause = self.step().await.unwrap_or_else(|error| {
-                tracing::debug!(cache = self.cache.source.name, %error, "cannot fill a cache");
+                tracing::debug!(cache = self.cache.name, %error, "cannot fill a cache");
                 FAILURE_PAUSE
             });
             sleep(pause).await;
@@ -162,9 +233,8 @@ impl Task {
             if !filling && !updating {
                 timeout(OVERFLOW_RETRY, self.cache.wake.notified()).await.unwrap_or_default();
             }
-            if retried.elapsed() >= OVERFLOW_RETRY {
-                let free_bytes = self.room(0);
-                lock(&self.cache.ledger).retry(free_bytes);
+            if retried.elapsed() >= OVERFLOW_RETRY && self.all.has_room() {
+                lock(&self.cache.ledger).retry(now_millis());
                 retried = Instant::now();
             }
         }
@@ -192,49 +262,37 @@ impl Task {
         caches.iter().find(|it| it.state().filling).is_some_and(|it| Arc::ptr_eq(it, &self.cache))
     }
 
-    /// The bytes that are left for entries which are `charged` so much already.
-    fn room(&self, charged: usize) -> usize {
-        let Preloader { bytes_max, caches, .. } = &*self.all;
-        let reserve = if self.cache.source.is_bulk { bytes_max / 10 } else { 0 };
-        let used: usize = lock(caches).iter().map(|it| it.state().bytes).sum();
-        (bytes_max - reserve + charged).saturating_sub(used)
-    }
-
     async fn ids_after(&self, after: &str) -> Result<Vec<String>> {
-        let table = self.cache.source.table;
+        let table = self.cache.table;
         let select = format!("SELECT id FROM {table} WHERE id > $1 ORDER BY id LIMIT {BATCH_ROWS}");
         let rows = self.all.database.read(Statement::new(select).text(after)).await?;
         rows.iter().map(|row| row.text(0).map(String::from)).collect()
     }
 
     async fn perform(&self, batch: &Batch) -> Result<()> {
-        let (ids, charged) = lock(&self.cache.ledger).admit(&batch.ids);
-        let room = self.room(charged);
-        let ids = if room == 0 { &[] } else { ids };
-        let loaded = match (self.load)(ids.to_vec(), room).await {
-            Err(error) if error.is_corrupt() => self.load_each(ids, room).await,
-            loaded => loaded,
-        };
+        let result = self.load_all(&batch.ids).await;
         let mut ledger = lock(&self.cache.ledger);
-        let loaded = loaded.inspect_err(|_| ledger.fail(batch))?;
-        ledger.settle(batch, &loaded);
+        result.inspect_err(|_| ledger.fail(batch))?;
+        ledger.settle(batch);
         Ok(())
     }
 
     /// Skips the damaged records, which are refused again at each use.
-    async fn load_each(&self, ids: &[String], mut room: usize) -> Result<Loaded> {
-        let mut loaded = Vec::new();
-        for id in ids {
-            let bytes = match (self.load)(vec![id.clone()], room).await {
-                Err(error) if error.is_corrupt() => None,
-                one => one?.pop().flatten(),
+    async fn load_all(&self, mut ids: &[String]) -> Result<()> {
+        let mut is_damaged = false;
+        while !ids.is_empty() {
+            let asked = if is_damaged { &ids[..1] } else { ids };
+            let loaded = match (self.load)(asked.to_vec()).await {
+                Err(error) if error.is_corrupt() && is_damaged => vec![None],
+                Err(error) if error.is_corrupt() => {
+                    is_damaged = true;
+                    continue;
+                }
+                loaded => loaded?,
             };
-            loaded.push(bytes);
-            room = room.saturating_sub(bytes.unwrap_or(0));
-            if room == 0 {
-                break;
-            }
+            ids = &ids[loaded.len()..];
+            self.all.charge(self.cache.number, asked, loaded);
         }
-        Ok(loaded)
+        Ok(())
     }
 }

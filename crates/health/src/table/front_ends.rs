@@ -109,14 +109,11 @@ fn judge(seen: &Observation, found: &mut Findings) {
         found.add(&SETTINGS_DIFFER, &[&format!("`{key}`")]).because(Some(cause));
     }
     for (name, cache) in seen.caches.iter().filter(|(_, cache)| cache.overflows) {
-        let finding = found.add(&CACHE_OVERFLOWS, &[&name.replace('_', " ")]);
-        let limit = if cache.entries < cache.capacity {
-            "`limits.preload_mib` is used up"
-        } else {
-            finding.advise("Delete those that are not needed.");
-            "that is the most"
-        };
-        finding.because(Some(format!("{} are loaded, and {limit}", cache.entries)));
+        let mut cause = format!("{} are loaded", cache.entries);
+        cause.extend(
+            cache.affected_owner.iter().map(|it| format!(", but not all of those of {it}")),
+        );
+        found.add(&CACHE_OVERFLOWS, &[&name.replace('_', " ")]).because(Some(cause));
     }
     for (name, disk) in seen.disks.iter().filter(|(_, disk)| disk.free < disk.size / 10) {
         found.add(&DISK_LOW, &[name, &size(disk.free)]);

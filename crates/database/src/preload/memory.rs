@@ -1,0 +1,217 @@
+//! Divides the caches' memory among the tenants. It does no I/O.
+//!
+//! A share is what one owner has in one cache, with its sessions apart from the rest. When the
+//! memory is full, the largest share gives way, so no owner displaces one that has less.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use super::Charge;
+
+/// What this module itself needs for an entry.
+pub(super) const ENTRY_BYTES: usize = 160;
+/// Sessions displace other records only while they have less than this part of the memory.
+const SESSIONS_DIVISOR: usize = 10;
+const NEVER: i64 = i64::MAX;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ShareId {
+    cache: usize,
+    owner: String,
+}
+
+#[derive(Default)]
+struct Share {
+    bytes: usize,
+    /// The entries' expiries and ids, in the order in which they give way.
+    entries: BTreeSet<(i64, Arc<str>)>,
+}
+
+struct Entry {
+    share: Arc<ShareId>,
+    bytes: usize,
+    expires: i64,
+}
+
+/// The shares of the records that expire, or of those that do not.
+#[derive(Default)]
+struct Shares {
+    by_id: BTreeMap<Arc<ShareId>, Share>,
+    by_size: BTreeSet<(usize, Arc<ShareId>)>,
+    bytes: usize,
+}
+
+impl Shares {
+    /// Returns the copy of the id that the share's entries have in common.
+    fn update(&mut self, id: Arc<ShareId>, change: impl FnOnce(&mut Share)) -> Arc<ShareId> {
+        let (id, mut share) =
+            self.by_id.remove_entry(&id).unwrap_or_else(|| (id, Share::default()));
+        self.by_size.remove(&(share.bytes, Arc::clone(&id)));
+        self.bytes -= share.bytes;
+        change(&mut share);
+        if !share.entries.is_empty() {
+            self.bytes += share.bytes;
+            self.by_size.insert((share.bytes, Arc::clone(&id)));
+            self.by_id.insert(Arc::clone(&id), share);
+        }
+        id
+    }
+
+    fn first_of_largest(&self) -> Option<(usize, Arc<str>)> {
+        let (_, share) = self.by_size.last()?;
+        Some((share.cache, Arc::clone(&self.by_id.get(share)?.entries.first()?.1)))
+    }
+}
+
+#[derive(Default)]
+struct Contents {
+    entries: HashMap<Arc<str>, Entry>,
+    bytes: usize,
+}
+
+/// An entry that its cache must drop.
+pub(super) struct Displaced {
+    pub(super) cache: usize,
+    pub(super) id: Arc<str>,
+    pub(super) owner: String,
+    pub(super) bytes: usize,
+    pub(super) expires: i64,
+}
+
+#[derive(Default)]
+pub(super) struct Memory {
+    bytes_max: usize,
+    caches: BTreeMap<usize, Contents>,
+    sessions: Shares,
+    lasting: Shares,
+}
+
+impl Memory {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.sessions.bytes + self.lasting.bytes
+    }
+
+    /// The number of a cache's entries, and their bytes.
+    pub(super) fn contents(&self, cache: usize) -> (usize, usize) {
+        self.caches.get(&cache).map_or((0, 0), |it| (it.entries.len(), it.bytes))
+    }
+
+    const fn shares(&mut self, expires: i64) -> &mut Shares {
+        if expires == NEVER { &mut self.lasting } else { &mut self.sessions }
+    }
+
+    /// Replaces or ends the charge for an entry.
+    pub(super) fn set(&mut self, cache: usize, id: &str, charge: Option<Charge>) {
+        self.remove(cache, id);
+        let Some(Charge { owner, bytes, expires }) = charge else { return };
+        let (id, bytes, expires) = (Arc::from(id), bytes + ENTRY_BYTES, expires.unwrap_or(NEVER));
+        let share = self.shares(expires).update(ShareId { cache, owner }.into(), |share| {
+            share.bytes += bytes;
+            share.entries.insert((expires, Arc::clone(&id)));
+        });
+        let contents = self.caches.entry(cache).or_default();
+        contents.bytes += bytes;
+        contents.entries.insert(id, Entry { share, bytes, expires });
+    }
+
+    fn remove(&mut self, cache: usize, id: &str) -> Option<Displaced> {
+        let contents = self.caches.get_mut(&cache)?;
+        let (id, Entry { share, bytes, expires }) = contents.entries.remove_entry(id)?;
+        contents.bytes -= bytes;
+        let share = self.shares(expires).update(share, |share| {
+            share.bytes -= bytes;
+            share.entries.remove(&(expires, Arc::clone(&id)));
+        });
+        Some(Displaced { cache, id, owner: share.owner.clone(), bytes, expires })
+    }
+
+    /// Ends all charges of a cache, and returns their ids.
+    pub(super) fn clear(&mut self, cache: usize) -> HashSet<Arc<str>> {
+        for shares in [&mut self.sessions, &mut self.lasting] {
+            shares.by_id.retain(|id, _| id.cache != cache);
+            shares.by_size.retain(|(_, id)| id.cache != cache);
+            shares.bytes = shares.by_size.iter().map(|(bytes, _)| bytes).sum();
+        }
+        self.caches.remove(&cache).unwrap_or_default().entries.into_keys().collect()
+    }
+
+    /// Removes entries until the rest fits, beginning with all that have expired.
+    pub(super) fn make_room(&mut self, now: i64) -> Vec<Displaced> {
+        if self.bytes() <= self.bytes_max {
+            return Vec::new();
+        }
+        let expired = Vec::from_iter(self.sessions.by_id.iter().flat_map(|(share, it)| {
+            let expired = it.entries.iter().take_while(|(expires, _)| *expires <= now);
+            expired.map(|(_, id)| (share.cache, Arc::clone(id)))
+        }));
+        let mut displaced =
+            Vec::from_iter(expired.iter().filter_map(|(cache, id)| self.remove(*cache, id)));
+        while self.bytes() > self.bytes_max {
+            let has_excess = self.sessions.bytes > self.bytes_max / SESSIONS_DIVISOR;
+            let shares = if has_excess { &self.sessions } else { &self.lasting };
+            let Some((cache, id)) = shares.first_of_largest() else { break };
+            displaced.extend(self.remove(cache, &id));
+        }
+        displaced
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: i64 = 1_000;
+
+    /// Each flood is an owner, a number of entries and their expiry. There is room for 100
+    /// entries. Returns how many each owner keeps.
+    fn kept(floods: &[(&'static str, usize, Option<i64>)]) -> BTreeMap<&'static str, usize> {
+        let (mut memory, mut kept) = (Memory::new(100 * ENTRY_BYTES), BTreeMap::new());
+        for &(owner, count, expires) in floods {
+            kept.insert(owner, count);
+            for number in 0..count {
+                let charge = Charge { owner: owner.into(), bytes: 0, expires };
+                memory.set(0, &format!("{owner}/{number}"), Some(charge));
+                for displaced in memory.make_room(NOW) {
+                    *kept.get_mut(displaced.owner.as_str()).unwrap() -= 1;
+                }
+            }
+        }
+        let count = kept.values().sum();
+        assert_eq!(memory.contents(0), (count, memory.bytes()));
+        assert_eq!((memory.clear(0).len(), memory.bytes()), (count, 0));
+        kept
+    }
+
+    #[test]
+    fn the_affected_owners_give_way_in_any_order() {
+        for expires in [None, Some(NOW + 1)] {
+            let mut floods =
+                [("small", 20, expires), ("large", 90, expires), ("huge", 500, expires)];
+            for _ in 0..3 {
+                floods.rotate_left(1);
+                assert_eq!(kept(&floods), [("small", 20), ("large", 40), ("huge", 40)].into());
+            }
+        }
+    }
+
+    #[test]
+    fn sessions_take_no_more_than_a_tenth_from_other_records() {
+        for (keys, left) in [(70, 70), (500, 90)] {
+            let mut floods = [("keys", keys, None), ("sessions", 500, Some(NOW + 1))];
+            for _ in 0..2 {
+                floods.reverse();
+                assert_eq!(kept(&floods), [("keys", left), ("sessions", 100 - left)].into());
+            }
+        }
+    }
+
+    #[test]
+    fn expired_sessions_give_way_first() {
+        let floods = [("expired", 5, Some(NOW)), ("valid", 100, Some(NOW + 1))];
+        assert_eq!(kept(&floods), [("expired", 0), ("valid", 100)].into());
+    }
+}
