@@ -4,7 +4,7 @@ use casemate_aws_wire::{Arn, Code, Error, Output, Result, Timestamp, ids, now_mi
 use casemate_crypto::digest::sha256;
 use casemate_database::Record;
 use casemate_iam::policy::{Principal, PrincipalIds, PrincipalMatch};
-use casemate_iam::principals;
+use casemate_iam::{Quota, principals};
 use serde_json::{Value, json};
 
 use super::aliases::check_alphabet;
@@ -19,6 +19,9 @@ use crate::model::{arn, path, root_arn};
 use crate::request::{Permission, Request, page};
 use crate::storage;
 use crate::wire::{KeyId, Limit, Marker, Text, input};
+
+/// The database counts the grants of a key that has fewer. Otherwise their view is faster.
+const COUNTED_MAX: usize = 1_000;
 
 type PrincipalName = Option<Text<1, 256>>;
 type ServiceName = Option<Text<1, 128>>;
@@ -168,14 +171,23 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     };
     let (region, key_id, key_arn) = (key.region.clone(), key.id.clone(), key.arn.clone());
     let grant = Grant { id, region, key_id, key_arn, created: now_millis(), terms, principal_ids };
+    let (kms, scope, has_many) = (request.kms, grant.scope(), key.grants.len() >= COUNTED_MAX);
+    if has_many && kms.grants.outdated(&scope).is_none() {
+        // Loading them must not hold the write lock.
+        kms.grants.get(&scope).await?;
+    }
     let mut tx = request.begin(&key.account).await?;
     storage::reload(&mut tx, &key).await?;
     let existing = tx.get::<Grant>(&grant.id).await?;
     if existing.is_none() {
-        let quota = request.kms.quotas.grants_per_key;
-        ensure(tx.count::<Grant>(&grant.scope()).await? < quota, || {
-            limit_exceeded(format!("A KMS key has at most {quota} grants."))
-        })?;
+        let default = kms.quotas.grants_per_key;
+        let quota = request.call.caller.quota_of(&key.account, Quota::GrantsPerKey, default);
+        let count = if has_many {
+            kms.grants.latest(&scope).await?.len()
+        } else {
+            tx.count::<Grant>(&scope).await?
+        };
+        ensure(count < quota, || limit_exceeded(format!("A KMS key has at most {quota} grants.")))?;
     }
     // The same terms for a recreated principal replace its predecessor's grant.
     if existing.is_none_or(|it| it.principal_ids != grant.principal_ids) {

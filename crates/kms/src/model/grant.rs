@@ -9,7 +9,7 @@ use super::algorithms::{Spec, Usage};
 use super::key::{Key, is_key_id};
 use super::{path, record};
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Grant {
     pub(crate) id: String,
     pub(crate) region: String,

@@ -1,6 +1,8 @@
-//! The grants of one key, arranged so that a request can search 50,000 of them in a millisecond
-//! or two. Each has a summary of keyed hashes, which rules out almost every grant that does not
-//! apply. The summary never decides that one does.
+//! The grants of one key, arranged so that a request examines only those that might apply.
+//!
+//! Each grant is on several [`List`]s of its grantee, and a request reads the shortest lists that
+//! must have its grant. A summary of keyed hashes then rules out almost every other entry. Neither
+//! a list nor a summary ever decides that a grant applies.
 
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::ops::Bound;
@@ -38,9 +40,10 @@ const OPERATIONS: [&str; 19] = [
 const CHUNK: usize = 16;
 const PAIRS: usize = 8;
 
+static HASH_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
 fn hash(value: impl Hash) -> u32 {
-    static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-    let [a, b, c, d, ..] = KEY.hash_one(value).to_le_bytes();
+    let [a, b, c, d, ..] = HASH_KEY.hash_one(value).to_le_bytes();
     u32::from_le_bytes([a, b, c, d])
 }
 
@@ -61,9 +64,26 @@ fn grantee(terms: &Terms) -> &str {
     terms.grantee_principal.as_deref().or(service).unwrap_or_default()
 }
 
-#[derive(Clone)]
+/// Some of the grants to one grantee.
+#[derive(Hash)]
+enum List {
+    All,
+    /// Those that name the operation with this bit.
+    Operation(u32),
+    /// Those that are filed under the hash of this context pair or source, which they require, or
+    /// those that require none. Each grant is on exactly one such list.
+    Constraint(Option<u32>),
+}
+
+impl List {
+    fn id(self, grantee: u32) -> u64 {
+        HASH_KEY.hash_one((grantee, self))
+    }
+}
+
 struct Summary {
-    grant: Arc<Grant>,
+    grant: Grant,
+    filed_under: Option<u32>,
     operations: u32,
     /// Of the unique id to which the grantee is bound.
     principal: Option<u32>,
@@ -77,7 +97,7 @@ struct Summary {
 }
 
 impl Summary {
-    fn of(grant: Arc<Grant>) -> Self {
+    fn of(grant: Grant) -> Self {
         let (terms, none) = (&grant.terms, Constraints::default());
         let constraints = terms.constraints.as_ref().unwrap_or(&none);
         let mut bound = grantee(terms).to_owned();
@@ -91,14 +111,50 @@ impl Summary {
             source: constraints.source_arn.as_deref().map(hash),
             exact: constraints.equals.is_some(),
             contradictory: constraints.equals.as_ref().is_some_and(|it| !constraints.accept(it)),
+            filed_under: None,
             grant,
         }
+    }
+
+    fn lists(&self) -> impl Iterator<Item = u64> {
+        let name = hash(grantee(&self.grant.terms));
+        let bits = (0..u32::BITS).map(|it| 1 << it).filter(|bit| self.operations & bit != 0);
+        let lists = [List::All, List::Constraint(self.filed_under)];
+        bits.map(List::Operation).chain(lists).map(move |it| it.id(name))
+    }
+
+    fn footprint(&self) -> usize {
+        const LIST_ENTRY_BYTES: usize = 64;
+        footprint::<Self>(&self.grant) + LIST_ENTRY_BYTES * self.lists().count()
     }
 
     fn may_accept(&self, context: &[u32], allow_exact: bool) -> bool {
         !self.contradictory
             && (!self.exact || (allow_exact && self.pair_count == context.len()))
             && self.pairs.iter().take(self.pair_count).all(|it| context.binary_search(it).is_ok())
+    }
+}
+
+type ById = Map<Arc<str>, Arc<Summary>, CHUNK>;
+
+/// The grants on a [`List`]. Each list has a map of its own, because [`Map::range`] takes linear
+/// time to find its start.
+#[derive(Clone)]
+enum Members {
+    /// The usual case, which needs no chunk.
+    One(Arc<Summary>),
+    Many(ById),
+}
+
+impl Members {
+    fn add(&mut self, id: Arc<str>, summary: Arc<Summary>) {
+        if let Self::One(first) = self {
+            let (all, _) = ById::new().insert(first.grant.id.as_str().into(), Arc::clone(first));
+            *self = Self::Many(all);
+        }
+        if let Self::Many(all) = self {
+            all.insert_cow(id, summary);
+        }
     }
 }
 
@@ -118,9 +174,8 @@ pub(crate) struct Wanted<'a> {
 /// Clones share all that neither changes.
 #[derive(Clone, Default)]
 pub(crate) struct Grants {
-    by_id: Map<Arc<str>, Arc<Grant>, CHUNK>,
-    /// By the hash of the grantee, and the id.
-    by_grantee: Map<(u32, Arc<str>), Summary, CHUNK>,
+    by_id: ById,
+    lists: Map<u64, Members, CHUNK>,
     /// The footprints of the grants.
     bytes: usize,
 }
@@ -129,41 +184,85 @@ impl View for Grants {
     type Record = Grant;
 
     fn insert(&mut self, grant: Grant) {
-        self.bytes += footprint::<(Grant, Summary)>(&grant);
-        let (id, grant) = (Arc::<str>::from(&*grant.id), Arc::new(grant));
-        self.by_id.insert_cow(Arc::clone(&id), Arc::clone(&grant));
-        self.by_grantee.insert_cow((hash(grantee(&grant.terms)), id), Summary::of(grant));
+        let (id, name) = (Arc::<str>::from(&*grant.id), hash(grantee(&grant.terms)));
+        let summary = Summary::of(grant);
+        // This avoids the pairs that many grants have in common.
+        let required = summary.pairs.into_iter().take(summary.pair_count).chain(summary.source);
+        let filed_under =
+            required.min_by_key(|it| self.length(List::Constraint(Some(*it)).id(name)));
+        let summary = Arc::new(Summary { filed_under, ..summary });
+        for list in summary.lists() {
+            match self.lists.get_mut_cow(&list) {
+                Some(members) => members.add(Arc::clone(&id), Arc::clone(&summary)),
+                None => drop(self.lists.insert_cow(list, Members::One(Arc::clone(&summary)))),
+            }
+        }
+        self.bytes += summary.footprint();
+        self.by_id.insert_cow(id, summary);
     }
 
     fn remove(&mut self, id: &str) {
         let id = Arc::<str>::from(id);
-        if let Some(grant) = self.by_id.remove_cow(&id) {
-            self.bytes -= footprint::<(Grant, Summary)>(&*grant);
-            self.by_grantee.remove_cow(&(hash(grantee(&grant.terms)), id));
+        let Some(summary) = self.by_id.remove_cow(&id) else { return };
+        self.bytes -= summary.footprint();
+        for list in summary.lists() {
+            match self.lists.get_mut_cow(&list) {
+                Some(Members::Many(all)) if all.len() > 1 => drop(all.remove_cow(&id)),
+                _ => drop(self.lists.remove_cow(&list)),
+            }
         }
+    }
+
+    fn has(&self, grant: &Grant) -> bool {
+        self.get(&grant.id) == Some(grant)
     }
 }
 
 impl Grants {
     /// Estimates their memory.
     pub(crate) const fn footprint(&self) -> usize {
-        const FIRST_CHUNKS_BYTES: usize = 2_560;
+        const FIRST_CHUNKS_BYTES: usize = 1_792;
         if self.bytes == 0 { 0 } else { FIRST_CHUNKS_BYTES + self.bytes }
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<&Grant> {
-        self.by_id.get(id).map(Arc::as_ref)
+        self.by_id.get(id).map(|summary| &summary.grant)
     }
 
-    fn summaries<'a>(
-        &'a self,
-        name: &str,
-        after: &str,
-    ) -> impl Iterator<Item = &'a Summary> + use<'a> {
+    fn length(&self, list: u64) -> usize {
+        match self.lists.get(&list) {
+            Some(Members::Many(all)) => all.len(),
+            one => one.is_some().into(),
+        }
+    }
+
+    fn read<'a>(&'a self, list: u64, after: &str) -> impl Iterator<Item = &'a Summary> + use<'a> {
+        let (one, many) = match self.lists.get(&list) {
+            Some(Members::One(one)) if *one.grant.id > *after => (Some(one), None),
+            Some(Members::Many(all)) => {
+                let range = (Bound::Excluded(Arc::<str>::from(after)), Bound::Unbounded);
+                (None, Some(Box::new(all.range::<Arc<str>, _>(range))))
+            }
+            _ => (None, None),
+        };
+        many.into_iter().flatten().map(|(_, summary)| summary).chain(one).map(Arc::as_ref)
+    }
+
+    /// The lists that hold all grants to `name` which permit `wanted`, and the hashes of the
+    /// context if constraints apply to it.
+    fn shortest_lists(&self, name: &str, wanted: &Wanted<'_>) -> (Vec<u64>, Option<Vec<u32>>) {
         let name = hash(name);
-        let range = (Bound::Excluded((name, Arc::<str>::from(after))), Bound::Unbounded);
-        let entries = self.by_grantee.range::<(u32, Arc<str>), _>(range);
-        entries.take_while(move |((other, _), _)| *other == name).map(|(_, summary)| summary)
+        let by_operation = List::Operation(operation_bits([wanted.operation])).id(name);
+        let context = match (self.length(by_operation), wanted.context, wanted.child) {
+            (0, ..) => return (Vec::new(), None),
+            (_, None, None) => return (vec![by_operation], None),
+            (_, context, _) => context.map(pair_hashes).unwrap_or_default(),
+        };
+        let given = context.iter().copied().chain(wanted.source_arn.map(hash));
+        let lists = given.map(Some).chain([None]).map(|it| List::Constraint(it).id(name));
+        let lists = Vec::from_iter(lists.filter(|it| self.length(*it) > 0));
+        let total: usize = lists.iter().map(|it| self.length(*it)).sum();
+        (if total <= self.length(by_operation) { lists } else { vec![by_operation] }, Some(context))
     }
 
     /// The grants to a principal or service whose ids sort after `after`, in id order.
@@ -172,7 +271,7 @@ impl Grants {
         name: &'a str,
         after: &str,
     ) -> impl Iterator<Item = &'a Grant> + use<'a> {
-        let grants = self.summaries(name, after).map(|summary| &*summary.grant);
+        let grants = self.read(List::All.id(hash(name)), after).map(|summary| &summary.grant);
         grants.filter(move |grant| grantee(&grant.terms) == name)
     }
 
@@ -186,23 +285,24 @@ impl Grants {
         let delegated = wanted.child.iter().flat_map(|child| &child.operations);
         let operations = operation_bits(delegated.map(String::as_str).chain([wanted.operation]));
         let (principal, source) = (hash(wanted.principal_id), wanted.source_arn.map(hash));
-        let context = std::cell::LazyCell::new(move || match (wanted.context, wanted.child) {
-            (None, None) => None,
-            (context, _) => Some(context.map(pair_hashes).unwrap_or_default()),
-        });
+        let (lists, context) = self.shortest_lists(name, wanted);
         let exact = |child: &Terms| child.constraints.iter().any(|it| it.equals.is_some());
         let allow_exact = wanted.child.is_none_or(exact);
-        let likely = self.summaries(name, "").filter(move |summary| {
+        let likely = lists.into_iter().flat_map(|it| self.read(it, "")).filter(move |summary| {
             summary.operations & operations == operations
                 && (summary.source.is_none() || summary.source == source)
                 && summary.principal.is_none_or(|bound| bound == principal)
                 && context.iter().all(|context| summary.may_accept(context, allow_exact))
         });
-        likely.map(|summary| &*summary.grant).filter(move |Grant { terms, .. }| {
+        likely.map(|summary| &summary.grant).filter(move |Grant { terms, .. }| {
             (terms.grantee_principal.is_some() || is_service(name))
                 && grantee(terms) == name
                 && wanted.is_permitted_by(terms)
         })
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -219,6 +319,8 @@ impl Wanted<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use serde_json::json;
 
     use super::*;
@@ -251,16 +353,50 @@ mod tests {
         all
     }
 
+    fn grant(id: usize, terms: &Terms) -> Grant {
+        let grant = json!({
+            "id": format!("{id:02}"), "region": "", "key_id": "", "key_arn": "", "created": 0,
+            "terms": terms, "principal_ids": { "user": "AIDA" },
+        });
+        serde_json::from_value(grant).unwrap()
+    }
+
+    #[test]
+    fn a_request_examines_at_most_two_of_the_grants_for_a_thousand_volumes() {
+        let (template, mut grants) = (all_terms().remove(0), Grants::default());
+        let context =
+            |id| Tags::from([("app".into(), "disks".into()), ("volume".into(), format!("{id}"))]);
+        let sources = Vec::from_iter((0..1_000).map(|id| format!("arn:{id}")));
+        for (id, source) in sources.iter().enumerate() {
+            let constraints = match id % 3 {
+                0 => Constraints { equals: Some(context(id)), ..Constraints::default() },
+                1 => Constraints { subset: Some(context(id)), ..Constraints::default() },
+                _ => Constraints { source_arn: Some(source.clone()), ..Constraints::default() },
+            };
+            grants.insert(grant(id, &Terms { constraints: Some(constraints), ..template.clone() }));
+        }
+        for (id, source) in sources.iter().enumerate() {
+            for (operation, context, permitted) in
+                [("Decrypt", Some(context(id)), 1), ("DescribeKey", None, 0)]
+            {
+                let (context, source_arn) = (context.as_ref(), Some(source.as_str()));
+                let wanted =
+                    Wanted { operation, context, child: None, principal_id: "AIDA", source_arn };
+                let (lists, _) = grants.shortest_lists("user", &wanted);
+                assert!(lists.iter().flat_map(|it| grants.read(*it, "")).count() <= 2);
+                assert_eq!(grants.permitting("user", &wanted).count(), permitted);
+            }
+            grants.remove(&format!("{id:02}"));
+        }
+        assert_eq!((grants.lists.len(), grants.footprint()), (0, 0));
+    }
+
     #[test]
     fn the_index_finds_exactly_what_a_scan_finds() {
         assert!(OPERATIONS.is_sorted());
         let (all, mut grants) = (all_terms(), Grants::default());
         for (id, terms) in all.iter().enumerate() {
-            let grant = json!({
-                "id": format!("{id:02}"), "region": "", "key_id": "", "key_arn": "", "created": 0,
-                "terms": terms, "principal_ids": { "user": "AIDA" },
-            });
-            grants.insert(serde_json::from_value(grant).unwrap());
+            grants.insert(grant(id, terms));
         }
         let before = grants.clone();
         grants.remove("07");
@@ -277,7 +413,7 @@ mod tests {
                     (0..all.len()).filter(|id| *id != 7 && wanted.is_permitted_by(&all[*id]));
                 let found =
                     grants.permitting("user", &wanted).map(|it| it.id.parse::<usize>().unwrap());
-                assert_eq!(Vec::from_iter(found), Vec::from_iter(scanned));
+                assert_eq!(BTreeSet::from_iter(found), BTreeSet::from_iter(scanned));
                 assert_eq!(grants.permitting("other", &wanted).count(), 0);
                 assert_eq!(
                     grants.permitting("user", &Wanted { principal_id: "new", ..wanted }).count(),
