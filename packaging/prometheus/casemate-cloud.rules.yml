@@ -272,6 +272,16 @@ groups:
         for: 5m
         labels: {severity: ticket, id: idle_relay_fault}
         annotations: {summary: "An unused relay, or one of its links, has a fault.", description: "Check the relay's service, and that its links are up and have no address. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClustersFull
+        expr: casemate_cloud_finding{id="clusters_full"} > 0
+        for: 1m
+        labels: {severity: page, id: clusters_full}
+        annotations: {summary: "The service clusters are full, so no key can be created or rotated.", description: "Add a service cluster: raise `hsms.service_clusters` in each cloud.toml, and restart the front ends one by one. A pool needs a free host for each new HSM. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClustersFilling
+        expr: casemate_cloud_finding{id="clusters_filling"} > 0
+        for: 15m
+        labels: {severity: ticket, id: clusters_filling}
+        annotations: {summary: "The service clusters are at least 80% full.", description: "Add a service cluster: raise `hsms.service_clusters` in each cloud.toml, and restart the front ends one by one. A pool needs a free host for each new HSM. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCheckOverdue
         expr: casemate_cloud_check_overdue{check="keys"} == 1 and on (job, instance) (casemate_cloud_finding{id="key_check_overdue"} > 0) or on (job, instance) (casemate_cloud_finding{id="key_check_overdue"} > 0)
         for: 15m

@@ -218,12 +218,13 @@ def test_commits_are_durable_although_postgresql_defaults_to_asynchronous_ones()
 
 
 def test_material_is_destroyed_if_its_creation_has_failed_and_kept_if_the_commit_was_lost():
-    with Cloud(kms={"keys": 1}) as cloud:
+    with Cloud() as cloud:
         kms = cloud.create_account().kms
         query(cloud, "CREATE TABLE ended AS SELECT * FROM kms_disposals")
         query(cloud, "CREATE TRIGGER keep AFTER DELETE ON kms_disposals BEGIN INSERT INTO ended VALUES (OLD.id, OLD.scope, OLD.body); END")
         key = create(kms)
-        assert error_of(kms.create_key) == "LimitExceededException"
+        query(cloud, "CREATE TRIGGER fail BEFORE INSERT ON kms_keys BEGIN SELECT RAISE(ABORT, 'refused'); END")
+        assert error_of(kms.create_key) == "KMSInternalException"
         wait_for(lambda: query(cloud, "SELECT id FROM kms_disposals WHERE body NOT LIKE '%expires%'"))
         ((material,),) = query(cloud, "SELECT id FROM ended")
         # The commit that stored the first key is undone, and 15 minutes pass.

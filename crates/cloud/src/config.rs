@@ -115,6 +115,8 @@ pub(crate) struct Limits {
     pub(crate) cache_staleness_seconds: NonZeroU32,
     /// The memory of the records that are cached ahead of use.
     pub(crate) preload_mib: u16,
+    /// Up to which KMS fills a service cluster.
+    pub(crate) service_cluster_objects: u64,
 }
 
 impl Default for Limits {
@@ -125,6 +127,8 @@ impl Default for Limits {
             connections: const { NonZeroU16::new(4096).unwrap() },
             cache_staleness_seconds: const { NonZeroU32::new(30).unwrap() },
             preload_mib: 448,
+            // The rest is for merges and for the installation's own keys.
+            service_cluster_objects: 990_000,
         }
     }
 }
@@ -223,6 +227,10 @@ impl Config {
         require(
             self.proxy_protocol_from.iter().all(|block| block.prefix_len() > 0),
             "`proxy_protocol_from` must list only the balancers, because they can claim any address",
+        )?;
+        require(
+            (1..=1_000_000).contains(&self.limits.service_cluster_objects),
+            "`limits.service_cluster_objects` must be from 1 to 1000000, which is all that a cluster holds",
         )?;
         require(
             self.tls.certificate.is_some() == self.tls.key.is_some(),

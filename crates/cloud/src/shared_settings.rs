@@ -22,6 +22,7 @@ pub(crate) fn digests(config: &Config, file: &toml::Table) -> BTreeMap<String, S
         ("kms", json!(config.kms)),
         ("limits.requests_per_second", json!(limits.requests_per_second)),
         ("limits.cache_staleness_seconds", json!(limits.cache_staleness_seconds)),
+        ("limits.service_cluster_objects", json!(limits.service_cluster_objects)),
         ("hsms.network", json!(hsms.network)),
         ("hsms.service_clusters", json!(hsms.service_clusters)),
         ("hsms.service_hsms", json!(hsms.service_hsms)),

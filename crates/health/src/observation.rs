@@ -305,6 +305,9 @@ pub struct ServiceCluster {
     pub serving: Option<bool>,
     /// Absent until the HSMs have been asked.
     pub members: Option<Members>,
+    pub objects: u64,
+    /// Up to which KMS fills it. Zero until it is set up and has answered.
+    pub objects_max: u64,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -30,6 +30,10 @@ pub(crate) fn limit_exceeded(message: impl Into<String>) -> Error {
     Error::new(Code::LimitExceededException, message)
 }
 
+pub(crate) fn cluster_full() -> Error {
+    limit_exceeded("The HSM cluster is full.")
+}
+
 pub(crate) fn incorrect_key() -> Error {
     let message =
         "The key ID in the request does not identify a CMK that can perform this operation.";

@@ -91,9 +91,17 @@ impl GroupCommit {
         outcome.await.map_err(Error::internal)?
     }
 
+    async fn begin(&self, lock_name: &str) -> casemate_database::Result<Transaction> {
+        // Automatic rotations record their disposals here too, and must not wait behind calls.
+        match lock_name {
+            Disposal::TABLE => self.database.begin_for(lock_name).await,
+            account => self.database.begin_call(account).await,
+        }
+    }
+
     /// Commits everything that is queued by the time it has the write lock.
     async fn flush(self, account: String) {
-        let begun = self.database.begin_for(&account).await;
+        let begun = self.begin(&account).await;
         let group = self.queues().remove(&account).unwrap_or_default();
         let outcome = match begun {
             Ok(tx) => match apply_all(tx, &group).await {
@@ -115,7 +123,7 @@ impl GroupCommit {
     async fn commit_singly(&self, account: &str, group: Vec<Queued>) {
         for (write, events, sender) in group {
             let commit = async {
-                let mut tx = self.database.begin_for(account).await?;
+                let mut tx = self.begin(account).await?;
                 write.apply(&mut tx, &mut Vec::new()).await?;
                 Ok(PendingEvent::commit(tx, &events).await?)
             };

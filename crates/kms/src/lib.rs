@@ -54,7 +54,7 @@ pub use inventory::{Inventory, InventoryEntry, KeyCheck, LocationCheck, Remark};
 pub use lockout::{PolicyRepair, restore_key_access, visit_locked_keys};
 pub use merge::{LostMaterial, merge_rules, migrate};
 pub use model::external::EXTERNAL_SCHEMA;
-pub use probes::{StoreHealth, first_due_times};
+pub use probes::StoreHealth;
 pub use state::{Kms, Quotas};
 pub use store_clusters::{STORE_TABLES, store_clusters};
 pub use stored_policies::visit_policies;

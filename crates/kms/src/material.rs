@@ -6,7 +6,7 @@ use casemate_crypto::digest::sha256;
 use casemate_database::Transaction;
 use casemate_sdk::{AttributeType, Attributes, Client};
 
-use crate::errors::{ensure, invalid_state, limit_exceeded};
+use crate::errors::{cluster_full, ensure, invalid_state, limit_exceeded};
 use crate::group_commit::Write;
 use crate::hsm::keys::{self, Created};
 use crate::model::algorithms::Spec;
@@ -19,7 +19,17 @@ use crate::storage;
 const ADOPTION_MILLIS: i64 = 15 * 60_000;
 const ON_DEMAND_ROTATIONS_MAX: usize = 25;
 
+/// `identity` is the fingerprint of imported material, or else the object's id.
+pub(crate) fn material_id(key: &Key, identity: &[u8]) -> String {
+    hex::encode(sha256(&[key.id.as_bytes(), identity]))
+}
+
 impl Kms {
+    /// Notes how many more objects a service cluster takes, which decides where new material goes.
+    pub fn note_room(&self, service_cluster: &str, objects: u64) {
+        self.hsms.room().0.insert(service_cluster.into(), objects);
+    }
+
     pub(crate) async fn create_material(
         &self,
         key: &Key,
@@ -30,18 +40,19 @@ impl Kms {
         + Send
         + 'static,
     ) -> Result<Material> {
+        ensure(self.hsms.room().of(&location) > 0, cluster_full)?;
         let (id, expires) = (ids::hex("kms-", 32), Some(now_millis() + ADOPTION_MILLIS));
         let disposal = Disposal { expires, ..Disposal::at(i64::MAX, id.clone(), location.clone()) };
         self.group_commit.write(Write::Disposal(disposal), Vec::new()).await?;
         let template = template.id(id.as_bytes());
         let created = self.hsms.call(&location, move |client| create(client, template)).await;
-        let created = created.inspect_err(|_| self.give_up(id.clone()))?;
+        let created = created.inspect_err(|_| self.give_up(&key.account, id.clone(), None))?;
         let reference = created.key.reference();
         let reference =
             reference.ok_or_else(|| Error::internal("the HSM created a session key"))?;
         let identity = created.fingerprint.as_deref().unwrap_or(id.as_bytes());
         Ok(Material {
-            id: hex::encode(sha256(&[key.id.as_bytes(), identity])),
+            id: material_id(key, identity),
             object: Some(HsmObject::new(location, id, reference)),
             public_key: created.public_key.into(),
             ..Material::default()
@@ -51,18 +62,26 @@ impl Kms {
     /// Runs the transaction that stores new material, and disposes of the material if that fails.
     pub(crate) async fn storing<T>(
         &self,
+        account: &str,
         object: Option<HsmObject>,
         store: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        store.await.inspect_err(|_| object.into_iter().for_each(|it| self.give_up(it.id)))
+        store.await.inspect_err(|error| {
+            // A refusal has committed nothing, so there is no outcome to wait for.
+            let due = (error.status < 500).then(now_millis);
+            object.into_iter().for_each(|it| self.give_up(account, it.id, due));
+        })
     }
 
-    /// A commit that succeeded after all has deleted the record, so its material stays.
-    fn give_up(&self, id: String) {
-        let database = self.database.clone();
-        let schedule = |it: &mut Disposal| it.due = it.expires.take().unwrap_or(it.due);
+    /// A commit that succeeded after all has deleted the record under the same lock, so its
+    /// material stays. By default, the disposal is `due` when the creation would have expired.
+    fn give_up(&self, account: &str, id: String, due: Option<i64>) {
+        let (database, account) = (self.database.clone(), account.to_owned());
+        let schedule = move |it: &mut Disposal| {
+            it.due = it.expires.take().map_or(it.due, |end| due.unwrap_or(end));
+        };
         tokio::spawn(async move {
-            if let Err(error) = database.update(&id, schedule).await {
+            if let Err(error) = database.update_for(&account, &id, schedule).await {
                 tracing::warn!(id, %error, "the material of a failed call stays in its cluster");
             }
         });
@@ -72,7 +91,7 @@ impl Kms {
         self.generate(key, key.spec, keys::functions(key.spec, key.usage)).await
     }
 
-    /// Generates an HSM key for `key`, in its store's cluster or in the first service cluster that can.
+    /// Generates an HSM key for `key`, in its store's cluster or in a service cluster with room.
     pub(crate) async fn generate(
         &self,
         key: &Key,
@@ -81,9 +100,9 @@ impl Kms {
     ) -> Result<Material> {
         let locations = match &key.store {
             Some(store) if key.origin != Origin::Xks => vec![Location::Store(store.clone())],
-            _ => self.hsms.service_locations().await?,
+            _ => self.hsms.locations_with_room().await?,
         };
-        let mut result = Err(Error::unavailable("No HSM cluster is available."));
+        let mut result = Err(cluster_full());
         for location in locations {
             let template = keys::template(spec, functions, &key.arn());
             let generate = move |client: &Client, template| keys::generate(client, spec, template);

@@ -5,7 +5,6 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use casemate_aws_wire::{Error, Result, ids};
-use casemate_database::Database;
 use casemate_sdk::{AttributeType, Attributes, Client, KeySpec, MechanismType, SecretKey};
 use casemate_xks::Call;
 use casemate_xks::client::reply;
@@ -16,7 +15,7 @@ use crate::Kms;
 use crate::external::PROBE;
 use crate::hsm::cluster_state;
 use crate::model::external::ExternalStore;
-use crate::model::records::{ConnectionState, Disposal, KeyCount, Location, Store, Timer};
+use crate::model::records::{ConnectionState, KeyCount, Location, Store, Timer};
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -74,14 +73,14 @@ fn use_key(client: &Client, last: Option<SecretKey>) -> casemate_sdk::Result<Sec
     })
 }
 
-/// When the first scheduled change of a key and the first destruction of material are due, in Unix
-/// milliseconds.
-pub async fn first_due_times(database: &Database) -> casemate_database::Result<[Option<i64>; 2]> {
-    let timer = database.page::<Timer>("", "", 1).await?.pop().map(|it| it.due);
-    Ok([timer, database.all::<Disposal>().await?.iter().map(|it| it.due).min()])
-}
-
 impl Kms {
+    /// When the first scheduled change of a key and the first destruction of material are due, in
+    /// Unix milliseconds.
+    pub async fn first_due_times(&self) -> casemate_database::Result<[Option<i64>; 2]> {
+        let timer = self.database.page::<Timer>("", "", 1).await?.pop().map(|it| it.due);
+        Ok([timer, self.disposals.get("").await?.due(i64::MAX).next().map(|it| it.due)])
+    }
+
     /// Uses a key on a service cluster. That also keeps the requests' login open, which outlasts a
     /// loss of the cluster's majority.
     pub async fn probe(&self, service_cluster: &str) -> Result<()> {

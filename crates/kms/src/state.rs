@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result, SmallString};
 use casemate_database::{Cache, Database, Record, Secrets, Views};
-use casemate_iam::AccountLimiter;
 use casemate_iam::policy::Policy;
+use casemate_iam::{AccountLimiter, Quota};
 use serde::{Deserialize, Serialize};
 
 use crate::external::{Endpoints, External};
@@ -17,6 +17,7 @@ use crate::hsm::{Clusters, Pool};
 use crate::key_reader::{KeyReader, StoredKey};
 use crate::limits::KEYS_CACHED;
 use crate::model::deadline::{self, RefusedCall};
+use crate::model::disposal_queue::DisposalQueue;
 use crate::model::external::EXTERNAL_SCHEMA;
 use crate::model::grant_index::Grants;
 use crate::model::key::{Key, KeyState, Origin};
@@ -27,7 +28,7 @@ use crate::{preload, storage};
 /// Per account. A search can occupy a database connection for as long as reading all its keys takes.
 const SEARCHES_PER_SECOND: u32 = 10;
 
-/// Limits per account. Rates apply on each front end.
+/// Limits for each account that has none of its own. Rates apply on each front end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quotas {
@@ -81,6 +82,8 @@ pub struct Kms {
     /// Of the keys that have any. They outlast the entries of `keys`.
     pub(crate) grants: Views<Grants>,
     pub(crate) aliases: Cache<Alias>,
+    /// Its only scope is the empty one.
+    pub(crate) disposals: Views<DisposalQueue>,
     policies: ParsedPolicies,
     /// The session key of each service cluster's probe.
     pub(crate) probe_keys: Mutex<BTreeMap<String, casemate_sdk::SecretKey>>,
@@ -141,10 +144,17 @@ impl Kms {
             key_reader: KeyReader::new(database.clone()),
             grants: Views::new(&database, KEYS_CACHED),
             aliases: Cache::new(&database, KEYS_CACHED, preload::ALIASES.rules),
+            disposals: Views::new(&database, 1),
             policies: ParsedPolicies::default(),
-            write_rate: AccountLimiter::new(quotas.writes_per_second),
-            asymmetric_rate: AccountLimiter::new(quotas.asymmetric_per_second),
-            rsa_generation_rate: AccountLimiter::new(quotas.rsa_generations_per_second),
+            write_rate: AccountLimiter::with_quota(Quota::KmsWrites, quotas.writes_per_second),
+            asymmetric_rate: AccountLimiter::with_quota(
+                Quota::AsymmetricOperations,
+                quotas.asymmetric_per_second,
+            ),
+            rsa_generation_rate: AccountLimiter::with_quota(
+                Quota::RsaGenerations,
+                quotas.rsa_generations_per_second,
+            ),
             search_rate: AccountLimiter::new(SEARCHES_PER_SECOND),
             probe_keys: Mutex::default(),
             unsaved_uses: Mutex::default(),

@@ -70,10 +70,34 @@ pub(crate) async fn set_timer(tx: &mut Transaction, key: &mut Key, due: Option<i
     Ok(())
 }
 
-pub(crate) async fn insert(tx: &mut Transaction, key: &mut Key, quota: usize) -> Result<()> {
-    ensure(count(tx, key, 1).await? <= quota, || {
+fn check_quota(keys: usize, quota: usize) -> Result<()> {
+    ensure(keys <= quota, || {
         limit_exceeded(format!("An account has at most {quota} KMS keys in a region."))
-    })?;
+    })
+}
+
+fn outer_key_in_use() -> Error {
+    let message = "Another KMS key of the external key store has this XksKeyId.";
+    Error::new(Code::XksKeyAlreadyInUseException, message)
+}
+
+/// Refuses what [`claim`] or [`insert`] would refuse now, before the key has cost an HSM object.
+pub(crate) async fn admit(
+    database: &Database,
+    key: &Key,
+    outer: Option<&OuterKey>,
+    quota: usize,
+) -> Result<()> {
+    if let Some(outer) = outer {
+        for other in database.list::<OuterKey>(&outer.scope()).await? {
+            ensure(database.get::<Key>(&other.key).await?.is_none(), outer_key_in_use)?;
+        }
+    }
+    check_quota(database.get::<KeyCount>(&key.scope()).await?.map_or(0, |it| it.keys) + 1, quota)
+}
+
+pub(crate) async fn insert(tx: &mut Transaction, key: &mut Key, quota: usize) -> Result<()> {
+    check_quota(count(tx, key, 1).await?, quota)?;
     save(tx, key).await
 }
 
@@ -81,10 +105,7 @@ pub(crate) async fn insert(tx: &mut Transaction, key: &mut Key, quota: usize) ->
 pub(crate) async fn claim(tx: &mut Transaction, outer: &OuterKey) -> Result<()> {
     for other in tx.list::<OuterKey>(&outer.scope()).await? {
         // Release 0.4.0 deletes a key without this record.
-        ensure(tx.get::<Key>(&other.key).await?.is_none(), || {
-            let message = "Another KMS key of the external key store has this XksKeyId.";
-            Error::new(Code::XksKeyAlreadyInUseException, message)
-        })?;
+        ensure(tx.get::<Key>(&other.key).await?.is_none(), outer_key_in_use)?;
         tx.delete::<OuterKey>(&other.key).await?;
     }
     Ok(tx.put(outer).await?)

@@ -149,6 +149,11 @@ fn service_clusters(seen: &Observation, out: &mut Output<'_>) -> Result {
     let clusters = || seen.service_clusters.iter();
     let serving = clusters().filter_map(|(name, it)| Some((name, it.serving?)));
     out.family(("service_cluster_up", "cluster"), "Whether KMS can use its keys", serving)?;
+    let counted = || clusters().filter(|(_, it)| it.objects_max > 0);
+    let objects = counted().map(|(name, it)| (name, it.objects));
+    out.family(("service_cluster_objects", "cluster"), "Its objects", objects)?;
+    let most = counted().map(|(name, it)| (name, it.objects_max));
+    out.family(("service_cluster_objects_max", "cluster"), "Up to which KMS fills it", most)?;
     let mut members = |name, help, value: fn(&Members) -> usize| {
         let values = clusters().filter_map(|(name, it)| Some((name, value(it.members.as_ref()?))));
         out.family((name, "cluster"), help, values)

@@ -14,7 +14,7 @@ use casemate_database::Conflict;
 use casemate_events::DiskSpace;
 use casemate_health::evidence::{self, Evidence};
 use casemate_health::observation::{
-    Backup, Checks, Job, Members, OpenTrusts, Queues, Stream, is_down,
+    Backup, Checks, Job, Members, Observation, OpenTrusts, Queues, Stream, is_down,
 };
 use casemate_kms::KeyCheck;
 use serde_json::{Value, json};
@@ -116,7 +116,11 @@ fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
         if let (Some(free), Some(size)) = (cluster.disk_free, cluster.disk_size) {
             seen.disks.insert(cluster.id.clone(), DiskSpace { free, size });
         }
-        seen.service_clusters.entry(cluster.id).or_default().members = Some(Members {
+        let entry = seen.service_clusters.entry(cluster.id).or_default();
+        if let Some(objects) = cluster.objects.filter(|_| cluster.ready) {
+            (entry.objects, entry.objects_max) = (objects, sources.service_cluster_objects);
+        }
+        entry.members = Some(Members {
             set_up: cluster.ready,
             has_majority: cluster.has_majority,
             wanted: cluster.hsms_wanted,
@@ -126,7 +130,16 @@ fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
             cause: cluster.cause,
         });
     }
+    report_room(monitor, seen);
     Ok(())
+}
+
+/// Tells KMS where there is room for new keys.
+pub(super) fn report_room(monitor: &Monitor, seen: &Observation) {
+    let Some(kms) = monitor.kms.get() else { return };
+    for (name, it) in seen.service_clusters.iter().filter(|(_, it)| it.objects_max > 0) {
+        kms.note_room(name, it.objects_max.saturating_sub(it.objects));
+    }
 }
 
 fn reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
@@ -210,7 +223,7 @@ fn network(monitor: &Monitor, sources: &Sources) -> Result<()> {
     Ok(())
 }
 
-fn records(monitor: &Monitor, sources: &Sources) -> Result<()> {
+fn count_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let Sources { database, runtime, .. } = sources;
     let label = |state: Value| state.as_str().unwrap_or_default().to_owned();
     let (mut clusters, mut hsms) = (BTreeMap::new(), BTreeMap::new());
@@ -221,6 +234,14 @@ fn records(monitor: &Monitor, sources: &Sources) -> Result<()> {
         }
     }
     monitor.update(|seen| (seen.clusters, seen.hsms) = (clusters, hsms));
+    Ok(())
+}
+
+fn records(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let mut changes = lock(&sources.cluster_changes);
+    if changes.borrow_and_update().has_changed() {
+        count_clusters(monitor, sources).inspect_err(|_| changes.mark_changed())?;
+    }
     let recoveries = sources.installation.recoveries()?;
     monitor.update(|seen| seen.recoveries = recoveries);
     Ok(())
@@ -276,7 +297,7 @@ fn queues(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Res
     let [event_relay, trail] =
         runtime.block_on(casemate_events::oldest_waiting(database))?.map(age);
     // KMS creates its tables when it starts, and its queues move only while it runs.
-    let due = monitor.kms.get().map(|_| runtime.block_on(casemate_kms::first_due_times(database)));
+    let due = monitor.kms.get().map(|kms| runtime.block_on(kms.first_due_times()));
     let [key_timers, key_disposals] = due.transpose()?.unwrap_or_default().map(age);
     let queues = Queues { event_relay, trail, key_timers, key_disposals, ..Queues::default() };
     monitor.update(|seen| seen.queues = queues);

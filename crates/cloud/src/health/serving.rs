@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::certificates::{self, Kind};
 use super::monitor::{Monitor, lock};
+use super::polls;
 use crate::backend::Backend;
 
 const CLUSTER_PAUSE: Duration = Duration::from_secs(1);
@@ -28,6 +29,7 @@ const CALLS_PAUSE: Duration = Duration::from_secs(1);
 /// Probes the service clusters in `names`, and those that are set up later.
 pub(crate) fn follow(monitor: &Arc<Monitor>, backend: &Backend, kms: Arc<Kms>, names: Vec<String>) {
     monitor.kms.get_or_init(|| Arc::clone(&kms));
+    polls::report_room(monitor, &lock(&monitor.polled));
     backend.runtime.spawn(probe_stores(Arc::clone(monitor), Arc::clone(&kms)));
     let iam = Arc::clone(&backend.iam);
     backend.runtime.spawn(collect_certificates(Arc::clone(monitor), Arc::clone(&kms), iam));

@@ -5,10 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use casemate_backup::StoreConfig;
 use casemate_control_plane::Installation;
-use casemate_database::{Database, Replication};
+use casemate_control_plane::model::Cluster;
+use casemate_database::{Database, Record as _, Replication};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use crate::backend::Backend;
 use crate::config::DriverKind;
@@ -24,6 +26,9 @@ pub(super) struct Sources {
     pub(super) credentials: PathBuf,
     pub(super) state_directory: PathBuf,
     pub(super) events_directory: PathBuf,
+    pub(super) service_cluster_objects: u64,
+    /// Whether the customers' clusters must be counted again.
+    pub(super) cluster_changes: Mutex<watch::Receiver<()>>,
     /// Held while the service clusters are polled, so that an older result never replaces a newer one.
     pub(super) polling_clusters: Mutex<()>,
     pub(super) last_replication: Mutex<Option<Replication>>,
@@ -31,6 +36,8 @@ pub(super) struct Sources {
 
 impl Sources {
     pub(super) fn of(Backend { config, database, installation, runtime, .. }: &Backend) -> Self {
+        let mut cluster_changes = database.watch(&[Cluster::TABLE]);
+        cluster_changes.mark_changed();
         Self {
             database: database.clone(),
             installation: Arc::clone(installation),
@@ -42,6 +49,8 @@ impl Sources {
             credentials: config.hsms.credentials_file(),
             state_directory: config.hsms.directory.clone(),
             events_directory: config.events_directory(),
+            service_cluster_objects: config.limits.service_cluster_objects,
+            cluster_changes: cluster_changes.into(),
             polling_clusters: Mutex::default(),
             last_replication: Mutex::default(),
         }

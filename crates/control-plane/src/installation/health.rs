@@ -45,6 +45,8 @@ pub struct ClusterHealth {
     pub cause: Option<String>,
     /// 0 if no HSM answers.
     pub feature_level: u32,
+    /// The number of its token objects. Absent if no HSM answers.
+    pub objects: Option<u64>,
     /// When the first of its certificates expires.
     pub certificate_expires: Option<i64>,
     /// When its last local backup was taken.
@@ -197,6 +199,7 @@ fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation
         failed: failed.map(|it| it.name.clone()).collect(),
         cause: (!causes.is_empty()).then(|| causes.join("; ")),
         feature_level: status.map_or(0, |it| it.feature_level),
+        objects: status.map(|it| it.objects),
         certificate_expires: ends.filter(|it| *it > 0).chain(starts.map(|it| it + validity)).min(),
         last_backup: record.backup.as_ref().map(|it| it.taken).filter(|it| *it > 0),
         disk_free: fullest.map(|it| it.disk_free),

@@ -1,6 +1,7 @@
 //! The table of findings. Each section has its rows, and the rule that raises them.
 
 mod backup;
+mod capacity;
 mod certificates;
 mod clusters;
 mod continuity;
@@ -38,6 +39,7 @@ pub(crate) const SECTIONS: &[Section] = &[
     continuity::SECTION,
     maintenance::SECTION,
     pool::SECTION,
+    capacity::SECTION,
     keys::SECTION,
     backup::SECTION,
     events::SECTION,

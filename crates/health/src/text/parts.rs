@@ -114,7 +114,11 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
     }
     for (name, cluster) in &seen.service_clusters {
         if let Some(members) = &cluster.members {
-            row(name, format!("{} of {} HSMs healthy", members.healthy, members.wanted));
+            let mut text = format!("{} of {} HSMs healthy", members.healthy, members.wanted);
+            if cluster.objects_max > 0 {
+                text += &format!("; {} of {} objects", cluster.objects, cluster.objects_max);
+            }
+            row(name, text);
         }
     }
     if let Some(reconciler) = &seen.reconciler {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, now_millis, validate};
 use casemate_database::{Record, Transaction};
+use casemate_iam::Quota;
 use serde_json::json;
 
 use crate::errors::{ensure, invalid_state, limit_exceeded, not_found};
@@ -50,7 +51,10 @@ async fn attach(
     name: &str,
     created: i64,
 ) -> Result<()> {
-    let (mut key, quota) = (storage::reload(tx, key).await?, request.kms.quotas.aliases_per_key);
+    let (mut key, quota) = (
+        storage::reload(tx, key).await?,
+        request.call.caller.quota(Quota::AliasesPerKey, request.kms.quotas.aliases_per_key),
+    );
     key.require_not_deleting()?;
     ensure(key.aliases.len() < quota, || {
         limit_exceeded(format!("A KMS key has at most {quota} aliases."))

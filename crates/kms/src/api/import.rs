@@ -2,12 +2,13 @@
 
 use casemate_aws_wire::{Blob, Code, Error, Output, Result, Timestamp, now_millis};
 use casemate_database::{Record, Transaction};
-use casemate_sdk::{AttributeType, Client};
+use casemate_sdk::{AttributeType, Attributes, Client};
 use serde_json::json;
 
-use crate::errors::{ensure, invalid_state, not_found, unsupported};
+use crate::errors::{ensure, invalid_state, key_not_found, not_found, unsupported};
 use crate::hsm::{identity, keys, mechanisms};
 use crate::limits::TOKENS_MAX;
+use crate::material::material_id;
 use crate::model::DAY;
 use crate::model::algorithms::{Spec, WrappingAlgorithm};
 use crate::model::key::{ExpirationModel, ImportParameters, Key, KeyState, Material, Origin};
@@ -68,7 +69,7 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
         storage::save(&mut tx, &mut key).await?;
         request.call.commit(tx).await
     };
-    request.kms.storing(pair.object.clone(), store).await?;
+    request.kms.storing(&key.account, pair.object.clone(), store).await?;
     request.reply(json!({
         "KeyId": key.arn(),
         "ImportToken": token,
@@ -94,16 +95,12 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     let store = async {
         let mut tx = request.begin(request.account()).await?;
         let mut key = storage::reload(&mut tx, &key).await?;
-        if let Err(refusal) = check_import(&mut key, &material, &input) {
-            storage::discard(&mut tx, &mut material).await?;
-            tx.commit().await?;
-            return Err(refusal);
-        }
+        check_import(&mut key, &material, &input)?;
         let result = json!({ "KeyId": key.arn(), "KeyMaterialId": material.id });
         install(&mut tx, &mut key, material).await?;
         request.commit(tx, result).await
     };
-    request.kms.storing(object, store).await
+    request.kms.storing(&key.account, object, store).await
 }
 
 fn expiry(model: ExpirationModel, valid_to: Option<Timestamp>) -> Result<Option<i64>> {
@@ -117,10 +114,12 @@ fn expiry(model: ExpirationModel, valid_to: Option<Timestamp>) -> Result<Option<
     }))
 }
 
+/// Material that the key has already gets no HSM object.
 async fn unwrap(kms: &Kms, key: &Key, input: &Import) -> Result<Material> {
     // The token may have been issued by another front end a moment ago.
     let stored = kms.database.get::<Key>(&key.id()).await?;
-    let imports = stored.map(|key| key.imports).unwrap_or_default();
+    let mut stored = stored.ok_or_else(|| key_not_found(&key.arn()))?;
+    let imports = std::mem::take(&mut stored.imports);
     let ImportParameters { wrapping_key, algorithm, valid_to } = imports
         .into_iter()
         .find(|it| *it.wrapping_key.id.as_bytes() == *input.import_token)
@@ -140,12 +139,25 @@ async fn unwrap(kms: &Kms, key: &Key, input: &Import) -> Result<Material> {
     let (mechanism, spec) = (mechanisms::unwrapping(algorithm)?, key.spec);
     let wrapped = input.encrypted_key_material.to_vec();
     let location = wrapping_key.location.clone();
-    let unwrap = move |client: &Client, template| {
+    let unwrap = move |client: &Client, template: Attributes| {
         identity::with_material(client, &wrapping_key, |client, by| {
             keys::unwrap(client, by, mechanism, &wrapped, spec, template)
         })
     };
+    // A session key shows which material this is, and takes no room in the cluster.
+    let (examine, session) = (unwrap.clone(), template.clone().token(false));
+    let examined = kms.hsms.call(&location, move |client| examine(client, session)).await?;
+    let id = material_id(key, &examined.fingerprint.unwrap_or_default());
+    let material = Material { id, ..Material::default() };
+    check_import(&mut stored, &material, input)?;
+    if has_object(&mut stored, &material.id) {
+        return Ok(material);
+    }
     kms.create_material(key, location, template, unwrap).await
+}
+
+fn has_object(key: &mut Key, material_id: &str) -> bool {
+    key.all_materials().any(|known| known.id == material_id && known.object.is_some())
 }
 
 fn check_import(key: &mut Key, material: &Material, input: &Import) -> Result<()> {
@@ -175,14 +187,20 @@ fn check_import(key: &mut Key, material: &Material, input: &Import) -> Result<()
 }
 
 async fn install(tx: &mut Transaction, key: &mut Key, material: Material) -> Result<()> {
-    storage::adopt(tx, &material).await?;
+    if material.object.is_some() {
+        storage::adopt(tx, &material).await?;
+    } else if !has_object(key, &material.id) {
+        let message = "The key material was deleted while the call was in progress. Try again.";
+        return Err(Error::unavailable(message));
+    }
     key.enabled |= key.state() == KeyState::PendingImport;
     let known = key.all_materials().find(|known| known.id == material.id);
     if let Some(known) = known {
         // Other front ends may be using the present HSM object, so the duplicate is dropped.
         match (&known.object, material.object) {
             (Some(_), Some(duplicate)) => storage::dispose(tx, duplicate, now_millis()).await?,
-            (_, object) => known.object = object,
+            (Some(_), None) => {}
+            (None, object) => known.object = object,
         }
         known.valid_to = material.valid_to;
         known.description = material.description.or_else(|| known.description.take());

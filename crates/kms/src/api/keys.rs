@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use casemate_aws_wire::{Error, Output, Result, Tags, Timestamp, ids};
+use casemate_iam::Quota;
 use serde_json::json;
 
 use super::store_requests::StoreId;
@@ -15,6 +16,7 @@ use crate::model::grant::GrantTokens;
 use crate::model::key::{Key, Origin, Regions};
 use crate::model::{arn, path};
 use crate::request::{Permission, Request, page};
+use crate::storage;
 use crate::wire::{KeyId, Limit, Marker, Text, enumeration, input};
 
 enumeration! {
@@ -64,6 +66,8 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         (None, _) => None,
     };
     let kms = request.kms;
+    let quota = request.call.caller.quota(Quota::Keys, kms.quotas.keys);
+    Box::pin(storage::admit(&kms.database, &key, outer.as_ref(), quota)).await?;
     if key.origin != Origin::External {
         if key.spec.is_rsa() {
             kms.rsa_generation_rate.admit(request.call.caller)?;
@@ -78,9 +82,9 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     request.call.record_result(&result);
     let caller = request.call.caller.clone().into();
     let object = key.materials.first().and_then(|it| it.object.clone());
-    let write = Write::NewKey { key: key.into(), outer, quota: kms.quotas.keys, caller };
+    let write = Write::NewKey { key: key.into(), outer, quota, caller };
     let store = request.call.commit_by(|events| kms.group_commit.write(write, events));
-    kms.storing(object, store).await?;
+    kms.storing(request.account(), object, store).await?;
     request.reply(result)
 }
 

@@ -1,7 +1,7 @@
 //! Multi-Region keys.
 
 use casemate_aws_wire::{Code, Error, Output, Result, validate};
-use casemate_iam::Call;
+use casemate_iam::{Call, Quota};
 use serde_json::{Value, json};
 
 use super::tags::{self, Tag};
@@ -74,7 +74,8 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
         limit_exceeded(format!("A KMS key has at most {REPLICAS_MAX} replicas."))
     })?;
     primary.regions = Some(regions);
-    storage::insert(&mut tx, &mut replica, request.kms.quotas.keys).await?;
+    let quota = request.call.caller.quota(Quota::Keys, request.kms.quotas.keys);
+    storage::insert(&mut tx, &mut replica, quota).await?;
     storage::save_shared(&mut tx, &mut primary).await?;
     let replica = storage::reload(&mut tx, &replica).await?;
     request.call.record_resource(&replica.arn());

@@ -78,7 +78,7 @@ pub(super) async fn on_demand(request: &Request<'_>, input: Named) -> Result<Out
         rotate(&mut tx, &key, material, RotationType::OnDemand).await?;
         request.commit(tx, json!({ "KeyId": key.arn })).await
     };
-    request.kms.storing(object, store).await
+    request.kms.storing(&key.account, object, store).await
 }
 
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {

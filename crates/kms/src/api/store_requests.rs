@@ -2,6 +2,7 @@
 
 use casemate_aws_wire::{Code, Error, Result};
 use casemate_database::Transaction;
+use casemate_iam::Quota;
 
 use crate::errors::{ensure, invalid_store_state, limit_exceeded, unsupported};
 use crate::model::external::ExternalStore;
@@ -155,7 +156,8 @@ pub(super) async fn check_name_and_quota(
         let message = "Another custom key store has this name.";
         Error::new(Code::CustomKeyStoreNameInUseException, message)
     })?;
-    let quota = request.kms.quotas.custom_key_stores;
+    let quota =
+        request.call.caller.quota(Quota::CustomKeyStores, request.kms.quotas.custom_key_stores);
     ensure(!is_new || others.len() < quota, || {
         limit_exceeded(format!("An account has at most {quota} custom key stores in a region."))
     })

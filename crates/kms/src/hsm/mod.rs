@@ -6,6 +6,7 @@ pub(crate) mod identity;
 pub(crate) mod keys;
 pub(crate) mod mechanisms;
 mod pool;
+mod room;
 
 pub use clusters::{Clusters, CustomerCluster};
 pub(crate) use pool::{Pool, kmsuser};

@@ -13,7 +13,8 @@ use tokio::time::timeout;
 
 use super::clusters::Clusters;
 use super::identity;
-use crate::errors::{invalid_ciphertext, invalid_state, limit_exceeded};
+use super::room::Room;
+use crate::errors::{cluster_full, invalid_ciphertext, invalid_state};
 use crate::limits::STORES_CACHED;
 use crate::model::records::{ConnectionState, HsmObject, Location, Store};
 
@@ -55,6 +56,7 @@ pub(crate) struct Pool {
     pub(crate) stores: Cache<Store>,
     /// The names of the service clusters, and when they were read.
     services: Mutex<Option<(Instant, Vec<String>)>>,
+    room: Mutex<Room>,
     connections: Mutex<BTreeMap<Location, Arc<Connection>>>,
 }
 
@@ -77,6 +79,7 @@ impl Pool {
             secrets,
             stores,
             services: Mutex::default(),
+            room: Mutex::default(),
             connections: Mutex::default(),
         }
     }
@@ -116,6 +119,17 @@ impl Pool {
         let first = usize::from(random[0]).checked_rem(names.len());
         names.rotate_left(first.ok_or_else(|| Error::internal("there is no service cluster"))?);
         Ok(names.into_iter().map(Location::Service).collect())
+    }
+
+    pub(crate) fn room(&self) -> MutexGuard<'_, Room> {
+        self.room.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The service clusters to try for a new object.
+    pub(crate) async fn locations_with_room(&self) -> Result<Vec<Location>> {
+        let (all, mut random) = (self.service_locations().await?, [0; 8]);
+        casemate_crypto::random::fill(&mut random);
+        Ok(self.room().order(all, u64::from_le_bytes(random)))
     }
 
     pub(crate) async fn store(&self, id: &str) -> Result<Option<Arc<Store>>> {
@@ -323,7 +337,7 @@ impl Pool {
             Some(Refusal::SignatureInvalid | Refusal::SignatureLength) => {
                 Error::new(Code::KMSInvalidMacException, "")
             }
-            Some(Refusal::ObjectLimit) => limit_exceeded("The HSM cluster is full."),
+            Some(Refusal::ObjectLimit) => cluster_full(),
             // The next call logs in again, at the cluster's current addresses.
             None
             | Some(

@@ -105,7 +105,7 @@ impl Inventory {
             if group.is_empty() && round > 0 {
                 break;
             }
-            read_database(database, &mut group, &mut locations).await?;
+            read_database(database, &stores, &mut group, &mut locations).await?;
             for (location, comparison) in group {
                 let is_listed = comparison.is_listed;
                 let mut inventory = comparison.confirm(pool, &location).await;
@@ -243,16 +243,23 @@ impl Comparison {
 /// Material moves from the disposals to a key and back, so they are read before and after the keys.
 async fn read_database(
     database: &Database,
+    stores: &[Store],
     group: &mut Group,
     locations: &mut BTreeSet<Location>,
 ) -> Result<()> {
+    // Two stores can be on copies of one cluster, and either may then have the other's objects.
+    let lineages = BTreeMap::from_iter(stores.iter().map(|it| (&*it.id, &*it.lineage)));
+    let lineage = |location: &Location| lineages.get(name(location)).copied();
+    let mut related = BTreeMap::<_, Vec<_>>::new();
+    for (location, comparison) in group.iter_mut() {
+        related.entry(lineage(location)).or_default().push((location, comparison));
+    }
     let mut disposals = database.all::<Disposal>().await?;
     read_materials(database, |arn, object| {
         let id = fingerprint(&object.id);
-        // Two stores can be on copies of one cluster, so any cluster may have the object.
-        for (location, comparison) in group.iter_mut() {
-            comparison.inventory.named += usize::from(*location == object.location);
-            if !comparison.mark_known(id) && *location == object.location {
+        for (location, comparison) in related.entry(lineage(&object.location)).or_default() {
+            comparison.inventory.named += usize::from(**location == object.location);
+            if !comparison.mark_known(id) && **location == object.location {
                 comparison
                     .inventory
                     .missing
@@ -264,7 +271,7 @@ async fn read_database(
     .await?;
     disposals.extend(database.all().await?);
     for disposal in disposals {
-        for comparison in group.values_mut() {
+        for (_, comparison) in related.entry(lineage(&disposal.location)).or_default() {
             comparison.mark_known(fingerprint(&disposal.id));
         }
     }

@@ -3,29 +3,36 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Result, now_millis};
 use casemate_database::Database;
 use casemate_iam::Activity;
 use casemate_sdk::{Attributes, Client};
+use futures_util::future::join_all;
 use serde_json::json;
+use tokio::task::{AbortHandle, JoinSet};
 
-use super::RETRY_MILLIS;
+use super::{INTERVAL, LEASE, LEASE_NAME, RETRY_MILLIS, report};
 use crate::model::records::{Disposal, Location};
 use crate::state::Kms;
+
+/// Disposals that share their two transactions, which makes a destruction cheaper than a creation.
+const BATCH: usize = 200;
+/// Disposals of one cluster that pass the [`ShippingGate`] together.
+const WINDOW: usize = 20_000;
 
 /// Holds a disposal back until the backup store has it. Otherwise a restore could bring back a key
 /// without its material.
 #[derive(Default)]
-pub(super) struct ShippingGate {
+struct ShippingGate {
     /// By disposal, a journal number at which it had been committed.
     committed: BTreeMap<String, u64>,
 }
 
 impl ShippingGate {
-    pub(super) async fn retain_shipped(
+    async fn retain_shipped(
         &mut self,
         database: &Database,
-        due: &mut Vec<Disposal>,
+        due: &mut Vec<&Disposal>,
     ) -> Result<()> {
         let head = database.journal_head().await?;
         let number = |id: &String| self.committed.get(id).map_or(head, |seen| head.min(*seen));
@@ -43,42 +50,110 @@ impl ShippingGate {
     }
 }
 
+/// A task for each cluster that has work, so that one that does not answer delays no other.
+#[derive(Default)]
+struct Workers {
+    gate: ShippingGate,
+    tasks: JoinSet<()>,
+    busy: BTreeMap<Location, AbortHandle>,
+}
+
 impl Kms {
-    /// Ends a creation whose outcome is unknown. The key check lists its material, if there is any.
-    pub(super) async fn forget_creation(&self, id: &str) -> Result<()> {
-        let mut tx = self.database.begin().await?;
-        if tx.get::<Disposal>(id).await?.is_some_and(|it| it.expires.is_some()) {
-            tx.delete::<Disposal>(id).await?;
+    pub(super) async fn keep_disposing(self: Arc<Self>, holder: String) {
+        let mut workers = Workers::default();
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            while workers.tasks.try_join_next().is_some() {}
+            workers.busy.retain(|_, task| !task.is_finished());
+            report(self.assign_disposals(&holder, &mut workers).await);
         }
+    }
+
+    async fn assign_disposals(self: &Arc<Self>, holder: &str, workers: &mut Workers) -> Result<()> {
+        let (queue, now) = (self.disposals.get("").await?, now_millis());
+        let expired = Vec::from_iter(queue.expired(now).map(|it| it.id.clone()));
+        for ids in expired.chunks(BATCH) {
+            self.forget_creations(ids).await?;
+        }
+        let is_idle = queue.due(now).next().is_none();
+        if is_idle || !self.database.acquire_lease(LEASE_NAME, holder, LEASE).await? {
+            return Ok(());
+        }
+        let Some(deletion_time) = self.deletion_time().await else { return Ok(()) };
+        let mut counts = BTreeMap::<&Location, usize>::new();
+        let mut due = Vec::from_iter(queue.due(now.min(deletion_time)).filter(|it| {
+            *counts.entry(&it.location).and_modify(|count| *count += 1).or_default() < WINDOW
+        }));
+        if self.hsms.requires_shipping() {
+            workers.gate.retain_shipped(&self.database, &mut due).await?;
+        }
+        let mut work = BTreeMap::<_, Vec<_>>::new();
+        for disposal in due.into_iter().filter(|it| !workers.busy.contains_key(&it.location)) {
+            work.entry(&disposal.location).or_default().push(disposal.id.clone());
+        }
+        for (location, ids) in work {
+            let kms = Arc::clone(self);
+            let task = workers.tasks.spawn(async move { report(kms.destroy_all(&ids).await) });
+            workers.busy.insert(location.clone(), task);
+        }
+        Ok(())
+    }
+
+    /// Ends creations whose outcome is unknown. The key check lists their material, if there is any.
+    async fn forget_creations(&self, ids: &[String]) -> Result<()> {
+        let mut tx = self.database.begin().await?;
+        let stored = tx.get_many::<Disposal>(ids).await?.into_iter();
+        let ids = Vec::from_iter(stored.filter(|it| it.expires.is_some()).map(|it| it.id));
+        tx.delete_many::<Disposal>(&ids).await?;
         Ok(tx.commit().await?)
     }
 
-    pub(super) async fn destroy(self: Arc<Self>, id: String, now: i64) -> Result<()> {
-        let start = |disposal: &mut Disposal| {
-            disposal.started = true;
-            disposal.due = now + RETRY_MILLIS;
-        };
-        let Some(Disposal { location, .. }) = self.database.update(&id, start).await? else {
-            return Ok(());
-        };
+    /// Stops after a batch with a failure, and as soon as deletions are suspended.
+    async fn destroy_all(&self, ids: &[String]) -> Result<()> {
+        for ids in ids.chunks(BATCH) {
+            let Some(now) = self.deletion_time().await else { break };
+            let started = self.start_disposals(ids, now).await?;
+            let destructions = Vec::from_iter(started.into_iter().map(|it| self.destroy(it)));
+            let results = join_all(destructions).await;
+            let destroyed = Vec::from_iter(results.iter().flatten().cloned());
+            let mut tx = self.database.begin().await?;
+            tx.delete_many::<Disposal>(&destroyed).await?;
+            tx.commit().await?;
+            results.into_iter().try_for_each(|it| it.map(drop))?;
+        }
+        Ok(())
+    }
+
+    /// The queue in memory can be outdated, so the stored records decide what is destroyed.
+    async fn start_disposals(&self, ids: &[String], now: i64) -> Result<Vec<Disposal>> {
+        let mut tx = self.database.begin().await?;
+        let mut disposals = tx.get_many::<Disposal>(ids).await?;
+        disposals.retain(|it| it.due <= now);
+        disposals.iter_mut().for_each(|it| (it.started, it.due) = (true, now + RETRY_MILLIS));
+        tx.put_many(&disposals).await?;
+        tx.commit().await?;
+        Ok(disposals)
+    }
+
+    /// Returns the id once nothing is left to do for it.
+    async fn destroy(&self, Disposal { id, location, .. }: Disposal) -> Result<String> {
         if let Location::Store(store) = &location
             && self.hsms.store(store).await?.is_none()
         {
             tracing::warn!(store, id, "key material remains in the cluster of a deleted key store");
-        } else {
-            let filter = Attributes::new().id(id.as_bytes());
-            let (Location::Service(place) | Location::Store(place)) = &location;
-            let details = json!({ "backingKeyId": id, "location": place });
-            let destroy = |client: &Client| {
-                let objects = client.find(filter)?;
-                if !objects.is_empty() {
-                    // First, so that a crash cannot leave material destroyed without its event.
-                    Activity::service("kms", "DestroyKeyMaterial").details(details).record();
-                }
-                objects.iter().try_for_each(|object| client.destroy(object))
-            };
-            self.hsms.call(&location, destroy).await?;
+            return Ok(id);
         }
-        Ok(self.database.delete::<Disposal>(&id).await?)
+        let filter = Attributes::new().id(id.as_bytes());
+        let (Location::Service(place) | Location::Store(place)) = &location;
+        let details = json!({ "backingKeyId": id, "location": place });
+        let destroy = |client: &Client| {
+            let objects = client.find(filter)?;
+            if !objects.is_empty() {
+                // First, so that a crash cannot leave material destroyed without its event.
+                Activity::service("kms", "DestroyKeyMaterial").details(details).record();
+            }
+            objects.iter().try_for_each(|object| client.destroy(object))
+        };
+        self.hsms.call(&location, destroy).await.map(|()| id)
     }
 }

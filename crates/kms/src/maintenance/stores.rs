@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Error, Result};
+use casemate_database::Record as _;
 use casemate_sdk::{Attributes, Client, Credentials, Refusal};
 use tokio::task::JoinSet;
 
-use super::report;
+use super::{INTERVAL, LEASE, LEASE_NAME, report};
 use crate::hsm::{Clusters, kmsuser};
 use crate::model::records::{ConnectionState, Location, Store};
 use crate::state::Kms;
@@ -46,7 +47,34 @@ impl Kms {
         Ok(())
     }
 
-    pub(super) async fn connect_store(self: Arc<Self>, store: Store) -> Result<()> {
+    pub(super) async fn keep_connecting_stores(self: Arc<Self>, holder: String) {
+        let mut changes = self.database.watch(&[Store::TABLE]);
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let result = self.connect_stores(&holder).await;
+            if matches!(result, Ok(0)) {
+                changes.changed().await.unwrap_or_default();
+            }
+            report(result.map(drop));
+        }
+    }
+
+    /// Returns how many stores were waiting.
+    async fn connect_stores(self: &Arc<Self>, holder: &str) -> Result<usize> {
+        let mut stores = self.database.all::<Store>().await?;
+        stores.retain(|store| store.state == ConnectionState::Connecting);
+        let count = stores.len();
+        if count > 0 && self.database.acquire_lease(LEASE_NAME, holder, LEASE).await? {
+            let mut tasks =
+                JoinSet::from_iter(stores.into_iter().map(|it| Arc::clone(self).connect_store(it)));
+            while let Some(result) = tasks.join_next().await {
+                report(result.map_err(Error::internal).flatten());
+            }
+        }
+        Ok(count)
+    }
+
+    async fn connect_store(self: Arc<Self>, store: Store) -> Result<()> {
         let (id, password) = (store.id.clone(), store.password.clone());
         let account = store.account.clone();
         let next = store.next_password.clone().unwrap_or_else(|| password.clone());

@@ -1,18 +1,22 @@
 //! Deletion of keys, expiry of imported material, and automatic rotation.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use casemate_aws_wire::{Result, now_millis};
+use casemate_aws_wire::{Error, Result, now_millis};
 use casemate_database::Record as _;
 use casemate_events::PendingEvent;
 use casemate_iam::{Account, Activity};
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
-use super::RETRY_MILLIS;
+use super::{INTERVAL, LEASE, LEASE_NAME, RETRY_MILLIS, report};
 use crate::model::key::{Key, RotationType};
 use crate::model::records::Timer;
 use crate::state::Kms;
 use crate::{material, storage};
+
+const BATCH: usize = 100;
 
 /// AWS's event for something that KMS did by itself.
 fn event(name: &str, key: &Key, details: Value) -> Activity {
@@ -21,40 +25,70 @@ fn event(name: &str, key: &Key, details: Value) -> Activity {
 }
 
 impl Kms {
-    /// Without a `deletion_time`, it only rotates.
-    pub(super) async fn run_timer(
-        self: Arc<Self>,
-        timer: Timer,
-        deletion_time: Option<i64>,
-    ) -> Result<()> {
+    pub(super) async fn keep_running_timers(self: Arc<Self>, holder: &str) {
+        let (mut after, mut pause) = (String::new(), INTERVAL);
+        loop {
+            tokio::time::sleep(pause).await;
+            let (began, result) = (Instant::now(), self.run_timers(holder, &mut after).await);
+            // A backlog is worked off at once, with pauses that leave the database to calls.
+            let has_backlog = matches!(result, Ok(true)) && !after.is_empty();
+            pause = if has_backlog { INTERVAL.min(began.elapsed() / 2) } else { INTERVAL };
+            report(result.map(drop));
+        }
+    }
+
+    /// Runs a batch of the due timers, and returns whether any has ended. The next batch begins
+    /// `after` it, so that held deletions do not hide later rotations.
+    async fn run_timers(self: &Arc<Self>, holder: &str, after: &mut String) -> Result<bool> {
+        let mut timers = self.database.page::<Timer>("", after, BATCH).await?;
+        timers.retain(|timer| timer.due <= now_millis());
+        *after = timers.get(BATCH - 1).map(Timer::id).unwrap_or_default();
+        if timers.is_empty() || !self.database.acquire_lease(LEASE_NAME, holder, LEASE).await? {
+            return Ok(false);
+        }
+        let (time, mut has_ended) = (self.deletion_time().await, false);
+        let mut tasks =
+            JoinSet::from_iter(timers.into_iter().map(|it| Arc::clone(self).run_timer(it, time)));
+        while let Some(result) = tasks.join_next().await {
+            report(result.map_err(Error::internal).flatten().map(|ended| has_ended |= ended));
+        }
+        Ok(has_ended)
+    }
+
+    /// Returns whether the timer has ended. Without a `deletion_time`, it only rotates.
+    async fn run_timer(self: Arc<Self>, timer: Timer, deletion_time: Option<i64>) -> Result<bool> {
         let now = now_millis();
         let must_rotate = |key: &Key| key.next_rotation().is_some_and(|time| time <= now);
         let is_over =
             |end: Option<i64>| end.zip(deletion_time).is_some_and(|(end, now)| end <= now);
         let Some(key) = self.database.get::<Key>(&timer.key).await? else {
-            return Ok(self.database.delete::<Timer>(&timer.id()).await?);
+            self.database.delete::<Timer>(&timer.id()).await?;
+            return Ok(true);
         };
         if !is_over(Some(timer.due)) && !must_rotate(&key) {
-            return Ok(());
+            return Ok(false);
         }
         let is_held = |owner: Option<Account>| {
             owner.zip(deletion_time).is_some_and(|(owner, now)| owner.holds_deletions(now))
         };
         if key.deletion.is_some() && is_held(self.database.get(&key.account).await?) {
-            return Ok(());
+            return Ok(false);
         }
         let mut tx = self.database.begin_for(&key.account).await?;
         tx.delete::<Timer>(&timer.id()).await?;
-        let Some(mut key) = tx.get::<Key>(&timer.key).await? else { return Ok(tx.commit().await?) };
+        let Some(mut key) = tx.get::<Key>(&timer.key).await? else {
+            tx.commit().await?;
+            return Ok(true);
+        };
         if is_over(key.deletion.and_then(|deletion| deletion.at)) {
             if is_held(tx.get(&key.account).await?) {
-                return Ok(());
+                return Ok(false);
             }
             let (arn, deleted) = (key.arn(), event("DeleteKey", &key, json!({ "keyId": key.id })));
             storage::remove(&mut tx, key).await?;
             deleted.commit(tx).await?;
             tracing::info!(key = arn, "deleted a KMS key after its waiting period");
-            return Ok(());
+            return Ok(true);
         }
         let mut expired = Vec::new();
         for material in key.all_materials() {
@@ -79,8 +113,8 @@ impl Kms {
                 event("RotateKey", &key, json!({ "rotationType": "AUTOMATIC" })).commit(tx).await?;
                 Ok(())
             };
-            self.storing(object, store).await?;
+            self.storing(&key.account, object, store).await?;
         }
-        Ok(())
+        Ok(true)
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod algorithms;
 pub(crate) mod deadline;
+pub(crate) mod disposal_queue;
 pub(crate) mod external;
 pub(crate) mod grant;
 pub(crate) mod grant_index;

@@ -97,6 +97,6 @@ impl Request<'_> {
             event.region(&key.region).resource(&key.arn()).details(details).commit(tx).await?;
             Ok(())
         };
-        self.kms.storing(object, store).await
+        self.kms.storing(&future.account, object, store).await
     }
 }

@@ -1,0 +1,48 @@
+//! How many more objects each service cluster takes, and where the next one goes.
+
+use std::collections::BTreeMap;
+
+use crate::model::records::Location;
+
+/// Free objects by service cluster, at the last poll that it answered.
+#[derive(Default)]
+pub(crate) struct Room(pub(crate) BTreeMap<String, u64>);
+
+impl Room {
+    /// A cluster that has not been polled yet is taken to have a little room.
+    pub(crate) fn of(&self, location: &Location) -> u64 {
+        match location {
+            Location::Service(name) => self.0.get(name).copied().unwrap_or(1),
+            Location::Store(_) => 1,
+        }
+    }
+
+    /// Those of `locations` that have room, in the order in which to try them. Each comes first in
+    /// proportion to its room, so that they share the load and become full together.
+    pub(crate) fn order(&self, mut locations: Vec<Location>, random: u64) -> Vec<Location> {
+        locations.retain(|it| self.of(it) > 0);
+        let total = locations.iter().map(|it| self.of(it)).sum();
+        let (point, mut passed) = (random.checked_rem(total).unwrap_or(0), 0);
+        let first = locations.iter().position(|it| {
+            passed += self.of(it);
+            point < passed
+        });
+        locations.rotate_left(first.unwrap_or(0));
+        locations
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clusters_are_chosen_in_proportion_to_their_room() {
+        let room = Room([("a".into(), 3), ("b".into(), 0), ("c".into(), 6)].into());
+        let all = ["a", "b", "c", "new"].map(|it| Location::Service(it.into()));
+        let orders = Vec::from_iter((0..100).map(|random| room.order(all.to_vec(), random)));
+        assert!(orders.iter().all(|it| it.len() == 3));
+        assert!(room.order(vec![all[1].clone()], 7).is_empty());
+        assert_eq!(all.map(|one| orders.iter().filter(|it| it[0] == one).count()), [30, 0, 60, 10]);
+    }
+}

@@ -1,0 +1,59 @@
+//! The disposals in the order of their times, so that maintenance looks only at those that are due.
+
+use std::sync::Arc;
+
+use casemate_database::View;
+use immutable_chunkmap::map::MapS;
+
+use super::records::Disposal;
+
+type ByTime = MapS<(i64, Arc<str>), Arc<Disposal>>;
+
+#[derive(Clone, Default)]
+pub(crate) struct DisposalQueue {
+    by_id: MapS<Arc<str>, Arc<Disposal>>,
+    destructions: ByTime,
+    creations: ByTime,
+}
+
+fn until(queue: &ByTime, now: i64) -> impl Iterator<Item = &Disposal> {
+    queue.into_iter().take_while(move |((time, _), _)| *time <= now).map(|(_, it)| &**it)
+}
+
+impl DisposalQueue {
+    /// Oldest first.
+    pub(crate) fn due(&self, now: i64) -> impl Iterator<Item = &Disposal> {
+        until(&self.destructions, now)
+    }
+
+    /// The creations that should have ended by `now`.
+    pub(crate) fn expired(&self, now: i64) -> impl Iterator<Item = &Disposal> {
+        until(&self.creations, now)
+    }
+
+    const fn place(&mut self, disposal: &Disposal) -> (&mut ByTime, i64) {
+        match disposal.expires {
+            Some(end) => (&mut self.creations, end),
+            None => (&mut self.destructions, disposal.due),
+        }
+    }
+}
+
+impl View for DisposalQueue {
+    type Record = Disposal;
+
+    fn insert(&mut self, disposal: Disposal) {
+        let (id, disposal) = (Arc::<str>::from(&*disposal.id), Arc::new(disposal));
+        self.by_id.insert_cow(Arc::clone(&id), Arc::clone(&disposal));
+        let (queue, time) = self.place(&disposal);
+        queue.insert_cow((time, id), disposal);
+    }
+
+    fn remove(&mut self, id: &str) {
+        let id = Arc::<str>::from(id);
+        if let Some(disposal) = self.by_id.remove_cow(&id) {
+            let (queue, time) = self.place(&disposal);
+            queue.remove_cow(&(time, id));
+        }
+    }
+}
