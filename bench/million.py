@@ -13,7 +13,7 @@ from processes import BIN, run, wait_for
 from records import postgres_insert
 
 RATE_TARGET, MEMORY_TARGET_MIB, MAC_COST_TARGET = 0.4, 1024, 0.05
-CACHED_KEYS = 131_072
+KEYS_CACHED_ON_USE = 32_768
 
 
 def copy_keys(cloud: Cloud, postgres: Postgres, copies: int) -> list[str]:
@@ -22,6 +22,10 @@ def copy_keys(cloud: Cloud, postgres: Postgres, copies: int) -> list[str]:
     postgres.sql(postgres_insert(cloud.directory, "kms_keys", f"SELECT replace(id, old, new), scope, replace(body, old, new) FROM {names}"))
     postgres.sql("VACUUM ANALYZE kms_keys")
     return list(postgres.sql("SELECT right(id, 36) FROM kms_keys").split())
+
+
+def wait_until_filled(front_end: FrontEnd) -> None:
+    wait_for(lambda: not front_end.metrics()['cache_loading{cache="keys"}'], timeout=900)
 
 
 def further_front_end(cloud: Cloud, many: Load, keys: int, verifies: bool) -> Load:
@@ -34,7 +38,8 @@ def further_front_end(cloud: Cloud, many: Load, keys: int, verifies: bool) -> Lo
     cloud.front_ends.append(front_end := FrontEnd(cloud, number))
     front_end.start()
     load = Load(front_end.address, many.requests, [front_end.process.pid, *many.pids[1:]])
-    load.send(min(keys, CACHED_KEYS))
+    wait_until_filled(front_end)
+    load.send(min(keys, KEYS_CACHED_ON_USE))
     return load
 
 
@@ -49,7 +54,8 @@ def mac_cost(cloud: Cloud, many: Load, keys: int, rounds: int) -> float:
     print(f"requests per second and µs of CPU each: {verified['rate']:,.0f} and {verified['cpu']:.1f} with verification,", end=" ")
     print(f"{unverified['rate']:,.0f} and {unverified['cpu']:.1f} without")
     # A cached key costs the same in both, so the whole difference is put down to the others.
-    uncached = 1 - CACHED_KEYS / keys if keys > CACHED_KEYS else 1
+    cached = int(cloud.front_ends[-1].metrics()['cache_entries{cache="keys"}']) + KEYS_CACHED_ON_USE
+    uncached = 1 - cached / keys if keys > cached else 1
     return (unverified["rate"] / verified["rate"] - 1) / uncached
 
 

@@ -14,6 +14,7 @@ from kms_keys import assert_decrypts, connect, create, create_store, encrypt
 from postgres import Postgres
 from processes import loopback_network, wait_for
 from records import postgres_insert
+from remedies import finding
 from tenant import policy, refused
 
 pytestmark = pytest.mark.slow
@@ -210,6 +211,33 @@ def test_status_says_what_does_not_fit():
         cloud.create_account()
         wait_until_loaded(cloud.front_end, postgres)
         assert by_cache(cloud.front_end, "entries")["credentials"] == 11
+
+
+def test_one_accounts_sessions_and_keys_displace_only_its_own():
+    with Postgres() as postgres, Cloud(database=postgres.url, limits=LIMITS | {"preload_mib": 1}) as cloud:
+        earlier = Tenant(cloud)
+        greedy = populate(cloud, postgres, keys=1000, credentials=2000)
+        later = Tenant(cloud)
+        for tenant in earlier, later:
+            tenant.revoke()
+        wait_until_loaded(cloud.front_end, postgres)
+        for records in "credentials", "keys":
+            assert greedy.id in finding(cloud, f"Not all {records} fit")["cause"]
+        assert sum(by_cache(cloud.front_end, "bytes").values()) <= 2**20
+        postgres.kill()
+        for tenant in earlier, later:
+            tenant.assert_served_without_database(cloud.front_end)
+        postgres.start()
+
+
+def test_only_memory_limits_the_keys_and_credentials_that_work_without_the_database():
+    with Postgres() as postgres, Cloud(database=postgres.url, limits=LIMITS | {"preload_mib": 700}) as cloud:
+        caller = populate(cloud, postgres, keys=135_000, credentials=70_000)
+        assert "complete; 135000 keys, 70000 credentials" in cloud.command("status", check=False).stdout
+        postgres.kill()
+        for number in range(1, 135_000, 499):
+            assert_decrypts(caller.kms, encrypt(caller.kms, f"alias/copy-{number}"))
+        postgres.start()
 
 
 def test_100_000_keys_and_50_000_credentials_take_less_than_500_mib():
