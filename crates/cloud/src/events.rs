@@ -7,6 +7,7 @@ use std::time::Duration;
 use casemate_aws_wire::{Timestamp, now_millis};
 use casemate_backup::Store;
 use casemate_control_plane::Installation;
+use casemate_database::Database;
 use casemate_events::{
     Archive, EventLog, EventStore, ExpiryClock, History, Relay, WhenFull, Writer,
 };
@@ -75,6 +76,10 @@ fn start_trail(backend: &Backend) -> Result<Option<Trail>> {
     Trail::start(trail, settings).exit(Exit::Configuration).map(Some)
 }
 
+async fn keep_storing_counts(log: Arc<EventLog>, database: Database) {
+    log.requests().keep_storing(&database).await;
+}
+
 pub(crate) struct Events {
     pub(crate) log: Arc<EventLog>,
     pub(crate) history: Arc<History>,
@@ -125,11 +130,9 @@ impl Events {
         let sweeper = Arc::clone(&archive);
         std::thread::Builder::new().name("event-archive".into()).spawn(move || sweeper.run())?;
         runtime.spawn(Arc::clone(&history).keep_publishing());
-        runtime.spawn(Arc::clone(&history).keep_pruning(
-            settings.clone(),
-            clock,
-            backend.lease_holder()?,
-        ));
+        let holder = backend.lease_holder()?;
+        runtime.spawn(Arc::clone(&history).keep_pruning(settings.clone(), clock, holder));
+        runtime.spawn(keep_storing_counts(Arc::clone(&log), database.clone()));
         let relay = Relay::new(database.clone(), Arc::clone(&log), backend.lease_holder()?);
         let relay = Arc::new(relay.with_trail(trail.as_ref().map(|_| UNDELIVERED_MAX)));
         runtime.spawn(Arc::clone(&relay).run());
@@ -190,7 +193,11 @@ impl Events {
             written??;
             Ok(published?)
         };
-        let is_stored = succeeds(store).await;
+        let count = async { Ok(self.log.requests().store(&self.gaps.database).await?) };
+        let (is_stored, is_counted) = tokio::join!(succeeds(store), succeeds(count));
+        if !is_counted {
+            tracing::warn!("the last requests may be missing from the accounts' usage");
+        }
         if !is_stored {
             tracing::warn!("the last events may be missing from the event log or the history");
         }

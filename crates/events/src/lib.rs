@@ -16,6 +16,7 @@ mod kind;
 mod log;
 mod pending;
 mod relay;
+mod requests;
 mod undelivered;
 mod writers;
 
@@ -29,6 +30,7 @@ pub use log::{
 };
 pub use pending::PendingEvent;
 pub use relay::Relay;
+pub use requests::{REQUESTS_SCHEMA, RequestCounts, monthly_requests};
 pub use undelivered::{UNDELIVERED_SCHEMA, UndeliveredEvents, oldest_waiting};
 pub use writers::Writer;
 
@@ -44,13 +46,14 @@ pub const SCHEMA: Schema = Schema {
 
 /// A merge adds the events of a lost history's changes, including the changes that it leaves out.
 #[must_use]
-pub fn merge_rules() -> [Rules; 2] {
+pub fn merge_rules() -> [Rules; 3] {
     [
         Rules::appended(&[
             PendingEvent::TABLE,
             history::ChangeBatch::TABLE,
             undelivered::Round::TABLE,
         ]),
+        Rules::quiet(&[requests::Totals::TABLE]),
         Rules::skipped(&[Writer::TABLE, undelivered::Batch::TABLE]),
     ]
 }

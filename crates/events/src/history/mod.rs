@@ -62,6 +62,7 @@ impl History {
     pub async fn open(database: Database) -> casemate_database::Result<Arc<Self>> {
         database.migrate_history().await?;
         database.migrate(&crate::SCHEMA).await?;
+        database.migrate(&crate::REQUESTS_SCHEMA).await?;
         let (pending, unpublished, dropped) = Default::default();
         Ok(Arc::new(Self { database, pending, unpublished, dropped }))
     }
@@ -179,6 +180,7 @@ impl History {
         for stream in streams.iter().filter(|it| it.bytes > share || it.first_second < first) {
             self.database.trim_history(stream, share, first).await?;
         }
-        changes::prune(&self.database, budget, first).await
+        changes::prune(&self.database, budget, first).await?;
+        crate::requests::prune(&self.database, now).await
     }
 }

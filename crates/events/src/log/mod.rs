@@ -32,7 +32,7 @@ pub use self::delivery::{DeliveryQueue, DeliveryState, Destination};
 pub use self::disk::DiskSpace;
 use self::segment::Writer;
 pub use self::settings::{EventSettings, ExpiryClock, WhenFull};
-use crate::{History, Kind};
+use crate::{History, Kind, RequestCounts};
 
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// Events that cannot be written wait in memory up to this size. Further ones are dropped.
@@ -70,6 +70,7 @@ pub struct EventLog {
     failure: Mutex<Option<String>>,
     failing: AtomicBool,
     dropped: AtomicU64,
+    requests: RequestCounts,
 }
 
 struct Output {
@@ -116,6 +117,7 @@ impl EventLog {
             failure: Mutex::default(),
             failing: AtomicBool::new(false),
             dropped: AtomicU64::new(0),
+            requests: RequestCounts::default(),
         });
         let weak = Arc::downgrade(&log);
         std::thread::Builder::new().name("event-log".into()).spawn(move || {
@@ -130,6 +132,12 @@ impl EventLog {
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
+    }
+
+    /// The counts of the calls that are recorded here.
+    #[must_use]
+    pub const fn requests(&self) -> &RequestCounts {
+        &self.requests
     }
 
     /// Writes the pending events now.

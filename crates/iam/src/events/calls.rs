@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use casemate_aws_wire::sigv4::Signature;
-use casemate_aws_wire::{Error, Result, Timestamp, ids};
+use casemate_aws_wire::{Code, Error, Result, Timestamp, ids};
 use casemate_database::Transaction;
 use casemate_events::{EventLog, PendingEvent};
 use serde_json::json;
@@ -189,6 +189,10 @@ impl Call<'_> {
     }
 }
 
+fn is_throttling(error: &Error) -> bool {
+    matches!(error.code, Code::ThrottlingException | Code::Throttling | Code::RequestLimitExceeded)
+}
+
 /// Records the calls that did not commit their own event.
 pub struct CallLog(pub(crate) Arc<EventLog>);
 
@@ -196,6 +200,9 @@ impl CallLog {
     /// Records a call. The gateway does so for every call of a service.
     pub fn record(&self, service: &str, call: &Call<'_>, error: Option<&Error>) {
         let details = call.details();
+        if service != SIGN_IN && error.is_none_or(|it| !is_throttling(it)) {
+            self.0.requests().add(&call.caller.account, call.origin.time);
+        }
         if details.commit != Commit::Done {
             each_event(service, call, &details, error, |event| event.append_to(&self.0));
         }

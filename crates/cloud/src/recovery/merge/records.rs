@@ -102,6 +102,7 @@ impl<'a> Records<'a> {
         runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
         runtime.block_on(database.migrate(&casemate_events::SCHEMA))?;
         runtime.block_on(database.migrate(&casemate_events::UNDELIVERED_SCHEMA))?;
+        runtime.block_on(database.migrate(&casemate_events::REQUESTS_SCHEMA))?;
         runtime.block_on(casemate_kms::migrate(database))?;
         records.lost = archive.lost_histories(database)?;
         for (index, history) in records.lost.histories.iter().enumerate() {

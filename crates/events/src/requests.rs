@@ -1,0 +1,188 @@
+//! Counts each account's requests by month.
+//!
+//! Each run of a front end stores its own totals, and a report adds them up. A total only grows and
+//! has one writer, so neither a repeated write nor a merge can count a request twice.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use casemate_aws_wire::{Timestamp, ids};
+use casemate_database::{Database, Migration, Record, Result, Schema};
+use serde::{Deserialize, Serialize};
+
+use crate::log::lock;
+
+const DAY_MILLIS: i64 = 86_400_000;
+/// How long a month is kept after its end.
+const RETENTION_DAYS: i64 = 400;
+const STORE_PAUSE: Duration = Duration::from_secs(60);
+const RECORDS_PER_QUERY: usize = 100;
+
+/// The table of the counts. It is apart from [`crate::SCHEMA`], so that front ends of an earlier
+/// release can still open the database.
+pub const REQUESTS_SCHEMA: Schema =
+    Schema { component: "request-counts", migrations: &[Migration::Tables(&[Totals::TABLE])] };
+
+/// What one run has counted in one month, for the accounts whose ids end in the same digit.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Totals {
+    month: String,
+    writer: String,
+    accounts: BTreeMap<String, u64>,
+}
+
+impl Record for Totals {
+    const TABLE: &'static str = "request_counts";
+
+    fn id(&self) -> String {
+        format!("{}/{}", self.month, self.writer)
+    }
+
+    fn scope(&self) -> String {
+        self.month.clone()
+    }
+}
+
+fn month_of(millis: i64) -> String {
+    format!("{:.7}", Timestamp(millis).iso8601())
+}
+
+#[derive(Default)]
+struct Run {
+    /// By month and last digit.
+    totals: BTreeMap<(String, Option<char>), Totals>,
+    has_changed: bool,
+}
+
+impl Run {
+    fn add(&mut self, month: &str, account: String, count: u64) {
+        let new = || Totals { month: month.into(), writer: ids::uuid(), accounts: BTreeMap::new() };
+        let totals = self.totals.entry((month.into(), account.chars().next_back()));
+        *totals.or_insert_with(new).accounts.entry(account).or_default() += count;
+        self.has_changed = true;
+    }
+}
+
+/// The requests that this process has served.
+#[derive(Default)]
+pub struct RequestCounts {
+    /// By Unix day and account. `run` does not have them yet.
+    recent: Mutex<BTreeMap<i64, HashMap<String, u64>>>,
+    run: tokio::sync::Mutex<Run>,
+}
+
+impl RequestCounts {
+    /// Counts one request. It never waits for I/O.
+    pub fn add(&self, account: &str, time: Timestamp) {
+        let mut recent = lock(&self.recent);
+        let counts = recent.entry(time.0.div_euclid(DAY_MILLIS)).or_default();
+        if let Some(count) = counts.get_mut(account) {
+            *count += 1;
+        } else if !account.is_empty() {
+            counts.insert(account.into(), 1);
+        }
+    }
+
+    /// Stores the counts now. The database must have [`REQUESTS_SCHEMA`].
+    pub async fn store(&self, database: &Database) -> Result<()> {
+        let mut run = self.run.lock().await;
+        let recent = std::mem::take(&mut *lock(&self.recent));
+        for (day, counts) in recent {
+            let month = month_of(day * DAY_MILLIS);
+            counts.into_iter().for_each(|(account, count)| run.add(&month, account, count));
+        }
+        if !run.has_changed {
+            return Ok(());
+        }
+        let mut transaction = database.begin_for(Totals::TABLE).await?;
+        for totals in run.totals.values() {
+            transaction.put(totals).await?;
+        }
+        transaction.commit().await?;
+        let present = month_of(Timestamp::now().0);
+        run.totals.retain(|_, totals| totals.month == present);
+        run.has_changed = false;
+        Ok(())
+    }
+
+    /// Stores the counts for as long as the process runs.
+    pub async fn keep_storing(&self, database: &Database) {
+        loop {
+            tokio::time::sleep(STORE_PAUSE).await;
+            if let Err(error) = self.store(database).await {
+                tracing::warn!(%error, "cannot store the counts of requests; retrying");
+            }
+        }
+    }
+}
+
+/// The requests of each account that made any in `month`, which is `YYYY-MM` in UTC. A running
+/// front end has not yet stored up to a minute of them.
+pub async fn monthly_requests(database: &Database, month: &str) -> Result<BTreeMap<String, u64>> {
+    database.migrate(&REQUESTS_SCHEMA).await?;
+    let (mut sums, mut after) = (BTreeMap::new(), String::new());
+    loop {
+        let page = database.page::<Totals>(month, &after, RECORDS_PER_QUERY).await?;
+        let Some(last) = page.last() else { return Ok(sums) };
+        after = last.id();
+        for (account, count) in page.into_iter().flat_map(|totals| totals.accounts) {
+            *sums.entry(account).or_default() += count;
+        }
+    }
+}
+
+/// Deletes the oldest month if it has expired.
+pub(crate) async fn prune(database: &Database, now: Timestamp) -> Result<()> {
+    let first = month_of((now.0 - RETENTION_DAYS * DAY_MILLIS).max(0));
+    let oldest = database.scan::<Totals>("", 1).await?.pop();
+    let Some(expired) = oldest.filter(|totals| totals.month < first) else { return Ok(()) };
+    let mut transaction = database.begin_for(Totals::TABLE).await?;
+    transaction.delete_scope::<Totals>(&expired.month).await?;
+    transaction.commit().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn open(directory: &tempfile::TempDir) -> Database {
+        let url = format!("sqlite:{}/db?mode=rwc", directory.path().display());
+        Database::open(&url).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn front_ends_add_up_in_few_records_and_a_failed_write_loses_nothing() {
+        let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+        let (database, month) = (open(&directory).await, month_of(now.0));
+        let front_ends = [RequestCounts::default(), RequestCounts::default()];
+        for has_table in [false, true, true] {
+            for counts in &front_ends {
+                (0..1000).for_each(|account| counts.add(&account.to_string(), now));
+                assert_eq!(counts.store(&database).await.is_ok(), has_table);
+            }
+            database.migrate(&REQUESTS_SCHEMA).await.unwrap();
+        }
+        let sums = monthly_requests(&database, &month).await.unwrap();
+        assert_eq!(Vec::from_iter(sums.into_values()), [6; 1000]);
+        assert_eq!(database.count::<Totals>(&month).await.unwrap(), 20);
+    }
+
+    #[tokio::test]
+    async fn a_request_counts_in_its_own_month_until_that_expires() {
+        let directory = tempfile::tempdir().unwrap();
+        let (database, counts) = (open(&directory).await, RequestCounts::default());
+        database.migrate(&REQUESTS_SCHEMA).await.unwrap();
+        let february = Timestamp::parse("2020-02-01T00:00:00Z").unwrap().0;
+        for time in [february - 1, february, february - 1] {
+            counts.add("a", Timestamp(time));
+            counts.store(&database).await.unwrap();
+        }
+        let expiry = february + RETENTION_DAYS * DAY_MILLIS;
+        for (now, january) in [(0, Some(&2)), (expiry - 1, Some(&2)), (expiry, None)] {
+            prune(&database, Timestamp(now)).await.unwrap();
+            assert_eq!(monthly_requests(&database, "2020-01").await.unwrap().get("a"), january);
+            assert_eq!(monthly_requests(&database, "2020-02").await.unwrap()["a"], 1);
+        }
+    }
+}
