@@ -26,6 +26,12 @@ const SIGN_IN: &str = "signin";
 /// was used for. KMS bounds their size.
 const CONTEXTS: [&str; 3] =
     ["encryptionContext", "sourceEncryptionContext", "destinationEncryptionContext"];
+const THROTTLING: [Code; 4] = [
+    Code::ThrottlingException,
+    Code::ThrottledException,
+    Code::Throttling,
+    Code::RequestLimitExceeded,
+];
 const MFA_KEY: &str = "aws:multifactorauthpresent";
 
 fn event<'a>(
@@ -189,8 +195,9 @@ impl Call<'_> {
     }
 }
 
-fn is_throttling(error: &Error) -> bool {
-    matches!(error.code, Code::ThrottlingException | Code::Throttling | Code::RequestLimitExceeded)
+/// A throttled call does not count, nor does a refused web identity, which anyone can present.
+fn counts_as_usage(caller: &Caller, error: &Error) -> bool {
+    !THROTTLING.contains(&error.code) && !matches!(caller.kind, CallerKind::WebIdentity)
 }
 
 /// Records the calls that did not commit their own event.
@@ -200,7 +207,7 @@ impl CallLog {
     /// Records a call. The gateway does so for every call of a service.
     pub fn record(&self, service: &str, call: &Call<'_>, error: Option<&Error>) {
         let details = call.details();
-        if service != SIGN_IN && error.is_none_or(|it| !is_throttling(it)) {
+        if service != SIGN_IN && error.is_none_or(|it| counts_as_usage(call.caller, it)) {
             self.0.requests().add(&call.caller.account, call.origin.time);
         }
         if details.commit != Commit::Done {
