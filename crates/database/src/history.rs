@@ -1,7 +1,8 @@
 //! The table of the event history. It holds opaque batches, takes no lock, and is not exported.
 
-use crate::engine::{Purpose, Statement};
+use crate::engine::{Engine, Purpose, Statement};
 use crate::locks::Exclude;
+use crate::records::placeholders;
 use crate::{Database, Migration, Result, Schema};
 
 const SCHEMA: Schema = Schema {
@@ -14,6 +15,7 @@ const SCHEMA: Schema = Schema {
 };
 /// What a row and its index entries take besides the batch.
 const ROW_BYTES: usize = 200;
+const ROWS_PER_INSERT: usize = 128;
 const ROWS_PER_DELETE: usize = 1000;
 
 /// Events of one account from one second.
@@ -28,6 +30,44 @@ pub struct HistoryBatch {
     pub id: i64,
     /// The encoded events.
     pub bytes: Vec<u8>,
+}
+
+/// Which batches to read. The default selects all.
+#[derive(Default)]
+pub struct HistoryFilter {
+    /// Leaves out successful reads.
+    pub notable_only: bool,
+    /// A batch that begins with this is left out unless its head contains all `parts`.
+    pub mark: &'static [u8],
+    /// The length of that head.
+    pub head_bytes: u16,
+    /// What the head must contain.
+    pub parts: Vec<[u8; 4]>,
+}
+
+impl HistoryFilter {
+    /// Its parameters are the mark as `$6` and then the parts, if there are any.
+    fn condition(&self, engine: Engine) -> String {
+        if self.parts.is_empty() {
+            return String::new();
+        }
+        let head = format!("substr(bytes, 1, {})", self.head_bytes);
+        let contains = |parameter| match engine {
+            Engine::Sqlite => format!("instr({head}, ${parameter}) > 0"),
+            Engine::Postgres => format!("position(${parameter} IN {head}) > 0"),
+        };
+        let all = Vec::from_iter((7..7 + self.parts.len()).map(contains)).join(" AND ");
+        format!("AND (substr(bytes, 1, {}) <> $6 OR {all})", self.mark.len())
+    }
+
+    /// The end of a query for the account `$1`, from the second `$2` to the batch `($3, $4)`.
+    fn newest_first(&self, condition: &str) -> String {
+        let kind = if self.notable_only { "AND notable = 1" } else { "" };
+        format!(
+            "FROM event_history WHERE account = $1 {kind} AND second >= $2 \
+             AND (second, id) < ($3, $4) {condition} ORDER BY second DESC, id DESC"
+        )
+    }
 }
 
 /// The notable batches of an account, or its other ones.
@@ -47,13 +87,19 @@ impl Database {
     }
 
     /// Stores the batches that are not yet stored.
-    pub async fn add_history(&self, batches: &[HistoryBatch]) -> Result<()> {
-        let sql =
-            "INSERT INTO event_history VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING";
+    pub async fn add_history(&self, mut batches: &[HistoryBatch]) -> Result<()> {
         let mut writer = self.writer(Purpose::Write, Exclude::Nobody).await?;
-        for HistoryBatch { account, notable, second, id, bytes } in batches {
-            let insert = Statement::new(sql).text(account).integer(*notable).integer(*second);
-            let insert = insert.integer(*id).integer(bytes.len() + ROW_BYTES).bytes(bytes);
+        // Powers of two, so that few statements are prepared.
+        while let Some(power) = batches.len().min(ROWS_PER_INSERT).checked_ilog2() {
+            let rows;
+            (rows, batches) = batches.split_at(1 << power);
+            let values = placeholders(rows.len(), 6);
+            let sql = format!("INSERT INTO event_history VALUES {values} ON CONFLICT DO NOTHING");
+            let mut insert = Statement::new(sql);
+            for HistoryBatch { account, notable, second, id, bytes } in rows {
+                insert = insert.text(account).integer(*notable).integer(*second);
+                insert = insert.integer(*id).integer(bytes.len() + ROW_BYTES).bytes(bytes);
+            }
             writer.connection.execute(insert).await?;
         }
         self.commit(&mut writer).await
@@ -64,19 +110,20 @@ impl Database {
     pub async fn history(
         &self,
         account: &str,
-        notable_only: bool,
+        filter: &HistoryFilter,
         first_second: i64,
         before: (i64, i64),
         limit: usize,
     ) -> Result<Vec<HistoryBatch>> {
-        let kind = if notable_only { "AND notable = 1" } else { "" };
-        let select = Statement::new(format!(
-            "SELECT notable, second, id, bytes FROM event_history WHERE account = $1 {kind} \
-             AND second >= $2 AND (second, id) < ($3, $4) ORDER BY second DESC, id DESC LIMIT $5"
-        ));
+        let rest = filter.newest_first(&filter.condition(self.engine()));
+        let select = Statement::new(format!("SELECT notable, second, id, bytes {rest} LIMIT $5"));
         let select = select.text(account).integer(first_second).integer(before.0).integer(before.1);
+        let mut select = select.integer(limit);
+        if !filter.parts.is_empty() {
+            select = filter.parts.iter().fold(select.bytes(filter.mark), |it, part| it.bytes(part));
+        }
         let mut batches = Vec::new();
-        for row in self.read(select.integer(limit)).await? {
+        for row in self.read(select).await? {
             batches.push(HistoryBatch {
                 account: account.into(),
                 notable: row.integer(0)? == 1,
@@ -86,6 +133,22 @@ impl Database {
             });
         }
         Ok(batches)
+    }
+
+    /// The second that [`Self::history`] reaches after it has examined `count` batches, if there are
+    /// more. As its `first_second`, it bounds the work of a query that leaves out most batches.
+    pub async fn history_second_after(
+        &self,
+        account: &str,
+        filter: &HistoryFilter,
+        first_second: i64,
+        before: (i64, i64),
+        count: usize,
+    ) -> Result<Option<i64>> {
+        let rest = filter.newest_first("");
+        let select = Statement::new(format!("SELECT second {rest} LIMIT 1 OFFSET $5"));
+        let select = select.text(account).integer(first_second).integer(before.0).integer(before.1);
+        self.read(select.integer(count)).await?.first().map(|row| row.integer(0)).transpose()
     }
 
     /// The streams of all accounts.
@@ -119,9 +182,10 @@ impl Database {
                       WHERE account = $1 AND notable = $2 AND (second, id) <= ($3, $4)";
         let mut left = stream.bytes;
         loop {
-            let mut last = None;
+            let (mut last, mut is_done) = (None, false);
             for row in self.read(of_stream(select).integer(ROWS_PER_DELETE)).await? {
-                if left <= bytes && row.integer(0)? >= first_second {
+                is_done = left <= bytes && row.integer(0)? >= first_second;
+                if is_done {
                     break;
                 }
                 (left, last) = (left - row.integer(2)?, Some((row.integer(0)?, row.integer(1)?)));
@@ -130,6 +194,9 @@ impl Database {
             let mut writer = self.writer(Purpose::Write, Exclude::Nobody).await?;
             writer.connection.execute(of_stream(delete).integer(second).integer(id)).await?;
             self.commit(&mut writer).await?;
+            if is_done {
+                return Ok(());
+            }
         }
     }
 }

@@ -39,7 +39,7 @@ pub use cache::{Cache, Evict, Reservation};
 pub use database::Database;
 pub use engine::Engine;
 pub use error::{Error, Result};
-pub use history::{HistoryBatch, HistoryStream};
+pub use history::{HistoryBatch, HistoryFilter, HistoryStream};
 pub use journal::bookmark::Bookmark;
 pub use journal::lost::{Branch, Fork, Ledger, LostWrites};
 pub use journal::position::{Position, Shipping};

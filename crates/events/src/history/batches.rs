@@ -9,8 +9,8 @@ use casemate_crypto::digest;
 use casemate_database::HistoryBatch;
 use serde::Deserialize;
 
-use super::ChangeBatch;
-use crate::{Kind, gzip};
+use super::{ChangeBatch, index};
+use crate::Kind;
 
 /// Before compression. A batch can exceed it by one event.
 const BATCH_BYTES: usize = 256 << 10;
@@ -66,7 +66,7 @@ pub(crate) fn pack(lines: &[u8], seed: &str) -> io::Result<Packed> {
                 notable: kind != "r",
                 second: Timestamp::parse(time).unwrap_or_else(Timestamp::now).seconds(),
                 id: i64::from_le_bytes([a, b, c, d, e, f, g, h]),
-                bytes: gzip::compress(text.as_bytes())?,
+                bytes: index::compress(text.as_bytes())?,
             };
             if kind == "c" {
                 packed.changes.push(batch.into());

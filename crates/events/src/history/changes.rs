@@ -107,9 +107,7 @@ pub(super) async fn prune(database: &Database, budget: i64, first_second: i64) -
         walk(database, &account, select).await?;
         for ids in evicted.rchunks(ROWS_PER_DELETE) {
             let mut transaction = database.begin_for(ChangeBatch::TABLE).await?;
-            for id in ids {
-                transaction.delete::<ChangeBatch>(id).await?;
-            }
+            transaction.delete_many::<ChangeBatch>(ids).await?;
             transaction.commit().await?;
         }
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod batches;
 mod changes;
+mod index;
 mod own_changes;
 mod quota;
 mod recent;
@@ -11,6 +12,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -20,6 +22,7 @@ use casemate_database::{Database, Record as _};
 
 use self::batches::Packed;
 pub(crate) use self::changes::ChangeBatch;
+pub use self::index::Term;
 pub use self::own_changes::visit_own_changes;
 pub use self::search::{Page, Position, Query, head, source_member};
 use crate::Kind;
@@ -30,14 +33,32 @@ const PRUNE_PAUSE: Duration = Duration::from_secs(300);
 const PRUNE_LEASE: &str = "event-history";
 /// Events wait for the database up to this size. Further ones are only in the event log.
 const PENDING_BYTES_MAX: usize = 64 << 20;
-const BATCHES_PER_TRANSACTION: usize = 100;
+const BATCHES_PER_TRANSACTION: usize = 128;
+
+/// Each account's lines, as [`batches::pack`] takes them.
+type Lines = HashMap<String, Vec<u8>>;
 
 #[derive(Default)]
 struct Pending {
-    /// Lines as [`batches::pack`] takes them.
-    lines: Vec<u8>,
-    /// Empty, and the next `lines`.
-    spare: Vec<u8>,
+    lines: Lines,
+    /// The size of all `lines`.
+    bytes: usize,
+    /// The next `lines`, with an empty buffer for each account that was active.
+    spare: Lines,
+}
+
+/// Compresses the lines and empties their buffers.
+fn pack_all(accounts: &mut Lines) -> std::io::Result<Packed> {
+    let (mut all, seed) = (Packed::default(), ids::uuid());
+    accounts.retain(|_, lines| !lines.is_empty());
+    accounts.values_mut().try_for_each(|lines| {
+        batches::pack(lines, &seed).map(|Packed { changes, others }| {
+            all.changes.extend(changes);
+            all.others.extend(others);
+            clear_for_reuse(lines);
+        })
+    })?;
+    Ok(all)
 }
 
 /// Orders the events of one second: Unix nanoseconds, made strictly increasing.
@@ -55,6 +76,8 @@ pub struct History {
     /// Compressed, but not yet known to be stored.
     unpublished: tokio::sync::Mutex<Packed>,
     dropped: AtomicU64,
+    /// Long searches take turns, so that together they occupy one connection to the database.
+    long_search: tokio::sync::Mutex<()>,
 }
 
 impl History {
@@ -63,8 +86,8 @@ impl History {
         database.migrate_history().await?;
         database.migrate(&crate::SCHEMA).await?;
         database.migrate(&crate::REQUESTS_SCHEMA).await?;
-        let (pending, unpublished, dropped) = Default::default();
-        Ok(Arc::new(Self { database, pending, unpublished, dropped }))
+        let (pending, unpublished, dropped, long_search) = Default::default();
+        Ok(Arc::new(Self { database, pending, unpublished, dropped, long_search }))
     }
 
     /// The number of events that this process could not add, because the database was down.
@@ -78,31 +101,54 @@ impl History {
     }
 
     pub(crate) fn add(&self, account: &str, kind: Kind, event: &[u8]) {
-        let lines = &mut self.pending().lines;
-        if lines.len() < PENDING_BYTES_MAX {
-            batches::add_line(lines, account, kind, next_order(), event);
-        } else if !account.is_empty() {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
+        if account.is_empty() {
+            return;
         }
+        let Pending { lines, bytes, .. } = &mut *self.pending();
+        if *bytes >= PENDING_BYTES_MAX {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        let lines = match lines.get_mut(account) {
+            Some(known) => known,
+            None => lines.entry(account.into()).or_default(),
+        };
+        let before = lines.len();
+        batches::add_line(lines, account, kind, next_order(), event);
+        *bytes += lines.len() - before;
     }
 
     /// Stores the collected events now.
     pub async fn publish(&self) -> Result<()> {
-        let mut unpublished = self.unpublished.lock().await;
-        self.store(&mut unpublished).await?;
-        let mut lines = {
-            let Pending { lines, spare, .. } = &mut *self.pending();
+        let take = |Pending { lines, bytes, spare }: &mut Pending| {
+            *bytes = 0;
             std::mem::replace(lines, std::mem::take(spare))
         };
+        let emptied = self.publish_taken(take).await?;
+        self.pending().spare = emptied;
+        Ok(())
+    }
+
+    /// Stores one account's events, so that its search does not split the batches of all others.
+    async fn publish_account(&self, account: &str) -> Result<()> {
+        let take = |Pending { lines, bytes, .. }: &mut Pending| {
+            Lines::from_iter(lines.remove_entry(account).inspect(|(_, own)| *bytes -= own.len()))
+        };
+        self.publish_taken(take).await.map(drop)
+    }
+
+    /// Returns the emptied buffers.
+    async fn publish_taken(&self, take: impl FnOnce(&mut Pending) -> Lines) -> Result<Lines> {
+        let mut unpublished = self.unpublished.lock().await;
+        self.store(&mut unpublished).await?;
+        let mut lines = take(&mut self.pending());
         if !lines.is_empty() {
-            let pack = move || (batches::pack(&lines, &ids::uuid()), lines);
+            let pack = move || (pack_all(&mut lines), lines);
             let packed;
             (packed, lines) = tokio::task::spawn_blocking(pack).await.map_err(Error::internal)?;
             *unpublished = packed.map_err(Error::internal)?;
-            clear_for_reuse(&mut lines);
-            self.pending().spare = lines;
         }
-        self.store(&mut unpublished).await
+        self.store(&mut unpublished).await.map(|()| lines)
     }
 
     /// Removes from `packed` what it has stored.

@@ -1,6 +1,7 @@
 //! Passes over an account's newest reads and failed calls, without keeping them.
 
 use casemate_aws_wire::{Error, Result};
+use casemate_database::{HistoryBatch, HistoryFilter};
 
 use super::{History, batches};
 use crate::gzip;
@@ -22,7 +23,7 @@ struct Pass<S> {
 }
 
 impl<S> Pass<S> {
-    fn read(mut self, page: &[casemate_database::HistoryBatch]) -> std::io::Result<Self> {
+    fn read(mut self, page: &[HistoryBatch]) -> std::io::Result<Self> {
         for batch in page {
             let is_spent = self.bytes >= BYTES_PER_PASS || self.batches >= BATCHES_PER_PASS;
             if is_spent && batch.second != self.before.0 {
@@ -50,14 +51,12 @@ impl History {
         state: S,
         visit: fn(&mut S, i64, &str),
     ) -> Result<(S, i64)> {
-        self.publish().await?;
-        let before = (i64::MAX, i64::MIN);
+        self.publish_account(account).await?;
+        let (all, before) = (HistoryFilter::default(), (i64::MAX, i64::MIN));
         let mut pass = Pass { state, visit, bytes: 0, batches: 0, before, is_cut_short: false };
         loop {
-            let page = self
-                .database
-                .history(account, false, first, pass.before, BATCHES_PER_QUERY)
-                .await?;
+            let page =
+                self.database.history(account, &all, first, pass.before, BATCHES_PER_QUERY).await?;
             let is_last = page.len() < BATCHES_PER_QUERY;
             let read = tokio::task::spawn_blocking(move || pass.read(&page));
             pass = read.await.map_err(Error::internal)?.map_err(Error::internal)?;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Error, Result, Timestamp};
 use casemate_crypto::digest::sha256;
-use casemate_database::Record as _;
+use casemate_database::{HistoryFilter, Record as _};
 
-use super::{ChangeBatch, History, batches, changes};
+use super::{ChangeBatch, History, Term, batches, changes, index};
 use crate::{Kind, PendingEvent, gzip};
 
 /// More events wait only while no front end can write its log. They are found once one can.
@@ -15,6 +16,10 @@ const PENDING_PER_SEARCH: usize = 1000;
 const BATCHES_PER_QUERY: usize = 100;
 /// A search that has read this much finishes its second, and returns a position to continue from.
 const BYTES_PER_SEARCH: usize = 8 << 20;
+/// The same holds after this time in one source, which bounds the skipping of batches.
+const TIME_PER_SOURCE: Duration = Duration::from_secs(5);
+/// How many batches one query may skip.
+const BATCHES_PER_WINDOW: usize = 5000;
 /// The events of these services are listed in every region.
 const GLOBAL_SERVICES: [&str; 4] = ["iam", "sts", "signin", "casemate"];
 
@@ -53,6 +58,8 @@ pub struct Query {
     pub before: Option<Position>,
     /// The most events on the page.
     pub limit: usize,
+    /// What every matching event has. Batches that lack one are skipped.
+    pub terms: Vec<Term>,
     /// Tests an event's text.
     pub matches: Box<dyn Fn(&str) -> bool + Send + Sync>,
 }
@@ -85,10 +92,12 @@ struct Scan {
     scopes: Vec<String>,
     /// The newest matches: at most a page, and one more that shows that a next page exists.
     found: BTreeMap<Position, String>,
-    /// Some source was read only back to this second, because it had too many bytes.
+    /// Some source was read only back to this second, because it took too many bytes or too long.
     complete_since: Option<i64>,
     /// The last second and the bytes that were read of the present source.
     progress: Option<(i64, usize)>,
+    /// When the reading of the present source began.
+    started: Instant,
 }
 
 impl Scan {
@@ -111,26 +120,39 @@ impl Scan {
         }
     }
 
-    /// Returns whether the source has no more to give. Events are ordered across the batches of a
-    /// second, so a scan can stop only between two seconds.
+    /// Goes on to a batch of `second`, unless the source has no more to give. Events are ordered
+    /// across the batches of a second, so a scan can stop only between two seconds.
+    fn advance(&mut self, second: i64) -> bool {
+        let oldest = self.found.keys().next().filter(|_| self.found.len() > self.query.limit);
+        if second < *self.query.seconds.start() || oldest.is_some_and(|it| second < it.second) {
+            return false;
+        }
+        let (last, bytes) = self.progress.unwrap_or((second, 0));
+        let is_spent = bytes >= BYTES_PER_SEARCH || self.started.elapsed() >= TIME_PER_SOURCE;
+        if is_spent && last != second {
+            self.complete_since = self.complete_since.max(Some(last));
+            return false;
+        }
+        self.progress = Some((second, bytes));
+        true
+    }
+
+    /// Returns whether the scan needs no more of the source.
     fn read(&mut self, batches: &[(i64, Vec<u8>)]) -> std::io::Result<bool> {
         for (second, compressed) in batches {
-            let oldest = self.found.keys().next().filter(|_| self.found.len() > self.query.limit);
-            if second < self.query.seconds.start() || oldest.is_some_and(|it| *second < it.second) {
+            if !self.advance(*second) {
                 return Ok(true);
             }
-            let (last, bytes) = self.progress.unwrap_or((*second, 0));
-            if bytes >= BYTES_PER_SEARCH && last != *second {
-                self.complete_since = self.complete_since.max(Some(last));
-                return Ok(true);
+            if !index::may_have(compressed, &self.query.terms) {
+                continue;
             }
             let text = gzip::decompress(compressed)?;
-            self.progress = Some((*second, bytes + text.len()));
+            self.progress = self.progress.map(|(last, bytes)| (last, bytes + text.len()));
             for (order, event) in batches::events(&String::from_utf8_lossy(&text)) {
                 self.offer(*second, order, event);
             }
         }
-        Ok(batches.len() < BATCHES_PER_QUERY)
+        Ok(false)
     }
 
     async fn read_in_background(mut self, batches: Vec<(i64, Vec<u8>)>) -> Result<(Self, bool)> {
@@ -155,14 +177,14 @@ impl History {
     /// One page of an account's events in `region`.
     pub async fn search(&self, account: &str, region: &str, query: Query) -> Result<Page> {
         // This front end's own reads are found at once, and the others' after about a second.
-        self.publish().await.map_err(Error::internal)?;
+        self.publish_account(account).await.map_err(Error::internal)?;
         let (first, last, notable_only) =
             (*query.seconds.start(), *query.seconds.end(), query.notable_only);
         let last = query.before.map_or(last, |before| before.second.min(last));
         let region = format!(r#""awsRegion":"{region}""#);
         let scopes = GLOBAL_SERVICES.map(source_member).into_iter().chain([region]).collect();
-        let mut scan =
-            Scan { query, scopes, found: BTreeMap::new(), complete_since: None, progress: None };
+        let (found, started) = (BTreeMap::new(), Instant::now());
+        let mut scan = Scan { query, scopes, found, complete_since: None, progress: None, started };
 
         // First, so that an event that the relay moves meanwhile is not missed.
         for pending in self.database.page::<PendingEvent>(account, "", PENDING_PER_SEARCH).await? {
@@ -173,25 +195,53 @@ impl History {
             }
         }
 
+        let scan = self.scan_changes(account, last, scan).await?;
+        let scan = Scan { progress: None, started: Instant::now(), ..scan };
+        Ok(self.scan_others(account, last, scan).await?.page())
+    }
+
+    /// Only the first query of a source does not wait for other searches.
+    async fn turn(&self, scan: &Scan) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        scan.progress?;
+        Some(self.long_search.lock().await)
+    }
+
+    async fn scan_changes(&self, account: &str, last: i64, mut scan: Scan) -> Result<Scan> {
         let (mut after, mut done) = (changes::id_prefix(account, last), false);
         while !done {
+            let _turn = self.turn(&scan).await;
             let page =
                 self.database.page::<ChangeBatch>(account, &after, BATCHES_PER_QUERY).await?;
             after = page.last().map(ChangeBatch::id).unwrap_or_default();
             let batches = page.iter().map(|batch| (batch.second, batch.gzip.to_vec())).collect();
             (scan, done) = scan.read_in_background(batches).await?;
+            done |= page.len() < BATCHES_PER_QUERY;
         }
+        Ok(scan)
+    }
 
-        let mut before = (last.saturating_add(1), i64::MIN);
-        (scan.progress, done) = (None, false);
+    async fn scan_others(&self, account: &str, last: i64, mut scan: Scan) -> Result<Scan> {
+        let (first, notable_only) = (*scan.query.seconds.start(), scan.query.notable_only);
+        let filter = HistoryFilter { notable_only, ..index::filter(&scan.query.terms) };
+        let (database, mut before) = (&self.database, (last.saturating_add(1), i64::MIN));
+        let (mut window, mut done) = (None, false);
         while !done {
-            let read =
-                self.database.history(account, notable_only, first, before, BATCHES_PER_QUERY);
-            let page = read.await?;
-            before = page.last().map_or(before, |batch| (batch.second, batch.id));
+            let _turn = self.turn(&scan).await;
+            if window.is_none() && !filter.parts.is_empty() {
+                let count = BATCHES_PER_WINDOW;
+                window =
+                    database.history_second_after(account, &filter, first, before, count).await?;
+            }
+            let since = window.unwrap_or(first);
+            let page = database.history(account, &filter, since, before, BATCHES_PER_QUERY).await?;
+            let next = page.get(BATCHES_PER_QUERY - 1).map(|batch| (batch.second, batch.id));
             let batches = page.into_iter().map(|batch| (batch.second, batch.bytes)).collect();
             (scan, done) = scan.read_in_background(batches).await?;
+            before = next.unwrap_or((since, i64::MIN));
+            if next.is_none() && !done {
+                done = window.take().is_none() || !scan.advance(since);
+            }
         }
-        Ok(scan.page())
+        Ok(scan)
     }
 }

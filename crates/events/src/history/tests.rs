@@ -33,7 +33,8 @@ async fn read(
     let (mut numbers, mut before) = (Vec::new(), None);
     for pages in 1.. {
         let matches = Box::new(move |event: &str| event.contains(word));
-        let query = Query { notable_only: false, seconds: 0..=i64::MAX, before, limit, matches };
+        let (seconds, terms) = (0..=i64::MAX, Vec::new());
+        let query = Query { notable_only: false, seconds, before, limit, terms, matches };
         let page = history.search(account, "r", query).await.unwrap();
         assert!(page.events.len() <= limit);
         let parsed = page.events.iter().map(|it| serde_json::from_str::<Value>(it).unwrap());
@@ -76,6 +77,19 @@ async fn a_long_search_continues_on_the_next_page() {
         history.add("a", Kind::Read, &event(number, age / 2, now, "needle"));
     }
     assert_eq!(read(&history, "a", 100, "needle").await, ((0..60).collect(), 2));
+}
+
+#[tokio::test]
+async fn a_search_stores_no_batch_of_another_account() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+    let history = front_end(&directory).await;
+    for account in 0..300 {
+        history.add(&account.to_string(), Kind::Read, &event(account, 0, now, ""));
+    }
+    assert_eq!(read(&history, "7", 50, "").await.0, [7]);
+    assert_eq!(history.database.history_streams().await.unwrap().len(), 1);
+    history.publish().await.unwrap();
+    assert_eq!(history.database.history_streams().await.unwrap().len(), 300);
 }
 
 #[tokio::test]

@@ -78,6 +78,7 @@ impl Search {
             seconds: 0..=last.ok_or_else(|| Error::validation("Write the date as YYYY-MM-DD."))?,
             before,
             limit: PAGE_EVENTS,
+            terms: Vec::new(),
             matches: Box::new(self.filter()),
         })
     }

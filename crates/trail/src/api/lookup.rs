@@ -1,7 +1,7 @@
 //! CloudTrail's `LookupEvents`.
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp};
-use casemate_events::{History, Position, Query};
+use casemate_events::{History, Position, Query, Term};
 use casemate_iam::Call;
 use casemate_iam::policy::Access;
 use serde::{Deserialize, Serialize};
@@ -33,6 +33,19 @@ struct Request {
 struct Attribute {
     attribute_key: String,
     attribute_value: String,
+}
+
+impl Attribute {
+    /// What the history's index lists for every event that has this attribute.
+    fn term(&self) -> Option<Term> {
+        let is_indexed = match self.attribute_key.as_str() {
+            "EventId" | "EventName" | "EventSource" | "AccessKeyId" | "ResourceName" => true,
+            // This name follows from the type of the identity.
+            "Username" => self.attribute_value != "root",
+            _ => false,
+        };
+        is_indexed.then(|| Term::new(self.attribute_value.as_bytes()))
+    }
 }
 
 #[derive(Serialize)]
@@ -167,6 +180,7 @@ impl Request {
             seconds: first..=self.end_time.map_or(i64::MAX, Timestamp::seconds),
             before: token.map(|token| Position::parse(token).ok_or_else(invalid)).transpose()?,
             limit,
+            terms: attributes.iter().filter_map(Attribute::term).collect(),
             matches: Box::new(move |record| {
                 let holds = |event| conditions.iter().all(|it| (it.holds)(&event, &it.value));
                 conditions.iter().all(|condition| record.contains(&condition.hint))
