@@ -34,12 +34,12 @@ impl EventStore for BackupStore {
         self.1.block_on(self.0.put_events(name, gzip)).map_err(io::Error::other)
     }
 
-    fn list(&self) -> io::Result<Vec<String>> {
-        self.1.block_on(self.0.list_events("")).map_err(io::Error::other)
+    fn folders(&self) -> io::Result<Vec<String>> {
+        self.1.block_on(self.0.event_folders()).map_err(io::Error::other)
     }
 
-    fn delete(&self, name: &str) -> io::Result<()> {
-        self.1.block_on(self.0.delete_events(name)).map_err(io::Error::other)
+    fn delete_folder(&self, folder: &str) -> io::Result<()> {
+        self.1.block_on(self.0.delete_event_folder(folder)).map_err(io::Error::other)
     }
 }
 

@@ -134,9 +134,8 @@ impl Relay {
         if let Some(round) = &round {
             transaction.put(round).await?;
         }
-        for event in &oldest {
-            transaction.delete::<PendingEvent>(&event.id()).await?;
-        }
+        let ids = Vec::from_iter(oldest.iter().map(PendingEvent::id));
+        transaction.delete_many::<PendingEvent>(&ids).await?;
         transaction.commit().await?;
         if self.undelivered_max.is_some() && !is_kept {
             self.overflowed.fetch_add(count as u64, Ordering::Relaxed);

@@ -9,8 +9,8 @@ use tokio::runtime::Handle;
 
 use crate::{Destination, PendingEvent, gzip};
 
-/// One query reads this many records, so a batch is read whole or not at all.
-const ROUNDS_PER_BATCH: usize = 200;
+/// Each batch costs a log file for each of its accounts, so batches are large.
+const ROUNDS_PER_BATCH: usize = 1000;
 /// Before compression. A batch can exceed it by one round.
 const BATCH_BYTES: usize = 8 << 20;
 const BATCH_ID: &str = "next";
@@ -101,9 +101,7 @@ impl Batch {
         if transaction.get::<Self>(BATCH_ID).await?.as_ref() != Some(self) {
             return Ok(());
         }
-        for id in &self.rounds {
-            transaction.delete::<Round>(id).await?;
-        }
+        transaction.delete_many::<Round>(&self.rounds).await?;
         transaction.delete::<Self>(BATCH_ID).await?;
         transaction.commit().await
     }
@@ -137,6 +135,11 @@ impl UndeliveredEvents {
         while left > 0 {
             let Some(batch) = self.run(Batch::next(&self.database))? else { break };
             let mut rounds = self.run(self.database.get_many::<Round>(&batch.rounds))?;
+            // Another front end may have delivered and deleted the batch between two queries.
+            if self.run(self.database.get::<Batch>(BATCH_ID))?.as_ref() != Some(&batch) {
+                left = left.saturating_sub(rounds.len());
+                continue;
+            }
             rounds.sort_by(|one, other| one.id.cmp(&other.id));
             let mut lines = Vec::new();
             for round in &rounds {

@@ -9,15 +9,17 @@ use casemate_events::{Destination, gzip};
 use flate2::bufread::GzDecoder;
 use tokio::runtime::Handle;
 
-use crate::Result;
 use crate::digest::{HASH_ALGORITHM, LogFile, hash};
 use crate::layout::{DEFAULT_REGION, OPERATOR, Stream};
 use crate::records::{Chain, Delivered};
 use crate::store::Files;
+use crate::{Result, parallel};
 
 /// Before compression. A file can exceed it by one event.
 const FILE_BYTES: usize = 8 << 20;
 const READ_BYTES: usize = 256 << 10;
+const UPLOADS_AT_ONCE: usize = 32;
+const FILES_PER_TRANSACTION: usize = 200;
 
 /// The members that place an event in the trail.
 #[derive(Debug, PartialEq, Eq)]
@@ -69,6 +71,13 @@ impl Records {
     }
 }
 
+/// A log file that is ready for the store.
+struct Upload {
+    name: String,
+    gzip: Vec<u8>,
+    record: Delivered,
+}
+
 pub(crate) struct Delivery {
     pub(crate) files: Files,
     pub(crate) database: Database,
@@ -79,12 +88,12 @@ pub(crate) struct Delivery {
 
 impl Delivery {
     /// Empties `records` into a log file, whose name follows from its content.
-    fn store(&self, stream: Stream, records: &mut Records) -> io::Result<Delivered> {
+    fn pack(&self, stream: Stream, records: &mut Records) -> io::Result<Upload> {
         records.json.extend_from_slice(b"]}");
         let hash_value = hash(&records.json);
         let time = Timestamp::parse(&records.newest).unwrap_or(Timestamp(0));
         let name = stream.log_name(time, &hash_value);
-        self.files.create(&name, gzip::compress(&records.json)?, &[]).map_err(io::Error::other)?;
+        let gzip = gzip::compress(&records.json)?;
         records.json.clear();
         let file = LogFile {
             s3_bucket: self.files.bucket.clone(),
@@ -94,19 +103,31 @@ impl Delivery {
             newest_event_time: records.newest.clone(),
             oldest_event_time: records.oldest.clone(),
         };
-        Ok(Delivered { stream, file })
+        Ok(Upload { name, gzip, record: Delivered { stream, file } })
+    }
+
+    fn store(&self, mut uploads: Vec<Upload>) -> Result<()> {
+        // Repeated events can fill two equal files, and one statement cannot write a record twice.
+        uploads.sort_by(|one, other| one.name.cmp(&other.name));
+        uploads.dedup_by(|one, other| one.name == other.name);
+        let upload = |it: &Upload| self.files.create(&it.name, it.gzip.clone(), &[]);
+        parallel::map(&uploads, UPLOADS_AT_ONCE, upload)?;
+        let delivered = Vec::from_iter(uploads.into_iter().map(|it| it.record));
+        let register = |part| self.runtime.block_on(self.register(part));
+        delivered.chunks(FILES_PER_TRANSACTION).try_for_each(register)
     }
 
     async fn register(&self, delivered: &[Delivered]) -> Result<()> {
+        let mut new = BTreeMap::from_iter(delivered.iter().map(|it| (it.stream.id(), &it.stream)));
+        let ids = Vec::from_iter(new.keys().cloned());
         let mut transaction = self.database.begin_for(Chain::TABLE).await?;
-        for Delivered { stream, .. } in delivered {
-            if transaction.get::<Chain>(&stream.id()).await?.is_none() {
-                transaction.put(&Chain { stream: stream.clone(), head: None }).await?;
-            }
+        for known in transaction.get_many::<Chain>(&ids).await? {
+            new.remove(&known.id());
         }
-        for file in delivered {
-            transaction.put(file).await?;
-        }
+        let chains =
+            Vec::from_iter(new.into_values().map(|it| Chain { stream: it.clone(), head: None }));
+        transaction.put_many(&chains).await?;
+        transaction.put_many(delivered).await?;
         Ok(transaction.commit().await?)
     }
 }
@@ -121,7 +142,7 @@ impl Destination for Delivery {
         let stream =
             |account: &str, region: &str| Stream { account: account.into(), region: region.into() };
         let mut open = BTreeMap::<String, BTreeMap<&str, Records>>::new();
-        let (mut line, mut delivered) = (Vec::new(), Vec::new());
+        let (mut line, mut uploads) = (Vec::new(), Vec::new());
         loop {
             line.clear();
             if reader.read_until(b'\n', &mut line).map_err(damaged)? == 0 {
@@ -143,16 +164,14 @@ impl Destination for Delivery {
             let records = by_region.entry(region).or_default();
             records.add(event, place.time);
             if records.json.len() >= FILE_BYTES {
-                delivered.push(self.store(stream(account, region), records)?);
+                uploads.push(self.pack(stream(account, region), records)?);
             }
         }
         for (account, by_region) in open {
             for (region, mut records) in by_region.into_iter().filter(|it| !it.1.json.is_empty()) {
-                delivered.push(self.store(stream(&account, region), &mut records)?);
+                uploads.push(self.pack(stream(&account, region), &mut records)?);
             }
         }
-        // In parts, so that no transaction is long.
-        let register = |part| self.runtime.block_on(self.register(part));
-        delivered.chunks(100).try_for_each(register).map_err(io::Error::other)
+        self.store(uploads).map_err(io::Error::other)
     }
 }

@@ -13,6 +13,7 @@ mod delivery;
 mod digest;
 mod keys;
 mod layout;
+mod parallel;
 mod records;
 mod signing;
 mod store;

@@ -6,6 +6,7 @@
 //! both write it.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use casemate_aws_wire::Timestamp;
@@ -17,11 +18,12 @@ use crate::digest::{Digest, HASH_ALGORITHM, Link, LogFile, SIGNATURE_ALGORITHM, 
 use crate::layout::{DIGESTS, OPERATOR, SUFFIX, Stream, signature_name};
 use crate::records::{Chain, Delivered, PublicKey};
 use crate::store::Files;
-use crate::{PublicKeys, Result, Signer};
+use crate::{PublicKeys, Result, Signer, parallel};
 
 const LEASE: &str = "trail-digests";
 const LEASE_TERM: Duration = Duration::from_secs(20);
-const CHAINS_PER_LEASE: usize = 20;
+const CHAINS_PER_LEASE: usize = 24;
+const ACCOUNTS_AT_ONCE: usize = 8;
 /// Further files wait for the next digest.
 const FILES_PER_DIGEST: usize = 20_000;
 const ROWS_PER_TRANSACTION: usize = 200;
@@ -45,7 +47,13 @@ struct Round {
     now: Timestamp,
     fingerprint: String,
     keys: PublicKeys,
-    ends: Ends,
+    ends: Mutex<Ends>,
+}
+
+impl Round {
+    fn ends(&self) -> MutexGuard<'_, Ends> {
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The operator's digests name all other chains. A tenant reads its own, so they name only that
@@ -107,16 +115,21 @@ impl Signing {
         if !hold()? {
             return Ok(None);
         }
-        let (mut round, mut result) = (self.begin_round(now, ends)?, Ok(Some(end)));
-        for (index, part) in due.chunks(CHAINS_PER_LEASE).enumerate() {
+        let (round, mut result) = (self.begin_round(now, ends)?, Ok(Some(end)));
+        let (tenants, operator) = due.split_at(due.partition_point(|it| it.account != OPERATOR));
+        for (index, part) in tenants.chunks(CHAINS_PER_LEASE).chain(operator.chunks(1)).enumerate()
+        {
             if index > 0 && !hold()? {
                 return Ok(None);
             }
-            for stream in part {
-                // One chain's obstacle must not hold up the others.
-                if let Some(obstacle) = self.extend(stream, &mut round)? {
-                    result = Err(obstacle.into());
-                }
+            // An account's digests name each other, so they are written in order.
+            let accounts = Vec::from_iter(part.chunk_by(|one, other| one.account == other.account));
+            let obstacles = parallel::map(&accounts, ACCOUNTS_AT_ONCE, |streams| {
+                streams.iter().map(|it| self.extend(it, &round)).collect::<Result<Vec<_>>>()
+            })?;
+            // One chain's obstacle must not hold up the others.
+            if let Some(obstacle) = obstacles.into_iter().flatten().flatten().next() {
+                result = Err(obstacle.into());
             }
         }
         result
@@ -131,14 +144,14 @@ impl Signing {
             }
             PublicKeys::load(&self.database).await
         })?;
-        Ok(Round { now, fingerprint: key.fingerprint, keys, ends })
+        Ok(Round { now, fingerprint: key.fingerprint, keys, ends: ends.into() })
     }
 
     /// Writes the stream's digest for the round, or returns what is in its way.
-    fn extend(&self, stream: &Stream, round: &mut Round) -> Result<Option<String>> {
+    fn extend(&self, stream: &Stream, round: &Round) -> Result<Option<String>> {
         let head = self.adopt(stream, round)?;
         let last = head.as_ref().map(|head| head.end);
-        round.ends.insert(stream.clone(), last);
+        round.ends().insert(stream.clone(), last);
         let Some(end) = self.next_end(last, round.now) else { return Ok(None) };
         let scope = stream.id();
         let waiting = self.database.page::<Delivered>(&scope, "", FILES_PER_DIGEST);
@@ -160,7 +173,7 @@ impl Signing {
         } else if self.adopt(stream, round)?.is_none_or(|head| head.end < end.0) {
             return Ok(Some(format!("{name} exists, and this installation did not sign it")));
         }
-        round.ends.insert(stream.clone(), Some(end.0));
+        round.ends().insert(stream.clone(), Some(end.0));
         Ok(None)
     }
 
@@ -192,7 +205,7 @@ impl Signing {
             previous_hash_algorithm: previous.map(|_| HASH_ALGORITHM.into()),
             previous_signature: previous.map(|link| link.signature.clone()),
             log_files,
-            other_chains: other_chains(&round.ends, stream),
+            other_chains: other_chains(&round.ends(), stream),
         }
     }
 
@@ -201,7 +214,7 @@ impl Signing {
         let chain = self.runtime.block_on(self.database.get::<Chain>(&stream.id()))?;
         let (mut head, folder) = (chain.and_then(|chain| chain.head), stream.folder(DIGESTS));
         let after = head.as_ref().map(|head| stream.digest_name(Timestamp(head.end)));
-        for (name, _) in self.files.list(&folder, after.as_deref())? {
+        for (name, _) in self.files.list_later(&folder, after.as_deref())? {
             if name.ends_with(SUFFIX)
                 && let Ok((digest, link)) = Digest::read(&self.files, &round.keys, &name)?
                 && head.as_ref().is_none_or(|head| head.end < link.end)
@@ -217,9 +230,10 @@ impl Signing {
     fn advance(&self, stream: &Stream, link: Link, listed: &[LogFile]) -> Result<()> {
         self.runtime.block_on(async {
             let mut transaction = self.database.begin_for(Chain::TABLE).await?;
-            for (count, file) in (1..).zip(listed) {
-                transaction.delete::<Delivered>(&file.s3_object).await?;
-                if count % ROWS_PER_TRANSACTION == 0 {
+            for files in listed.chunks(ROWS_PER_TRANSACTION) {
+                let ids = Vec::from_iter(files.iter().map(|file| file.s3_object.clone()));
+                transaction.delete_many::<Delivered>(&ids).await?;
+                if files.len() == ROWS_PER_TRANSACTION {
                     transaction.commit().await?;
                     transaction = self.database.begin_for(Chain::TABLE).await?;
                 }

@@ -56,7 +56,7 @@ impl Files {
         format!("{}{name}", self.prefix)
     }
 
-    /// Returns `false`, and writes nothing, if the name is taken.
+    /// Returns `false` if the name is taken, possibly by an earlier attempt of this call.
     pub(crate) fn create(
         &self,
         name: &str,
@@ -73,6 +73,26 @@ impl Files {
     /// The names in order, each with its modification time in Unix milliseconds.
     pub(crate) fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<(String, i64)>> {
         self.runtime.block_on(self.store.list_plain(folder, after)).map_err(reworded)
+    }
+
+    /// Like [`Self::list`], for files that lie as deep as `after`. In a directory it does not walk
+    /// through the earlier folders, which grow with the trail's age.
+    pub(crate) fn list_later(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<(String, i64)>> {
+        let below =
+            after.and_then(|it| it.strip_prefix(folder)?.strip_prefix('/')?.split_once('/'));
+        let Some((first, _)) = below.filter(|_| self.bucket.is_empty()) else {
+            return self.list(folder, after);
+        };
+        let mut files = Vec::new();
+        for child in self.folders(folder)?.iter().filter(|child| child.as_str() >= first) {
+            let after = after.filter(|_| child == first);
+            files.extend(self.list_later(&format!("{folder}/{child}"), after)?);
+        }
+        Ok(files)
     }
 
     pub(crate) fn folders(&self, folder: &str) -> Result<Vec<String>> {

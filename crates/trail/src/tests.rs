@@ -329,6 +329,19 @@ fn an_older_database_continues_the_chain_in_the_store() {
 }
 
 #[test]
+fn later_digests_are_listed_across_days_months_and_years() {
+    let (site, folder) = (Site::new(), stream().folder(DIGESTS));
+    let (files, names) = (&site.signing.files, [1, 2, 30, 800, 900, 8761, 9600].map(digest));
+    for name in &names {
+        files.create(name, vec![0], &[]).unwrap();
+    }
+    for after in names.iter().chain(&[digest(100)]) {
+        let listed = files.list_later(&folder, Some(after)).unwrap();
+        assert!(listed.iter().map(|it| &it.0).eq(names.iter().filter(|it| *it > after)), "{after}");
+    }
+}
+
+#[test]
 fn a_planted_digest_is_reported_and_not_continued() {
     let site = Site::with_history();
     site.deliver_in(5);

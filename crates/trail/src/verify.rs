@@ -9,12 +9,13 @@ use tokio::runtime::Handle;
 use crate::digest::{Digest, hash};
 use crate::layout::{DIGESTS, ROOT, SUFFIX, Stream, name_of};
 use crate::store::{Files, decompress};
-use crate::{PublicKeys, Result, TrailConfig};
+use crate::{PublicKeys, Result, TrailConfig, parallel};
 
 /// How far the store's clock may be ahead of ours.
 const SKEW_MILLIS: i64 = 300_000;
 /// Without an outage, a log file's events are at most this much older than the last digest.
 const DELIVERY_MILLIS: i64 = 3_600_000;
+const READS_AT_ONCE: usize = 16;
 
 /// What is wrong with a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,17 +157,18 @@ impl Check<'_> {
     }
 
     fn check_log_files(&mut self, digest: &Digest) -> Result<()> {
-        for file in &digest.log_files {
-            let name = name_of(&file.s3_object);
-            if !self.listed.insert(name.into()) {
-                continue;
-            }
-            match self.files.read(name)?.map(|gzip| decompress(&gzip).map(|json| hash(&json))) {
-                Some(Ok(hash)) if hash == file.hash_value => self.report.log_files += 1,
-                Some(_) => drop(self.report.faults.insert(name.into(), Fault::Changed)),
-                None => drop(self.report.faults.insert(name.into(), Fault::Missing)),
-            }
-        }
+        let named = digest.log_files.iter().map(|it| (name_of(&it.s3_object), &it.hash_value));
+        let new = Vec::from_iter(named.filter(|(name, _)| self.listed.insert((*name).into())));
+        let checked = parallel::map(&new, READS_AT_ONCE, |&(name, signed)| {
+            let fault = match self.files.read(name)?.map(|gzip| decompress(&gzip)) {
+                Some(Ok(json)) if hash(&json) == *signed => return Ok(None),
+                Some(_) => Fault::Changed,
+                None => Fault::Missing,
+            };
+            Ok(Some((name.to_owned(), fault)))
+        })?;
+        self.report.log_files += checked.iter().filter(|fault| fault.is_none()).count();
+        self.report.faults.extend(checked.into_iter().flatten());
         Ok(())
     }
 

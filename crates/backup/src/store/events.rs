@@ -16,17 +16,17 @@ impl Store {
         self.create(&path(name), gzip.into()).await.map(drop)
     }
 
-    /// The sorted names of the batches that begin with `prefix`.
-    pub async fn list_events(&self, prefix: &str) -> Result<Vec<String>> {
-        let folder = prefix.rsplit_once('/').unwrap_or_default().0;
-        let objects = self.list(&format!("{FOLDER}{folder}")).await?;
-        let names =
-            objects.iter().filter_map(|it| it.name.strip_prefix(FOLDER)?.strip_suffix(SUFFIX));
-        Ok(names.filter(|name| name.starts_with(prefix)).map(String::from).collect())
+    /// The sorted names of the folders that have batches.
+    pub async fn event_folders(&self) -> Result<Vec<String>> {
+        self.folders(FOLDER).await
     }
 
-    /// Deletes a batch if it exists.
-    pub async fn delete_events(&self, name: &str) -> Result<()> {
-        self.delete(&[path(name)]).await
+    /// Deletes the batches in a folder.
+    pub async fn delete_event_folder(&self, folder: &str) -> Result<()> {
+        let folder = format!("{FOLDER}{folder}");
+        let names = self.list_plain(&folder, None).await?.into_iter().map(|(name, _)| name);
+        self.delete(&Vec::from_iter(names.filter(|name| name.ends_with(SUFFIX)))).await?;
+        self.remove_empty_folder(&folder);
+        Ok(())
     }
 }

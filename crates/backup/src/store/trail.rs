@@ -10,7 +10,8 @@ use crate::Result;
 const PAGE: usize = 1000;
 
 impl Store {
-    /// Returns `false`, and writes nothing, if the name is taken. A directory drops the metadata.
+    /// Returns `false` if the name is taken, possibly by an earlier attempt of this call. A directory
+    /// drops the metadata.
     pub async fn create_plain(
         &self,
         name: &str,
@@ -21,8 +22,9 @@ impl Store {
         for (key, value) in metadata {
             attributes.insert(Attribute::Metadata((*key).into()), value.to_string().into());
         }
-        let put = async { self.write_new(&name.into(), bytes.into(), attributes).await };
-        match self.request(put).await {
+        let (path, bytes) = (name.into(), bytes::Bytes::from(bytes));
+        let put = || self.write_new(&path, bytes.clone(), attributes.clone());
+        match self.hedged(bytes.len() as u64, put).await {
             Ok(()) => Ok(true),
             // A write-once bucket may deny a repeated upload instead of reporting the conflict.
             Err(error) => self.get(name, 0).await.ok().flatten().map(|_| false).ok_or(error),

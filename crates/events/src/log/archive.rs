@@ -37,11 +37,11 @@ pub trait EventStore: Send + Sync {
     /// Stores a gzip file durably. Storing a name again changes nothing.
     fn put(&self, name: &str, gzip: Vec<u8>) -> io::Result<()>;
 
-    /// The names of all files.
-    fn list(&self) -> io::Result<Vec<String>>;
+    /// The folders, each of which has the files of one day.
+    fn folders(&self) -> io::Result<Vec<String>>;
 
-    /// Deletes a file.
-    fn delete(&self, name: &str) -> io::Result<()>;
+    /// Deletes the files of a folder.
+    fn delete_folder(&self, folder: &str) -> io::Result<()>;
 }
 
 /// The compressed files of the event directory.
@@ -349,7 +349,7 @@ impl Archive {
         };
         let first_day = self.first_day(days);
         let expired = |name: &&String| segment::day(name).is_some_and(|day| *day < *first_day);
-        store.list()?.iter().filter(expired).try_for_each(|name| store.delete(name))
+        store.folders()?.iter().filter(expired).try_for_each(|name| store.delete_folder(name))
     }
 }
 

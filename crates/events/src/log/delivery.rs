@@ -17,6 +17,7 @@ use crate::UndeliveredEvents;
 const SUFFIX: &str = ".gz";
 const PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The trail.
 pub trait Destination: Send + Sync {
@@ -105,7 +106,13 @@ impl DeliveryQueue {
         let folder = File::open(&self.folder)?;
         folder.lock()?;
         let mut result = Ok(());
+        let mut measured = Instant::now();
         for name in self.measure()? {
+            // A long backlog must show its progress.
+            if measured.elapsed() >= MEASURE_INTERVAL {
+                self.measure()?;
+                measured = Instant::now();
+            }
             let path = self.path(&name);
             match self.destination.deliver(&name, &fs::read(&path)?) {
                 Ok(()) => fs::remove_file(&path)?,

@@ -52,7 +52,9 @@ impl Writer {
     /// Writes all lines or none. After a failure it tests the disk even if there are no lines.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         if let Some(open) = &self.open {
-            if open.length >= BYTES_MAX || open.since.elapsed() >= self.lifetime {
+            // What exceeded the size would become a second part, with log files of its own.
+            let is_full = open.length > 0 && open.length + lines.len() as u64 > BYTES_MAX;
+            if is_full || open.since.elapsed() >= self.lifetime {
                 self.close()?;
             } else if open.unsynced_since.is_some_and(|at| at.elapsed() >= SYNC_DELAY) {
                 self.sync()?;

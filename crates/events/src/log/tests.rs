@@ -47,12 +47,12 @@ impl EventStore for Memory {
         Ok(())
     }
 
-    fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.files.lock().unwrap().keys().cloned().collect())
+    fn folders(&self) -> io::Result<Vec<String>> {
+        Ok(self.files.lock().unwrap().keys().map(|name| name[..10].into()).collect())
     }
 
-    fn delete(&self, name: &str) -> io::Result<()> {
-        self.files.lock().unwrap().remove(name);
+    fn delete_folder(&self, folder: &str) -> io::Result<()> {
+        self.files.lock().unwrap().retain(|name, _| !name.starts_with(folder));
         Ok(())
     }
 }
@@ -154,6 +154,17 @@ fn what_cannot_be_written_is_shipped_from_a_bounded_backlog() {
     fs::remove_file(log.directory()).unwrap();
     log.flush();
     assert!(log.state().failure.is_none());
+}
+
+#[test]
+fn a_full_segment_is_one_part() {
+    let front_end = FrontEnd::new();
+    let lines = format!("{EVENT}\n").repeat((33 << 20) / EVENT.len());
+    for _ in 0..2 {
+        front_end.log.append_durably(lines.as_bytes()).unwrap();
+    }
+    let segments = disk::list(front_end.log.directory(), ".jsonl").unwrap();
+    assert_eq!(Vec::from_iter(segments.iter().map(|it| it.1.len())), [lines.len() as u64; 2]);
 }
 
 /// A trail that notes every attempt, also while it is down.
