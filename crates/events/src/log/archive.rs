@@ -124,7 +124,12 @@ impl Archive {
             if let (Some(error), None) = (&failure, &last.failure) {
                 tracing::warn!(error, "cannot archive events; retrying");
             }
-            if failure.is_none() && is_due(store_pruned, STORE_PRUNE_INTERVAL) {
+            // The clock is not yet trusted when a front end starts.
+            if list
+                && failure.is_none()
+                && is_due(store_pruned, STORE_PRUNE_INTERVAL)
+                && (self.clock)().is_some()
+            {
                 store_pruned = Some(Instant::now());
                 if let Err(error) = self.prune_store() {
                     tracing::warn!(%error, "cannot delete old events from the backup store");
