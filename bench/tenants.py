@@ -25,6 +25,7 @@ STORE_DELAY, RATIO_TARGET, RECOVERY_POINT = 0.03, 0.7, 10
 # In seconds of waiting: a queue has not grown if it ends within the slack of its start, and never exceeds the peak.
 QUEUE_SLACK, QUEUE_PEAK = 5, 60
 CATCH_UP_LIMIT = 240
+SAMPLES_MIN = 4
 AREAS = ["log files", "digests", "event log", "backups"]
 Target = tuple[str, str, bool]
 
@@ -91,9 +92,10 @@ class Site:
     def measure(self, requests: Requests, seconds: float) -> Phase:
         before, ages, end = self.counters(), [], time.monotonic() + seconds
         with requests.running() as totals:
-            while time.monotonic() < end:
+            while time.monotonic() < end or len(ages) < SAMPLES_MIN:
                 time.sleep(1)
                 ages.append(self.ages())
+        assert totals["requests"], "no call was answered"
         phase = Phase(totals, self.counters() - before, ages)
         print(f"{requests.files[0].name}: {phase.rate:,.0f} requests/s, {totals}")
         return phase
