@@ -25,6 +25,8 @@ STORE_DELAY, RATIO_TARGET, RECOVERY_POINT = 0.03, 0.7, 10
 # In seconds of waiting: a queue has not grown if it ends within the slack of its start, and never exceeds the peak.
 QUEUE_SLACK, QUEUE_PEAK = 5, 60
 CATCH_UP_LIMIT = 240
+# The default of `event_log.segment_seconds`.
+SEGMENT_SECONDS = 300
 SAMPLES_MIN = 4
 AREAS = ["log files", "digests", "event log", "backups"]
 Target = tuple[str, str, bool]
@@ -51,16 +53,22 @@ class Site:
     postgres: Postgres
     store: MemoryS3
 
+    def file_ages(self, pattern: str) -> list[float]:
+        """The seconds since each file of the event log was written, in order."""
+        ages = []
+        for file in (self.cloud.directory / "events").glob(pattern):
+            with contextlib.suppress(FileNotFoundError):
+                ages += [] if "-copy" in file.name else [time.time() - file.stat().st_mtime]
+        return sorted(ages)
+
     def ages(self) -> dict[str, float]:
         """How many seconds the oldest item of each queue has waited."""
         metrics = self.cloud.front_end.metrics().items()
         ages = {name.split('"')[1]: value for name, value in metrics if name.startswith("queue_age_seconds")}
-        written = []
-        for segment in self.cloud.directory.glob("events/*.jsonl"):
-            with contextlib.suppress(FileNotFoundError):
-                written += [] if "-copy" in segment.name else [segment.stat().st_mtime]
         # The newest segment is still open.
-        ages["compression"] = time.time() - min(written) if len(written) > 1 else 0
+        ages["compression"] = max(self.file_ages("*.jsonl")[1:], default=0)
+        # The metric includes the time for which changes are collected.
+        ages["trail"] = max([ages["trail"] - SEGMENT_SECONDS, 0, *self.file_ages("undelivered/*.gz")])
         return ages | {"backup": max((value for name, value in metrics if name.startswith("backup_lag_seconds")), default=math.inf)}
 
     def has_caught_up(self) -> bool:
