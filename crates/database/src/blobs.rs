@@ -1,10 +1,11 @@
 //! Large opaque values, such as encrypted backups. Triggers name them in the journal.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 
 use crate::engine::{Connection, Purpose, Statement};
 use crate::locks::Exclude;
-use crate::{Database, Error, Result};
+use crate::{Database, Error, Result, Transaction};
 
 /// Both engines limit one value to about 1 GB, so a blob is stored in parts.
 const PART_BYTES: u64 = 1 << 20;
@@ -29,27 +30,60 @@ pub(crate) async fn put_part(
     connection.execute(upsert.text(name).integer(part).bytes(bytes)).await
 }
 
+async fn put(connection: &mut Connection, name: &str, mut source: impl Read) -> Result<()> {
+    let mut bytes = Vec::new();
+    for part in 0.. {
+        bytes.clear();
+        source.by_ref().take(PART_BYTES).read_to_end(&mut bytes).map_err(Error::Blob)?;
+        if bytes.is_empty() {
+            if part == 0 {
+                delete(connection, name).await?;
+            }
+            break;
+        }
+        put_part(connection, name, part, &bytes).await?;
+    }
+    Ok(())
+}
+
+/// Both engines know a value's length without reading the value.
+pub(crate) async fn sizes(connection: &mut Connection) -> Result<BTreeMap<String, u64>> {
+    let mut sizes = BTreeMap::<String, u64>::new();
+    let select = Statement::new("SELECT name, CAST(LENGTH(bytes) AS BIGINT) FROM blobs");
+    for row in connection.fetch(select).await? {
+        *sizes.entry(row.text(0)?.into()).or_default() += row.integer(1)?.unsigned_abs();
+    }
+    Ok(sizes)
+}
+
+/// These changes are committed only together with a change of a record. They must not be rehearsed.
+impl Transaction {
+    /// See [`Database::put_blob_from`].
+    pub async fn put_blob_from(&mut self, name: &str, source: impl Read) -> Result<()> {
+        put(self.connection(), name, source).await
+    }
+
+    /// Deletes a blob if it exists.
+    pub async fn delete_blob(&mut self, name: &str) -> Result<()> {
+        delete(self.connection(), name).await
+    }
+}
+
 impl Database {
+    /// The size of every blob, by name.
+    pub async fn blob_sizes(&self) -> Result<BTreeMap<String, u64>> {
+        sizes(&mut self.shared.pool.acquire().await?).await
+    }
+
     /// Stores or replaces a blob atomically. An empty blob counts as absent.
     pub async fn put_blob(&self, name: &str, bytes: &[u8]) -> Result<()> {
         self.put_blob_from(name, bytes).await
     }
 
     /// Like [`Self::put_blob`], with one part in memory. `source` must be as fast as a local file.
-    pub async fn put_blob_from(&self, name: &str, mut source: impl Read) -> Result<()> {
+    pub async fn put_blob_from(&self, name: &str, source: impl Read) -> Result<()> {
         let mut writer = self.writer(Purpose::Write, Exclude::Account(name)).await?;
-        let mut bytes = Vec::new();
-        for part in 0.. {
-            bytes.clear();
-            source.by_ref().take(PART_BYTES).read_to_end(&mut bytes).map_err(Error::Blob)?;
-            if bytes.is_empty() {
-                if part == 0 {
-                    delete(&mut writer.connection, name).await?;
-                }
-                break;
-            }
-            put_part(&mut writer.connection, name, part, &bytes).await?;
-        }
+        put(&mut writer.connection, name, source).await?;
         self.commit(&mut writer).await
     }
 

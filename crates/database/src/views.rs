@@ -20,6 +20,9 @@ pub trait View: Clone + Default + Send + Sync + 'static {
     /// Such records must not change their scope.
     type Record: Record;
 
+    /// Whether the view has the records of all scopes. It is then asked for as the scope `""`.
+    const WHOLE_TABLE: bool = false;
+
     /// Adds a record that the view does not have.
     fn insert(&mut self, record: Self::Record);
 
@@ -121,7 +124,7 @@ fn notify<V: View>(scopes: &Scopes<V>, changes: Option<&[Change]>) {
         return scopes.values().for_each(|scope| lock(&scope.state).note(None));
     };
     for change in changes.iter().filter(|change| change.table == V::Record::TABLE) {
-        if let Some(scope) = scopes.get(&change.scope) {
+        if let Some(scope) = scopes.get(if V::WHOLE_TABLE { "" } else { change.scope.as_str() }) {
             lock(&scope.state).note(Some(&change.id));
         }
     }
@@ -214,7 +217,8 @@ impl<V: View> Views<V> {
         };
         let mut snapshot = self.database.shared.pool.acquire().await?;
         snapshot.begin(Purpose::Snapshot, "").await?;
-        let mut unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, name).await?;
+        let only = (!V::WHOLE_TABLE).then_some(name);
+        let mut unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
         load.take_if(|load| load.invalidated != invalidated || unseen.is_none());
         let mut view = if let Some(view) = view.filter(|_| unseen.is_some()) {
             view
@@ -236,7 +240,7 @@ impl<V: View> Views<V> {
             let rows = select_many(&mut snapshot, V::Record::TABLE, ids).await?;
             let records: Vec<V::Record> = self.database.decode(&rows)?;
             let (view, mut outdated) = (Arc::make_mut(&mut view), BTreeSet::from_iter(ids));
-            let own = records.into_iter().filter(|it| it.scope() == name);
+            let own = records.into_iter().filter(|it| V::WHOLE_TABLE || it.scope() == name);
             let (known, new): (Vec<_>, Vec<_>) = own.partition(|it| view.has(it));
             for record in known {
                 outdated.remove(&record.id());
@@ -262,7 +266,11 @@ impl<V: View> Load<V> {
         scope: &str,
     ) -> Result<()> {
         loop {
-            let page = Selection::Page { scope, after: &self.after, limit: BATCH_ROWS };
+            let page = if V::WHOLE_TABLE {
+                Selection::Scan { after: &self.after, limit: BATCH_ROWS }
+            } else {
+                Selection::Page { scope, after: &self.after, limit: BATCH_ROWS }
+            };
             let rows = select(snapshot, V::Record::TABLE, page).await?;
             let records: Vec<V::Record> = database.decode(&rows)?;
             let complete = records.len() < BATCH_ROWS;

@@ -187,15 +187,18 @@ pub(super) async fn read_tail(
     Ok(Tail { changes: continuous.then_some(changes), cursor, polled })
 }
 
-/// The ids of a scope's records that were written after `seen`, or `None` if that is unknown.
+/// The ids of the records of one scope or all that were written after `seen`, if that is known.
 pub(crate) async fn unseen(
     connection: &mut Connection,
     seen: Option<&Cursor>,
     table: &str,
-    scope: &str,
+    scope: Option<&str>,
 ) -> Result<Option<Vec<String>>> {
-    let changes = read_tail(connection, seen, &serde_json::to_string(scope)?).await?.changes;
-    let wanted = |change: &Change| change.table == table && change.scope == scope;
+    let changes = read_tail(connection, seen, &serde_json::to_string(scope.unwrap_or(table))?)
+        .await?
+        .changes;
+    let wanted =
+        |change: &Change| change.table == table && scope.is_none_or(|it| change.scope == it);
     Ok(changes.map(|changes| changes.into_iter().filter(wanted).map(|change| change.id).collect()))
 }
 

@@ -7,7 +7,7 @@ use crate::engine::{Connection, Purpose, Row, Statement};
 use crate::journal::position::{Position, Standing};
 use crate::journal::{self, BLOBS};
 use crate::records::{BATCH_ROWS, Record, Selection, placeholders, select};
-use crate::{Database, Result};
+use crate::{Database, Result, blobs};
 
 const REVISIONS_PER_STEP: u64 = 100;
 
@@ -100,6 +100,21 @@ impl Export {
     pub async fn get<R: Record>(&mut self, database: &Database, id: &str) -> Result<Option<R>> {
         let rows = select(&mut self.snapshot, R::TABLE, Selection::Id(id)).await?;
         Ok(database.decode(&rows)?.pop())
+    }
+
+    /// The size of every blob of the snapshot, by name.
+    pub async fn blob_sizes(&mut self) -> Result<BTreeMap<String, u64>> {
+        blobs::sizes(&mut self.snapshot).await
+    }
+
+    /// Leaves the blobs out of a full export that has not begun.
+    pub fn omit_blobs(&mut self) {
+        self.steps.retain(|step| !matches!(step, Step::BlobNames { .. }));
+    }
+
+    /// Continues the stream with these blobs, and with a deletion for each that the snapshot lacks.
+    pub fn add_blobs(&mut self, names: &[String]) {
+        self.steps.extend(names.iter().map(|name| Step::Blob { name: name.clone(), part: 0 }));
     }
 
     /// Up to 200 records or one part of a blob, or `None` at the end. After a call that failed or
