@@ -80,6 +80,7 @@ def test_backups_recur_and_expire():
         cloud.front_end.process.wait()
         restart(cloud, backup_interval_seconds=86_400)
         exempt, copied, expiring, *_, newest = (backup["BackupId"] for backup in sorted(cluster.backups(), key=lambda it: it["CreateTimestamp"]))
+        contents = dict(query(cloud, "SELECT id, body ->> 'content' FROM backups"))
         account.hsm.modify_backup_attributes(BackupId=exempt, NeverExpires=True)
         account.hsm.copy_backup_to_region(BackupId=copied, DestinationRegion="eu-west-1")
 
@@ -91,7 +92,7 @@ def test_backups_recur_and_expire():
         assert states()[expiring] == "PENDING_DELETION"
         age_backups(cloud, 8)
         wait_for(lambda: states() == {exempt: "READY", newest: "READY"}, states)
-        assert set(query(cloud, "SELECT name FROM blobs")) == {(exempt,), (newest,), (copied,)}
+        assert set(query(cloud, "SELECT name FROM blobs")) == {(contents[it],) for it in (exempt, newest, copied)}
 
 
 def test_the_recovery_key_rebuilds_the_service_cluster():

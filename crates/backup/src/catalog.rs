@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::runtime::Handle;
 
 use crate::endorsement::Endorsement;
-use crate::layout::{self, BACKUPS, CLAIMS, Stream};
+use crate::layout::{self, BACKUPS, CLAIMS, CONTENTS, Stream};
 use crate::object::{self, Fault, Signer, Verified};
 use crate::store::Listed;
 use crate::{Result, Store};
@@ -110,10 +110,11 @@ impl Catalog {
         self.numbered_folders(BACKUPS)
     }
 
+    /// Without the contents, which have no restore points of their own.
     pub(crate) fn streams(&self, generation: u64) -> Result<Vec<String>> {
         let folder = layout::generation_folder(generation);
         let mut names = self.runtime.block_on(self.store.folders(&folder))?;
-        names.retain(|name| layout::is_stream(name));
+        names.retain(|name| layout::is_stream(name) && name != CONTENTS);
         Ok(names)
     }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Result;
 use crate::catalog::{Catalog, Checked};
-use crate::layout::{self, Stream};
+use crate::layout::{self, CONTENTS, Stream};
 use crate::object::{Fault, Signer};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ impl Endorsement {
             heads.extend(retired.find(&layout::claim(generation))?.ok());
         }
         for generation in retired.generations()? {
-            for name in retired.streams(generation)? {
+            for name in retired.streams(generation)?.into_iter().chain([CONTENTS.into()]) {
                 let stream = Stream::new(generation, &name);
                 for chain in retired.chains(&stream)? {
                     // The last object that a head links back to. A gap needs a head of its own.

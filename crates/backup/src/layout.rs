@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 
 /// The stream of the installation's credentials and certificates.
 pub const FILES: &str = "files";
-/// The stream of the database. Every other stream is named after its cluster.
+/// The stream of the database.
 pub const METADATA: &str = "metadata";
+/// The stream of the database's blobs. Every other stream is named after its cluster.
+pub(crate) const CONTENTS: &str = "contents";
 
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const CLAIMS: &str = "claims";

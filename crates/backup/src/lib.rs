@@ -8,6 +8,7 @@
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod catalog;
+mod contents;
 mod endorsement;
 mod error;
 mod files;

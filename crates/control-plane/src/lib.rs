@@ -36,6 +36,7 @@ pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceStat
 pub use installation::hosted::{BackupKeys, HostedCluster, Placement};
 pub use installation::obstacles::Obstacles;
 pub use installation::rotation::{CredentialsFile, Leftover};
+pub use installation::usage::Holdings;
 pub use reconciler::{
     Adoption, Reconciler, Recovery, RestoreOutcome, RestoredCredentials, Salvaged, WrittenBackup,
     copies,

@@ -51,6 +51,7 @@ pub(crate) use regional_record;
 
 regional_record!(Cluster, "clusters");
 regional_record!(Backup, "backups");
+regional_record!(BackupSummary, "backups");
 
 /// A customer's cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -268,7 +269,7 @@ pub struct Backup {
     pub cluster_id: String,
     /// The lifecycle state.
     pub state: BackupState,
-    /// Names the stored bytes. Region copies share them with their source.
+    /// Names the stored bytes. Region copies share them, and so do the backups of an unchanged cluster.
     pub content: String,
     /// The cluster's HSM type.
     pub hsm_type: String,
@@ -303,7 +304,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// A new record for a backup of `cluster` that is about to be taken.
+    /// A new record for a backup of `cluster` that was just taken.
     #[must_use]
     pub fn of(cluster: &Cluster) -> Self {
         let id = ids::base32("backup-", 11);
@@ -313,7 +314,7 @@ impl Backup {
             account: cluster.account.clone(),
             region: cluster.region.clone(),
             cluster_id: cluster.id.clone(),
-            state: BackupState::CreateInProgress,
+            state: BackupState::Ready,
             hsm_type: cluster.hsm_type.clone(),
             mode: cluster.mode,
             custody: cluster.custody,
@@ -330,6 +331,38 @@ impl Backup {
             delete_at: None,
         }
     }
+
+    pub(crate) fn summary(&self) -> BackupSummary {
+        BackupSummary {
+            id: self.id.clone(),
+            account: self.account.clone(),
+            region: self.region.clone(),
+            cluster_id: self.cluster_id.clone(),
+            state: self.state,
+            content: self.content.clone(),
+            retention_days: self.retention_days,
+            never_expires: self.never_expires,
+            source: self.source.clone(),
+            created: self.created,
+            delete_at: self.delete_at,
+        }
+    }
+}
+
+/// The small members of a [`Backup`], which fit into memory for all backups. It must never be stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BackupSummary {
+    pub(crate) id: String,
+    pub(crate) account: String,
+    pub(crate) region: String,
+    pub(crate) cluster_id: String,
+    pub(crate) state: BackupState,
+    pub(crate) content: String,
+    pub(crate) retention_days: u16,
+    pub(crate) never_expires: bool,
+    pub(crate) source: Option<BackupSource>,
+    pub(crate) created: i64,
+    pub(crate) delete_at: Option<i64>,
 }
 
 /// Where a region copy came from.
@@ -347,7 +380,7 @@ pub struct BackupSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum BackupState {
-    /// Being written.
+    /// Being written by a release before 0.7.0.
     CreateInProgress,
     /// Verified and usable.
     Ready,

@@ -5,6 +5,7 @@ use casemate_recovery::histories::{Ancestry, History, Line, Mark, Tree};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
+use crate::contents::Reference;
 use crate::layout::{self, MARKS, METADATA, Stream};
 use crate::object::Header;
 use crate::{Result, own_generation};
@@ -15,6 +16,8 @@ pub(crate) struct Cursor {
     #[serde(flatten)]
     pub(crate) position: Position,
     pub(crate) ancestry: Option<Ancestry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) contents: Option<Reference>,
 }
 
 /// The newest backup of a history.
@@ -93,7 +96,7 @@ impl Survey {
         for generation in catalog.generations()? {
             let tip = catalog.tips(METADATA, generation, 1)?.pop();
             let Some(tip) = tip.filter(|it| it.generation == generation) else { continue };
-            let Cursor { position, ancestry } = serde_json::from_str(&tip.cursor)?;
+            let Cursor { position, ancestry, .. } = serde_json::from_str(&tip.cursor)?;
             let (line, is_legacy) = (line_of(generation, &position), ancestry.is_none());
             let mut ancestry = ancestry.unwrap_or_default();
             if is_legacy && let Some(parent) = catalog.parent(&Stream::new(generation, METADATA))? {

@@ -16,7 +16,7 @@ use crate::histories::memory::Memory;
 use crate::histories::survey::Cursor;
 use crate::histories::{self, Review};
 use crate::layout::{self, METADATA, Stream};
-use crate::object::{Fault, OBJECT_BYTES_MAX};
+use crate::object::{End, Fault, OBJECT_BYTES_MAX};
 use crate::{Error, Result, StoredHistory};
 
 /// A restore point of the database.
@@ -66,6 +66,7 @@ impl LostHistory {
 /// Keeps blobs in files, because they can be large.
 struct Spool<'a> {
     directory: &'a Path,
+    wanted: &'a BTreeSet<String>,
     files: BTreeMap<String, PathBuf>,
     count: usize,
 }
@@ -78,7 +79,7 @@ impl Spool<'_> {
             std::fs::remove_file(file)?;
         }
         if let Entry::BlobPart { name, part, bytes } = entry {
-            if *part == 0 {
+            if *part == 0 && self.wanted.contains(name) {
                 self.count += 1;
                 self.files.insert(name.clone(), self.directory.join(self.count.to_string()));
             }
@@ -235,6 +236,15 @@ impl Archive {
         objects: &[Object],
         visit: &mut dyn FnMut(Entry) -> Result<()>,
     ) -> Result<()> {
+        self.read_intact(objects, visit)?.map_or(Ok(()), |damage| Err(Error::Other(damage)))
+    }
+
+    /// Stops at a damaged object, and describes it.
+    fn read_intact(
+        &self,
+        objects: &[Object],
+        visit: &mut dyn FnMut(Entry) -> Result<()>,
+    ) -> Result<Option<String>> {
         let Catalog { store, runtime, .. } = &self.catalog;
         let reads = stream::iter(objects).map(|it| store.read(&it.listed, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
@@ -243,16 +253,17 @@ impl Archive {
         for Object { listed, verified, .. } in objects {
             let bytes = runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
             let key = self.keys.get(&verified.header.recipient);
-            let content = key.ok_or(Fault::Changed).and_then(|key| verified.open(&bytes, key));
-            let content = content.map_err(|it| Error::Other(format!("{} {it}", listed.name)))?;
-            pending.extend_from_slice(content.expose());
+            match key.ok_or(Fault::Changed).and_then(|key| verified.open(&bytes, key)) {
+                Ok(content) => pending.extend_from_slice(content.expose()),
+                Err(fault) => return Ok(Some(format!("{} {fault}", listed.name))),
+            }
             let end = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |it| it + 1);
             for entry in serde_json::Deserializer::from_slice(&pending[..end]).into_iter() {
                 visit(entry?)?;
             }
             pending.drain(..end);
         }
-        Ok(())
+        Ok(None)
     }
 
     fn fork(&self, base: Option<&Point>, database: &Database) -> Result<Fork> {
@@ -271,14 +282,35 @@ impl Archive {
         Ok(fork)
     }
 
-    /// Reads and verifies a history's changes. The blobs that it added go into files in
-    /// `directory`, which it creates.
-    pub fn read_lost(
+    /// Copies the `wanted` blobs of a history's end into files in `directory`, which it creates.
+    /// The result lacks those that the history does not have, and those in damaged contents.
+    pub fn read_lost_blobs(
         &self,
         history: &LostHistory,
-        database: &Database,
+        wanted: &BTreeSet<String>,
         directory: &Path,
-    ) -> Result<(Merge, BTreeMap<String, PathBuf>)> {
+    ) -> Result<BTreeMap<String, PathBuf>> {
+        let Point { generation, objects, .. } = &history.end;
+        std::fs::create_dir(directory)?;
+        let mut spool = Spool { directory, wanted, files: BTreeMap::new(), count: 0 };
+        // A blob never changes, so the order does not matter, and the contents are often not needed.
+        self.read_entries(objects, &mut |entry| spool.take(&entry))?;
+        let mut found = std::mem::take(&mut spool.files);
+        if found.len() == wanted.len() {
+            return Ok(found);
+        }
+        let (contents, _) = self.planner(*generation, None).contents(objects)?;
+        for batch in contents.split_inclusive(|it| it.verified.header.end != End::Nothing) {
+            match self.read_intact(batch, &mut |entry| spool.take(&entry))? {
+                None => found.append(&mut spool.files),
+                Some(_) => spool.files.clear(),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads and verifies a history's changes.
+    pub fn read_lost(&self, history: &LostHistory, database: &Database) -> Result<Merge> {
         let (runtime, LostHistory { end, base, certainty, .. }) = (&self.catalog.runtime, history);
         let _context = runtime.enter();
         // Without a base, the history is compared with the database itself.
@@ -287,6 +319,7 @@ impl Archive {
                 return self.read_entries(&base.objects, visit);
             }
             let mut export = runtime.block_on(database.export())?;
+            export.omit_blobs();
             while let Some(entries) = runtime.block_on(export.next())? {
                 entries.into_iter().try_for_each(&mut *visit)?;
             }
@@ -297,20 +330,15 @@ impl Archive {
             changes.index(entry);
             Ok(())
         })?;
-        std::fs::create_dir(directory)?;
-        let mut spool = Spool { directory, files: BTreeMap::new(), count: 0 };
         self.read_entries(&end.objects, &mut |entry| {
-            spool.take(&entry).map(|()| changes.add_lost(entry))
+            changes.add_lost(entry);
+            Ok(())
         })?;
         read_base(&mut |entry| {
-            // A blob never changes, so a shared one that the database lacks was deleted since.
-            if let Entry::BlobPart { name, part: 0, .. } = &entry {
-                spool.take(&Entry::BlobDeleted { name: name.clone() })?;
-            }
             changes.add_base(entry);
             Ok(())
         })?;
         let period = (base.as_ref().map_or(0, |it| it.position.time), &end.position);
-        Ok((runtime.block_on(Merge::new(database, changes, *certainty, period))?, spool.files))
+        Ok(runtime.block_on(Merge::new(database, changes, *certainty, period))?)
     }
 }

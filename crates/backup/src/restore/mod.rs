@@ -25,7 +25,7 @@ use zeroize::Zeroizing;
 
 use crate::catalog::{Catalog, PARALLEL_REQUESTS};
 use crate::histories::{self, survey::Survey};
-use crate::layout::{FILES, METADATA};
+use crate::layout::{CONTENTS, FILES, METADATA, Stream};
 use crate::object::{Fault, OBJECT_BYTES_MAX, ReaderKey, fingerprint};
 use crate::{Error, Files, Signer, Store};
 
@@ -114,6 +114,17 @@ struct Download {
     paths: BTreeMap<String, PathBuf>,
 }
 
+/// Identifies what a stream's objects contain. The last one determines the others, except that a
+/// partial restore can lack some of the contents.
+fn identify(generation: u64, objects: &[Object]) -> String {
+    let digest = objects.last().map_or("", |last| last.verified.digest.as_str());
+    let folder = Stream::new(generation, CONTENTS).folder();
+    match objects.iter().take_while(|it| it.listed.name.starts_with(&folder)).count() {
+        0 => digest.into(),
+        contents => format!("{digest}-{contents}"),
+    }
+}
+
 /// The backups of one installation. The methods block.
 pub struct Archive {
     catalog: Catalog,
@@ -158,8 +169,8 @@ impl Archive {
                 continue;
             }
             let (files, mut clusters) = fetched;
-            let last = choice.streams.get(METADATA).and_then(|objects| objects.last());
-            let (Some(last), Some(metadata)) = (last, clusters.remove(METADATA)) else {
+            let objects = choice.streams.get(METADATA).map(Vec::as_slice).unwrap_or_default();
+            let (Some(last), Some(metadata)) = (objects.last(), clusters.remove(METADATA)) else {
                 return Err(RestoreError::Empty);
             };
             let cursor = last.verified.header.cursor.as_deref().unwrap_or_default();
@@ -168,7 +179,7 @@ impl Archive {
                 generation,
                 skipped,
                 time: times.max().unwrap_or_default(),
-                id: last.verified.digest.clone(),
+                id: identify(generation, objects),
                 position: serde_json::from_str(cursor).map_err(Error::from)?,
                 files: Files::decode(&files)?,
                 metadata,
@@ -293,8 +304,7 @@ impl Archive {
         };
         let (mut files, mut paths) = (Zeroizing::new(Vec::new()), BTreeMap::new());
         for (name, objects) in &choice.streams {
-            let digest = objects.last().map_or("", |last| last.verified.digest.as_str());
-            let path = directory.join(format!("{name}.{digest}"));
+            let path = directory.join(format!("{name}.{}", identify(generation, objects)));
             if name == FILES {
                 self.copy(objects, &mut *files, &mut advance)?;
                 continue;

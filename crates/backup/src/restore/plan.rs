@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use super::walk::{Object, Walk, walk};
 use crate::Result;
 use crate::catalog::{Catalog, Listing};
-use crate::layout::{METADATA, Place, Stream};
+use crate::contents::Reference;
+use crate::layout::{CONTENTS, METADATA, Place, Stream};
 use crate::object::{End, Fault};
 
 /// An object that a restore needs and cannot use.
@@ -29,7 +30,8 @@ impl std::fmt::Display for Damage {
 
 #[derive(Default)]
 pub(super) struct Choice {
-    /// For each stream that has a restore point, the objects up to it.
+    /// For each stream that has a restore point, the objects up to it. Those of the metadata begin
+    /// with its contents.
     pub(super) streams: BTreeMap<String, Vec<Object>>,
     pub(super) damage: Vec<Damage>,
 }
@@ -75,9 +77,32 @@ impl Planner<'_> {
             self.choose_point(METADATA, metadata_needed, &[], &mut choice.damage)?;
         }
         if !metadata.is_empty() {
-            choice.streams.insert(METADATA.into(), metadata);
+            let (mut objects, damage) = self.contents(&metadata)?;
+            objects.extend(metadata);
+            choice.damage.extend(damage);
+            choice.streams.insert(METADATA.into(), objects);
         }
         Ok(choice)
+    }
+
+    /// The intact objects with the blobs that a chain of the metadata leaves out.
+    pub(super) fn contents(&self, metadata: &[Object]) -> Result<(Vec<Object>, Option<Damage>)> {
+        let base = metadata.iter().find(|it| it.is_point());
+        let needed = base.and_then(|it| Reference::in_header(&it.verified.header));
+        let Some((base, Reference { place, digest })) = base.zip(needed) else {
+            return Ok((Vec::new(), None));
+        };
+        let stream = Stream::new(self.generation, CONTENTS);
+        let Walk { mut objects, fault, intact_until } =
+            self.walk(&stream, place.chain, Some(place))?;
+        objects.retain(|it| it.place <= place);
+        if objects.last().is_some_and(|it| it.verified.digest == digest) {
+            return Ok((objects, None));
+        }
+        let (place, fault) =
+            fault.filter(|(at, _)| *at <= place).unwrap_or((place, Fault::Changed));
+        let harmless_until = intact_until.into_iter().chain([base.time() - 1]).min();
+        Ok((objects, Some(Damage { object: stream.object(place), fault, harmless_until })))
     }
 
     fn includes(&self, time: i64) -> bool {

@@ -8,7 +8,8 @@ use zeroize::Zeroizing;
 
 use super::permit::Permit;
 use crate::catalog::{Catalog, has_gap};
-use crate::layout::{METADATA, Place, Stream};
+use crate::contents::Reference;
+use crate::layout::{CONTENTS, METADATA, Place, Stream};
 use crate::object::{Base, CONTENT_BYTES_MAX, End, Header, Identity, Needs};
 use crate::{Error, Result};
 
@@ -132,6 +133,11 @@ impl Chain {
         self.point.as_ref().map(|(_, cursor)| cursor.as_str())
     }
 
+    pub(crate) fn last_object(&self) -> Option<Reference> {
+        let place = Place { sequence: self.next.sequence.checked_sub(1)?, ..self.next };
+        Some(Reference { place, digest: self.previous.clone()? })
+    }
+
     pub(crate) const fn has_ended(&self) -> bool {
         self.ended
     }
@@ -158,7 +164,7 @@ impl Chain {
     }
 
     /// How many objects the store has confirmed.
-    fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         self.next.sequence - u64::from(self.unconfirmed.is_some())
     }
 
@@ -209,7 +215,8 @@ impl Chain {
         header.writer = Some(self.writer.name.clone());
         let header = Header { name: name.clone(), time, previous, cursor, base, reader, ..header };
         // The other streams are encrypted already, or small.
-        let sealed = self.writer.identity.seal(header, content, self.stream.name == METADATA)?;
+        let is_text = [METADATA, CONTENTS].contains(&self.stream.name.as_str());
+        let sealed = self.writer.identity.seal(header, content, is_text)?;
 
         self.bytes += sealed.bytes.len() as u64;
         if self.base.is_none() {
@@ -247,7 +254,7 @@ impl Upload<'_> {
         self.end(Header { end: End::Point, cursor, needs, lineage, ..Header::default() })
     }
 
-    /// Ends a full backup that needs an increment to become a restore point.
+    /// Ends a backup that is no restore point by itself.
     pub(crate) fn finish_behind(self) -> Result<()> {
         self.end(Header { end: End::Backup, ..Header::default() })
     }

@@ -14,7 +14,7 @@ use crate::{Error, Result, Tip};
 /// A full backup that fails halfway leaves objects behind, so it is not repeated at once.
 const RENEWAL_RETRY: Duration = Duration::from_secs(300);
 /// The same for a backup that is needed now. The pause doubles from a second up to this.
-const RETRY_MAX: Duration = Duration::from_secs(64);
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(64);
 
 /// What a stream backs up.
 pub(crate) trait Source: Send {

@@ -5,6 +5,7 @@
 
 mod board;
 pub(crate) mod chain;
+pub(crate) mod contents;
 pub(crate) mod follower;
 pub(crate) mod generation;
 pub(crate) mod permit;
@@ -58,6 +59,8 @@ pub trait Host: Send + Sync {
     fn connect(&self, cluster: &str) -> Result<Option<Connection>>;
     /// Describes the incarnations from which `incarnation` of a cluster was restored.
     fn lineage(&self, cluster: &str, incarnation: &str) -> Result<String>;
+    /// Whether no release before 0.7.0 can run any more. Those do not read the contents' stream.
+    fn may_share_contents(&self) -> bool;
     /// Describes how far the credentials among `files` have been rotated.
     fn credentials_version(&self, files: &Files) -> Result<String>;
 

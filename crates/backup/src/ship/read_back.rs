@@ -1,53 +1,120 @@
 //! Reads a chain back from the store, and verifies its signatures, links and digests. That needs no
 //! recovery key, so only a drill shows that the operator has the right one.
+//!
+//! Each pass lists the whole chain, and reads the objects that are new or that the listing shows to
+//! have changed. The others are read again in turn, because a failing disk changes no listing.
 
 use std::time::{Duration, Instant};
 
+use casemate_crypto::digest::sha256;
 use futures_util::{StreamExt as _, stream};
 
 use crate::Result;
 use crate::catalog::Catalog;
+use crate::contents::Reference;
 use crate::layout::{Place, Stream};
-use crate::object::{self, Fault, OBJECT_BYTES_MAX};
+use crate::object::{self, Fault, OBJECT_BYTES_MAX, Verified};
+use crate::store::Listed;
 
 const BYTES_PER_SECOND: f64 = 16e6;
 /// A smaller object counts as this much, which bounds the rate of requests.
 const REQUEST_BYTES: u64 = 32_000;
 const PARALLEL_READS: usize = 4;
+/// Every object is read once in this many passes, which take a day.
+pub(crate) const PASSES_PER_ROUND: usize = 32;
 
-/// Describes the first unusable object up to `last`. It gives up early unless `is_wanted`.
-pub(crate) fn first_damage(
-    catalog: &Catalog,
-    stream: &Stream,
-    last: Place,
-    is_wanted: impl Fn() -> bool,
-) -> Result<Option<String>> {
-    let listing = catalog.listing(stream, last.chain)?;
-    if let Some(sequence) = (0..=last.sequence).find(|it| !listing.contains_key(it)) {
-        return Ok(Some(format!(
-            "{} {}",
-            stream.object(Place { sequence, ..last }),
-            Fault::Missing
-        )));
-    }
-    let objects = listing.range(..=last.sequence).map(|(_, listed)| listed);
-    let reads = stream::iter(objects.clone()).map(|it| catalog.store.read(it, OBJECT_BYTES_MAX));
-    let mut reads = std::pin::pin!(reads.buffered(PARALLEL_READS));
-    let (began, mut cost, mut previous) = (Instant::now(), 0, None);
-    for listed in objects.take_while(|_| is_wanted()) {
-        let bytes = catalog.runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
-        let checked = match object::verify(&listed.name, &bytes, catalog.signer) {
-            Ok(it) if it.header.previous != previous => Err(Fault::Unlinked),
-            Ok(it) if it.body(&bytes).is_none() => Err(Fault::Changed),
-            checked => checked,
-        };
-        match checked {
-            Ok(verified) => previous = Some(verified.digest),
-            Err(fault) => return Ok(Some(format!("{} {fault}", listed.name))),
+/// An object as it was when it was last verified.
+struct Seen {
+    size: u64,
+    modified: i64,
+    digest: String,
+}
+
+/// Verifies the newest chain of one stream, pass after pass.
+#[derive(Default)]
+pub(crate) struct Reader {
+    chain: u64,
+    passes: usize,
+    /// By sequence number.
+    seen: Vec<Seen>,
+    /// What the chain needs of the contents' stream.
+    pub(crate) contents: Option<Reference>,
+    /// What the last pass has read.
+    pub(crate) bytes: u64,
+}
+
+impl Reader {
+    /// Describes the first unusable object up to `last`. It gives up early unless `is_wanted`.
+    pub(crate) fn first_damage(
+        &mut self,
+        catalog: &Catalog,
+        stream: &Stream,
+        last: Place,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Option<String>> {
+        if self.chain != last.chain {
+            // Spreads the streams that have few objects over the passes.
+            let passes = sha256(&[stream.name.as_bytes()])[0].into();
+            *self = Self { chain: last.chain, passes, ..Self::default() };
         }
-        cost += listed.size.max(REQUEST_BYTES);
-        let due = Duration::from_secs_f64(cost as f64 / BYTES_PER_SECOND);
-        std::thread::sleep(due.saturating_sub(began.elapsed()));
+        self.bytes = 0;
+        let listing = catalog.listing(stream, last.chain)?;
+        if let Some(sequence) = (0..=last.sequence).find(|it| !listing.contains_key(it)) {
+            let name = stream.object(Place { sequence, ..last });
+            return Ok(Some(format!("{name} {}", Fault::Missing)));
+        }
+        let objects = listing.range(..=last.sequence).map(|(_, listed)| listed).enumerate();
+        let due = Vec::from_iter(objects.filter(|(index, listed)| self.is_due(*index, listed)));
+        let reads = stream::iter(&due).map(|(_, it)| catalog.store.read(it, OBJECT_BYTES_MAX));
+        let mut reads = std::pin::pin!(reads.buffered(PARALLEL_READS));
+        let (began, mut cost) = (Instant::now(), 0);
+        for &(index, listed) in due.iter().take_while(|_| is_wanted()) {
+            let bytes = catalog.runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
+            self.bytes += listed.size;
+            let verified = object::verify(&listed.name, &bytes, catalog.signer);
+            if let Err(fault) = verified.and_then(|it| self.accept(index, listed, it, &bytes)) {
+                return Ok(Some(format!("{} {fault}", listed.name)));
+            }
+            cost += listed.size.max(REQUEST_BYTES);
+            let paced = Duration::from_secs_f64(cost as f64 / BYTES_PER_SECOND);
+            std::thread::sleep(paced.saturating_sub(began.elapsed()));
+        }
+        self.passes += 1;
+        Ok(None)
     }
-    Ok(None)
+
+    /// Whether it has found another object in the place that `reference` names.
+    pub(crate) fn contradicts(&self, reference: &Reference) -> bool {
+        let seen = usize::try_from(reference.place.sequence).ok().and_then(|it| self.seen.get(it));
+        seen.is_some_and(|it| it.digest != reference.digest)
+    }
+
+    fn is_due(&self, index: usize, listed: &Listed) -> bool {
+        let differs = |it: &Seen| (it.size, it.modified) != (listed.size, listed.modified);
+        self.seen.get(index).is_none_or(differs)
+            || index % PASSES_PER_ROUND == self.passes % PASSES_PER_ROUND
+    }
+
+    /// All objects before `index` must have been accepted.
+    fn accept(
+        &mut self,
+        index: usize,
+        listed: &Listed,
+        object: Verified,
+        bytes: &[u8],
+    ) -> std::result::Result<(), Fault> {
+        let previous = index.checked_sub(1).and_then(|it| self.seen.get(it));
+        if object.header.previous.as_ref() != previous.map(|it| &it.digest) {
+            return Err(Fault::Unlinked);
+        }
+        object.body(bytes).ok_or(Fault::Changed)?;
+        let seen = Seen { size: listed.size, modified: listed.modified, digest: object.digest };
+        match self.seen.get_mut(index) {
+            Some(earlier) if earlier.digest != seen.digest => return Err(Fault::Changed),
+            Some(earlier) => *earlier = seen,
+            None => self.seen.push(seen),
+        }
+        self.contents = self.contents.take().or_else(|| Reference::in_header(&object.header));
+        Ok(())
+    }
 }

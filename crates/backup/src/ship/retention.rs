@@ -3,6 +3,7 @@
 //! A chain expires when a complete later chain is older than the period, both by the time in its
 //! signed header and by the store's own. The newest chain of a stream therefore never expires.
 //! Nor does it with its generation, as long as its cluster has HSMs and no later chain.
+//! A chain of contents stays as long as a chain of the database refers to it.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use casemate_recovery::histories::Spared;
 
 use crate::Result;
 use crate::catalog::{Catalog, has_gap};
-use crate::layout::{METADATA, Stream};
+use crate::contents::Reference;
+use crate::layout::{CONTENTS, METADATA, Stream};
 
 pub(crate) struct Retention<'a> {
     pub(crate) catalog: &'a Catalog,
@@ -52,6 +54,8 @@ impl Retention<'_> {
                 }
                 covered.extend(kept.map(|_| name));
             }
+            let deleted = self.delete_contents(generation);
+            result = result.and(deleted);
             is_superseded |= covers_period;
         }
         result
@@ -78,9 +82,41 @@ impl Retention<'_> {
         Ok(needed)
     }
 
+    fn delete_contents(&self, generation: u64) -> Result<()> {
+        let [contents, metadata] = [CONTENTS, METADATA].map(|it| Stream::new(generation, it));
+        let mut unused = BTreeSet::new();
+        for chain in self.catalog.chains(&contents)? {
+            if self.catalog.listing(&contents, chain)?.values().any(|it| it.modified >= self.cutoff)
+            {
+                break;
+            }
+            unused.insert(chain);
+        }
+        for chain in self.catalog.chains(&metadata)? {
+            if unused.is_empty() {
+                break;
+            }
+            let listing = self.catalog.listing(&metadata, chain)?;
+            let Some(last) = listing.values().next_back() else { continue };
+            // A chain that cannot be verified may refer to any contents.
+            let Ok(last) = self.catalog.header(last)? else { return Ok(()) };
+            let Some(base) = last.header.base else { continue };
+            let base = listing.get(&base.sequence).map(|it| self.catalog.header(it)).transpose()?;
+            let Some(Ok(base)) = base else { return Ok(()) };
+            if let Some(needed) = Reference::in_header(&base.header) {
+                unused.remove(&needed.place.chain);
+            }
+        }
+        self.delete(&contents, unused.iter())
+    }
+
     fn delete_before(&self, stream: &Stream, kept: u64) -> Result<()> {
+        self.delete(stream, self.catalog.chains(stream)?.range(..kept))
+    }
+
+    fn delete<'a>(&self, stream: &Stream, chains: impl Iterator<Item = &'a u64>) -> Result<()> {
         let Catalog { store, runtime, .. } = self.catalog;
-        for &chain in self.catalog.chains(stream)?.range(..kept) {
+        for &chain in chains {
             let listing = self.catalog.listing(stream, chain)?;
             let names: Vec<_> = listing.into_values().map(|object| object.name).collect();
             let folder = stream.chain_folder(chain);

@@ -10,6 +10,7 @@ use casemate_sdk::provider::{Connection, Source as Replicas};
 
 use super::follower::{Outcome, Source};
 use super::term::Term;
+use crate::contents::Reference;
 use crate::histories::memory::Memory;
 use crate::histories::survey::Cursor;
 use crate::layout::{FILES, METADATA};
@@ -86,12 +87,15 @@ impl Source for FilesSource {
 }
 
 /// The database's entries, one JSON document per line.
-pub(super) struct MetadataSource(pub(super) Arc<Term>);
+pub(super) struct MetadataSource {
+    pub(super) term: Arc<Term>,
+    pub(super) generation: u64,
+}
 
 impl MetadataSource {
     /// Fails if the cursor is not in this database's history.
     fn since(&self, cursor: &str) -> Result<Since> {
-        let (settings, position) = (&self.0.settings, serde_json::from_str(cursor)?);
+        let (settings, position) = (&self.term.settings, serde_json::from_str(cursor)?);
         let since = settings.runtime.block_on(settings.database.export_since(&position))?;
         match since {
             Since::Rewound => Err(Error::Diverged(
@@ -104,14 +108,14 @@ impl MetadataSource {
     /// Material is created before its record, so a service cluster that is read after the
     /// database's snapshot has the material of every key in it. Customers' clusters are not awaited.
     fn await_material(&self) -> Result<Needs> {
-        let services = service_clusters(&self.0)?;
+        let services = service_clusters(&self.term)?;
         if services.is_empty() {
             return Err(Error::other(
                 "the database has no service cluster, so it is not backed up",
             ));
         }
-        await_streams(&self.0, &services);
-        let mut needs = self.0.board.places();
+        await_streams(&self.term, &services);
+        let mut needs = self.term.board.places();
         needs.remove(METADATA);
         let mut required = services.iter().map(String::as_str).chain([FILES]);
         match required.find(|stream| !needs.contains_key(*stream)) {
@@ -120,16 +124,46 @@ impl MetadataSource {
         }
     }
 
-    fn write(&self, mut export: Export, out: &mut dyn Write) -> Result<Outcome> {
+    /// `after` is the cursor that an increment follows.
+    fn write(
+        &self,
+        mut export: Export,
+        after: Option<&str>,
+        out: &mut dyn Write,
+    ) -> Result<Outcome> {
         let needs = self.await_material()?;
-        let settings = &self.0.settings;
+        let settings = &self.term.settings;
         let memory =
             settings.runtime.block_on(export.get::<Memory>(&settings.database, Memory::ID))?;
-        let ancestry = Some(memory.unwrap_or_default().ancestry);
-        let cursor =
-            serde_json::to_string(&Cursor { position: export.position().clone(), ancestry })?;
+        let (position, ancestry) =
+            (export.position().clone(), Some(memory.unwrap_or_default().ancestry));
+        let contents = match after {
+            Some(cursor) => self.drain(&mut export, out).map(|()| Reference::in_cursor(cursor))?,
+            None => self.write_full(export, out)?,
+        };
+        let cursor = serde_json::to_string(&Cursor { position, ancestry, contents })?;
+        Ok(Outcome::Written { cursor, needs })
+    }
+
+    /// Returns where the blobs are, unless they are in `out`.
+    fn write_full(&self, mut export: Export, out: &mut dyn Write) -> Result<Option<Reference>> {
+        let Term { settings, contents, .. } = &*self.term;
+        let blobs = settings.runtime.block_on(export.blob_sizes())?;
+        if !(contents.accepts(&blobs) && settings.host.may_share_contents()) {
+            return self.drain(&mut export, out).map(|()| None);
+        }
+        export.omit_blobs();
+        self.drain(&mut export, out)?;
+        let stored = contents.store(self.generation, blobs, |names, out| {
+            export.add_blobs(names);
+            self.drain(&mut export, out)
+        });
+        stored.map(Some)
+    }
+
+    fn drain(&self, export: &mut Export, out: &mut dyn Write) -> Result<()> {
         let mut lines = Vec::new();
-        while let Some(entries) = self.0.settings.runtime.block_on(export.next())? {
+        while let Some(entries) = self.term.settings.runtime.block_on(export.next())? {
             lines.clear();
             for entry in entries {
                 serde_json::to_writer(&mut lines, &entry)?;
@@ -137,42 +171,42 @@ impl MetadataSource {
             }
             out.write_all(&lines)?;
         }
-        Ok(Outcome::Written { cursor, needs })
+        Ok(())
     }
 }
 
 impl Source for MetadataSource {
     fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
-        let settings = &self.0.settings;
+        let settings = &self.term.settings;
         // An export returns its connection to the pool when it is dropped.
         let _context = settings.runtime.enter();
         let since = cursor.map(|cursor| self.since(cursor)).transpose()?;
         match since {
-            None => self.write(settings.runtime.block_on(settings.database.export())?, out),
-            Some(Since::Changed(export)) => self.write(export, out),
+            None => self.write(settings.runtime.block_on(settings.database.export())?, None, out),
+            Some(Since::Changed(export)) => self.write(export, cursor, out),
             Some(Since::Unchanged) => Ok(Outcome::Unchanged),
             Some(Since::Overflowed | Since::Rewound) => Ok(Outcome::NewChain),
         }
     }
 
     fn check_history(&self, cursor: &str) -> Result<()> {
-        let _context = self.0.settings.runtime.enter();
+        let _context = self.term.settings.runtime.enter();
         self.since(cursor).map(drop)
     }
 
     fn lineage(&self, _cursor: &str) -> Result<Option<String>> {
         let stored =
-            self.0.settings.runtime.block_on(self.0.settings.database.stored_positions())?;
+            self.term.settings.runtime.block_on(self.term.settings.database.stored_positions())?;
         Ok(stored.first().map(serde_json::to_string).transpose()?)
     }
 
     fn shipped(&mut self, cursor: &str) -> Result<()> {
-        let (settings, position) = (&self.0.settings, serde_json::from_str::<Position>(cursor)?);
+        let (settings, position) = (&self.term.settings, serde_json::from_str::<Position>(cursor)?);
         Ok(settings.runtime.block_on(settings.database.mark_shipped(&position))?)
     }
 
     fn duplicate(&self) -> Box<dyn Source> {
-        Box::new(Self(Arc::clone(&self.0)))
+        Box::new(Self { term: Arc::clone(&self.term), generation: self.generation })
     }
 }
 

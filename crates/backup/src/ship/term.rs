@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::board::Board;
 use super::chain::Writer;
+use super::contents::Contents;
 use super::follower::{Follower, Source};
 use super::permit::Permit;
 use super::presence::Schedule;
@@ -36,6 +37,7 @@ pub(super) struct Term {
     pub(super) settings: Arc<Settings>,
     pub(super) board: Board,
     pub(super) writer: Arc<Writer>,
+    pub(super) contents: Contents,
     /// The clusters that have HSMs.
     hosted: Mutex<BTreeSet<String>>,
     renewing: Arc<AtomicBool>,
@@ -54,6 +56,13 @@ impl Timer {
     }
 }
 
+/// In milliseconds.
+fn chain_age_max(retention_days: u16) -> i64 {
+    let days =
+        if retention_days == 0 { CHAIN_DAYS_MAX } else { retention_days.min(CHAIN_DAYS_MAX) };
+    i64::from(days) * DAY_MILLIS
+}
+
 impl Term {
     pub(super) fn start(
         settings: &Arc<Settings>,
@@ -62,20 +71,21 @@ impl Term {
     ) -> Result<Arc<Self>> {
         let Settings { store, runtime, host, .. } = &**settings;
         let (identity, source) = (host.identity()?, Arc::clone(settings));
-        let writer = Writer {
+        let writer = Arc::new(Writer {
             catalog: Catalog::new(store.clone(), runtime.clone(), identity.signer()),
             identity: Arc::new(identity),
             name: settings.holder.clone(),
             clock: Box::new(move || Ok(source.runtime.block_on(source.database.now())?)),
             permit: Permit::until(until),
-        };
+        });
         let expected =
             status.streams.iter().filter_map(|(name, it)| Some((name.clone(), it.stored?)));
         let term = Arc::new(Self {
             expected: Mutex::new(expected.collect()),
             settings: Arc::clone(settings),
             board: Board::default(),
-            writer: Arc::new(writer),
+            contents: Contents::new(&writer, chain_age_max(settings.retention_days)),
+            writer,
             hosted: Mutex::default(),
             renewing: Arc::default(),
         });
@@ -198,10 +208,12 @@ impl Term {
         Ok(())
     }
 
-    fn source(self: &Arc<Self>, stream: &str) -> Box<dyn Source> {
-        match stream {
+    fn source(self: &Arc<Self>, stream: &Stream) -> Box<dyn Source> {
+        match stream.name.as_str() {
             FILES => Box::new(FilesSource::new(self)),
-            METADATA => Box::new(MetadataSource(Arc::clone(self))),
+            METADATA => {
+                Box::new(MetadataSource { term: Arc::clone(self), generation: stream.generation })
+            }
             cluster => Box::new(ClusterSource::new(self, cluster)),
         }
     }
@@ -258,7 +270,7 @@ impl Term {
 
     fn resume(self: &Arc<Self>, stream: &Stream) -> Result<Follower> {
         let name = &stream.name;
-        let mut follower = Follower::resume(&self.writer, stream.clone(), self.source(name))?;
+        let mut follower = Follower::resume(&self.writer, stream.clone(), self.source(stream))?;
         self.board.resumed(name, follower.place());
         let expected = self.expected.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
         if let Some((generation, place)) = expected
@@ -296,7 +308,9 @@ impl Term {
         if self.board.begin_replacement(name) {
             let stored = follower.replace_chain().inspect_err(|_| self.board.lose(name))?;
             self.board.resumed(name, stored);
-            if name != METADATA {
+            if name == METADATA {
+                self.contents.abandon_chain();
+            } else {
                 // Its chain names the lost objects, and a restore would insist on them.
                 self.board.lose(METADATA);
                 self.board.wake(METADATA);
@@ -321,9 +335,8 @@ impl Term {
         if audit.is_due(HOUR) || name == METADATA {
             follower.check_sole_writer()?;
         }
-        let days = self.settings.retention_days;
-        let days = if days == 0 { CHAIN_DAYS_MAX } else { days.min(CHAIN_DAYS_MAX) };
-        follower.renew_if_due(&self.renewing, (self.writer.clock)()?, i64::from(days) * DAY_MILLIS);
+        let age_max = chain_age_max(self.settings.retention_days);
+        follower.renew_if_due(&self.renewing, (self.writer.clock)()?, age_max);
         Ok(())
     }
 }

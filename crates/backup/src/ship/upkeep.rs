@@ -1,14 +1,17 @@
 //! A term's work besides shipping: it watches for a second writer, reads the backup back, and prunes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::read_back::Reader;
 use super::retention::Retention;
 use super::term::{DAY_MILLIS, HOUR, TICK, Term, Timer, WATCH_INTERVAL};
-use super::{Settings, generation, read_back};
+use super::{Settings, generation};
 use crate::Result;
 use crate::histories::Review;
-use crate::layout::Stream;
+use crate::layout::{CONTENTS, Place, Stream};
+use crate::object::Fault;
 use crate::status::ReadBack;
 
 /// From the start of one pass to the start of the next.
@@ -19,6 +22,9 @@ const READ_BACK_RETRY: Duration = Duration::from_secs(10);
 const START_WAIT: Duration = Duration::from_secs(20);
 /// Between two comparisons with the store's histories, while no second writer is known.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(300);
+
+/// By stream.
+type Readers = BTreeMap<String, Reader>;
 
 impl Term {
     /// Watches for a second writer and for the operator's request of a new generation, and prunes.
@@ -75,14 +81,14 @@ impl Term {
 
     pub(super) fn keep_reading_back(&self, generation: u64) {
         let (started, mut retry) = (Instant::now(), READ_BACK_RETRY);
-        let mut due = started;
+        let (mut due, mut readers) = (started, Readers::new());
         while !self.has_ended() {
             std::thread::sleep(TICK);
             let began = Instant::now();
             if began < due || !self.board.have_all_begun() && began < started + START_WAIT {
                 continue;
             }
-            let pass = self.read_back(generation).unwrap_or_else(|error| ReadBack {
+            let pass = self.read_back(generation, &mut readers).unwrap_or_else(|error| ReadBack {
                 failure: Some(error.to_string()),
                 ..ReadBack::default()
             });
@@ -99,24 +105,52 @@ impl Term {
         }
     }
 
+    /// Describes the first unusable object that a stream's restore point needs.
+    fn first_damage(
+        &self,
+        stream: &Stream,
+        last: Place,
+        readers: &mut Readers,
+    ) -> Result<Option<String>> {
+        let (catalog, is_wanted) = (&self.writer.catalog, || !self.has_ended());
+        let reader = readers.entry(stream.name.clone()).or_default();
+        let damage = reader.first_damage(catalog, stream, last, is_wanted)?;
+        let current = self.board.intact_place(&stream.name).map(|it| it.chain);
+        let damage = damage.filter(|_| current == Some(last.chain));
+        let (None, Some(needed)) = (&damage, reader.contents.clone()) else { return Ok(damage) };
+        // Their damage also counts if a new chain has begun meanwhile, because that may share them.
+        let contents = Stream::new(stream.generation, CONTENTS);
+        let reader = readers.entry(CONTENTS.into()).or_default();
+        let damage = reader.first_damage(catalog, &contents, needed.place, is_wanted)?;
+        let replaced = || format!("{} {}", contents.object(needed.place), Fault::Changed);
+        let damage = damage.or_else(|| reader.contradicts(&needed).then(replaced));
+        if damage.is_some() {
+            // If the store has lost the whole chain, its successor can have the same number.
+            readers.remove(CONTENTS);
+        }
+        Ok(damage)
+    }
+
     /// Verifies the newest chain of every stream, and has each damaged one replaced.
-    fn read_back(&self, generation: u64) -> Result<ReadBack> {
-        let names = self.board.places().into_keys();
+    fn read_back(&self, generation: u64, readers: &mut Readers) -> Result<ReadBack> {
+        let places = self.board.places();
+        readers.retain(|name, _| name == CONTENTS || places.contains_key(name));
+        let names = places.into_keys();
         let mut streams: Vec<_> = names.map(|name| Stream::new(generation, &name)).collect();
         streams.sort_by_key(Stream::is_customers);
-        let (mut pass, is_wanted) = (ReadBack::default(), || !self.has_ended());
+        let mut pass = ReadBack::default();
         for stream in &streams {
             let Some(last) = self.board.intact_place(&stream.name) else { continue };
-            let damage = read_back::first_damage(&self.writer.catalog, stream, last, is_wanted)?;
-            let current = self.board.intact_place(&stream.name).map(|it| it.chain);
-            if let Some(damage) = damage.filter(|_| current == Some(last.chain)) {
+            if let Some(damage) = self.first_damage(stream, last, readers)? {
                 tracing::error!(damage, "the backup store has damaged a backup");
                 self.report_loss(stream);
                 pass.failure = Some(format!("{damage}, so a new chain replaces its backup"));
                 pass.damage = Some(((self.writer.clock)()?, damage));
             }
         }
-        if pass.damage.is_none() && is_wanted() && self.board.is_restorable() {
+        let bytes: u64 = readers.values_mut().map(|it| std::mem::take(&mut it.bytes)).sum();
+        tracing::debug!(bytes, "read the backup back");
+        if pass.damage.is_none() && !self.has_ended() && self.board.is_restorable() {
             pass.completed = Some((self.writer.clock)()?);
         }
         Ok(pass)

@@ -1,7 +1,9 @@
 //! Shipping and restoring through a directory store, with sources that append to a byte string.
 
+mod contents;
 mod copies;
 mod damage;
+mod read_back;
 mod retention;
 mod rotation;
 mod shipping;
@@ -19,11 +21,13 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use crate::catalog::Catalog;
+use crate::contents::Reference;
 use crate::layout::{Place, Stream};
 use crate::object::Needs;
 use crate::ship::chain::Writer;
 use crate::ship::follower::{Follower, Outcome, Source};
 use crate::ship::permit::Permit;
+use crate::ship::read_back::Reader;
 use crate::{
     Archive, Error, FILES, Identity, METADATA, RestoreError, Result, Selection, Store, StoreConfig,
 };
@@ -34,6 +38,7 @@ const CLUSTER: &str = "cluster-a";
 struct Log {
     bytes: Vec<u8>,
     needs: Needs,
+    contents: Option<Reference>,
     /// The next read demands a new chain.
     overflowed: bool,
     /// The next read fails after it has written everything.
@@ -60,7 +65,8 @@ impl Source for LogSource {
             return Err(Error::other("the source broke off"));
         }
         let cursor = serde_json::json!({
-            "incarnation": "", "number": log.bytes.len(), "time": 0, "bound": 0, "digest": ""
+            "incarnation": "", "number": log.bytes.len(), "time": 0, "bound": 0, "digest": "",
+            "contents": log.contents,
         });
         Ok(Outcome::Written { cursor: cursor.to_string(), needs: log.needs.clone() })
     }
@@ -152,9 +158,19 @@ impl Site {
     }
 
     fn read_back(&self, name: &str) -> Option<String> {
+        self.read_back_with(&mut Reader::default(), name)
+    }
+
+    fn stored_bytes(&self, name: &str) -> u64 {
+        let folder = Stream::new(self.generation, name).folder();
+        let objects = self.runtime.block_on(self.writer.catalog.store.list(&folder)).unwrap();
+        objects.iter().map(|it| it.size).sum()
+    }
+
+    fn read_back_with(&self, reader: &mut Reader, name: &str) -> Option<String> {
         let (stream, last) =
             (Stream::new(self.generation, name), self.followers[name].place().unwrap());
-        crate::ship::read_back::first_damage(&self.writer.catalog, &stream, last, || true).unwrap()
+        reader.first_damage(&self.writer.catalog, &stream, last, || true).unwrap()
     }
 
     fn now(&self) -> i64 {

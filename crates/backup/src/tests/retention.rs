@@ -9,13 +9,13 @@ use crate::ship::retention::Retention;
 use crate::{FILES, METADATA};
 
 /// Makes the store's clock agree that every object so far is old.
-fn age(site: &Site) {
+pub(super) fn age(site: &Site) {
     for object in site.runtime.block_on(site.writer.catalog.store.list("backups")).unwrap() {
         File::open(site.root().join(object.name)).unwrap().set_modified(UNIX_EPOCH).unwrap();
     }
 }
 
-fn prune(site: &Site, cutoff: i64, with_older: bool) -> Vec<String> {
+pub(super) fn prune(site: &Site, cutoff: i64, with_older: bool) -> Vec<String> {
     let deleted = RefCell::new(Vec::new());
     let note = |folder: &str| deleted.borrow_mut().push(folder.replace("000000000", ""));
     let (catalog, is_hosted) = (&site.writer.catalog, &|name: &str| name == CLUSTER);

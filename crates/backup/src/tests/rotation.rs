@@ -23,12 +23,12 @@ impl Site {
         generation::succeed(&self.writer).unwrap();
     }
 
-    fn claim(&self, number: u64) {
+    pub(super) fn claim(&self, number: u64) {
         let name = layout::claim(number);
         self.writer.put(&name, generation::marker(&self.writer, &name).unwrap().0).unwrap();
     }
 
-    fn rotate(&mut self, secret: &[u8], retired: &[&[u8]]) {
+    pub(super) fn rotate(&mut self, secret: &[u8], retired: &[&[u8]]) {
         self.write_as(secret, retired, true);
         self.claim(self.generation + 1);
         self.start_generation();

@@ -16,6 +16,9 @@ use super::{continuity, recovery_key};
 use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
 
+/// The feature level of release 0.7.0.
+const SHARED_CONTENTS_LEVEL: u32 = 6;
+
 /// Does nothing without `[backup]`. Call it before the reconciler starts, with the listen address
 /// bound and the API's certificate in place.
 pub(crate) fn start(backend: &Backend) -> Result<Option<Shipper>> {
@@ -83,6 +86,10 @@ impl Host for InstallationHost {
 
     fn lineage(&self, cluster: &str, incarnation: &str) -> casemate_backup::Result<String> {
         self.installation.lineage(cluster, incarnation).map_err(Error::other)
+    }
+
+    fn may_share_contents(&self) -> bool {
+        self.installation.feature_level().is_ok_and(|level| level >= SHARED_CONTENTS_LEVEL)
     }
 
     fn credentials_version(&self, files: &Files) -> casemate_backup::Result<String> {

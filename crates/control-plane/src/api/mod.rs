@@ -11,6 +11,7 @@ mod output;
 mod probes;
 #[cfg(test)]
 mod reference;
+mod shares;
 mod sharing;
 mod tags;
 
@@ -79,6 +80,7 @@ pub struct CloudHsm {
     driver: Arc<dyn Driver>,
     probes: Probes,
     backups: Views<Sorted<Backup>>,
+    shares: Views<shares::Shares>,
 }
 
 impl CloudHsm {
@@ -87,6 +89,7 @@ impl CloudHsm {
     pub fn new(database: Database, settings: ApiSettings, installation: Arc<Installation>) -> Self {
         Self {
             backups: Views::new(&database, SCOPES_CACHED),
+            shares: Views::new(&database, 1),
             database,
             settings,
             driver: Arc::clone(&installation.site.driver),

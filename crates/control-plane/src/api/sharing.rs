@@ -9,7 +9,7 @@ use casemate_iam::{Call, CallerKind, principals};
 use serde_json::json;
 
 use super::CloudHsm;
-use super::access::{NO_TAGS, Resource as _, context, modify, owned, scope};
+use super::access::{NO_TAGS, Resource as _, context, modify, owned};
 use super::input::{invalid, not_found, require_state};
 use super::output::Shape;
 use crate::limits::BACKUP_POLICY_SIZE;
@@ -139,20 +139,13 @@ fn as_modelled(error: Error) -> Error {
 impl CloudHsm {
     /// Other accounts' backups that the caller may see, without their owners' tags.
     pub(super) async fn shared_backups(&self, call: &Call<'_>) -> Result<Vec<Backup>> {
-        let account = call.caller.account.as_str();
+        let named = self.shares.latest("").await?.naming(&call.caller.account);
+        let mut backups = self.database.get_many::<Backup>(&named).await?;
+        backups.retain(|it| it.region == call.region && it.state == BackupState::Ready);
+        backups.sort_by(|a, b| a.id.cmp(&b.id));
         // One owner's expensive policies must not hide another owner's backups.
         let (mut shared, mut budgets) = (Vec::new(), BTreeMap::<String, Budget>::new());
-        for backup in self.database.mentioning::<Backup>(&call.caller.account, &scope(call)).await?
-        {
-            let may_name_caller =
-                |policy: &String| policy.contains(account) || policy.contains("\\u");
-            if backup.region != call.region
-                || backup.account == account
-                || backup.state != BackupState::Ready
-                || !backup.policy.as_ref().is_some_and(may_name_caller)
-            {
-                continue;
-            }
+        for backup in backups {
             let budget = budgets.entry(backup.account.clone()).or_default();
             if is_shared(call, &backup, (DESCRIBE, NO_TAGS), budget)? {
                 shared.push(Backup { tags: Tags::new(), ..backup });

@@ -8,7 +8,7 @@ use casemate_aws_wire::now_millis;
 use casemate_iam::Activity;
 use casemate_sdk::Refusal;
 use casemate_sdk::admin::backup::RestoreTarget;
-use casemate_sdk::backup_chain::{Link, Verifier};
+use casemate_sdk::backup_chain::{Link, Next, Verifier};
 use casemate_sdk::provider::{
     Bind, Connection, Custody, Health, JoinRequest, ProviderError, Source,
 };
@@ -246,6 +246,11 @@ impl<'a> Executor<'a> {
         let (site, taken) = (self.site, now_millis());
         let view = most_advanced(site, &self.record, self.seen);
         let view = view.ok_or_else(|| invalid("no HSM answers"))?;
+        if let Some(last) = self.unchanged_backup(&view)? {
+            self.custodian.repeat_backup(&last.content, &view.health)?;
+            let backup = Some(LastBackup { taken, ..last });
+            return self.save(Deployment { backup, ..self.record.clone() });
+        }
         let (file, link) =
             take_backup(&site.config.directory, self.connection(&view.from)?, &view.health)?;
         let content = self.custodian.store_backup(file, &link, &view.health)?;
@@ -259,6 +264,34 @@ impl<'a> Executor<'a> {
         };
         self.save(Deployment { backup: Some(backup), ..self.record.clone() })?;
         self.custodian.prune_backups(&link)
+    }
+
+    /// The last backup, if it is intact and the majority confirms that it has everything.
+    ///
+    /// A final backup marks the log index at which the cluster ended, and customers who unlock a
+    /// backup themselves check its signed time and index. Those backups are always taken in full.
+    fn unchanged_backup(&mut self, view: &View) -> Result<Option<LastBackup>> {
+        let may_share = self.plan.kind == ClusterKind::Managed
+            && view.health.has_majority
+            && !view.health.closed;
+        let last = self.record.backup.clone().filter(|it| {
+            may_share && it.incarnation == Some(view.incarnation()) && it.covers == view.coverage()
+        });
+        let Some(last) = last else { return Ok(None) };
+        let stored = self.custodian.open_backup(&last.content);
+        let link = match stored.and_then(|file| verify(&file, &view.health)) {
+            Ok(link) => link,
+            Err(error) => {
+                tracing::error!(content = last.content, %error, "the last backup is unusable, so a full one is taken");
+                return Ok(None);
+            }
+        };
+        match self.connection(&view.from)?.next_increment(&link, Source::Majority)? {
+            Next::Unchanged { .. } => Ok(Some(last)),
+            // An unread download would occupy one of the HSM's few places for backups.
+            Next::Increment(mut rest) => Ok(io::copy(&mut rest, &mut io::sink()).map(|_| None)?),
+            Next::NewChain => Ok(None),
+        }
     }
 
     fn restore(&mut self, target: &Instance, identity: &JoinRequest) -> Result<()> {

@@ -119,6 +119,10 @@ pub(crate) trait Custodian {
     fn escrow_key(&self) -> Result<Vec<u8>>;
     /// Stores a verified backup of the cluster that `source` describes, and returns its name.
     fn store_backup(&self, backup: File, link: &Link, source: &Health) -> Result<String>;
+    /// Records a further backup with the content of the last one, because the cluster is unchanged.
+    fn repeat_backup(&self, _name: &str, _source: &Health) -> Result<()> {
+        Ok(())
+    }
     fn open_backup(&self, name: &str) -> Result<File>;
     /// Called once `newest` is recorded as the cluster's last backup.
     fn prune_backups(&self, _newest: &Link) -> Result<()> {

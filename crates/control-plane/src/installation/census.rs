@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Installation;
 use crate::deployment::monitor::reading;
 use crate::deployment::observation::{Unknown, View, peer_ip};
-use crate::deployment::record::Deployment;
 use crate::deployment::remedy::Remedy;
 use crate::driver::Addresses;
 use crate::model::{Cluster, ClusterState};
@@ -66,7 +65,7 @@ impl Installation {
     pub fn unrecorded_daemons(&self) -> Result<Vec<UnknownDaemon>> {
         // In this order, because a daemon is recorded before it exists.
         let names = self.site.driver.list()?;
-        let records = self.site.run(self.site.database.all::<Deployment>())?;
+        let records = self.deployments()?;
         let known: BTreeSet<_> =
             records.iter().flat_map(|it| &it.instances).map(|it| &it.name).collect();
         let mut daemons = Vec::new();

@@ -5,6 +5,7 @@ use casemate_sdk::provider::{Status, level_of_version};
 use serde_json::json;
 
 use super::Installation;
+use super::service_access::FIRST_SERVICE_CLUSTER;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::own_status;
 use crate::deployment::record::{Instance, Phase};
@@ -12,6 +13,11 @@ use crate::model::Cluster;
 use crate::site::error::{Result, invalid};
 
 impl Installation {
+    /// The first service cluster's feature level. No release below it can be installed again.
+    pub fn feature_level(&self) -> Result<u32> {
+        Ok(self.view_of(FIRST_SERVICE_CLUSTER)?.status.feature_level)
+    }
+
     /// Raises a cluster's feature level as far as its HSMs allow. Returns the level before and after.
     /// It fails unless every member is healthy on the installed release.
     pub fn raise_feature_level(&self, cluster: &str) -> Result<(u32, u32)> {

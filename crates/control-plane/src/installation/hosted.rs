@@ -1,6 +1,5 @@
 //! Access to all clusters for those who back them up.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use casemate_crypto::Secret;
@@ -13,7 +12,7 @@ use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::View;
 use crate::deployment::plan::ClusterKind;
 use crate::deployment::record::{Deployment, Phase};
-use crate::model::{Cluster, Custody};
+use crate::model::Custody;
 use crate::site::credentials::Credentials;
 use crate::site::error::{Result, invalid};
 
@@ -86,14 +85,13 @@ impl Installation {
 
     /// The clusters that have a member, service clusters first. It reads only the database.
     pub fn hosted_clusters(&self) -> Result<Vec<HostedCluster>> {
-        let clusters = self.site.run(self.site.database.all::<Cluster>())?;
-        let custody: BTreeMap<_, _> = clusters.into_iter().map(|it| (it.id, it.custody)).collect();
+        let clusters = self.site.run(self.mirrors.clusters.read())?;
         let is_running = |record: &Deployment| {
             record.instances.iter().any(|it| matches!(it.phase, Phase::Member | Phase::Leaving))
         };
         let hosted =
             self.deployments()?.into_iter().filter(is_running).map(|Deployment { id, .. }| {
-                let kind = match custody.get(&id) {
+                let kind = match clusters.get(&id).map(|it| it.custody) {
                     _ if is_service_cluster(&id) => ClusterKind::Service,
                     Some(Custody::Managed) => ClusterKind::Managed,
                     _ => ClusterKind::CustomerCustody,
@@ -126,7 +124,8 @@ impl Installation {
     }
 
     pub(crate) fn deployments(&self) -> Result<Vec<Deployment>> {
-        let mut records = self.site.run(self.site.database.all::<Deployment>())?;
+        let mut records =
+            Vec::from_iter(self.site.run(self.mirrors.deployments.read())?.records().cloned());
         records.sort_by_key(|it| !is_service_cluster(&it.id));
         Ok(records)
     }

@@ -1,5 +1,6 @@
 //! The operator's and the reconciler's work on the hosts of a pool.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::Installation;
@@ -15,9 +16,9 @@ impl Installation {
     pub fn hosts(&self) -> Result<Option<Vec<HostReport>>> {
         let Some(pool) = self.site.driver.inventory() else { return Ok(None) };
         let (mut hosts, records) = (pool.hosts()?, self.deployments()?);
+        let abandoned = BTreeSet::from_iter(records.iter().flat_map(|it| &it.abandoned));
         for host in &mut hosts {
-            let is_abandoned = |name| records.iter().any(|it| it.abandoned.contains(name));
-            host.set_aside = host.daemon.as_ref().is_some_and(is_abandoned);
+            host.set_aside = host.daemon.as_ref().is_some_and(|it| abandoned.contains(it));
         }
         Ok(Some(hosts))
     }

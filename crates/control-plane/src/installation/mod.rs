@@ -10,7 +10,8 @@ pub(crate) mod health;
 pub(crate) mod hosted;
 mod hosts;
 mod kms_identity;
-mod merge;
+pub(crate) mod merge;
+pub(crate) mod mirrors;
 pub(crate) mod obstacles;
 pub(crate) mod reachability;
 mod relocation;
@@ -19,6 +20,7 @@ mod secrets_key;
 pub(crate) mod service_access;
 mod tenant_access;
 mod trail_key;
+pub(crate) mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -44,6 +46,7 @@ const SCHEMA: Schema = Schema {
 /// The provider's side of all clusters. Its methods block.
 pub struct Installation {
     pub(crate) site: Site,
+    pub(crate) mirrors: mirrors::Mirrors,
     session: Mutex<Option<Arc<service_access::Session>>>,
     service_names: LastKnown<Vec<String>>,
     routes: LastKnown<Option<service_access::Route>>,
@@ -117,6 +120,7 @@ impl Installation {
         Ok(Arc::new(Self {
             service_names: LastKnown::new(&site.database),
             routes: LastKnown::new(&site.database),
+            mirrors: mirrors::Mirrors::new(&site.database),
             site,
             session: Mutex::default(),
             interface_hosts: Arc::default(),

@@ -33,6 +33,7 @@ pub use salvage::Salvaged;
 use worker::{Job, Shared, Worker};
 
 use crate::installation::Installation;
+use crate::installation::mirrors::Table;
 use crate::model::{Cluster, ClusterState};
 use crate::site::error::Result;
 
@@ -58,7 +59,7 @@ impl Reconciler {
             shared: Arc::clone(&shared),
             holder,
             workers: BTreeMap::new(),
-            seen: BTreeMap::new(),
+            seen: Arc::default(),
         };
         let thread = std::thread::Builder::new().name("reconciler".into());
         let thread = thread.spawn(|| supervisor.run())?;
@@ -88,7 +89,7 @@ struct Supervisor {
     holder: String,
     workers: BTreeMap<Job, Worker>,
     /// The records at the last tick, to wake only the workers whose cluster changed.
-    seen: BTreeMap<String, Cluster>,
+    seen: Arc<Table<Cluster>>,
 }
 
 impl Supervisor {
@@ -132,8 +133,9 @@ impl Supervisor {
         }
         let installation = &self.shared.installation;
         let site = &installation.site;
-        let mut clusters = site.run(site.database.all::<Cluster>())?;
-        clusters.retain(|cluster| cluster.state != ClusterState::Deleted);
+        let table = site.run(installation.mirrors.clusters.read())?;
+        let clusters =
+            Vec::from_iter(table.records().filter(|it| it.state != ClusterState::Deleted));
         let services = installation.wanted_service_clusters()?;
         let ids = services.iter().chain(clusters.iter().map(|cluster| &cluster.id));
         let ids: Vec<_> = ids.cloned().collect();
@@ -147,10 +149,14 @@ impl Supervisor {
                 self.workers.insert(job.clone(), Worker::spawn(Arc::clone(&self.shared), job)?);
             }
         }
-        for changed in clusters.iter().filter(|it| self.seen.get(&it.id) != Some(it)) {
+        // The mirror replaces only the records that were written.
+        let is_seen = |it: &Cluster| {
+            self.seen.get(&it.id).is_some_and(|seen| std::ptr::eq(seen, it) || seen == it)
+        };
+        for changed in clusters.into_iter().filter(|it| !is_seen(it)) {
             self.workers.get(&Job::Tenant(changed.id.clone())).inspect(|worker| worker.wake());
         }
-        self.seen = clusters.into_iter().map(|cluster| (cluster.id.clone(), cluster)).collect();
+        self.seen = table;
         installation.publish_obstacles(&ids)
     }
 }

@@ -15,10 +15,11 @@ use serde_json::json;
 
 use super::copies::{self, Offer, last_link_of};
 use super::service_backups::BackupFiles;
+use super::tenant_backups;
 use crate::files;
 use crate::installation::Installation;
 use crate::installation::service_access::{CONTROL_PLANE_USER, KMS_USER, SECRETS_KEY};
-use crate::model::{Backup, BackupState, Cluster, ClusterState};
+use crate::model::{Backup, Cluster, ClusterState};
 use crate::site::error::{Result, invalid};
 
 /// What [`Installation::salvage`] has found.
@@ -124,11 +125,8 @@ impl Installation {
             return Ok(None);
         };
         let time = i64::try_from(last_link_of(path)?.time_ms()).unwrap_or(i64::MAX);
-        let backup = Backup { state: BackupState::Ready, ..Backup::of(&cluster) };
-        site.run(
-            database.put_blob_from(&backup.content, File::open(path).map_err(files::at(path))?),
-        )?;
-        site.run(database.put_for(&cluster.account, &backup))?;
+        let backup = Backup::of(&cluster);
+        tenant_backups::store(site, &backup, File::open(path).map_err(files::at(path))?)?;
         let offer = Offer { backup: backup.id.clone(), time, made: now_millis() };
         self.update_history(id, |history| history.offer = Some(offer))?;
         let details = json!({ "clusterId": id, "backupId": backup.id, "copyTime": copies::format_time(time) });

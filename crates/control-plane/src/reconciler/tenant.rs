@@ -178,6 +178,12 @@ impl Tenant<'_> {
         }
     }
 
+    fn new_backup(&self, source: &Health) -> Result<Backup> {
+        let attestation = source.custody.as_ref().map(Into::into);
+        let record = Backup { custody: custody(source), attestation, ..Backup::of(&self.cluster) };
+        tenant_backups::as_newest(self.installation, record)
+    }
+
     /// Publishes the CSR, and later installs the customer's certificate. Returns whether it acted.
     fn certify(&self, next: &mut Cluster, view: &View, monitor: &mut Monitor) -> Result<bool> {
         let site = &self.installation.site;
@@ -227,9 +233,12 @@ impl Custodian for Tenant<'_> {
 
     fn store_backup(&self, backup: File, link: &Link, source: &Health) -> Result<String> {
         self.installation.note_backup(&self.cluster.id, link, source)?;
-        let attestation = source.custody.as_ref().map(Into::into);
-        let record = Backup { custody: custody(source), attestation, ..Backup::of(&self.cluster) };
-        tenant_backups::store_newest(self.installation, record, backup)
+        tenant_backups::store(&self.installation.site, &self.new_backup(source)?, backup)
+    }
+
+    fn repeat_backup(&self, name: &str, source: &Health) -> Result<()> {
+        let record = Backup { content: name.into(), ..self.new_backup(source)? };
+        tenant_backups::store_sharing(&self.installation.site, &record)
     }
 
     fn open_backup(&self, name: &str) -> Result<File> {

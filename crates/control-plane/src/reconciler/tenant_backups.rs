@@ -5,18 +5,15 @@ use std::io::Seek as _;
 
 use casemate_database::Record as _;
 
+use crate::deployment::record::Deployment;
 use crate::files;
 use crate::installation::Installation;
-use crate::model::{Backup, BackupState};
+use crate::model::Backup;
 use crate::site::Site;
-use crate::site::error::{Result, invalid};
+use crate::site::error::{HostingError, Result, invalid};
 
-/// Stores a backup that was just taken, and returns the name of its content.
-pub(super) fn store_newest(
-    installation: &Installation,
-    mut record: Backup,
-    content: File,
-) -> Result<String> {
+/// Dates a new record so that it sorts after its cluster's other backups.
+pub(super) fn as_newest(installation: &Installation, mut record: Backup) -> Result<Backup> {
     let (site, database) = (&installation.site, &installation.site.database);
     // A slow clock must not make it expire early.
     record.created += installation.clock_lag()?;
@@ -30,28 +27,32 @@ pub(super) fn store_newest(
             )?;
         }
     }
-    store(site, record, content)
+    Ok(record)
 }
 
-/// Returns the name of the content.
-pub(super) fn store(site: &Site, mut record: Backup, content: File) -> Result<String> {
-    let (database, account) = (&site.database, record.account.clone());
+/// Stores a new record together with its content, and returns the name of that.
+pub(super) fn store(site: &Site, record: &Backup, content: File) -> Result<String> {
     site.run(async {
-        let mut earlier = database.list::<Backup>(&record.scope()).await?;
-        earlier.retain(|it| it.cluster_id == record.cluster_id);
-        // The record comes first, so that no content is left without one. A crash leaves it
-        // unfinished, and the next backup takes it over.
-        if let Some(unfinished) =
-            earlier.into_iter().find(|it| it.state == BackupState::CreateInProgress)
-        {
-            (record.id, record.content) = (unfinished.id, unfinished.content);
+        // Nobody knows the record yet, so the account's calls need not wait for its content.
+        let mut transaction = site.database.begin_for(&record.id).await?;
+        transaction.put_blob_from(&record.content, content).await?;
+        transaction.put(record).await?;
+        transaction.commit().await.map(|()| record.content.clone())
+    })
+}
+
+/// Stores a new record that names the content of its cluster's last backup.
+pub(super) fn store_sharing(site: &Site, record: &Backup) -> Result<()> {
+    site.runtime.block_on(async {
+        let mut transaction = site.database.begin_for(&record.account).await?;
+        // As long as the deployment names the content, retention cannot have destroyed it.
+        let last =
+            transaction.get::<Deployment>(&record.cluster_id).await?.and_then(|it| it.backup);
+        if last.is_none_or(|it| it.content != record.content) {
+            return Err(HostingError::Superseded);
         }
-        database.put_for(&account, &record).await?;
-        database.put_blob_from(&record.content, content).await?;
-        database
-            .update_for(&account, &record.id, |it: &mut Backup| it.state = BackupState::Ready)
-            .await?;
-        Ok(record.content)
+        transaction.put(record).await?;
+        Ok(transaction.commit().await?)
     })
 }
 

@@ -1,5 +1,6 @@
 //! Carries out the operator's decision of a conflict.
 
+use casemate_control_plane::Installation;
 use casemate_database::{Conflict, Effect, Merge};
 use casemate_events::PendingEvent;
 use casemate_iam::Activity;
@@ -37,6 +38,7 @@ pub(crate) fn resolve(
                 Effect::Conflict(other) => return Err(other.reason.clone().into()),
             }
         }
+        Installation::release_content(conflict, &mut tx).await?;
         tx.delete::<Conflict>(&conflict.id).await?;
         let choice = if takes_lost { "lost" } else { "kept" };
         let details = json!({ "table": conflict.table, "id": conflict.record, "value": choice });

@@ -1,6 +1,6 @@
 //! Reads the database's lost histories from the store, plans their merge, and writes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -105,6 +105,7 @@ impl<'a> Records<'a> {
         runtime.block_on(database.migrate(&casemate_events::REQUESTS_SCHEMA))?;
         runtime.block_on(casemate_kms::migrate(database))?;
         records.lost = archive.lost_histories(database)?;
+        let mut contents = BTreeSet::new();
         for (index, history) in records.lost.histories.iter().enumerate() {
             report.copy(METADATA, history.end().time, CopySource::Store, &[]);
             if history.certainty == Base::Unknown {
@@ -117,10 +118,20 @@ impl<'a> Records<'a> {
                 }
                 report.note("The store has no state that this history shares with the database, so each difference is a conflict.");
             }
-            let (merge, blobs) =
-                archive.read_lost(history, database, &scratch.directory.join(index.to_string()))?;
+            let merge = archive.read_lost(history, database)?;
+            let wanted = runtime.block_on(backend.installation.contents_to_merge(&merge))?;
+            if !wanted.is_empty() {
+                let directory = scratch.directory.join(index.to_string());
+                records.blobs.extend(archive.read_lost_blobs(history, &wanted, &directory)?);
+            }
+            contents.extend(wanted);
             records.merges.push(merge);
-            records.blobs.extend(blobs);
+        }
+        for name in contents.iter().filter(|it| !records.blobs.contains_key(*it)) {
+            records
+                .lost
+                .gaps
+                .push(format!("the content of {name} is missing or damaged in the store"));
         }
         records.report_the_rest();
         Ok(records)

@@ -3,6 +3,7 @@
 //! Placement follows the daemons that exist. A cluster that has daemons in the database keeps them:
 //! the reconciler adopts the members that it does not know, or names `cluster adopt`.
 
+pub(crate) mod contents;
 mod networks;
 
 use casemate_database::{Draft, Merged, Record as _, Result, Rules, Shape};
@@ -130,7 +131,7 @@ fn plan_cluster(draft: &mut Draft<'_>, provider: Ipv4Net, on_hosts: bool) -> Res
 }
 
 impl Installation {
-    /// The rules for clusters, backups and networks. The backups' blobs must be stored first.
+    /// The rules for clusters, backups and networks. [`Self::contents_to_merge`] must be stored first.
     pub fn merge_rules(&self) -> Vec<Rules> {
         const NETWORKS: &[&str] =
             &[Vpc::TABLE, Subnet::TABLE, SecurityGroup::TABLE, NetworkInterface::TABLE];

@@ -1,5 +1,6 @@
 //! Lists a cluster's copies from every source, and fetches and verifies the chosen one.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufReader, Seek as _};
 use std::path::{Path, PathBuf};
@@ -279,9 +280,11 @@ impl Installation {
         let Some(cluster) = site.run(site.database.get::<Cluster>(&record.id))? else {
             return Ok(());
         };
+        let mut seen = BTreeSet::from([last.content.clone()]);
         for backup in site.run(site.database.list::<Backup>(&cluster.scope()))? {
             if backup.cluster_id == record.id
                 && backup.state == BackupState::Ready
+                && seen.insert(backup.content.clone())
                 && let Some(link) = read(&backup.content)?
             {
                 listing.add_link(CopySource::Database, Location::Database(backup.content), &link);

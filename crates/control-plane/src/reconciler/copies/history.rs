@@ -131,8 +131,8 @@ impl Installation {
 
     /// Each cluster's last recovery.
     pub fn recoveries(&self) -> Result<Vec<Recovered>> {
-        let histories = self.site.run(self.site.database.all::<History>())?;
-        Ok(histories.into_iter().filter_map(|it| it.recovered).collect())
+        let histories = self.site.run(self.mirrors.histories.read())?;
+        Ok(histories.records().filter_map(|it| it.recovered.clone()).collect())
     }
 
     /// Returns the recoveries that needed a review.

@@ -77,7 +77,7 @@ impl Installation {
             let cluster = cluster.filter(|it| it.state != ClusterState::Deleted);
             let cluster =
                 cluster.ok_or_else(|| invalid(format!("the database does not know {id}")))?;
-            tenant_backups::store(site, Backup::of(&cluster), file)?
+            tenant_backups::store(site, &Backup::of(&cluster), file)?
         };
         let (incarnation, index) = (Some(position.incarnation.clone()), position.index);
         let backup = LastBackup {

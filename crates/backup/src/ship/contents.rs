@@ -1,0 +1,125 @@
+//! Writes the stream that the database's full backups share for their blobs.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use super::chain::{Chain, Writer};
+use super::follower::RETRY_MAX;
+use crate::catalog::has_gap;
+use crate::contents::Reference;
+use crate::layout::{CONTENTS, Stream};
+use crate::{Error, Result};
+
+/// Blobs that total less stay in the full backup.
+const SHARED_BYTES_MIN: u64 = 512 << 10;
+/// A partial restore can use each batch before the first damaged object.
+const BLOBS_PER_BATCH: usize = 50;
+
+/// The size of each blob, by name. A name is never used again for other bytes.
+pub(crate) type Blobs = BTreeMap<String, u64>;
+
+/// A chain that this term has written. A later term cannot decrypt it to learn its blobs.
+struct Written {
+    chain: Chain,
+    number: u64,
+    began: i64,
+    blobs: Blobs,
+}
+
+#[derive(Default)]
+struct State {
+    /// Absent while a full backup extends it, so that a concurrent one starts another chain.
+    written: Option<Written>,
+    /// The highest chain number in use. No other chain may be extended.
+    highest: u64,
+    failed: Option<Instant>,
+}
+
+pub(crate) struct Contents {
+    writer: Arc<Writer>,
+    /// A chain is not extended after this many milliseconds, so that deleted blobs leave the store.
+    age_max: i64,
+    state: Mutex<State>,
+}
+
+fn differing(before: &Blobs, after: &Blobs) -> Vec<String> {
+    let deleted = before.keys().filter(|name| !after.contains_key(*name));
+    let added = after.keys().filter(|name| before.get(*name) != after.get(*name));
+    deleted.chain(added).cloned().collect()
+}
+
+impl Contents {
+    pub(crate) fn new(writer: &Arc<Writer>, age_max: i64) -> Self {
+        Self { writer: Arc::clone(writer), age_max, state: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a full backup should put its blobs here. A failed attempt leaves objects behind, so
+    /// it is not repeated at once.
+    pub(crate) fn accepts(&self, blobs: &Blobs) -> bool {
+        blobs.values().sum::<u64>() >= SHARED_BYTES_MIN
+            && self.lock().failed.is_none_or(|failed| failed.elapsed() > RETRY_MAX)
+    }
+
+    /// Makes the next full backup copy every blob again.
+    pub(crate) fn abandon_chain(&self) {
+        self.lock().highest += 1;
+    }
+
+    /// Brings the stream to exactly `blobs`. `export` writes the named blobs, or their deletions.
+    pub(crate) fn store(
+        &self,
+        generation: u64,
+        blobs: Blobs,
+        export: impl FnMut(&[String], &mut dyn Write) -> Result<()>,
+    ) -> Result<Reference> {
+        let stored = self.extend(self.open(generation)?, blobs, export);
+        stored.inspect_err(|_| self.lock().failed = Some(Instant::now()))
+    }
+
+    fn open(&self, generation: u64) -> Result<Written> {
+        let (catalog, stream) = (&self.writer.catalog, Stream::new(generation, CONTENTS));
+        let (now, stored) = ((self.writer.clock)()?, catalog.chains(&stream)?.pop_last());
+        let written = self.lock().written.take();
+        if let Some(written) = written.filter(|it| (0..self.age_max).contains(&(now - it.began))) {
+            let listing = catalog.listing(&stream, written.number)?;
+            let is_whole = !has_gap(&listing) && listing.len() as u64 == written.chain.length();
+            if is_whole && written.number == self.lock().highest {
+                return Ok(written);
+            }
+        }
+        let mut state = self.lock();
+        state.highest = state.highest.max(stored.unwrap_or(0)) + 1;
+        let chain = Chain::new(&self.writer, &stream, state.highest);
+        Ok(Written { chain, number: state.highest, began: now, blobs: Blobs::new() })
+    }
+
+    fn extend(
+        &self,
+        mut written: Written,
+        blobs: Blobs,
+        mut export: impl FnMut(&[String], &mut dyn Write) -> Result<()>,
+    ) -> Result<Reference> {
+        let names = differing(&written.blobs, &blobs);
+        if names.is_empty() {
+            // A recent object keeps retention away until the full backup refers to the chain.
+            written.chain.upload().finish_behind()?;
+        }
+        for batch in names.chunks(BLOBS_PER_BATCH) {
+            let mut upload = written.chain.upload();
+            export(batch, &mut upload)?;
+            upload.finish_behind()?;
+        }
+        let last = written.chain.last_object().ok_or_else(|| Error::other("the chain is empty"))?;
+        let mut state = self.lock();
+        if written.number == state.highest {
+            state.written = Some(Written { blobs, ..written });
+        }
+        Ok(last)
+    }
+}

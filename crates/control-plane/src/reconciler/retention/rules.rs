@@ -1,0 +1,137 @@
+//! When a backup expires, and when content that several backups may share is destroyed. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::{BackupState, BackupSummary};
+
+const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
+/// How long an expired backup can be restored, and a deleted cluster stays listed.
+pub(super) const GRACE_MS: i64 = 7 * DAY_MS;
+
+/// The id of each cluster's newest ready backup among those that `is_restored` accepts.
+pub(super) fn newest<'a>(
+    backups: impl Iterator<Item = &'a BackupSummary>,
+    is_restored: impl Fn(&BackupSummary) -> bool,
+) -> BTreeSet<&'a str> {
+    let mut newest = BTreeMap::<&str, (i64, &str)>::new();
+    let ready = backups.filter(|it| it.state == BackupState::Ready && it.source.is_none());
+    for backup in ready.filter(|it| is_restored(it)) {
+        let best = newest.entry(&backup.cluster_id).or_default();
+        *best = (backup.created, backup.id.as_str()).max(*best);
+    }
+    newest.into_values().map(|(_, id)| id).collect()
+}
+
+/// The backup as it should be at `now`. `cluster_days` is its cluster's present retention.
+pub(super) fn aged(
+    mut backup: BackupSummary,
+    cluster_days: Option<u16>,
+    is_newest: bool,
+    now: i64,
+) -> BackupSummary {
+    let own_days = cluster_days.filter(|_| backup.source.is_none());
+    backup.retention_days = own_days.unwrap_or(backup.retention_days);
+    let age = now - backup.source.as_ref().map_or(backup.created, |source| source.copied);
+    let expired = age > i64::from(backup.retention_days) * DAY_MS;
+    match backup.state {
+        BackupState::Ready if expired && !backup.never_expires && !is_newest => {
+            (backup.state, backup.delete_at) = (BackupState::PendingDeletion, Some(now + GRACE_MS));
+        }
+        BackupState::PendingDeletion if backup.delete_at.is_some_and(|at| at <= now) => {
+            backup.state = BackupState::Deleted;
+        }
+        BackupState::CreateInProgress if age > DAY_MS => backup.state = BackupState::Deleted,
+        _ => {}
+    }
+    backup
+}
+
+/// What refers to backups, besides their own records.
+pub(super) struct Uses {
+    /// The ids of the backups from which clusters are being created.
+    pub(super) sources: BTreeSet<String>,
+    /// The contents that a cluster would restore, or that a conflict's decision could bring back.
+    pub(super) contents: BTreeSet<String>,
+}
+
+pub(super) struct Removal<'a> {
+    pub(super) backup: &'a BackupSummary,
+    pub(super) destroys_content: bool,
+}
+
+/// The deleted backups whose records can go. Content that is in use keeps at least one record,
+/// through which it is destroyed later.
+pub(super) fn removals<'a>(
+    backups: impl Iterator<Item = &'a BackupSummary>,
+    uses: &Uses,
+) -> Vec<Removal<'a>> {
+    let (deleted, kept): (Vec<_>, Vec<_>) =
+        backups.partition(|it| it.state == BackupState::Deleted && !uses.sources.contains(&it.id));
+    let mut recorded = BTreeSet::from_iter(kept.into_iter().map(|it| &it.content));
+    let mut removals = Vec::new();
+    for backup in deleted {
+        let is_last = !recorded.contains(&backup.content);
+        if is_last && uses.contents.contains(&backup.content) {
+            recorded.insert(&backup.content);
+        } else {
+            removals.push(Removal { backup, destroys_content: is_last });
+        }
+    }
+    removals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backup(day: u32, content: &str, state: BackupState) -> BackupSummary {
+        BackupSummary {
+            id: day.to_string(),
+            account: String::new(),
+            region: String::new(),
+            cluster_id: String::new(),
+            state,
+            content: content.into(),
+            retention_days: 90,
+            never_expires: false,
+            source: None,
+            created: i64::from(day) * DAY_MS,
+            delete_at: None,
+        }
+    }
+
+    #[test]
+    fn of_backups_with_the_same_content_only_the_newest_is_exempt() {
+        let all = Vec::from_iter((1..=90).map(|day| backup(day, "a", BackupState::Ready)));
+        assert_eq!(newest(all.iter(), |_| true), ["90"].into());
+        assert!(newest(all.iter(), |_| false).is_empty());
+    }
+
+    /// Every assignment of two contents, three states and their uses to three backups.
+    #[test]
+    fn content_is_destroyed_exactly_if_nothing_needs_it_and_otherwise_keeps_a_record() {
+        use BackupState::{Deleted, PendingDeletion, Ready};
+        for case in 0..6_usize.pow(3) * 4 {
+            let all = [0, 1, 2].map(|index| {
+                let digit = case / 4 / 6_usize.pow(index) % 6;
+                backup(index, ["a", "b"][digit % 2], [Ready, PendingDeletion, Deleted][digit / 2])
+            });
+            let uses = Uses {
+                sources: BTreeSet::from_iter((case & 1 != 0).then(|| "1".into())),
+                contents: BTreeSet::from_iter((case & 2 != 0).then(|| "a".into())),
+            };
+            let removals = removals(all.iter(), &uses);
+            let is_live =
+                |it: &&BackupSummary| it.state != Deleted || uses.sources.contains(&it.id);
+            assert!(!removals.iter().any(|it| is_live(&it.backup)), "{case}");
+            for BackupSummary { content, .. } in &all {
+                let records = all.iter().filter(|it| it.content == *content);
+                let live = records.clone().filter(is_live).count();
+                let needed = live.max(usize::from(uses.contents.contains(content)));
+                let mut removed = removals.iter().filter(|it| it.backup.content == *content);
+                assert_eq!(records.count() - removed.clone().count(), needed, "{case}");
+                assert_eq!(removed.any(|it| it.destroys_content), needed == 0, "{case}");
+            }
+        }
+    }
+}
