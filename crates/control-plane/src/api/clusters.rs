@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use casemate_aws_wire::{Output, PageRequest, Result, Tags, ids, validate};
 use casemate_database::{Record as _, Transaction};
-use casemate_iam::Call;
+use casemate_iam::{Call, Quota};
 use serde_json::json;
 
 use super::access::{NO_TAGS, Resource as _, authorize, commit, modify, scope};
@@ -153,7 +153,8 @@ impl CloudHsm {
         }
         let existing = transaction.list::<Cluster>(&scope(call)).await?;
         let used = existing.iter().filter(|other| other.deleted.is_none()).count();
-        input::check_quota("clusters per account and region", used, self.settings.quotas.clusters)?;
+        let quota = call.caller.quota(Quota::Clusters, self.settings.quotas.clusters);
+        input::check_quota("clusters per account and region", used, quota)?;
         transaction.put(&group).await?;
         transaction.put(&cluster).await?;
         call.record_resource(&Cluster::arn(&cluster.region, &cluster.account, &cluster.id));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use casemate_aws_wire::{Code, Error, Output, Result, ids};
 use casemate_database::Transaction;
-use casemate_iam::Call;
+use casemate_iam::{Call, Quota};
 use serde_json::json;
 
 use super::access::{NO_TAGS, begin_authorized, commit, modify, owned, scope};
@@ -48,7 +48,8 @@ impl CloudHsm {
         check_quota("HSMs per cluster", cluster.hsms.len(), HSMS_PER_CLUSTER)?;
         let clusters = transaction.list::<Cluster>(&scope(call)).await?;
         let used = clusters.iter().map(|cluster| cluster.hsms.len()).sum();
-        check_quota("HSMs per account and region", used, self.settings.quotas.hsms)?;
+        let quota = call.caller.quota(Quota::Hsms, self.settings.quotas.hsms);
+        check_quota("HSMs per account and region", used, quota)?;
         let zone = &request.availability_zone;
         let subnet = cluster.subnets.get(zone);
         let subnet =

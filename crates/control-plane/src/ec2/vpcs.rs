@@ -2,6 +2,7 @@
 
 use casemate_aws_wire::{Code, Error, Result, input};
 use casemate_database::Transaction;
+use casemate_iam::Quota;
 use serde_json::{Value, json};
 
 use super::input::{List, Nothing, TagSpecification, required};
@@ -71,7 +72,7 @@ pub(super) async fn create_default(
 
 async fn check_created(request: &Request<'_>, store: &mut Transaction, vpc: &Vpc) -> Result<Value> {
     check_routable(vpc.cidr, request.settings)?;
-    let quota = request.settings.quotas.vpcs;
+    let quota = request.call.caller.quota(Quota::Vpcs, request.settings.quotas.vpcs);
     if store.count::<Vpc>(&request.scope).await? > quota {
         return Err(Error::new(
             Code::VpcLimitExceeded,
