@@ -44,6 +44,7 @@ mod store_clusters;
 mod stored_policies;
 mod stored_secrets;
 mod tagged;
+mod usage;
 mod wire;
 
 pub use api::actions;
@@ -60,3 +61,4 @@ pub use store_clusters::{STORE_TABLES, store_clusters};
 pub use stored_policies::visit_policies;
 pub use stored_secrets::{KeptPassword, reencrypt_secrets, replace_store_passwords};
 pub use tagged::key_tags;
+pub use usage::keys_by_account;

@@ -10,6 +10,7 @@ use casemate_kms::PolicyRepair;
 use serde_json::{Value, json};
 
 use super::account_quotas::Quotas;
+use super::account_usage::Usage;
 use super::arguments::Configured;
 use super::exec::Exec;
 use crate::backend::{Backend, START_TIMEOUT};
@@ -25,6 +26,8 @@ pub(crate) enum Group {
     Manage(Action),
     /// Show an account's quotas, or change them while the service runs
     Quotas(Quotas),
+    /// Report each account's present keys, HSMs and backups, and its requests in a month
+    Usage(Usage),
     /// Run a command in one of an account's subnets, as an instance would
     Exec(Exec),
 }
@@ -112,6 +115,7 @@ impl Configured<Group> {
         match self.action {
             Group::Manage(action) => action.run(&self.config.path).map(|()| ExitCode::SUCCESS),
             Group::Quotas(quotas) => quotas.run(&self.config.path).map(|()| ExitCode::SUCCESS),
+            Group::Usage(usage) => usage.run(&self.config.path).map(|()| ExitCode::SUCCESS),
             Group::Exec(exec) => exec.run(&self.config.path),
         }
     }

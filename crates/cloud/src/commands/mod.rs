@@ -3,6 +3,7 @@
 
 mod account;
 mod account_quotas;
+mod account_usage;
 mod arguments;
 mod audit;
 mod backup;

@@ -5,6 +5,7 @@ use std::path::Path;
 use casemate_control_plane::Placement;
 
 use crate::backend::Backend;
+use crate::commands::table::print_aligned;
 use crate::error::Result;
 
 const HEADER: [&str; 6] = ["CLUSTER", "HSM", "MEMBER", "DAEMON", "ZONE", "ADDRESS"];
@@ -27,15 +28,7 @@ impl List {
             let [hsm, member] = [hsm, member].map(|it| it.unwrap_or_else(|| "-".into()));
             [cluster, hsm, member, daemon, zone, address.to_string()]
         };
-        let rows =
-            Vec::from_iter([HEADER.map(String::from)].into_iter().chain(all.into_iter().map(row)));
-        let width =
-            |column: usize| rows.iter().map(|it| it[column].len()).max().unwrap_or_default();
-        let widths: [_; HEADER.len()] = std::array::from_fn(width);
-        for row in &rows {
-            let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
-            println!("{}", Vec::from_iter(cells).join("  ").trim_end());
-        }
+        print_aligned(HEADER, all.into_iter().map(row));
         Ok(())
     }
 }

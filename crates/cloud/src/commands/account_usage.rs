@@ -1,0 +1,112 @@
+//! `account usage`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use casemate_aws_wire::Timestamp;
+use casemate_control_plane::Holdings;
+use serde_json::{Value, json};
+
+use super::table::print_aligned;
+use crate::backend::Backend;
+use crate::error::Result;
+
+/// Each column's name in JSON and CSV, and its heading in the table.
+const COLUMNS: [(&str, &str); 9] = [
+    ("Account", "ACCOUNT"),
+    ("Keys", "KEYS"),
+    ("Clusters", "CLUSTERS"),
+    ("Hsms", "HSMS"),
+    ("Backups", "BACKUPS"),
+    ("BackupBytes", "BACKUP_BYTES"),
+    ("Month", "MONTH"),
+    ("Requests", "REQUESTS"),
+    ("Name", "NAME"),
+];
+
+type Row = [Value; COLUMNS.len()];
+
+#[derive(clap::Args)]
+pub(crate) struct Usage {
+    /// The month whose requests are counted, in UTC [default: this month]
+    #[arg(long, value_name = "YYYY-MM", value_parser = parse_month)]
+    month: Option<String>,
+    /// Only this account
+    #[arg(long)]
+    account_id: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    /// Print CSV
+    #[arg(long, conflicts_with = "json")]
+    csv: bool,
+}
+
+impl Usage {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let rows = self.read(&Backend::open(config_file)?)?;
+        let names = COLUMNS.map(|(name, _)| name);
+        if self.json {
+            let object = |row: Row| Value::from_iter(names.into_iter().zip(row));
+            println!("{:#}", Value::from_iter(rows.into_iter().map(object)));
+        } else if self.csv {
+            println!("{}", names.join(","));
+            rows.iter().for_each(|row| println!("{}", row.each_ref().map(csv_field).join(",")));
+        } else {
+            let cells = rows.iter().map(|row| row.each_ref().map(table_cell));
+            print_aligned(COLUMNS.map(|(_, heading)| heading), cells);
+        }
+        Ok(())
+    }
+
+    fn read(&self, backend: &Backend) -> Result<Vec<Row>> {
+        let Backend { database, iam, installation, runtime, .. } = backend;
+        let month = self.month.clone().unwrap_or_else(|| month_of(Timestamp::now()));
+        let requests = runtime.block_on(casemate_events::monthly_requests(database, &month))?;
+        let mut names = BTreeMap::from_iter(requests.keys().map(|id| (id.clone(), String::new())));
+        names.extend(runtime.block_on(iam.accounts())?.into_iter().map(|it| (it.id, it.name)));
+        if let Some(id) = &self.account_id {
+            let only = names.remove_entry(id).ok_or_else(|| format!("there is no account {id}"))?;
+            names = [only].into();
+        }
+        let keys = runtime.block_on(casemate_kms::keys_by_account(database))?;
+        let holdings = installation.holdings()?;
+        let row = |(id, name): (String, String)| {
+            let Holdings { clusters, hsms, backups, backup_bytes } =
+                holdings.get(&id).copied().unwrap_or_default();
+            let [keys, requests] = [&keys, &requests].map(|it| it.get(&id).copied().unwrap_or(0));
+            [
+                json!(id),
+                json!(keys),
+                json!(clusters),
+                json!(hsms),
+                json!(backups),
+                json!(backup_bytes),
+                json!(month),
+                json!(requests),
+                json!(name),
+            ]
+        };
+        Ok(names.into_iter().map(row).collect())
+    }
+}
+
+fn month_of(time: Timestamp) -> String {
+    time.iso8601().chars().take("YYYY-MM".len()).collect()
+}
+
+fn parse_month(text: &str) -> std::result::Result<String, &'static str> {
+    let month = Timestamp::parse(&format!("{text}-01")).map(month_of);
+    month.filter(|it| it == text).ok_or("expected a month such as 2030-01")
+}
+
+/// Text is quoted, and gets a leading apostrophe if a spreadsheet would take it for a formula.
+fn csv_field(value: &Value) -> String {
+    let Some(text) = value.as_str() else { return value.to_string() };
+    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
+    format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+}
+
+fn table_cell(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), |it| it.replace(char::is_control, " "))
+}

@@ -1,0 +1,20 @@
+//! How many keys each account has.
+
+use std::collections::BTreeMap;
+
+use casemate_database::{Database, Result};
+
+use crate::model::records::KeyCount;
+
+/// The keys that count against each account's quotas, added up over the regions.
+pub async fn keys_by_account(database: &Database) -> Result<BTreeMap<String, u64>> {
+    crate::migrate(database).await?;
+    let mut accounts = BTreeMap::<String, u64>::new();
+    for count in database.all::<KeyCount>().await? {
+        // The other owners are custom key stores.
+        if let Some((account, _region)) = count.owner.split_once('/') {
+            *accounts.entry(account.into()).or_default() += count.keys as u64;
+        }
+    }
+    Ok(accounts)
+}
