@@ -2,6 +2,7 @@
 
 mod budget;
 mod condition;
+mod condition_keys;
 mod dead_arns;
 mod decision;
 mod denial;

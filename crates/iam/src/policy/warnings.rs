@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use casemate_oidc::GOOGLE;
 
+use super::condition_keys::is_never_set;
 use super::document::Statement;
 use super::pattern::{self, Token};
 use super::{Budget, Policy, PolicyKind, Principal};
@@ -19,6 +20,16 @@ const WARNINGS_MAX: usize = 20;
 fn spelling<'a>(document: &'a str, name: &'a str) -> &'a str {
     let start = document.to_ascii_lowercase().find(&format!("\"{name}\""));
     start.and_then(|quote| document.get(quote + 1..=quote + name.len())).unwrap_or(name)
+}
+
+/// The claim of a provider's tokens that a condition key names.
+fn claim_of<'a>(provider: &str, key: &'a str) -> Option<&'a str> {
+    let issuer = match provider.split_once(":oidc-provider/") {
+        Some((_, issuer)) => issuer,
+        None if provider == GOOGLE => GOOGLE,
+        None => return None,
+    };
+    key.strip_prefix(&format!("{}:", issuer.to_lowercase()))
 }
 
 impl Statement {
@@ -62,18 +73,25 @@ impl Policy {
         warnings.take(WARNINGS_MAX).collect()
     }
 
-    /// A warning for each Deny that a caller escapes, because it tests a claim that can be absent.
+    /// A warning for each Deny that a caller escapes, because it tests a key that can be absent.
     #[must_use]
     pub fn claim_warnings(&self, document: &str, kind: PolicyKind) -> Vec<String> {
         let denies = (1_usize..).zip(&self.statements).filter(|(_, it)| it.denies);
         let keys = denies.flat_map(|(number, deny)| {
             let tested = deny.conditions.iter().filter(|it| it.needs_value());
-            BTreeSet::from_iter(tested.map(|it| &it.key)).into_iter().map(move |key| (number, key))
+            BTreeSet::from_iter(tested.map(|it| &it.key))
+                .into_iter()
+                .map(move |key| (number, deny, key))
         });
-        let warnings = keys.filter_map(|(number, key)| {
+        let warnings = keys.filter_map(|(number, deny, key)| {
             // Unlike a service's prefix, an issuer's host name has a dot.
             let is_claim = key.split_once(':').is_some_and(|(prefix, _)| prefix.contains('.'));
             let fault = match kind {
+                _ if key.starts_with("https://") => "so it denies nothing: leave out https://",
+                _ if is_never_set(key) => "so it denies nothing: no request has that key",
+                PolicyKind::Trust if is_claim && !self.meets_claim(deny, key) => {
+                    "so it denies nothing: check its action, its principal and the issuer's name"
+                }
                 PolicyKind::Trust if self.admits_tokens_without(key) => {
                     "but a token without that claim is admitted. Require the claim in each Allow, \
                      with a Null condition whose value is false"
@@ -90,16 +108,22 @@ impl Policy {
         warnings.take(WARNINGS_MAX).collect()
     }
 
+    /// Whether `deny` applies to any caller who can have the claim `key`.
+    fn meets_claim(&self, deny: &Statement, key: &str) -> bool {
+        let mut providers = self.statements.iter().flat_map(Statement::external_principals);
+        // A session keeps some claims when it assumes another role.
+        let is_chained = deny.external_principals().next().is_none()
+            && SESSION_CLAIMS.iter().any(|it| key.ends_with(it));
+        is_chained
+            || ["sts:tagsession", "sts:setsourceidentity"].iter().any(|it| deny.has_action(it))
+                && !deny.has_action(ASSUME)
+            || providers.any(|it| claim_of(it, key).is_some() && deny.applies_to_tokens_of(it))
+    }
+
     /// Whether `key` is an optional claim of a trusted provider, and nothing requires it.
     fn admits_tokens_without(&self, key: &str) -> bool {
         let providers = self.statements.iter().flat_map(Statement::external_principals);
         BTreeSet::from_iter(providers).into_iter().any(|provider| {
-            let issuer = match provider.split_once(":oidc-provider/") {
-                Some((_, issuer)) => issuer,
-                None if provider == GOOGLE => GOOGLE,
-                None => return false,
-            };
-            let claim = key.strip_prefix(&format!("{}:", issuer.to_lowercase()));
             let statements =
                 || self.statements.iter().filter(|it| it.applies_to_tokens_of(provider));
             let admits = |allow: &Statement| {
@@ -108,7 +132,7 @@ impl Policy {
             let refuses = |deny: &Statement| {
                 deny.denies && deny.conditions.iter().all(|it| it.key == key && !it.needs_key())
             };
-            claim.is_some_and(|it| !REQUIRED_CLAIMS.contains(&it))
+            claim_of(provider, key).is_some_and(|it| !REQUIRED_CLAIMS.contains(&it))
                 && statements().any(admits)
                 && !statements().any(refuses)
         })
@@ -155,6 +179,17 @@ mod tests {
         assert!(warns(&[&statement("Allow", "ForAllValues:StringEquals", "groups", "a"), &deny]));
         assert!(warns(&[&open, &deny, &statement("Deny", "Null", "email", "true")]));
         assert!(!warns(&[&guarded, &deny]));
+        for (right, wrong) in [
+            ("id.test:", "https://id.test:"),
+            ("id.test:", "idp.test:"),
+            ("id.test:", ""),
+            ("/id.test", "/idp.test"),
+            ("WithWebIdentity", ""),
+            ("Identity", "Identiy"),
+        ] {
+            let mistaken = deny.to_string().replace(right, wrong).parse().unwrap();
+            assert!(warns(&[&guarded, &mistaken]), "{mistaken}");
+        }
         assert!(!warns(&[&open, &deny, &statement("Deny", "Null", "groups", "true")]));
         assert!(!warns(&[&open, &statement("Deny", "StringEqualsIfExists", "groups", "guests")]));
         assert!(!warns(&[&open, &statement("Deny", "StringEquals", "sub", "a")]));
