@@ -6,6 +6,7 @@ import os
 import re
 import time
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -235,3 +236,35 @@ def test_users_are_searched_and_paged(root):
     first = visitor.get("users", q="USER")
     second = visitor.get(first.next)
     assert first.ids("users") + second.ids("users") == [f"details?name={it}" for it in names] and second.next is None
+
+
+def test_only_a_deny_on_a_key_that_no_request_has_gets_a_warning(root):
+    visitor, path = visit(root), f"keys/{create_key(root)}/policy"
+    allow = {"Principal": {"AWS": root.id}, "Action": "kms:*", "Resource": "*"}
+    crates = Path(__file__).parents[2] / "crates"
+    source = "".join(it.read_text() for name in ("iam", "kms") for it in (crates / name).glob("src/**/*.rs") if "policy" not in it.parts)
+    served = {re.sub("tag$", "tag/a", it) for it in re.findall(r'"((?:aws|kms|sts):[a-z]+)"', source)} | {"kms:EncryptionContext:a"}
+    absent = {"kms:EncryptionContxt:a", "aws:SourceVpc"}
+    deny = allow | {"Effect": "Deny", "Action": "kms:Decrypt", "Condition": {"StringEquals": dict.fromkeys(served | absent, "x")}}
+    text = visitor.post(path, action="validate", policy=policy(allow, deny)).text
+    assert len(served) > 60 and set(re.findall(r"denies by (\S+), so it denies nothing", text)) == absent
+
+
+@pytest.mark.parametrize("effect", ["Allow", "Deny"])
+def test_a_deleted_user_in_another_statement_is_no_dead_end(root, effect):
+    users = [root.iam.create_user(UserName=name + effect)["User"]["Arn"] for name in ("app", "gone")]
+    allow = {"Principal": {"AWS": root.id}, "Action": "kms:*", "Resource": "*"}
+    use = allow | {"Principal": {"AWS": users}, "Action": "kms:Decrypt"}
+    key = create_key(root, Policy=policy(allow, use | {"Sid": "Allow use of the key"}, use | {"Effect": effect}))
+    root.iam.delete_user(UserName="gone" + effect)
+    page = visit(root).post(f"keys/{key}/access", action="remove-user", principal=users[0], confirm="yes")
+    is_kept = "Allow use of the key" in root.kms.get_key_policy(KeyId=key)["Policy"]
+    assert is_kept == ("on the Policy tab first" in page.text) == (effect == "Deny")
+
+
+def test_the_home_page_shows_that_a_key_has_no_material(root):
+    account = root.cloud.create_account()
+    visitor = visit(account)
+    assert "Keys without material" not in visitor.get("home").text
+    create_key(account, Origin="EXTERNAL")
+    assert "Keys without material" in visitor.get("home").text

@@ -133,7 +133,15 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
         }
         _ => return Err(unknown_action()),
     };
-    let gone = Vec::from_iter(GROUPS.iter().flat_map(|it| document.remove(it.sid, is_unique_id)));
+    let gone = Vec::from_iter(document.remove_unique_ids());
+    // Without its Deny, a renamed principal would gain access.
+    if let Some(id) =
+        document.statements.iter().flat_map(members::principals).find(|it| is_unique_id(it))
+    {
+        return Err(Error::validation(format!(
+            "Another statement names {id}, which is deleted or renamed. Replace or remove it on the Policy tab first."
+        )));
+    }
     if !gone.is_empty() {
         consequences.push(format!(
             "Saving also removes these deleted or renamed principals: {}.",

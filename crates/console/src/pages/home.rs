@@ -3,7 +3,7 @@
 use askama::Template;
 use casemate_aws_wire::{Error, Result};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::clusters::{self, Cluster};
 use super::content::Content;
@@ -85,6 +85,16 @@ impl Item {
         Self::of_key(key, "Expires", "/import", text)
     }
 
+    fn of_missing_material() -> Self {
+        Self {
+            is_urgent: false,
+            label: "Pending import",
+            name: "Keys without material".into(),
+            path: "keys?state=PendingImport".into(),
+            text: "Their material has expired, was deleted, or has not been imported yet.".into(),
+        }
+    }
+
     fn of_store(store: &Store) -> Option<Self> {
         let cause = store.connection_error_code.as_ref().map(|it| format!("{it}. "));
         store.connection_state.is("FAILED").then(|| Self {
@@ -164,6 +174,14 @@ pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
         page.items.extend(deletions.keys.iter().map(Item::of_deletion));
         page.items.extend(expiries.keys.iter().map(Item::of_expiry));
         page.has_more_keys = deletions.truncated || expiries.truncated;
+        let input = json!({ "Query": "", "State": "PendingImport" });
+        match cx.call::<Value>(KMS, "SearchKeys", input).await {
+            Ok(found) => {
+                page.items.extend(found["Keys"].get(0).map(|_| Item::of_missing_material()))
+            }
+            Err(error) if is_denial(&error) => {}
+            Err(error) => page.failures.push(("Imported material", error)),
+        }
     }
     let stores = key_stores::describe(cx).await.map(|it| it.custom_key_stores);
     let stores = page.add("key-stores", "Custom key stores", stores, Vec::len);

@@ -1,5 +1,7 @@
 //! Reads and changes the principals of single statements in a key policy, and keeps the rest.
 
+use std::collections::BTreeSet;
+
 use casemate_aws_wire::{Error, Result};
 use serde_json::{Value, json};
 
@@ -30,7 +32,11 @@ pub(super) fn is_named(statement: &Value, sid: &str) -> bool {
     statement["Sid"] == sid
         && statement["Effect"] == "Allow"
         && !statement["Action"].is_null()
-        && statement["Principal"].as_object().is_some_and(|it| it.keys().eq(["AWS"]))
+        && names_only_aws_principals(statement)
+}
+
+fn names_only_aws_principals(statement: &Value) -> bool {
+    statement["Principal"].as_object().is_some_and(|it| it.keys().eq(["AWS"]))
 }
 
 pub(super) struct Document {
@@ -66,9 +72,17 @@ impl Document {
 
     /// Removes the selected principals and returns them. A statement goes with its last principal.
     pub(super) fn remove(&mut self, sid: &str, is_selected: impl Fn(&str) -> bool) -> Vec<String> {
+        self.remove_from(|it| is_named(it, sid), is_selected)
+    }
+
+    fn remove_from(
+        &mut self,
+        is_affected: impl Fn(&Value) -> bool,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
         let mut removed = Vec::new();
         self.statements.retain_mut(|statement| {
-            if !is_named(statement, sid) {
+            if !is_affected(statement) {
                 return true;
             }
             let mut kept = Vec::from_iter(principals(statement).into_iter().map(str::to_owned));
@@ -77,6 +91,16 @@ impl Document {
             !kept.is_empty()
         });
         removed
+    }
+
+    /// Removes deleted and renamed principals from every Allow, and returns them.
+    pub(super) fn remove_unique_ids(&mut self) -> BTreeSet<String> {
+        let is_allow = |it: &Value| {
+            it["Effect"] == "Allow"
+                && names_only_aws_principals(it)
+                && principals(it).into_iter().any(is_unique_id)
+        };
+        self.remove_from(is_allow, is_unique_id).into_iter().collect()
     }
 
     pub(super) fn into_text(mut self) -> String {

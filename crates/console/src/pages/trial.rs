@@ -126,7 +126,10 @@ impl Page<'_> {
 
     fn commands(&self) -> String {
         let (mode, file) = (self.mode, self.mode.label.to_lowercase());
-        let mut options = vec![format!("--region {} --key-id {}", self.cx.region, self.key.key_id)];
+        // An older CLI ignores the variable, and would send the text to AWS.
+        let endpoint = r#"--endpoint-url "${AWS_ENDPOINT_URL:?}""#.to_owned();
+        let mut options =
+            vec![endpoint, format!("--region {} --key-id {}", self.cx.region, self.key.key_id)];
         if let Some(name) = self.algorithms().first().filter(|_| !self.key.is_symmetric()) {
             options.push(format!("--{} {name}", kebab_case(mode.algorithm)));
         }
