@@ -22,7 +22,7 @@ pub(crate) struct Goal {
     pub(crate) bound: String,
     /// What was reached, as people read it; empty if it was not measured.
     pub(crate) reached: String,
-    /// Whether it was met; `None` if it was not measured.
+    /// Whether it was met; `None` if it was not measured, or only in a quick run.
     pub(crate) met: Option<bool>,
 }
 
@@ -54,7 +54,8 @@ impl Goal {
         match self.met {
             Some(true) => "met",
             Some(false) => "not met",
-            None => "not measured",
+            None if self.reached.is_empty() => "not measured",
+            None => "not judged",
         }
     }
 }

@@ -23,7 +23,6 @@ mod quota;
 mod results;
 mod scaling;
 mod scenarios;
-mod summary;
 mod systems;
 mod table;
 mod wire;
@@ -76,9 +75,6 @@ struct Arguments {
     /// Also compare client CPU with this build of the PKCS#11 module, such as the previous release's
     #[arg(long, value_name = "MODULE")]
     baseline: Option<PathBuf>,
-    /// Write a summary into this document, between its markers
-    #[arg(long, value_name = "FILE")]
-    write: Option<PathBuf>,
     /// Only measure what changes and signatures cost each HSM, and put what follows for larger clusters into this document
     #[arg(long, value_name = "FILE")]
     scaling: Option<PathBuf>,
@@ -143,15 +139,14 @@ fn drive(arguments: &Arguments) -> Result<(), Error> {
     }
     if arguments.quick {
         // What ran once shows that it works, not how fast.
-        goals.clear();
+        for goal in &mut goals {
+            goal.met = None;
+        }
     }
     let text = table::render(&results, &goals, &how);
     print!("{text}");
     if arguments.quick {
         ours_worked(&results)?;
-    }
-    if let Some(path) = &arguments.write {
-        document::write(path, &table::render_summary(&results, &how))?;
     }
     match goals.iter().filter(|goal| goal.met == Some(false)).count() {
         0 => Ok(()),

@@ -26,17 +26,6 @@ pub(crate) fn render(results: &Results, goals: &[Goal], how: &Circumstances) -> 
     text
 }
 
-/// Renders one row per operation, for the documentation.
-pub(crate) fn render_summary(results: &Results, how: &Circumstances) -> String {
-    let ((model, processors), threads) = (process::machine(), &how.threads);
-    format!(
-        "{model}, {processors} cores. Each system at the best of {threads:?} threads; the median of {} rounds of {} ms.\n{}",
-        how.rounds,
-        how.milliseconds,
-        crate::summary::table(results)
-    )
-}
-
 fn header(text: &mut String, results: &Results, how: &Circumstances) {
     let (model, processors) = process::machine();
     line(
