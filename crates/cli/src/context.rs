@@ -120,6 +120,14 @@ impl Context {
         }
     }
 
+    pub(crate) fn how_to_log_in(&self) -> String {
+        if self.is_interactive() {
+            "run `logout`, and then `login`".to_owned()
+        } else {
+            self.variables.how_to_set()
+        }
+    }
+
     /// Reports a missing login before the user is asked for a passphrase.
     pub(crate) fn ensure_credentials(&self) -> Result {
         if self.is_interactive() { Ok(()) } else { self.variables.credentials().map(drop) }

@@ -1,9 +1,9 @@
-//! Why a command failed, and what the user can do about it.
+//! Why a command failed.
 
 use std::path::Path;
 
 use casemate_sdk::admin::AdminError;
-use casemate_sdk::{ConfigError, Error as SdkError, Refusal};
+use casemate_sdk::{Error as SdkError, Refusal};
 
 pub(crate) type Result<T = (), E = CliError> = std::result::Result<T, E>;
 
@@ -20,6 +20,9 @@ pub(crate) enum CliError {
     /// The arguments are invalid or contradict each other.
     #[error("{0}")]
     Usage(String),
+    /// An error, and what the user can do about it.
+    #[error("{0}")]
+    Hinted(Box<Self>, String),
     /// The command has printed its failure itself.
     #[error("the command failed")]
     Reported,
@@ -62,8 +65,11 @@ impl From<casemate_local::Error> for CliError {
 }
 
 impl CliError {
-    pub(crate) const fn is_usage(&self) -> bool {
-        matches!(self, Self::Usage(_))
+    pub(crate) fn is_usage(&self) -> bool {
+        match self {
+            Self::Hinted(error, _) => error.is_usage(),
+            _ => matches!(self, Self::Usage(_)),
+        }
     }
 
     /// The CloudHSM CLI's wording, where scripts may depend on it.
@@ -76,19 +82,16 @@ impl CliError {
         })
     }
 
-    pub(crate) const fn hint(&self) -> Option<&'static str> {
-        let Self::Sdk(error) = self else { return None };
-        Some(match error {
-            SdkError::Refused(Refusal::LogInRequired) => {
-                "set CASEMATE_ROLE and CASEMATE_PIN=user:password"
-            }
-            SdkError::Timeout { .. } | SdkError::Unavailable { .. } if cfg!(unix) => {
-                "`casemate doctor` checks each HSM; in a development cluster, `casemate dev start 1` starts one"
-            }
-            SdkError::Config(ConfigError::NotFound { .. }) if cfg!(unix) => {
-                "`casemate dev up` creates a local cluster and its configuration"
-            }
-            _ => return None,
-        })
+    pub(crate) fn with_hint(self, hint: impl Into<String>) -> Self {
+        Self::Hinted(Box::new(self), hint.into())
+    }
+
+    /// Adds a hint if the error is this refusal.
+    pub(crate) fn hint_if(self, refusal: Refusal, hint: impl FnOnce() -> Option<String>) -> Self {
+        let applies = matches!(&self, Self::Sdk(SdkError::Refused(own)) if *own == refusal);
+        match applies.then(hint).flatten() {
+            Some(hint) => self.with_hint(hint),
+            None => self,
+        }
     }
 }

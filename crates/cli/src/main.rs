@@ -9,8 +9,6 @@
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
-
 use crate::commands::{Cli, Command, ConfigureTool};
 use crate::context::Context;
 use crate::output::Output;
@@ -21,6 +19,7 @@ mod context;
 #[cfg(target_os = "linux")]
 mod device_key;
 mod error;
+mod hints;
 mod input;
 mod interactive;
 mod invocation;
@@ -30,6 +29,7 @@ mod pin;
 mod return_code;
 mod revocation;
 mod session;
+mod vocabulary;
 
 fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
@@ -39,9 +39,10 @@ fn main() -> ExitCode {
     }
     let (output, result) = if invocation::is_configure_tool() {
         let output = Output::new(false);
-        (output, ConfigureTool::parse().run(output))
+        (output, casemate_usage::parse::<ConfigureTool>(std::env::args_os(), &[]).run(output))
     } else {
-        let Cli { json, cluster_id, command } = Cli::parse();
+        let Cli { json, cluster_id, command } =
+            casemate_usage::parse(std::env::args_os(), vocabulary::OTHER_TOOLS);
         let output = if invocation::is_cloudhsm() { Output::cloudhsm() } else { Output::new(json) };
         if matches!(command, Command::Interactive) {
             let result = interactive::run(output, cluster_id.as_deref());

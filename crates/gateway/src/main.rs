@@ -36,6 +36,14 @@ static ALLOCATOR: casemate_crypto::wipe::Allocator = casemate_crypto::wipe::Allo
 
 const LOG: Log = Log { program: "casemate-gateway", variable: "CASEMATE_GATEWAY_LOG" };
 
+const OTHER_TOOLS: &casemate_usage::Vocabulary = &[
+    (
+        "start run server config",
+        "use 'casemate-gateway serve --config FILE', or 'casemate-gateway dev' without a configuration",
+    ),
+    ("pin password", "to log in, set CASEMATE_PIN=user:password"),
+];
+
 /// Serves a Casemate cluster to KMIP clients, and to AWS KMS as an external key store (XKS) proxy
 #[derive(Parser)]
 #[command(name = "casemate-gateway", version)]
@@ -79,12 +87,12 @@ impl Command {
 }
 
 fn main() -> ExitCode {
-    let command = Command::parse();
+    let command: Command = casemate_usage::parse(std::env::args_os(), OTHER_TOOLS);
     let done = LOG.start("info,rustls=off").and_then(|()| command.run());
     done.map_or_else(
         |error| {
             let exit = Exit::of(&error);
-            LOG.fatal(&error, exit);
+            LOG.fatal(&casemate_usage::with_system_hint(&error).into(), exit);
             ExitCode::from(exit as u8)
         },
         |()| ExitCode::SUCCESS,

@@ -9,6 +9,7 @@ use casemate_kmip::Server;
 use casemate_kmip::objects::{Description, KeyAlgorithm, NewKey};
 use casemate_sdk::{Client, Credentials};
 use casemate_service::{Context as _, Exit, Result};
+use casemate_usage::spelled;
 use serde_json::{Value, json};
 
 use crate::config::{Config, DEFAULT_FILE};
@@ -42,7 +43,7 @@ enum Command {
         #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         name: String,
         /// The key's algorithm
-        #[arg(long, value_enum, default_value = "aes")]
+        #[arg(long, value_parser = spelled::<Algorithm>(), default_value = "aes")]
         algorithm: Algorithm,
         /// The key's length
         #[arg(long, default_value_t = 256)]
@@ -82,7 +83,9 @@ impl Options {
     pub(crate) fn run(self) -> Result<()> {
         let (cluster, credentials) = self.login().exit(Exit::Configuration)?;
         let client = Arc::new(Client::new(cluster));
-        client.login(&credentials).context(format!("{} cannot log in", credentials.user()))?;
+        client
+            .login(&credentials)
+            .context(format!("the crypto user {} cannot log in", credentials.user()))?;
         let output = self.perform(&Server::new(Arc::clone(&client)));
         // Otherwise the login expires by itself.
         drop(client.logout());

@@ -17,6 +17,7 @@ mod client_certificates;
 mod clock;
 mod configuration;
 mod hardening;
+mod hints;
 mod isolation;
 mod key_stretching;
 mod log;
@@ -77,7 +78,8 @@ enum Command {
     Resolver(Option<String>),
     Version,
     Help,
-    Invalid,
+    /// What is wrong with the arguments.
+    Invalid(String),
 }
 
 fn parse_arguments() -> Command {
@@ -101,12 +103,17 @@ fn parse_arguments() -> Command {
             (Some(resolver::child::FLAG), user) => {
                 return Command::Resolver(user.map(|name| name.to_string_lossy().into_owned()));
             }
-            _ => return Command::Invalid,
+            (Some("--config"), _) => return Command::Invalid("--config takes one file".into()),
+            (Some("--probe"), _) => return Command::Invalid("--probe takes live or ready".into()),
+            (Some(word), _) if word.starts_with("--config=") => {
+                return Command::Invalid("write --config FILE, with a space".into());
+            }
+            _ => return Command::Invalid(format!("unexpected argument '{}'", option[0].display())),
         }
     }
     let path = path.unwrap_or_else(|| PathBuf::from("/etc/casemate/hsmd.toml"));
     match probe {
-        Some(_) if reseal => Command::Invalid,
+        Some(_) if reseal => Command::Invalid("--probe cannot be used with --reseal".into()),
         None if reseal => Command::Reseal(path, witness),
         Some(probe) => Command::Probe(path, witness, probe),
         None => Command::Serve(path, witness),
@@ -118,6 +125,14 @@ fn version() -> String {
     let library = if casemate_crypto::is_fips_library() { " fips" } else { "" };
     let testing = if cfg!(feature = "testing") { " testing" } else { "" };
     format!("casemate-hsmd {}{library}{testing}", env!("CARGO_PKG_VERSION"))
+}
+
+#[expect(clippy::print_stderr, reason = "the log may not be set up, or may go elsewhere")]
+fn report(cause: &str, hint: Option<&str>) {
+    eprintln!("casemate-hsmd: {cause}");
+    if let Some(hint) = hint {
+        eprintln!("hint: {hint}");
+    }
 }
 
 #[expect(
@@ -142,15 +157,15 @@ fn main() -> ExitCode {
             println!("{USAGE}");
             return ExitCode::SUCCESS;
         }
-        Command::Invalid => {
-            eprintln!("{USAGE}");
+        Command::Invalid(cause) => {
+            eprintln!("casemate-hsmd: {cause}\n\n{USAGE}");
             return ExitCode::from(2);
         }
     };
     let configuration = match Configuration::load(&path, witness) {
         Ok(configuration) => configuration,
         Err(error) => {
-            eprintln!("casemate-hsmd: {error}");
+            report(&error.to_string(), hints::of_configuration(&error));
             return ExitCode::from(2);
         }
     };
@@ -177,7 +192,7 @@ fn main() -> ExitCode {
             if !reseal {
                 tracing::error!("{chain}");
             }
-            eprintln!("casemate-hsmd: {chain}");
+            report(&chain, hints::of_message(&chain));
             ExitCode::from(StartError::exit_code(&error))
         }
     }

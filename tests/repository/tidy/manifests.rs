@@ -23,12 +23,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/local", &["sdk", "keyfile", "crypto"]),
     ("crates/kmip", &["sdk", "crypto"]),
     ("crates/linkage", &[]),
+    ("crates/usage", &[]),
     ("crates/pkcs11", &["linkage", "sdk"]),
     ("crates/jni", &["linkage", "sdk", "crypto"]),
     ("crates/ksp", &["sdk", "crypto"]),
     (
         "crates/cli",
-        &["device-key", "local", "ksp", "sdk", "client", "keyfile", "crypto", "protocol"],
+        &["usage", "device-key", "local", "ksp", "sdk", "client", "keyfile", "crypto", "protocol"],
     ),
     ("crates/exporter", &["sdk", "client", "protocol"]),
     ("crates/recovery", &[]),
@@ -36,7 +37,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/aws-wire", &["crypto"]),
     ("crates/service", &["aws-wire", "local", "keyfile"]),
     ("crates/xks", &["aws-wire", "sdk", "crypto"]),
-    ("crates/gateway", &["kmip", "xks", "service", "aws-wire", "sdk", "keyfile", "x509", "crypto"]),
+    (
+        "crates/gateway",
+        &["usage", "kmip", "xks", "service", "aws-wire", "sdk", "keyfile", "x509", "crypto"],
+    ),
     ("crates/database", &["aws-wire", "crypto"]),
     ("crates/oidc", &["aws-wire", "keyfile", "crypto"]),
     ("crates/events", &["database", "aws-wire", "keyfile", "crypto"]),
@@ -56,6 +60,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "crates/cloud",
         &[
+            "usage",
             "health",
             "recovery",
             "relay",

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use casemate_sdk::{Digest, Hash, Mechanism, MechanismType, ObjectClass, Parameters};
+use casemate_usage::spelled;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
@@ -46,6 +47,7 @@ pub(crate) enum Command {
 pub(crate) enum Algorithm {
     Ecdsa,
     RsaPkcs,
+    #[value(aliases = ["rsa-pss", "rsassa-pss"])]
     RsaPkcsPss,
     Ed25519,
     Ed25519ph,
@@ -65,13 +67,13 @@ pub(crate) enum DataType {
 #[derive(Debug, Args)]
 pub(crate) struct Input {
     /// Signature algorithm
-    #[arg(value_enum)]
+    #[arg(value_parser = spelled::<Algorithm>())]
     algorithm: Algorithm,
     /// attr.NAME=VALUE or key-reference=0x…; all must match
     #[arg(long, num_args = 1.., required = true)]
     key_filter: Vec<String>,
     /// Hash function; fixed for ed25519, ed25519ph and ml-dsa [default: sha256]
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<HashName>())]
     hash_function: Option<HashName>,
     /// The message, in base64
     #[arg(long, required_unless_present = "data_path")]
@@ -80,10 +82,10 @@ pub(crate) struct Input {
     #[arg(long, conflicts_with = "data")]
     data_path: Option<PathBuf>,
     /// Whether the data is the message or its digest
-    #[arg(long, value_enum, default_value_t = DataType::Raw)]
+    #[arg(long, value_enum, default_value_t = DataType::Raw, value_parser = spelled::<DataType>())]
     data_type: DataType,
     /// RSA-PSS mask generation function [default: MGF1 with the hash function]
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<MgfName>())]
     mgf: Option<MgfName>,
     /// RSA-PSS salt length in bytes [default: the digest length]
     #[arg(long)]

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use casemate_sdk::{Credentials, Role};
+use casemate_usage::spelled;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -18,7 +19,7 @@ pub(crate) struct Login {
     #[arg(long)]
     username: Option<String>,
     /// The user's role [default: crypto-user]
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<RoleName>())]
     role: Option<RoleName>,
     /// Password; prompted for if omitted
     #[arg(long)]

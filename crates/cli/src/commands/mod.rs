@@ -21,10 +21,13 @@ mod restrict;
 mod setup;
 mod user;
 
+use casemate_sdk::Refusal;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::context::Context;
 use crate::error::{Result, usage};
+use crate::hints;
+use crate::input::credentials::RoleName;
 
 pub(crate) use configure::ConfigureTool;
 
@@ -92,6 +95,25 @@ pub(crate) enum Command {
 
 impl Command {
     pub(crate) fn run(self, context: &Context) -> Result {
+        let needed = self.roles();
+        let hint =
+            || hints::of_role(context.credentials().ok()?.role(), needed, &context.how_to_log_in());
+        self.dispatch(context).map_err(|error| error.hint_if(Refusal::RoleRefused, hint))
+    }
+
+    /// The roles to suggest after a refusal. Only the HSM decides what a role may do.
+    const fn roles(&self) -> &'static [RoleName] {
+        match self {
+            Self::Key(_) | Self::Crypto(_) | Self::Migrate(_) => &[RoleName::CryptoUser],
+            Self::Audit(_) => &[RoleName::Admin, RoleName::Auditor],
+            Self::Cluster(cluster::Command::Backup(_)) => {
+                &[RoleName::Admin, RoleName::ApplianceUser]
+            }
+            _ => &[RoleName::Admin],
+        }
+    }
+
+    fn dispatch(self, context: &Context) -> Result {
         match self {
             #[cfg(unix)]
             Self::Dev(command) => command.run(context),
@@ -125,6 +147,26 @@ mod tests {
     fn the_tree_of_commands_is_consistent() {
         Cli::command().debug_assert();
         ConfigureTool::command().debug_assert();
+    }
+
+    #[test]
+    fn every_listed_value_is_accepted_in_upper_case() {
+        let mut pending = vec![Cli::command()];
+        while let Some(command) = pending.pop() {
+            for argument in command.get_arguments().filter(|it| it.get_action().takes_values()) {
+                // The shells' names are clap_complete's.
+                let values = argument.get_possible_values().into_iter();
+                for value in values.filter(|_| command.get_name() != "completions") {
+                    let alone =
+                        clap::Arg::new("value").value_parser(argument.get_value_parser().clone());
+                    let word = value.get_name().to_uppercase().replace('-', "_");
+                    let parsed =
+                        clap::Command::new("test").arg(alone).try_get_matches_from(["test", &word]);
+                    assert!(parsed.is_ok(), "{command}: {word}");
+                }
+            }
+            pending.extend(command.get_subcommands().cloned());
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use casemate_sdk::Role;
 use casemate_sdk::admin::{Admin, ExposedKey, UserReview};
+use casemate_usage::spelled;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -21,7 +22,7 @@ pub(crate) struct Restrict {
     #[arg(long)]
     username: String,
     /// The user's role; only a crypto user can be restricted
-    #[arg(long, value_enum, default_value = "crypto-user")]
+    #[arg(long, value_parser = spelled::<RoleName>(), default_value = "crypto-user")]
     role: RoleName,
     /// Only list the user's extractable, imported and shared keys
     #[arg(long)]

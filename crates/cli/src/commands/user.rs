@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use casemate_sdk::admin::{Admin, KeyChange, User, UserKeysChange};
 use casemate_sdk::{Credentials, Refusal, Role};
+use casemate_usage::spelled;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -29,7 +30,7 @@ pub(crate) struct Target {
     #[arg(long)]
     username: String,
     /// The user's role
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<RoleName>())]
     role: RoleName,
 }
 

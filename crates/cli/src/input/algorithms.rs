@@ -8,9 +8,13 @@ use crate::error::{Result, usage};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum HashName {
     Sha1,
+    #[value(alias = "sha2-224")]
     Sha224,
+    #[value(alias = "sha2-256")]
     Sha256,
+    #[value(alias = "sha2-384")]
     Sha384,
+    #[value(alias = "sha2-512")]
     Sha512,
     /// For ML-DSA only
     Shake256,

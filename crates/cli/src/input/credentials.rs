@@ -12,13 +12,23 @@ use crate::invocation::is_cloudhsm;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RoleName {
     /// Manages users and the cluster
+    #[value(aliases = ["co", "crypto-officer"])]
     Admin,
     /// Owns and uses keys
+    #[value(alias = "cu")]
     CryptoUser,
     /// Only takes backups
+    #[value(alias = "au")]
     ApplianceUser,
     /// Only reads the audit logs
     Auditor,
+}
+
+impl RoleName {
+    pub(crate) fn list(roles: &[Self], separator: &str) -> String {
+        let values = roles.iter().filter_map(ValueEnum::to_possible_value);
+        Vec::from_iter(values.map(|role| role.get_name().to_owned())).join(separator)
+    }
 }
 
 impl From<RoleName> for Role {
@@ -30,13 +40,6 @@ impl From<RoleName> for Role {
             RoleName::Auditor => Self::Auditor,
         }
     }
-}
-
-fn variable(name: &str) -> Result<String> {
-    std::env::var(name).map_err(|error| match error {
-        VarError::NotPresent => usage(format!("{name} is not set: this command needs a login")),
-        VarError::NotUnicode(_) => usage(format!("{name} is not valid UTF-8")),
-    })
 }
 
 /// A pair of environment variables, `PREFIX_ROLE` and `PREFIX_PIN`.
@@ -65,18 +68,34 @@ impl Variables {
         std::env::var_os(format!("{}_PIN", self.prefix)).is_some()
     }
 
+    pub(crate) fn how_to_set(&self) -> String {
+        format!("set {0}_ROLE and {0}_PIN=user:password", self.prefix)
+    }
+
+    fn read(&self, name: &str) -> Result<String> {
+        std::env::var(name).map_err(|error| match error {
+            VarError::NotPresent => {
+                let hint = format!(
+                    "{}; the role is crypto-user for keys, and admin for users and the cluster",
+                    self.how_to_set()
+                );
+                usage(format!("{name} is not set: this command needs a login")).with_hint(hint)
+            }
+            VarError::NotUnicode(_) => usage(format!("{name} is not valid UTF-8")),
+        })
+    }
+
     pub(crate) fn role(&self) -> Result<Role> {
         let name = format!("{}_ROLE", self.prefix);
-        let value = variable(&name)?;
-        let roles = RoleName::value_variants().iter().filter_map(ValueEnum::to_possible_value);
-        let expected = Vec::from_iter(roles.map(|role| role.get_name().to_owned())).join(", ");
-        let unknown = |_error| usage(format!("{name} is {value}, not one of {expected}"));
-        RoleName::from_str(&value, false).map(Role::from).map_err(unknown)
+        let value = self.read(&name)?;
+        let expected = RoleName::list(RoleName::value_variants(), ", ");
+        let unknown = || usage(format!("{name} is {value}, not one of {expected}"));
+        casemate_usage::variant::<RoleName>(&value).map(Role::from).ok_or_else(unknown)
     }
 
     pub(crate) fn credentials(&self) -> Result<Credentials> {
         let (role, name) = (self.role()?, format!("{}_PIN", self.prefix));
-        let credentials = Credentials::from_pin(&Zeroizing::new(variable(&name)?));
+        let credentials = Credentials::from_pin(&Zeroizing::new(self.read(&name)?));
         let malformed = |_error| usage(format!("{name} is not of the form user:password"));
         Ok(credentials.map_err(malformed)?.with_role(role))
     }

@@ -20,7 +20,7 @@ pub(crate) fn base64_or_file(text: Option<&str>, path: Option<&Path>) -> Result<
     match (text, path) {
         (Some(text), _) => BASE64
             .decode(String::from_iter(text.split_ascii_whitespace()))
-            .map_err(|cause| usage(format!("not base64: {cause}"))),
+            .map_err(|cause| usage(format!("not base64: {cause}")).with_hint("encode the value with `base64`, or name a file with the option that ends in -path")),
         (None, Some(path)) => read(path),
         (None, None) => Err(usage("pass the data in base64 or as a file")),
     }

@@ -1,35 +1,11 @@
 //! Attributes and key filters, written as the CloudHSM CLI takes them.
 
-use casemate_sdk::{
-    AttributeType, Attributes, Curve, KeyType, MlDsaParameterSet, ObjectClass, ValueForm,
-};
+use casemate_sdk::{AttributeType, Attributes, KeyType, ValueForm};
 
+use super::names::{self, curve, ml_dsa_set};
 use crate::error::{Result, failed, usage};
 
-pub(crate) const CLASSES: [(ObjectClass, &str); 5] = [
-    (ObjectClass::SecretKey, "secret-key"),
-    (ObjectClass::PublicKey, "public-key"),
-    (ObjectClass::PrivateKey, "private-key"),
-    (ObjectClass::Certificate, "certificate"),
-    (ObjectClass::Data, "data"),
-];
-
-pub(crate) const ML_DSA_SETS: [(MlDsaParameterSet, &str); 3] = [
-    (MlDsaParameterSet::MlDsa44, "ML-DSA-44"),
-    (MlDsaParameterSet::MlDsa65, "ML-DSA-65"),
-    (MlDsaParameterSet::MlDsa87, "ML-DSA-87"),
-];
-
-pub(crate) fn curve(name: &str) -> Result<Curve> {
-    let name = if name == "secp256r1" { "prime256v1" } else { name };
-    let curve = Curve::ALL.into_iter().find(|known| known.name() == name);
-    curve.ok_or_else(|| usage(format!("unknown curve {name}")))
-}
-
-pub(crate) fn ml_dsa_set(name: &str) -> Result<MlDsaParameterSet> {
-    let found = ML_DSA_SETS.into_iter().find(|(_, known)| known.eq_ignore_ascii_case(name));
-    found.map(|(set, _)| set).ok_or_else(|| usage(format!("unknown algorithm {name}")))
-}
+const HEXADECIMAL: &str = "pairs of hexadecimal digits, such as 0x01ab";
 
 /// Decodes hexadecimal digits, with or without `0x`.
 pub(crate) fn hex_bytes(text: &str) -> Option<Vec<u8>> {
@@ -50,8 +26,10 @@ fn integer(text: &str) -> Option<u64> {
 
 /// Adds `NAME=VALUE` to `attributes`.
 pub(crate) fn with_attribute(attributes: Attributes, text: &str) -> Result<Attributes> {
-    let (name, value) =
-        text.split_once('=').ok_or_else(|| usage(format!("{text} is not NAME=VALUE")))?;
+    let (name, value) = text.split_once('=').ok_or_else(|| {
+        usage(format!("{text} is not NAME=VALUE"))
+            .with_hint("write attributes as in sign=true extractable=false")
+    })?;
     let known = match name {
         "curve" => {
             return Ok(attributes.with_bytes(AttributeType::EcParams, curve(value)?.ec_params()));
@@ -62,36 +40,30 @@ pub(crate) fn with_attribute(attributes: Attributes, text: &str) -> Result<Attri
                 .key_type(KeyType::MlDsa)
                 .with_number(AttributeType::ParameterSet, set));
         }
-        _ => AttributeType::from_name(name),
+        _ => names::attribute(name)?,
     };
-    let known = known.ok_or_else(|| usage(format!("unknown attribute {name}")))?;
-    let added = match known.row().form {
-        ValueForm::Flag => value.parse().ok().map(|flag| attributes.with_flag(known, flag)),
+    let invalid = || usage(format!("{value} is not a valid value for {name}"));
+    let separator = if value.contains('=') { ", and separate attributes with spaces" } else { "" };
+    let expected = |form: &str| invalid().with_hint(format!("use {form}{separator}"));
+    Ok(match known.row().form {
+        ValueForm::Flag => {
+            attributes.with_flag(known, names::flag(value).map_err(|it| expected(&it))?)
+        }
         ValueForm::Number => {
-            number(known, value).map(|number| attributes.with_number(known, number))
+            attributes.with_number(known, names::number(known, value).map_err(|it| expected(&it))?)
         }
-        ValueForm::Text => Some(attributes.with_bytes(known, value)),
-        ValueForm::BigInteger => hex_bytes(value)
-            .or_else(|| integer(value).map(big_integer))
-            .map(|bytes| attributes.with_bytes(known, bytes)),
+        ValueForm::Text => attributes.with_bytes(known, value),
+        ValueForm::BigInteger => {
+            let bytes = hex_bytes(value).or_else(|| integer(value).map(big_integer));
+            attributes.with_bytes(known, bytes.ok_or_else(|| expected(HEXADECIMAL))?)
+        }
         ValueForm::Bytes | ValueForm::Date => {
-            hex_bytes(value).map(|bytes| attributes.with_bytes(known, bytes))
+            attributes.with_bytes(known, hex_bytes(value).ok_or_else(|| expected(HEXADECIMAL))?)
         }
-        ValueForm::Template | ValueForm::Mechanisms => None,
-    };
-    added.ok_or_else(|| usage(format!("{value} is not a valid value for {name}")))
-}
-
-fn number(attribute: AttributeType, value: &str) -> Option<u64> {
-    match attribute {
-        AttributeType::Class => {
-            CLASSES.iter().find(|(_, name)| *name == value).map(|(class, _)| class.number())
+        ValueForm::Template | ValueForm::Mechanisms => {
+            return Err(invalid().with_hint("set this attribute through PKCS#11 or the SDK"));
         }
-        AttributeType::KeyType => {
-            KeyType::ALL.into_iter().find(|kind| kind.name() == value).map(KeyType::number)
-        }
-        _ => value.parse().ok(),
-    }
+    })
 }
 
 /// A key reference as it is printed, which is also a token object's `CKA_UNIQUE_ID`.
@@ -108,6 +80,7 @@ pub(crate) fn parse(terms: &[String]) -> Result<Attributes> {
         } else {
             let text = term.strip_prefix("key-reference=").ok_or_else(|| {
                 usage(format!("{term} is not attr.NAME=VALUE or key-reference=0x…"))
+                    .with_hint("to select a key by its label, use attr.label=LABEL")
             })?;
             let number =
                 integer(text).ok_or_else(|| usage(format!("{text} is not a key reference")))?;
@@ -129,9 +102,12 @@ pub(crate) fn only<T>(mut matches: Vec<T>) -> Result<T> {
         return Err(failed(format!(
             "Key selection criteria matched {} keys. Refine selection criteria to select a single key.",
             matches.len()
-        )));
+        )).with_hint("add a term such as attr.class=private-key, or use the key-reference that `casemate key list` shows"));
     }
-    matches.pop().ok_or_else(|| failed("Key selection criteria matched no key."))
+    matches.pop().ok_or_else(|| {
+        failed("Key selection criteria matched no key.")
+            .with_hint("`casemate key list` shows the keys that this user can see")
+    })
 }
 
 /// The printed reference of a token object.

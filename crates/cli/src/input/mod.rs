@@ -7,6 +7,7 @@ pub(crate) mod duration;
 pub(crate) mod files;
 pub(crate) mod hex_values;
 pub(crate) mod key_filter;
+pub(crate) mod names;
 pub(crate) mod prompt;
 pub(crate) mod recovery;
 pub(crate) mod script;

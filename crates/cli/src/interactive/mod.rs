@@ -20,6 +20,7 @@ use crate::error::{CliError, Result, failed, usage};
 use crate::input::script;
 use crate::output::Output;
 use crate::session::Sessions;
+use crate::vocabulary::OTHER_TOOLS;
 
 const QUIT: &str = "quit";
 
@@ -67,13 +68,15 @@ impl Shell<'_> {
             words.remove(0);
             words.push("--help");
         }
-        let parsed = self.tree.clone().try_get_matches_from(words).and_then(|matches| {
+        let parsed = self.tree.clone().try_get_matches_from(&words).and_then(|matches| {
             if matches.subcommand_name() == Some(QUIT) {
                 return Ok(Line::Quit);
             }
             Cli::from_arg_matches(&matches).map(|cli| Line::Command(Box::new(cli)))
         });
-        parsed.unwrap_or_else(Line::Message)
+        parsed.unwrap_or_else(|error| {
+            Line::Message(casemate_usage::with_tips(error, self.tree.clone(), &words, OTHER_TOOLS))
+        })
     }
 
     /// Returns whether the line succeeded, or `None` to quit.

@@ -3,7 +3,8 @@
 use casemate_sdk::{AttributeType, Attributes, Curve, Found, KeyType, ValueForm};
 use serde_json::{Map, Value, json};
 
-use crate::input::key_filter::{CLASSES, ML_DSA_SETS, format_reference};
+use crate::input::key_filter::format_reference;
+use crate::input::names::{CLASSES, ML_DSA_SETS};
 
 /// What the CloudHSM CLI prints.
 pub(super) const COMMON: [AttributeType; 30] = [

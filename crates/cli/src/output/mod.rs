@@ -144,9 +144,12 @@ impl Output {
         }
         if !self.cloudhsm {
             eprintln!("casemate: {error}");
-            if let Some(hint) = error.hint() {
-                eprintln!("hint: {hint}");
-            }
+        }
+        // A script that was written for the CloudHSM CLI expects nothing but JSON.
+        if (!self.cloudhsm || (io::stdout().is_terminal() && io::stderr().is_terminal()))
+            && let Some(hint) = crate::hints::of_error(error)
+        {
+            eprintln!("hint: {hint}");
         }
         ExitCode::from(if error.is_usage() { 2 } else { 1 })
     }

@@ -29,8 +29,6 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Parser as _;
-
 use self::arguments::Configured;
 use crate::config::Config;
 use crate::error::{self, Context as _, Exit, Result};
@@ -42,6 +40,19 @@ use crate::shell::Shell;
 const COMMAND_LOG: &str = "warn,sqlx=error,casemate_client=error,\
                            casemate_control_plane::site::suspension=error,\
                            casemate_control_plane::reconciler::copies::import=error";
+
+const OTHER_TOOLS: &casemate_usage::Vocabulary = &[
+    (
+        "kms iam sts cloudhsmv2 create-key list-keys create-cluster describe-clusters",
+        "tenants use the AWS CLI, with this cloud as its --endpoint-url",
+    ),
+    ("start server", "use 'casemate-cloud serve', or 'casemate-cloud dev up' for a local cloud"),
+    ("tenant create-account", "use 'casemate-cloud account'"),
+    (
+        "config",
+        "--config follows the command, as in 'casemate-cloud status --config FILE'; 'dev' takes --dir",
+    ),
+];
 
 /// Serves the AWS CloudHSM and KMS APIs over Casemate clusters
 #[derive(clap::Parser)]
@@ -82,7 +93,7 @@ fn command_line() -> Vec<OsString> {
 
 impl Command {
     pub(crate) fn of_this_process() -> Self {
-        Self::parse_from(command_line())
+        casemate_usage::parse(command_line(), OTHER_TOOLS)
     }
 
     pub(crate) fn log_filter(&self) -> &'static str {

@@ -60,7 +60,13 @@ fn symmetric_form(attributes: &AttributeList) -> Result<(KeyType, u64)> {
 }
 
 fn no_such_key(algorithm: Algorithm, bits: u64) -> Failure {
-    Failure::invalid_field(format!("there is no symmetric {algorithm:?} key of {bits} bits"))
+    let accepted = match algorithm {
+        Algorithm::Aes => ": use 128, 192 or 256, or 512 for XTS",
+        _ => "",
+    };
+    Failure::invalid_field(format!(
+        "there is no symmetric {algorithm:?} key of {bits} bits{accepted}"
+    ))
 }
 
 const fn flag(usage: Use) -> AttributeType {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use casemate_keyfile::{Reader, read_text};
 use casemate_sdk::admin::{Attestation, JoinPolicy, Pcrs};
+use casemate_usage::spelled;
 use clap::{Args, ValueEnum};
 use hex::FromHex as _;
 use serde_json::json;
@@ -27,7 +28,7 @@ enum Policy {
 
 #[derive(Debug, Args)]
 pub(crate) struct SetJoinPolicy {
-    #[arg(value_enum)]
+    #[arg(value_parser = spelled::<Policy>())]
     policy: Policy,
     /// Certificate of the CA that certifies TPM attestation keys
     #[arg(long, value_name = "FILE", requires = "good")]

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use casemate_sdk::admin::TrustAnchor;
+use casemate_usage::spelled;
 use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
@@ -44,7 +45,7 @@ pub(crate) enum Command {
     /// Require client certificates, or make them optional (the user `admin`; under a quorum, any admin)
     SetEnforcement {
         /// Whether certificates are required
-        #[arg(long, value_enum)]
+        #[arg(long, value_parser = spelled::<Level>())]
         level: Level,
         #[command(flatten)]
         approval: Approval,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use casemate_sdk::admin::{Admin, JoinPolicy, Majority, SettingsChange, allow_expired_certificate};
+use casemate_usage::spelled;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
@@ -29,25 +30,25 @@ enum Switch {
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
     /// What an HSM does when it is partitioned from the majority
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<MajorityRule>())]
     majority: Option<MajorityRule>,
     /// How long an HSM keeps serving without a majority
     #[arg(long, value_name = "SECONDS")]
     isolation_limit: Option<u64>,
     /// Whether to log who uses which key
-    #[arg(long, value_enum, value_name = "ON|OFF")]
+    #[arg(long, value_parser = spelled::<Switch>(), value_name = "ON|OFF")]
     audit_key_use: Option<Switch>,
     /// Whether certificates and other objects that are not private are visible without a login
-    #[arg(long, value_enum, value_name = "ON|OFF")]
+    #[arg(long, value_parser = spelled::<Switch>(), value_name = "ON|OFF")]
     public_objects: Option<Switch>,
     /// Whether `user list` works without a login
-    #[arg(long, value_enum, value_name = "ON|OFF")]
+    #[arg(long, value_parser = spelled::<Switch>(), value_name = "ON|OFF")]
     public_users: Option<Switch>,
     /// Whether secret and private keys enter and leave the cluster only wrapped
-    #[arg(long, value_enum, value_name = "ON|OFF")]
+    #[arg(long, value_parser = spelled::<Switch>(), value_name = "ON|OFF")]
     wrapped_keys_only: Option<Switch>,
     /// In FIPS mode: whether to refuse signatures over digests such as MD5 and SHA-1
-    #[arg(long, value_enum, value_name = "ON|OFF")]
+    #[arg(long, value_parser = spelled::<Switch>(), value_name = "ON|OFF")]
     approved_digests_only: Option<Switch>,
     #[command(flatten)]
     approval: Approval,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use casemate_keyfile::{certificates_to_pem, read_certificates};
 use casemate_sdk::admin::Trust;
 use casemate_sdk::{ClientIdentity, ClusterId, ConfigFile};
+use casemate_usage::spelled;
 use clap::{Args, ValueEnum};
 
 use super::discovery::{Api, identify, is_reachable, with_port};
@@ -60,7 +61,7 @@ pub(super) struct Settings {
     #[arg(long, value_name = "FILE")]
     client_key_hsm_tls_file: Option<PathBuf>,
     /// Where the client libraries write their log
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<LogType>())]
     log_type: Option<LogType>,
     /// The log file of the client libraries
     #[arg(long, value_name = "FILE")]
@@ -72,7 +73,7 @@ pub(super) struct Settings {
     #[arg(long, value_name = "ID", value_parser = slot_id)]
     pub(super) slot: Option<i64>,
     /// What the CloudHSM JCE provider makes of a key that setKeyEntry imports, until store()
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<UnstoredKeys>())]
     unstored_keys: Option<UnstoredKeys>,
     /// Let the CloudHSM JCE provider return extractable keys in plaintext
     #[arg(long, conflicts_with = "disable_clear_key_extraction_in_software")]

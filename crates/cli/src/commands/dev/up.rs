@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use casemate_local::{ClusterOptions, Daemon, LocalCluster, default_network, find_daemon};
 use casemate_sdk::admin::Admin;
 use casemate_sdk::{Credentials, Refusal, Role};
+use casemate_usage::spelled;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
@@ -33,7 +34,7 @@ pub(crate) struct Up {
     #[arg(long)]
     network: Option<u8>,
     /// Mode of a new cluster [default: non-fips]
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<Mode>())]
     mode: Option<Mode>,
     /// The casemate-hsmd that a new cluster runs [default: the one next to this program]
     #[arg(long, value_name = "FILE")]

@@ -1,12 +1,15 @@
 //! `casemate key generate-symmetric` and `generate-asymmetric-pair`.
 
-use casemate_sdk::{AttributeType, Attributes, KeyPair, KeyPairSpec, MechanismType, ObjectClass};
+use casemate_sdk::{
+    AttributeType, Attributes, KeyPair, KeyPairSpec, MechanismType, ObjectClass, Refusal, limits,
+};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::sharing::Access;
-use crate::error::Result;
-use crate::input::key_filter::{big_integer, curve, ml_dsa_set};
+use crate::error::{CliError, Result};
+use crate::input::key_filter::big_integer;
+use crate::input::names::{curve, ml_dsa_set};
 use crate::keys::Keys;
 use crate::output::Output;
 
@@ -38,15 +41,21 @@ pub(crate) struct SecretArgs {
 
 impl Symmetric {
     pub(super) fn run(self, keys: &Keys<'_>, output: &Output) -> Result {
-        let (mechanism, key) = match self {
-            Self::Aes(key) => (MechanismType::AesKeyGen, key),
-            Self::GenericSecret(key) => (MechanismType::GenericSecretKeyGen, key),
+        let (mechanism, key, lengths) = match self {
+            Self::Aes(key) => (MechanismType::AesKeyGen, key, "16, 24 or 32".to_owned()),
+            Self::GenericSecret(key) => (
+                MechanismType::GenericSecretKeyGen,
+                key,
+                format!("1 to {}", limits::SECRET_BYTES_MAX),
+            ),
         };
         let base = Attributes::new().token(!key.session).label(&key.label);
         let template = keys
             .template(key.access.guarded(base), ObjectClass::SecretKey, &key.attributes)?
             .with_number(AttributeType::ValueLen, key.key_length_bytes);
-        let key = keys.keep(keys.client.generate_key_with(mechanism, template)?);
+        let hint = || Some(format!("--key-length-bytes must be {lengths}; 256 bits are 32 bytes"));
+        let generated = keys.client.generate_key_with(mechanism, template).map_err(CliError::from);
+        let key = keys.keep(generated.map_err(|error| error.hint_if(Refusal::KeySizeRange, hint))?);
         output.result(&format!("generated key {key}"), json!({ "key": keys.json(&key)? }));
         Ok(())
     }
@@ -113,6 +122,15 @@ fn with_common_id(halves: [Attributes; 2]) -> [Attributes; 2] {
     halves.map(|half| if half.bytes(AttributeType::Id).is_some() { half } else { half.id(&id[..]) })
 }
 
+/// Names the accepted values if an RSA key's size or exponent was refused.
+pub(super) fn with_rsa_limits(error: CliError) -> CliError {
+    let hint = || {
+        Some("an RSA key has 2048 to 4096 bits (generated in steps of 256), and an odd public exponent from 65537 to 2^32".to_owned())
+    };
+    let exponent = Refusal::AttributeValueInvalid(AttributeType::PublicExponent.number());
+    error.hint_if(Refusal::KeySizeRange, hint).hint_if(exponent, hint)
+}
+
 impl Pair {
     pub(super) fn run(self, keys: &Keys<'_>, output: &Output) -> Result {
         let (Self::Ec { pair, .. } | Self::Rsa { pair, .. } | Self::MlDsa { pair, .. }) = &self;
@@ -136,9 +154,11 @@ impl Pair {
             }
             Self::MlDsa { mldsa_algorithm, .. } => KeyPairSpec::MlDsa(ml_dsa_set(mldsa_algorithm)?),
         };
-        let KeyPair { public, private } = output.waiting("generating the key pair", || {
+        let generated = output.waiting("generating the key pair", || {
             keys.client.generate_key_pair(spec, public, private)
-        })?;
+        });
+        let KeyPair { public, private } =
+            generated.map_err(|error| with_rsa_limits(error.into()))?;
         let (public, private) = (keys.keep(public), keys.keep(private));
         output.result(
             &format!("generated public key {public} and private key {private}"),

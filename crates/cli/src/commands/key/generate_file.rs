@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use casemate_keyfile::to_pem;
 use casemate_sdk::{AttributeType, Attributes, Client, Config, Object, ObjectClass};
+use casemate_usage::spelled;
 use clap::{Args, ValueEnum};
 use der::asn1::AnyRef;
 use der::{Encode as _, Tag};
@@ -20,7 +21,7 @@ use crate::keys::{Key, Keys};
 #[derive(Debug, Args)]
 pub(crate) struct GenerateFile {
     /// Format of the file
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<Encoding>())]
     encoding: Encoding,
     /// File to create; an existing file is never replaced
     #[arg(long)]

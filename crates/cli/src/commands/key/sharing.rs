@@ -1,6 +1,7 @@
 //! `casemate key share` and `unshare`, and the same options for a new key.
 
 use casemate_sdk::Attributes;
+use casemate_usage::spelled;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
@@ -52,7 +53,7 @@ pub(crate) struct Share {
     #[arg(long)]
     username: String,
     /// That user's role
-    #[arg(long = "role", value_name = "ROLE", value_enum, default_value_t = KeyUser::CryptoUser)]
+    #[arg(long = "role", value_name = "ROLE", value_enum, default_value_t = KeyUser::CryptoUser, value_parser = spelled::<KeyUser>())]
     _role: KeyUser,
     #[command(flatten)]
     approval: Approval,

@@ -9,6 +9,7 @@ use casemate_sdk::{
     AttributeType, Attributes, KeyType, Mechanism, MechanismType, Oaep, ObjectClass, Parameters,
     Refusal,
 };
+use casemate_usage::spelled;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
@@ -45,7 +46,7 @@ enum Algorithm {
 #[derive(Debug, Args)]
 struct MechanismArgs {
     /// Wrapping mechanism
-    #[arg(value_enum)]
+    #[arg(value_parser = spelled::<Algorithm>())]
     mechanism: Algorithm,
     /// Length of the GCM tag [default: 128]
     #[arg(long)]
@@ -54,10 +55,10 @@ struct MechanismArgs {
     #[arg(long, value_name = "HEX")]
     aad: Option<String>,
     /// Hash function of OAEP [default: sha256]
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<HashName>())]
     hash_function: Option<HashName>,
     /// Mask generation function of OAEP [default: MGF1 with the hash function]
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<MgfName>())]
     mgf: Option<MgfName>,
 }
 
@@ -191,7 +192,7 @@ pub(crate) struct Unwrap {
     #[arg(long, value_name = "HEX", required_if_eq("mechanism", "aes-gcm"))]
     iv: Option<String>,
     /// Type of the wrapped key
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<KeyTypeClass>())]
     key_type_class: KeyTypeClass,
     /// Label of the new key
     #[arg(long)]

@@ -8,7 +8,7 @@ use casemate_sdk::{AttributeType, Attributes, Client, Object, ObjectClass, Searc
 
 use super::Failure;
 use super::transport::{KeyTag, Transport};
-use crate::input::key_filter::CLASSES;
+use crate::input::names::CLASSES;
 
 /// The attributes on which an object and its copy agree. The first is derived from the content.
 pub(super) const fn compared(class: ObjectClass) -> &'static [AttributeType] {

@@ -12,7 +12,7 @@ use cryptoki::types::Date;
 use serde_json::{Value, json};
 
 use super::Failure;
-use crate::input::key_filter::CLASSES;
+use crate::input::names::CLASSES;
 
 /// Each is copied if the class has it. None is key material.
 const COPIED: &[(Theirs, Ours)] = &[

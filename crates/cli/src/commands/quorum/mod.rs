@@ -8,6 +8,7 @@ mod warnings;
 use std::path::PathBuf;
 
 use casemate_sdk::quorum::{PendingToken, Quorum as Connection, Service, TokenRequest};
+use casemate_usage::{Spelled, spelled};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
@@ -43,7 +44,7 @@ enum Command {
     /// Delete tokens
     Delete {
         /// Whose tokens
-        #[arg(long, value_enum)]
+        #[arg(long, value_parser = spelled::<Scope>())]
         scope: Scope,
         #[command(flatten)]
         approval: Approval,
@@ -104,9 +105,11 @@ const TOKEN_SERVICES: [Service; 6] = [
 ];
 
 fn service_parser(services: &'static [Service]) -> impl TypedValueParser<Value = Service> {
-    PossibleValuesParser::new(services.iter().map(|service| service.name())).try_map(|name| {
-        services.iter().copied().find(|service| service.name() == name).ok_or("unknown service")
-    })
+    Spelled(PossibleValuesParser::new(services.iter().map(|service| service.name()))).try_map(
+        |name| {
+            services.iter().copied().find(|service| service.name() == name).ok_or("unknown service")
+        },
+    )
 }
 
 impl Quorum {

@@ -6,10 +6,12 @@ mod private_key;
 use std::path::PathBuf;
 
 use casemate_keyfile::Reader;
-use casemate_sdk::{AttributeType, Attributes, KeyType, ObjectClass};
+use casemate_sdk::{AttributeType, Attributes, KeyType, ObjectClass, Refusal};
+use casemate_usage::spelled;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
+use super::generate::with_rsa_limits;
 use crate::error::{Result, file_error};
 use crate::keys::Keys;
 use crate::output::Output;
@@ -34,7 +36,7 @@ pub(crate) struct PublicKey {
     #[arg(long)]
     label: String,
     /// Fail if the file contains another type of key
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = spelled::<KeyTypeClass>())]
     key_type_class: Option<KeyTypeClass>,
     /// Attributes, as NAME=VALUE
     #[arg(long, num_args = 0..)]
@@ -49,11 +51,16 @@ enum KeyTypeClass {
 
 impl Import {
     pub(super) fn run(self, keys: &Keys<'_>, output: &Output) -> Result {
-        match self {
+        let imported = match self {
             Self::Pem(command) => command.run(keys, output),
             Self::PrivateKey(command) => command.run(keys, output),
             Self::Certificate(command) => command.run(keys, output),
-        }
+        };
+        // A private key is sent wrapped, and the HSM does not say why it rejects a wrapped key.
+        let hint = "the HSM rejected the key in the file: an RSA key needs 2048 to 4096 bits and a public exponent of at least 65537, and an EC key needs a supported curve";
+        imported.map_err(|error| {
+            with_rsa_limits(error).hint_if(Refusal::WrappedKeyInvalid, || Some(hint.to_owned()))
+        })
     }
 }
 

@@ -1,0 +1,13 @@
+//! What `casemate`, `casemate-gateway` and `casemate-cloud` do about a mistake on the command line.
+//!
+//! Another spelling of a value is accepted. Another tool's command or option is only answered with
+//! the name of ours, because it may differ in meaning, such as a length in bits for one in bytes.
+#![forbid(unsafe_code)]
+
+mod spelling;
+mod system;
+mod tips;
+
+pub use spelling::{Spelled, is_same_name, spelled, variant};
+pub use system::{system_hint, with_system_hint};
+pub use tips::{Vocabulary, parse, with_tips};
