@@ -79,9 +79,9 @@ test-release:
 simulate:
 	simulation/run $(if $(SEED),--seed $(SEED)) $(ARGUMENTS)
 
-# Runs the benchmarks (bench/README.md). To choose some: `make bench PARTS='core kms'`. ARGUMENTS go to the core benchmark.
+# Measures and writes the figures of docs/performance.md, or only runs some benchmarks: `make bench PARTS='core kms'` (bench/README.md).
 bench:
-	bench/run "$(or $(PARTS),$(if $(ARGUMENTS),core))" $(ARGUMENTS)
+	bench/run $(PARTS) $(if $(ARGUMENTS),--arguments='$(ARGUMENTS)') $(if $(AGAIN),--again $(AGAIN))
 
 # Breaks three HSMs under real applications for ten minutes, or MINUTES, and writes a report to target/faults. Needs root.
 # `make faults PARTS=cloud` breaks whole installations instead, with six fresh seeds or with SEEDS (faults/cloud/README.md).

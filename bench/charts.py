@@ -6,9 +6,7 @@ Each bar also states its multiple of the first bar in its group, which is the ba
 
 import re
 from html import escape
-from pathlib import Path
 
-DOCS = Path(__file__).resolve().parents[1] / "docs"
 CHART = re.compile(r"<!-- chart: ([\w-]+) (\d+) -->\n\n((?:\|.*\n)+)")
 UNITS = {"pkcs11": "Operations per second", "hsms": "Signatures per second", "kms": "Requests per second", "fairness": "Milliseconds"}
 LABEL_WIDTH, BAR_WIDTH = 290, 380
@@ -42,6 +40,5 @@ def draw(chart: list[Group], unit: str) -> str:
     return "\n".join([head, "<rect width='100%' height='100%' fill='white'/>", *shapes, "</svg>\n"])
 
 
-if __name__ == "__main__":
-    for name, columns, table in CHART.findall((DOCS / "performance.md").read_text()):
-        (DOCS / "charts" / f"{name}.svg").write_text(draw(groups(table, int(columns)), UNITS[name]))
+def of_page(page: str) -> dict[str, str]:
+    return {name: draw(groups(table, int(columns)), UNITS[name]) for name, columns, table in CHART.findall(page)}

@@ -1,0 +1,111 @@
+"""`make bench` writes the manual's figures from one whole run.
+
+bench_outputs.json has the form of each part's output, with meaningless numbers. The `benchmarks` stage checks the real outputs.
+"""
+
+import json
+import shutil
+import sys
+import types
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[3]
+sys.dont_write_bytecode = True
+sys.path.append(str(ROOT / "bench"))
+
+import charts
+import figures
+import run_parts
+from run_record import Refused
+
+OUTPUTS = {part: "\n".join(lines) for part, lines in json.loads(Path(__file__).with_name("bench_outputs.json").read_text()).items()}
+PAGES = ["README.md", run_parts.PAGE]
+
+
+@pytest.fixture
+def bench(tmp_path, monkeypatch):
+    """A copy of the real pages, and parts that print their saved outputs."""
+    (tmp_path / "docs").mkdir()
+    for page in PAGES:
+        shutil.copy(ROOT / page, tmp_path / page)
+    bench = types.SimpleNamespace(
+        identity={"build": "a", "version": "9.9.9", "host": "one", "processor": "Test CPU", "cores": 2},
+        measured=[],
+        failing={},
+        run=lambda quick=False, again=(): run_parts.complete_run(tmp_path / "release", quick, again),
+        changed=lambda: [it for it in PAGES if (tmp_path / it).read_text() != (ROOT / it).read_text()],
+    )
+
+    def measure(part, _arguments):
+        bench.measured.append(part)
+        return bench.failing.get(part, OUTPUTS[part]), part not in bench.failing
+
+    monkeypatch.setattr(run_parts, "ROOT", tmp_path)
+    monkeypatch.setattr(run_parts, "measure", measure)
+    monkeypatch.setattr(run_parts, "identify", lambda _programs, quick: bench.identity | {"quick": quick})
+    monkeypatch.setattr(run_parts, "wait_until_quiet", lambda: None)
+    return bench
+
+
+def test_a_run_replaces_every_block_and_nothing_else(bench, tmp_path):
+    assert bench.run() == []
+    for page in PAGES:
+        old, new = (ROOT / page).read_text(), (tmp_path / page).read_text()
+        assert "version 9.9.9" in new and figures.BLOCK.sub("", old) == figures.BLOCK.sub("", new)
+    assert all(render(OUTPUTS[part]) in new for part, render in figures.TABLES.items())
+    assert {it.name for it in (tmp_path / "docs/charts").iterdir()} == {f"{it}.svg" for it in charts.UNITS}
+
+
+@pytest.mark.parametrize("part", figures.TABLES)
+def test_after_a_crash_nothing_is_published_and_only_that_part_is_repeated(bench, part):
+    bench.failing = {part: ""}
+    assert bench.run() == [part] and not bench.changed()
+    bench.failing, bench.measured = {}, []
+    assert bench.run() == [] and bench.measured == [part] and bench.changed() == PAGES
+
+
+def test_a_missed_target_is_published_and_reported_until_it_is_met(bench):
+    bench.failing = {"kms": OUTPUTS["kms"]}
+    assert bench.run() == ["kms"] and bench.changed() == PAGES
+    bench.failing = {}
+    assert bench.run() == ["kms"] and bench.run(again=["kms"]) == []
+
+
+@pytest.mark.parametrize("key", ["build", "host", "processor", "cores"])
+def test_builds_and_machines_are_not_mixed(bench, key):
+    bench.failing = {"kms": ""}
+    bench.run()
+    bench.identity[key], bench.measured = "other", []
+    with pytest.raises(Refused, match=f"differs in: {key}"):
+        bench.run()
+    assert not bench.measured and not bench.changed()
+
+
+def test_a_build_during_the_run_stops_it(bench, monkeypatch):
+    monkeypatch.setattr(run_parts, "wait_until_quiet", lambda: bench.identity.update(build="b"))
+    with pytest.raises(Refused, match="differs in: build"):
+        bench.run()
+
+
+def test_a_quick_run_reaches_neither_the_manual_nor_the_full_run(bench, tmp_path):
+    assert bench.run(quick=True) == [] and not bench.changed()
+    assert "in quick mode" in (tmp_path / "bench-quick/README.md").read_text()
+    assert bench.run() == [] and bench.measured == [*figures.TABLES] * 2
+
+
+def test_a_figure_is_the_result_and_not_the_target():
+    line = "| start with 200 keys until ready (12 MiB then) | ≤ 3 s | 1,234.56 s | not met |"
+    assert figures.numbers(line, "keys until ready…| # s") == [1234.56]
+
+
+def test_a_page_with_a_missing_or_unknown_block_is_refused():
+    for page in "", "<!-- bench:begin a --><!-- bench:end --><!-- bench:begin b --><!-- bench:end -->":
+        with pytest.raises(figures.Missing):
+            figures.fill(page, {"a": "new"})
+
+
+def test_the_charts_show_the_pages_figures():
+    for name, picture in charts.of_page((ROOT / run_parts.PAGE).read_text()).items():
+        assert (ROOT / f"docs/charts/{name}.svg").read_text() == picture
