@@ -24,26 +24,23 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct Backlog {
     by_account: HashMap<String, u32>,
     total: u32,
-    /// How many of their transactions run at once.
-    lanes: u32,
-    /// How long one occupies its lane.
+    /// The time from the end of one transaction to that of the next, without idle time.
     pace: Duration,
     last_turn: Option<Instant>,
     last_warning: Option<Instant>,
 }
 
 impl Backlog {
-    pub(crate) fn new(lanes: usize) -> Self {
-        let lanes = u32::try_from(lanes).unwrap_or(u32::MAX);
+    pub(crate) fn new() -> Self {
         let (by_account, total, last_turn, last_warning) = Default::default();
-        Self { by_account, total, lanes, pace: WAIT / AHEAD_MIN, last_turn, last_warning }
+        Self { by_account, total, pace: WAIT / AHEAD_MIN, last_turn, last_warning }
     }
 
     fn enter(&mut self, account: &str) -> bool {
         let own = self.by_account.get(account).copied().unwrap_or(0);
         let others = u32::try_from(self.by_account.len()).unwrap_or(u32::MAX) - own.min(1);
-        let ahead = others.saturating_mul(own + 1).min(self.total - own);
-        let is_soon = ahead < AHEAD_MAX && self.pace * ahead / self.lanes < WAIT;
+        let ahead = others.saturating_mul(own + 1).min(self.total);
+        let is_soon = ahead < AHEAD_MAX && self.pace * ahead < WAIT;
         let is_admitted = own < CALLS_PER_ACCOUNT && (ahead < AHEAD_MIN || is_soon);
         if is_admitted {
             self.by_account.insert(account.into(), own + 1);
@@ -62,6 +59,7 @@ impl Backlog {
 
     /// Records that a transaction has occupied its lane from `start` to `end`.
     pub(crate) fn note_turn(&mut self, start: Instant, end: Instant) {
+        let start = self.last_turn.map_or(start, |last| last.max(start));
         self.pace = (self.pace * (SMOOTHING - 1) + (end - start).min(WAIT)) / SMOOTHING;
         self.last_turn = Some(end);
     }
@@ -114,9 +112,14 @@ impl Database {
 mod tests {
     use super::*;
 
-    fn backlog(lanes: usize, millis: u64) -> Backlog {
-        let (mut backlog, start) = (Backlog::new(lanes), Instant::now());
-        (0..1_000).for_each(|_| backlog.note_turn(start, start + Duration::from_millis(millis)));
+    /// After transactions of `millis` each, of which `lanes` have run at once.
+    fn backlog(lanes: u32, millis: u64) -> Backlog {
+        let (mut backlog, mut start) = (Backlog::new(), Instant::now());
+        let duration = Duration::from_millis(millis);
+        for _ in 0..1_000 {
+            backlog.note_turn(start, start + duration);
+            start += duration / lanes;
+        }
         backlog
     }
 

@@ -114,7 +114,7 @@ impl Queues {
             writers: Arc::new(Semaphore::new(writers)),
             calls: NamedQueues::default(),
             lanes: Arc::new(Semaphore::new(lanes)),
-            backlog: Arc::new(Mutex::new(Backlog::new(lanes))),
+            backlog: Arc::new(Mutex::new(Backlog::new())),
         }
     }
 
