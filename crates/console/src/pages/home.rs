@@ -177,7 +177,7 @@ pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
         let input = json!({ "Query": "", "State": "PendingImport" });
         match cx.call::<Value>(KMS, "SearchKeys", input).await {
             Ok(found) => {
-                page.items.extend(found["Keys"].get(0).map(|_| Item::of_missing_material()))
+                page.items.extend(found["Keys"].get(0).map(|_| Item::of_missing_material()));
             }
             Err(error) if is_denial(&error) => {}
             Err(error) => page.failures.push(("Imported material", error)),
