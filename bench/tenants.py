@@ -98,7 +98,8 @@ class Site:
         return Counter({(kind, name): int(value) for kind, values in kinds.items() for name, value in values.items()})
 
     def measure(self, requests: Requests, seconds: float) -> Phase:
-        before, ages, end = self.counters(), [], time.monotonic() + seconds
+        ages: list[dict[str, float]] = []
+        before, end = self.counters(), time.monotonic() + seconds
         with requests.running() as totals:
             while time.monotonic() < end or len(ages) < SAMPLES_MIN:
                 time.sleep(1)
