@@ -53,7 +53,9 @@ class Checkout:
     def shell(self, script, code=0, **variables):
         env = {name: it for name, it in os.environ.items() if name not in ("REUSE", "WORKERS") and not name.startswith("GIT_")}
         env |= {"GIT_CONFIG_GLOBAL": os.devnull} | variables
-        done = subprocess.run(["bash", "-c", script], cwd=self.path, env=env, capture_output=True, text=True, check=False, start_new_session=True)
+        # A run in the background inherits an ignored SIGINT, which no shell can trap.
+        command = ["env", "--default-signal=INT", "bash", "-c", script]
+        done = subprocess.run(command, cwd=self.path, env=env, capture_output=True, text=True, check=False, start_new_session=True)
         assert done.returncode == code, done
         return done.stdout + done.stderr
 
