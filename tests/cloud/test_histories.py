@@ -104,7 +104,8 @@ def test_a_discard_asks_outlasts_a_rollback_and_a_rotation_and_can_be_undone(clo
     assert_decrypts(account.kms, blob)
     assert verdicts(cloud)[0] == "discarded"
     cloud.command("restore", "reopen", 1)
-    assert f"merged accounts {account.id}: changed state" in merge(cloud, *options)
+    assert f"merged accounts {account.id}: changed state" in merge(cloud, *options, code=1)
+    assert "CreateKey" in conflicts(cloud)[account.id]["reason"]
 
 
 def test_retention_keeps_a_discarded_history_for_a_full_period_from_the_discard(cloud):
@@ -361,6 +362,23 @@ def test_a_custom_key_store_works_with_whichever_password_its_hsms_have(cloud, p
     assert bool(error_of(kms.decrypt, CiphertextBlob=blob)) == (part == "database")
     merge(cloud)
     assert_decrypts(kms, blob)
+
+
+def test_a_key_store_that_one_history_connected_and_the_other_deleted_is_a_conflict(cloud):
+    account = cloud.create_account()
+    kms, cluster = account.kms, account.create_cluster().bring_up("ab")
+    store, dump = create_store(cluster), shipped_dump(cloud)
+    assert connect(kms, store) == "CONNECTED"
+    key = create(kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)
+    blob = encrypt(kms, key)
+    roll_back(cloud, dump)
+    kms.delete_custom_key_store(CustomKeyStoreId=store)
+    merge(cloud, code=1)
+    found, records = conflicts(cloud), [store, key.split("/")[1]]
+    assert set(found) == set(records) and not kms.describe_custom_key_stores()["CustomKeyStores"]
+    for record in records:
+        cloud.command("restore", "resolve", found[record]["id"], "--take-lost")
+    wait_for(lambda: not error_of(kms.decrypt, CiphertextBlob=blob))
 
 
 def test_networks_clusters_and_backups_merge_by_the_same_rule(cloud):

@@ -54,6 +54,13 @@ fn accept<S: Record + Clone>(
     if merged.deleted().is_some_and(|it| Some(state(it)) != merged.base.as_ref().map(state)) {
         merged.hold("the lost history deleted it, but its connection has changed since");
     }
+    if let (Some(base), Some(lost), None) = (&merged.base, &merged.lost, &merged.current)
+        && state(base) != state(lost)
+        && !merged.is_conflict()
+    {
+        merged.alternative.clone_from(&merged.lost);
+        merged.hold("the lost history changed its connection, but it has been deleted since");
+    }
     if let Some(store) = &mut merged.result {
         let (id, scope) = (store.id(), store.scope());
         let mut names = Vec::from_iter(
