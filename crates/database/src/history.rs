@@ -18,13 +18,13 @@ const ROW_BYTES: usize = 200;
 const ROWS_PER_INSERT: usize = 128;
 const ROWS_PER_DELETE: usize = 1000;
 
-/// Events of one account from one second.
+/// Events of one account from one second, or from a few.
 pub struct HistoryBatch {
     /// The account that received the events.
     pub account: String,
     /// Whether they are changes and failed calls.
     pub notable: bool,
-    /// In Unix seconds.
+    /// The last of them, in Unix seconds.
     pub second: i64,
     /// Unique among the account's batches of that second.
     pub id: i64,

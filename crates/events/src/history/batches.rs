@@ -1,4 +1,6 @@
 //! The stored form of the history: gzip of `ORDER EVENT` lines, per account, kind and second.
+//!
+//! A batch of reads can span several seconds, and is then filed under the last.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,6 +16,8 @@ use crate::Kind;
 
 /// Before compression. A batch can exceed it by one event.
 const BATCH_BYTES: usize = 256 << 10;
+/// How much older than its batch an event can be. Stored batches rely on this bound.
+pub(super) const SPAN_SECONDS: i64 = 6;
 
 #[derive(Default)]
 pub(crate) struct Packed {
@@ -34,12 +38,21 @@ pub(crate) fn add_line(lines: &mut Vec<u8>, account: &str, kind: Kind, order: u6
     }
 }
 
-pub(super) fn event_time(event: &str) -> Option<&str> {
+fn event_time(event: &str) -> Option<&str> {
     Some(event.split_once(r#""eventTime":""#)?.1.split_once('"')?.0)
+}
+
+pub(super) fn event_second(event: &str) -> Option<i64> {
+    event_time(event).and_then(Timestamp::parse).map(Timestamp::seconds)
 }
 
 /// Compresses lines of the form `ACCOUNT KIND ORDER EVENT`. The ids derive from `seed`.
 pub(crate) fn pack(lines: &[u8], seed: &str) -> io::Result<Packed> {
+    pack_spanning(lines, seed, 0)
+}
+
+/// Like [`pack`], but reads that are up to `span` seconds apart share a batch.
+pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: i64) -> io::Result<Packed> {
     // The strict check is many times faster.
     let lines = str::from_utf8(lines).map_or_else(|_| String::from_utf8_lossy(lines), Into::into);
     let mut groups = BTreeMap::<_, Vec<&str>>::new();
@@ -51,8 +64,23 @@ pub(crate) fn pack(lines: &[u8], seed: &str) -> io::Result<Packed> {
         let time = event_time(rest).unwrap_or_default();
         groups.entry((account, kind, time)).or_default().push(rest);
     }
-    let (mut packed, mut text) = (Packed::default(), String::new());
-    for ((account, kind, time), events) in groups {
+    let second_of = |time| Timestamp::parse(time).unwrap_or_else(Timestamp::now).seconds();
+    let groups = groups
+        .into_iter()
+        .map(|((account, kind, time), events)| ((account, kind), second_of(time), events));
+    let (mut groups, mut packed, mut text) = (groups.peekable(), Packed::default(), String::new());
+    while let Some(((account, kind), mut second, mut events)) = groups.next() {
+        let (last, mut bytes) = (second + span, events.iter().map(|it| it.len()).sum::<usize>());
+        // A search reads all batches of a second, so a busy account's seconds stay apart.
+        while kind == "r"
+            && bytes < BATCH_BYTES / 4
+            && let Some((_, next, more)) = groups.next_if(|(stream, next, _)| {
+                *stream == (account, kind) && (second + 1..=last).contains(next)
+            })
+        {
+            (second, bytes) = (next, bytes + more.iter().map(|it| it.len()).sum::<usize>());
+            events.extend(more);
+        }
         for (count, event) in (1..).zip(&events) {
             text.push_str(event);
             if text.len() < BATCH_BYTES && count < events.len() {
@@ -64,7 +92,7 @@ pub(crate) fn pack(lines: &[u8], seed: &str) -> io::Result<Packed> {
             let batch = HistoryBatch {
                 account: account.into(),
                 notable: kind != "r",
-                second: Timestamp::parse(time).unwrap_or_else(Timestamp::now).seconds(),
+                second,
                 id: i64::from_le_bytes([a, b, c, d, e, f, g, h]),
                 bytes: index::compress(text.as_bytes())?,
             };

@@ -6,6 +6,7 @@ pub(crate) mod batches;
 mod changes;
 mod index;
 mod own_changes;
+mod pace;
 mod quota;
 mod recent;
 mod search;
@@ -43,16 +44,27 @@ struct Pending {
     lines: Lines,
     /// The size of all `lines`.
     bytes: usize,
+    /// For how many of the publisher's pauses `lines` have been collected.
+    seconds: usize,
     /// The next `lines`, with an empty buffer for each account that was active.
     spare: Lines,
 }
 
+impl Pending {
+    /// Counts a pause, and returns whether the lines must be stored now.
+    fn tick(&mut self) -> bool {
+        self.seconds += 1;
+        let accounts = self.lines.values().filter(|it| !it.is_empty()).count();
+        pace::is_due(self.seconds, accounts, self.bytes, PENDING_BYTES_MAX)
+    }
+}
+
 /// Compresses the lines and empties their buffers.
-fn pack_all(accounts: &mut Lines) -> std::io::Result<Packed> {
+fn pack_all(accounts: &mut Lines, span: i64) -> std::io::Result<Packed> {
     let (mut all, seed) = (Packed::default(), ids::uuid());
     accounts.retain(|_, lines| !lines.is_empty());
     accounts.values_mut().try_for_each(|lines| {
-        batches::pack(lines, &seed).map(|Packed { changes, others }| {
+        batches::pack_spanning(lines, &seed, span).map(|Packed { changes, others }| {
             all.changes.extend(changes);
             all.others.extend(others);
             clear_for_reuse(lines);
@@ -120,8 +132,8 @@ impl History {
 
     /// Stores the collected events now.
     pub async fn publish(&self) -> Result<()> {
-        let take = |Pending { lines, bytes, spare }: &mut Pending| {
-            *bytes = 0;
+        let take = |Pending { lines, bytes, seconds, spare }: &mut Pending| {
+            (*bytes, *seconds) = (0, 0);
             std::mem::replace(lines, std::mem::take(spare))
         };
         let emptied = self.publish_taken(take).await?;
@@ -141,9 +153,11 @@ impl History {
     async fn publish_taken(&self, take: impl FnOnce(&mut Pending) -> Lines) -> Result<Lines> {
         let mut unpublished = self.unpublished.lock().await;
         self.store(&mut unpublished).await?;
+        // Release 0.6 dates an event by its batch, so batches span seconds only when that pays.
+        let span = if self.pending().seconds > 1 { batches::SPAN_SECONDS } else { 0 };
         let mut lines = take(&mut self.pending());
         if !lines.is_empty() {
-            let pack = move || (pack_all(&mut lines), lines);
+            let pack = move || (pack_all(&mut lines, span), lines);
             let packed;
             (packed, lines) = tokio::task::spawn_blocking(pack).await.map_err(Error::internal)?;
             *unpublished = packed.map_err(Error::internal)?;
@@ -182,6 +196,9 @@ impl History {
         let mut failing = false;
         loop {
             tokio::time::sleep(PUBLISH_PAUSE).await;
+            if !self.pending().tick() {
+                continue;
+            }
             let published = self.publish().await;
             if let (Err(error), false) = (&published, failing) {
                 tracing::warn!(error = error.message, "cannot store the event history; retrying");

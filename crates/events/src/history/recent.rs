@@ -42,7 +42,8 @@ impl<S> Pass<S> {
 }
 
 impl History {
-    /// Visits the events other than changes from the Unix second `first` on, each with its second.
+    /// Visits the events other than changes from the Unix second `first` on, each with the second
+    /// of its batch, which can be a few seconds after the event.
     /// Returns `state` and the first second that was covered, which is later in a busy account.
     pub async fn visit_recent<S: Send + 'static>(
         &self,

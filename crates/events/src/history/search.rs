@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Error, Result, Timestamp};
+use casemate_aws_wire::{Error, Result};
 use casemate_crypto::digest::sha256;
 use casemate_database::{HistoryFilter, Record as _};
 
@@ -101,9 +101,16 @@ struct Scan {
 }
 
 impl Scan {
+    /// The newest second that can be on the page.
+    fn last(&self) -> i64 {
+        let end = *self.query.seconds.end();
+        self.query.before.map_or(end, |before| before.second.min(end))
+    }
+
     fn offer(&mut self, second: i64, order: u64, event: &str) {
         let before = self.query.before;
-        if before.is_some_and(|before| (second, order) > (before.second, before.order))
+        if !self.query.seconds.contains(&second)
+            || before.is_some_and(|before| (second, order) > (before.second, before.order))
             || !self.scopes.iter().any(|member| head(event).contains(member))
             || !(self.query.matches)(event)
         {
@@ -127,6 +134,10 @@ impl Scan {
         if second < *self.query.seconds.start() || oldest.is_some_and(|it| second < it.second) {
             return false;
         }
+        // Later batches are read for their older events. A page that ended among them would repeat.
+        if second > self.last() {
+            return true;
+        }
         let (last, bytes) = self.progress.unwrap_or((second, 0));
         let is_spent = bytes >= BYTES_PER_SEARCH || self.started.elapsed() >= TIME_PER_SOURCE;
         if is_spent && last != second {
@@ -149,7 +160,7 @@ impl Scan {
             let text = gzip::decompress(compressed)?;
             self.progress = self.progress.map(|(last, bytes)| (last, bytes + text.len()));
             for (order, event) in batches::events(&String::from_utf8_lossy(&text)) {
-                self.offer(*second, order, event);
+                self.offer(batches::event_second(event).unwrap_or(*second), order, event);
             }
         }
         Ok(false)
@@ -176,11 +187,9 @@ impl Scan {
 impl History {
     /// One page of an account's events in `region`.
     pub async fn search(&self, account: &str, region: &str, query: Query) -> Result<Page> {
-        // This front end's own reads are found at once, and the others' after about a second.
+        // This front end's own reads are found at once, and the others' within five seconds.
         self.publish_account(account).await.map_err(Error::internal)?;
-        let (first, last, notable_only) =
-            (*query.seconds.start(), *query.seconds.end(), query.notable_only);
-        let last = query.before.map_or(last, |before| before.second.min(last));
+        let notable_only = query.notable_only;
         let region = format!(r#""awsRegion":"{region}""#);
         let scopes = GLOBAL_SERVICES.map(source_member).into_iter().chain([region]).collect();
         let (found, started) = (BTreeMap::new(), Instant::now());
@@ -188,16 +197,15 @@ impl History {
 
         // First, so that an event that the relay moves meanwhile is not missed.
         for pending in self.database.page::<PendingEvent>(account, "", PENDING_PER_SEARCH).await? {
-            let time = batches::event_time(&pending.event).and_then(Timestamp::parse);
-            let second = time.map(Timestamp::seconds).filter(|it| (first..=last).contains(it));
+            let second = batches::event_second(&pending.event);
             if let Some(second) = second.filter(|_| !notable_only || pending.kind != Kind::Read) {
                 scan.offer(second, pending.order, &pending.event);
             }
         }
 
-        let scan = self.scan_changes(account, last, scan).await?;
+        let scan = self.scan_changes(account, scan).await?;
         let scan = Scan { progress: None, started: Instant::now(), ..scan };
-        Ok(self.scan_others(account, last, scan).await?.page())
+        Ok(self.scan_others(account, scan).await?.page())
     }
 
     /// Only the first query of a source does not wait for other searches.
@@ -206,8 +214,8 @@ impl History {
         Some(self.long_search.lock().await)
     }
 
-    async fn scan_changes(&self, account: &str, last: i64, mut scan: Scan) -> Result<Scan> {
-        let (mut after, mut done) = (changes::id_prefix(account, last), false);
+    async fn scan_changes(&self, account: &str, mut scan: Scan) -> Result<Scan> {
+        let (mut after, mut done) = (changes::id_prefix(account, scan.last()), false);
         while !done {
             let _turn = self.turn(&scan).await;
             let page =
@@ -220,10 +228,12 @@ impl History {
         Ok(scan)
     }
 
-    async fn scan_others(&self, account: &str, last: i64, mut scan: Scan) -> Result<Scan> {
+    async fn scan_others(&self, account: &str, mut scan: Scan) -> Result<Scan> {
         let (first, notable_only) = (*scan.query.seconds.start(), scan.query.notable_only);
         let filter = HistoryFilter { notable_only, ..index::filter(&scan.query.terms) };
-        let (database, mut before) = (&self.database, (last.saturating_add(1), i64::MIN));
+        let end =
+            scan.last().saturating_add(1 + if notable_only { 0 } else { batches::SPAN_SECONDS });
+        let (database, mut before) = (&self.database, (end, i64::MIN));
         let (mut window, mut done) = (None, false);
         while !done {
             let _turn = self.turn(&scan).await;

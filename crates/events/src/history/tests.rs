@@ -1,6 +1,7 @@
 //! Two handles on one SQLite file stand for two front ends.
 
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Timestamp, ids};
@@ -30,10 +31,20 @@ async fn read(
     limit: usize,
     word: &'static str,
 ) -> (Vec<u64>, u32) {
+    read_between(history, account, limit, word, 0..=i64::MAX).await
+}
+
+async fn read_between(
+    history: &History,
+    account: &str,
+    limit: usize,
+    word: &'static str,
+    seconds: RangeInclusive<i64>,
+) -> (Vec<u64>, u32) {
     let (mut numbers, mut before) = (Vec::new(), None);
     for pages in 1.. {
         let matches = Box::new(move |event: &str| event.contains(word));
-        let (seconds, terms) = (0..=i64::MAX, Vec::new());
+        let (seconds, terms) = (seconds.clone(), Vec::new());
         let query = Query { notable_only: false, seconds, before, limit, terms, matches };
         let page = history.search(account, "r", query).await.unwrap();
         assert!(page.events.len() <= limit);
@@ -66,6 +77,26 @@ async fn pages_yield_the_events_of_all_front_ends_once_and_in_order() {
         assert_eq!(read(&front_ends[0], "a", limit, "").await.0, (0..300).collect::<Vec<_>>());
     }
     assert_eq!(read(&front_ends[0], "a", 300, "").await.1, 1);
+}
+
+#[tokio::test]
+async fn reads_that_share_a_batch_are_found_by_their_own_time() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
+    let history = front_end(&directory).await;
+    for (number, age) in (0..42).zip((0..42).rev()) {
+        let kind = [Kind::Read, Kind::Change][number % 2];
+        history.add("a", kind, &event(number, age / 2, now, ""));
+    }
+    history.pending().seconds = 5;
+    history.publish().await.unwrap();
+    let all = casemate_database::HistoryFilter::default();
+    let batches = history.database.history("a", &all, 0, (i64::MAX, 0), 99).await.unwrap();
+    assert_eq!(batches.len(), 3);
+    let start = now.seconds() - 20;
+    for (first, last) in (0..21).flat_map(|it| [(it, it), (0, it), (it, 20)]) {
+        let (found, _) = read_between(&history, "a", 5, "", start + first..=start + last).await;
+        assert_eq!(found, Vec::from_iter((2 * first..2 * last + 2).map(i64::unsigned_abs)));
+    }
 }
 
 #[tokio::test]
