@@ -216,8 +216,15 @@ impl<V: View> Views<V> {
             (state.view.clone(), state.invalidated, state.clock, changed)
         };
         let mut snapshot = self.database.shared.pool.acquire().await?;
-        snapshot.begin(Purpose::Snapshot, "").await?;
         let only = (!V::WHOLE_TABLE).then_some(name);
+        // Usually nothing was written, which one statement shows without a transaction.
+        if let Some(view) = view.as_ref().filter(|_| changed.is_empty()) {
+            let unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
+            if unseen.is_some_and(|ids| ids.is_empty()) {
+                return Ok(Arc::clone(view));
+            }
+        }
+        snapshot.begin(Purpose::Snapshot, "").await?;
         let mut unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
         load.take_if(|load| load.invalidated != invalidated || unseen.is_none());
         let mut view = if let Some(view) = view.filter(|_| unseen.is_some()) {
