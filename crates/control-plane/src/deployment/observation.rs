@@ -303,7 +303,17 @@ impl Observation {
     }
 
     pub(super) fn dead_for(&self, instance: &Instance, limit: Duration) -> bool {
-        self.has_lasted(Condition::Dead(instance.name.clone()), limit)
+        let dead_for = |limit| self.has_lasted(Condition::Dead(instance.name.clone()), limit);
+        // A daemon that exits after each start, as a fenced one does, is never dead without a break.
+        dead_for(limit)
+            || dead_for(Duration::ZERO)
+                && self.keeps_exiting(instance)
+                && self.unsettled_for(instance, limit)
+    }
+
+    fn keeps_exiting(&self, instance: &Instance) -> bool {
+        let backoff = self.history.starts.get(&instance.name);
+        !self.reading(instance).may_run() && backoff.is_some_and(|it| it.delay == RESTART_DELAY_MAX)
     }
 
     pub(super) fn unhealthy_for(&self, instance: &Instance, limit: Duration) -> bool {

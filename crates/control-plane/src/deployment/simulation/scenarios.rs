@@ -1,9 +1,14 @@
 //! Awkward situations, each as a script. The random runs found most of them.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use casemate_sdk::provider::{Health, Stage};
 
 use super::Run;
 use super::world::FrontEnd;
+use crate::deployment::observation::History;
 
 const BY_ITSELF: [&str; 0] = [];
 
@@ -77,6 +82,34 @@ impl Run {
     fn took(&self, step: &str) -> bool {
         self.world.trace.iter().any(|line| line.split(' ').nth(1) == Some(step))
     }
+}
+
+#[test]
+fn a_daemon_that_exits_after_each_start_is_dead_and_one_that_starts_slowly_is_not() {
+    let mut run = Run::with("abc", "");
+    let name = run.hit("crash", 0);
+    let record = &run.world.database.record;
+    let instance = record.instances.iter().find(|it| it.name == name).unwrap();
+    let second_of_death = |start_seconds| {
+        let (mut history, mut exit) = (History::default(), 0);
+        (0..600).find(|&second| {
+            let read = |name: &String| {
+                (name.clone(), run.world.hsms.read(name, run.world.now(), run.world.now()))
+            };
+            let mut readings = BTreeMap::from_iter(run.world.hsms.daemons.keys().map(read));
+            let starting = Health { stage: Stage::Starting.into(), ..Health::default() };
+            readings.get_mut(&name).unwrap().health = (second < exit).then_some(starting);
+            let now = Duration::from_secs(second);
+            let seen = history.observe(record, readings, Vec::new(), now);
+            if second >= exit && seen.may_start(instance) {
+                history.note_start(&name, now);
+                exit = second + start_seconds;
+            }
+            // The default, which is longer than any pause between two starts.
+            seen.dead_for(instance, Duration::from_secs(60))
+        })
+    };
+    assert_eq!([3, 1000].map(second_of_death), [Some(60), None]);
 }
 
 #[test]
