@@ -24,7 +24,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(500);
 pub(crate) enum Group {
     #[command(flatten)]
     Manage(Action),
-    /// Serve HSMs' network interfaces in customers' subnets, as the relay of one zone
+    /// Serve HSMs' network interfaces in tenants' subnets, as the relay of one zone
     Relay(Relay),
 }
 
@@ -67,7 +67,7 @@ pub(crate) enum Action {
         /// An address in `pool.relays`
         address: Ipv4Addr,
     },
-    /// Give the HSMs that are created in a customer's subnet an address on a link
+    /// Give the HSMs that are created in a tenant's subnet an address on a link
     Bind {
         /// The subnet's id
         subnet: String,

@@ -56,9 +56,9 @@ pub(crate) enum Reason {
         label: String,
         member: String,
     },
-    /// An action found that it needs the customer, and says how.
+    /// An action found that it needs the tenant, and says how.
     NeedsCustomer(String),
-    /// A member that the provider does not run is unhealthy.
+    /// A member that the operator does not run is unhealthy.
     ForeignMember(String),
     /// The final backup is better taken with a majority, which may yet return.
     AwaitsMajority,
@@ -131,7 +131,7 @@ impl Reason {
             ),
             Self::NeedsCustomer(message) => message.clone(),
             Self::ForeignMember(id) => format!(
-                "Upgrades wait for {id}, a member that the provider does not run: start it, or \
+                "Upgrades wait for {id}, a member that the operator does not run: start it, or \
                  remove it with casemate cluster remove-hsm"
             ),
             Self::AwaitsMajority => "Waiting for a majority before the final backup.".into(),
@@ -148,7 +148,7 @@ impl Reason {
                 "An attested cluster runs only on a pool of attested hosts.".into()
             }
             Self::NeedsAdoption { .. } | Self::AddressTaken(_) => {
-                "Waiting for the provider to repair its records of the HSMs.".into()
+                "Waiting for the operator to repair its records of the HSMs.".into()
             }
             Self::MembersSilent(culprits) => {
                 let labels: Vec<_> = culprits.iter().map(|it| it.label.as_str()).collect();
@@ -162,7 +162,7 @@ impl Reason {
                 format!("The upgrade is halted, because {label} has not come back.")
             }
             Self::Stuck(Culprit { label, .. }) => {
-                format!("Waiting for the provider to repair {label}.")
+                format!("Waiting for the operator to repair {label}.")
             }
             Self::Exposed { zone, .. } => {
                 format!("The loss of the Availability Zone {zone} would stop the cluster.")
@@ -170,7 +170,7 @@ impl Reason {
         }
     }
 
-    /// What the operator is told, unless it is the customer's turn.
+    /// What the operator is told, unless it is the tenant's turn.
     pub(crate) fn obstacle(&self, plan: &Plan) -> Option<Obstacle> {
         let (reason, message) = self.cause()?;
         let (action, remedy) = self.repair(plan);
@@ -286,7 +286,7 @@ fn rebuild(plan: &Plan) -> (String, Vec<Remedy>) {
     let steps: Vec<_> = deletions.chain(creations).collect();
     let commands: Vec<_> = steps.iter().map(|step| format!("`{step}`")).collect();
     let text = format!(
-        "{CHECK}. Unless `casemate-cloud cluster adopt` lists a newer daemon of this cluster, the customer \
+        "{CHECK}. Unless `casemate-cloud cluster adopt` lists a newer daemon of this cluster, the tenant \
          deletes all HSMs, and creates new ones once those are gone: {}.",
         commands.join(", ")
     );
@@ -301,7 +301,7 @@ fn spread(cure: Cure) -> (String, Vec<Remedy>) {
             let drain = Remedy::run(&["pool", "drain", &host.to_string()]);
             let undrain = Remedy::run(&["pool", "undrain", &host.to_string()]);
             let text = format!(
-                "Agree on a time with the customer, who must approve a new witness. Then run \
+                "Agree on a time with the tenant, who must approve a new witness. Then run \
                  `{drain}` and `{undrain}`."
             );
             (text, vec![drain, undrain])

@@ -26,7 +26,7 @@ section! {
     } example { "hosts": [{ "address": "10.0.0.9", "zone": "a", "attested": false, "state": "running" }] }
     GROUPS_NOT_ENFORCED("groups_not_enforced", Warning, Ticket("GroupsNotEnforced", "1d")) {
         summary: "Security groups are not enforced, so any address reaches every HSM.",
-        action: "Have the customers add their rules, and set `pool.security_groups = true`. If \
+        action: "Have the tenants add their rules, and set `pool.security_groups = true`. If \
             your network filters instead, set it to false.",
     } example { "network": { "enforced": false } }
     RULES_UNCONFIRMED("rules_unconfirmed", Critical, Ticket("NetworkFault", "5m")) {

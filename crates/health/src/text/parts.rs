@@ -126,7 +126,7 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
         row("reconciler", holder.map_or_else(|| "not running".into(), |it| format!("on {it}")));
         let counts = seen.clusters.iter().map(|(state, count)| format!("{count} {state}"));
         let counts = counts.reduce(|all, next| format!("{all}, {next}"));
-        row("customers' clusters", counts.unwrap_or_else(|| "none".into()));
+        row("tenants' clusters", counts.unwrap_or_else(|| "none".into()));
     }
     if let Some(hosts) = &seen.hosts {
         let counts = HostState::ALL.into_iter().filter_map(|state| {

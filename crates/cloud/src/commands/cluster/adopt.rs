@@ -26,7 +26,7 @@ pub(crate) struct Adopt {
     /// That cluster's VPC [default: the account's default VPC]
     #[arg(long, value_name = "ID", requires = "cluster")]
     vpc: Option<String>,
-    /// The customer's CA certificate, which a custom key store needs
+    /// The tenant's CA certificate, which a custom key store needs
     #[arg(long, value_name = "FILE", requires = "cluster")]
     trust_anchor: Option<PathBuf>,
 }
