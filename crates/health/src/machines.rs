@@ -13,6 +13,9 @@ pub struct DatabaseMachines {
     pub time: i64,
     /// Whether an operator has turned Patroni's failover off.
     pub(crate) is_paused: bool,
+    /// Whether this machine should offer the clients' address, and a service for that is not running.
+    #[serde(default)]
+    pub(crate) lacks_address_service: bool,
     pub(crate) machines: Vec<Machine>,
 }
 

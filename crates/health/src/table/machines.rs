@@ -7,7 +7,7 @@ use crate::finding::{Findings, Subject};
 use crate::machines::{DatabaseMachines, Etcd, Machine, Server, is_fenced};
 use crate::observation::Observation;
 use crate::row::Alert::{Page, Ticket};
-use crate::row::Answer::No;
+use crate::row::Answer::{No, Unknown};
 use crate::row::Claim::Survives;
 use crate::row::section;
 #[cfg(test)]
@@ -51,6 +51,11 @@ section! {
         action: "Run `patronictl -c /etc/patroni/config.yml resume` as root.",
         denies: &[(Survives, No, "Patroni is paused")],
     } example { "database_machines": { "is_paused": true } }
+    ADDRESS_SERVICE_DOWN("address_service_down", Warning, Ticket("MachineFault", "5m")) {
+        summary: "A service that moves the clients' address is not running on this machine.",
+        action: "Run `systemctl start casemate-addresses keepalived` as root.",
+        denies: &[(Survives, Unknown, "this machine may not take over the clients' address")],
+    } example { "database_machines": { "lacks_address_service": true } }
 }
 
 fn judge(seen: &Observation, found: &mut Findings) {
@@ -70,6 +75,9 @@ fn judge(seen: &Observation, found: &mut Findings) {
         }
     } else {
         explain_wait(all, found);
+    }
+    if all.lacks_address_service {
+        found.add(&ADDRESS_SERVICE_DOWN, &[]);
     }
     if all.is_paused {
         found.add(&FAILOVER_PAUSED, &[]);

@@ -106,10 +106,21 @@ class Rebuilder:
         return run_program("psql", "--no-psqlrc", "--command=IDENTIFY_SYSTEM", f"host={primary} user=replicator replication=true {TLS}") is not None
 
 
+def lacks_address_service(cluster: Cluster) -> bool:
+    if not cluster.settings["virtual_address"]:
+        return False
+    try:
+        states = subprocess.run(["systemctl", "is-active", "keepalived", "casemate-addresses"], capture_output=True, text=True, timeout=3, check=False)
+    except subprocess.TimeoutExpired:
+        return False
+    return any(it not in ("active", "reloading") for it in states.stdout.split())
+
+
 def publish(cluster: Cluster, earlier: rules.Survey, now: rules.Survey) -> None:
     machines = [{"name": cluster.names[it], "address": cluster.addresses[it], **rules.describe(it, earlier, now)} for it in now.servers]
     new = RUNTIME / "machines.new"
-    new.write_text(json.dumps({"time": int(time.time()), "is_paused": bool(now.records and now.records.is_paused), "machines": machines}))
+    states = {"is_paused": bool(now.records and now.records.is_paused), "lacks_address_service": lacks_address_service(cluster)}
+    new.write_text(json.dumps({"time": int(time.time()), "machines": machines, **states}))
     new.replace(RUNTIME / "machines.json")
 
 
@@ -137,9 +148,11 @@ def promote() -> None:
         positions = now.positions()
         if not now.records:
             raise RefusedError("etcd has no majority; see `casemate-cloud status`")
-        if (leader := now.records.leader or now.primary()) and leader != cluster.own:
+        leader, is_late = now.records.leader or now.primary(), time.monotonic() > deadline
+        # etcd extends leases when it starts, also that of a server that is down.
+        if leader and leader != cluster.own and (now.primary() or is_late):
             raise RefusedError(f"{cluster.names.get(leader, leader)} leads already")
-        if time.monotonic() > deadline:
+        if is_late:
             raise RefusedError("Patroni has not promoted this server; see `journalctl -u patroni`")
         if not leader and cluster.own in positions:
             best = max(positions, key=positions.__getitem__)
