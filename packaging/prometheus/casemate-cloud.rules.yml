@@ -97,6 +97,11 @@ groups:
         for: 30m
         labels: {severity: ticket, id: failover_paused}
         annotations: {summary: "Patroni is paused, and would promote no standby.", description: "Run `patronictl -c /etc/patroni/config.yml resume` as root. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMachineFault
+        expr: casemate_cloud_finding{id="address_service_down"} > 0
+        for: 5m
+        labels: {severity: ticket, id: address_service_down}
+        annotations: {summary: "A service that moves the clients' address is not running on this machine.", description: "Run `systemctl start casemate-addresses keepalived` as root. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDatabaseDown
         expr: casemate_cloud_finding{id="database_unreachable"} > 0
         for: 1m
@@ -256,7 +261,7 @@ groups:
         expr: casemate_cloud_finding{id="groups_not_enforced"} > 0
         for: 1d
         labels: {severity: ticket, id: groups_not_enforced}
-        annotations: {summary: "Security groups are not enforced, so any address reaches every HSM.", description: "Have the customers add their rules, and set `pool.security_groups = true`. If your network filters instead, set it to false. `casemate-cloud status` has the details."}
+        annotations: {summary: "Security groups are not enforced, so any address reaches every HSM.", description: "Have the tenants add their rules, and set `pool.security_groups = true`. If your network filters instead, set it to false. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNetworkFault
         expr: casemate_cloud_pool_network_faults{part="hsm"} > 0 and on (job, instance) (casemate_cloud_finding{id="rules_unconfirmed"} > 0) or on (job, instance) (casemate_cloud_finding{id="rules_unconfirmed"} > 0)
         for: 5m
@@ -371,12 +376,17 @@ groups:
         expr: casemate_cloud_backup_lag_seconds{stream="customers"} and on (job, instance) (casemate_cloud_finding{id="customer_backup_lags"} > 0) or on (job, instance) (casemate_cloud_finding{id="customer_backup_lags"} > 0)
         for: 1h
         labels: {severity: ticket, id: customer_backup_lags}
-        annotations: {summary: "The backup of a customer's cluster is more than 10 s behind.", description: "Check that cluster's HSMs and the store. `casemate-cloud status` has the details."}
+        annotations: {summary: "The backup of a tenant's cluster is more than 10 s behind.", description: "Check that cluster's HSMs and the store. `casemate-cloud status` has the details."}
       - alert: CasemateCloudClusterWithoutBackup
         expr: casemate_cloud_finding{id="cluster_without_backup"} > 0
         for: 1h
         labels: {severity: ticket, id: cluster_without_backup}
-        annotations: {summary: "A customer's cluster has no backup.", description: "Ask its owner to name a recovery key. `casemate-cloud status` has the details."}
+        annotations: {summary: "A tenant's cluster has no backup.", description: "Ask its owner to name a recovery key. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudTenantBackupsDamaged
+        expr: casemate_cloud_finding{id="tenant_backups_damaged"} > 0
+        for: 5m
+        labels: {severity: ticket, id: tenant_backups_damaged}
+        annotations: {summary: "The database holds damaged backups of an account.", description: "Check the database's disks. Tell the tenant that these backups cannot be restored, and to delete them. The reconciler takes a new backup of their cluster. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCheckOverdue
         expr: casemate_cloud_check_overdue{check="read_back"} == 1 and on (job, instance) (casemate_cloud_finding{id="read_back_overdue"} > 0) or on (job, instance) (casemate_cloud_finding{id="read_back_overdue"} > 0)
         for: 15m

@@ -5,7 +5,7 @@ import os
 import re
 
 import pytest
-from backup_store import delete_state, directory_store, kill_everything, restore, store_directory, wait_until_shipped
+from backup_store import delete_state, directory_store, kill_everything, restore, s3_store, store_directory, wait_until_shipped
 from daemons import delete_hsms, generate_key, has_key, restart, revive
 from disasters import deletions, dump_database, query, restore_database, stop
 from installation import Cloud
@@ -136,13 +136,52 @@ def test_shared_content_goes_only_with_its_last_use(cloud):
     assert_contents_match_records(cloud)
 
 
-def test_damaged_content_is_reported_and_not_shared(cloud):
+@pytest.mark.parametrize("damage", ["UPDATE blobs SET bytes = substr(bytes, 1, LENGTH(bytes) - 1)", "DELETE FROM blobs"], ids=["cut", "missing"])
+def test_damaged_content_is_reported_and_not_shared(cloud, damage):
     cluster = new_cluster(cloud)
     back_up_every(cloud, 1)
     more_backups(cloud, 2)
-    query(cloud, "UPDATE blobs SET bytes = substr(bytes, 1, LENGTH(bytes) - 1)")
+    stop(cloud)
+    *_, shared = contents(cloud).values()
+    damaged = {backup for backup, content in contents(cloud).items() if content == shared}
+    query(cloud, f"{damage} WHERE name = '{shared}'")
+    cloud.front_end.start()
     assert has_key(restored(cluster, more_backups(cloud, 2)), "first")
-    assert "the last backup is unusable" in cloud.front_end.log.read_text()
+
+    def reported():
+        findings = json.loads(cloud.command("status", "--json", check=False).stdout)["findings"]
+        return {backup for it in findings if it["id"] == "tenant_backups_damaged" for backup in it["cause"].split(", ")}
+
+    back_up_every(cloud, DAY)
+    wait_for(lambda: reported() == damaged, reported)
+    events = cluster.account.client("cloudtrail").lookup_events(LookupAttributes=[{"AttributeKey": "EventName", "AttributeValue": "BackupDamaged"}])
+    assert {json.loads(it["CloudTrailEvent"])["serviceEventDetails"]["backupId"] for it in events["Events"]} == damaged
+    for backup in damaged:
+        cluster.account.hsm.delete_backup(BackupId=backup)
+    wait_for(lambda: not reported())
+
+
+def test_contents_from_postgresql_are_restored_from_s3():
+    with s3_store() as (store, s3), Postgres() as server, Postgres() as empty, Cloud(database=server.url, backup=store) as cloud:
+        cluster = new_cluster(cloud, MB)
+        delete_hsms(cluster)
+        backup = cluster.account.hsm.describe_backups()["Backups"][0]["BackupId"]
+        cloud.command("backup", "claim")
+
+        def streams():
+            keys = " ".join(it["Key"] for it in s3.list_objects_v2(Bucket="backups")["Contents"])
+            return set(re.findall(r"backups/0*2/(\w+)/", keys))
+
+        wait_for(lambda: streams() >= {"contents", "metadata"}, streams)
+        wait_until_shipped(cloud)
+        kill_everything(cloud)
+        delete_state(cloud)
+        cloud.settings["database"] = empty.url
+        restore(cloud)
+        digests = "SELECT name, part, md5(bytes) FROM blobs ORDER BY name, part"
+        assert empty.sql(digests) == server.sql(digests)
+        cloud.front_end.start()
+        assert has_key(restored(cluster, backup), "first")
 
 
 def test_new_chains_of_the_database_do_not_copy_the_contents_again(cloud):

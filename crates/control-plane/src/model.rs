@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use casemate_aws_wire::{Tags, ids, now_millis};
 use casemate_database::{Migration, Record, Schema};
+use casemate_iam::Activity;
 use casemate_iam::policy::PrincipalIds;
 use casemate_sdk::provider;
 use serde::{Deserialize, Serialize};
@@ -363,6 +364,14 @@ pub(crate) struct BackupSummary {
     pub(crate) source: Option<BackupSource>,
     pub(crate) created: i64,
     pub(crate) delete_at: Option<i64>,
+}
+
+impl BackupSummary {
+    /// An event of the service about this backup, for its owner.
+    pub(crate) fn event(&self, name: &str) -> Activity {
+        let event = Activity::service("cloudhsm", name).account(&self.account).region(&self.region);
+        event.details(serde_json::json!({ "backupId": self.id, "clusterId": self.cluster_id }))
+    }
 }
 
 /// Where a region copy came from.

@@ -350,6 +350,8 @@ pub struct Reconciler {
     pub blocked: Vec<Obstacle>,
     pub exposed: Vec<Obstacle>,
     pub without_recipient: Vec<String>,
+    /// The ids of tenants' backups that cannot be restored, by account.
+    pub damaged_backups: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

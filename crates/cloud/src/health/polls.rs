@@ -51,6 +51,7 @@ const POLLS: &[(Poll, u64, Option<Evidence>)] = &[
     (database_space, 5, None),
     (queues, 10, None),
     (keys_at_risk, 10, None),
+    (damaged_backups, 10, None),
     // Listing the daemons is a call to the Kubernetes API.
     (daemons, 60, None),
     // With a shared issuer, it reads all of IAM's entities.
@@ -184,6 +185,17 @@ fn merges(monitor: &Monitor, sources: &Sources) -> Result<()> {
         (state.conflicts, state.conflict_accounts) = (conflicts, accounts);
         state.unexplained_generations = unexplained;
         state.merge_leftovers = leftovers.iter().map(|it| it.display().to_string()).collect();
+    });
+    Ok(())
+}
+
+fn damaged_backups(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let damaged = sources.installation.damaged_backups()?;
+    // Until its own poll has run, an empty state would say that no reconciler runs.
+    monitor.update(|seen| {
+        if let Some(reconciler) = &mut seen.reconciler {
+            reconciler.damaged_backups = damaged;
+        }
     });
     Ok(())
 }

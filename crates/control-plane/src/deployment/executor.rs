@@ -254,7 +254,7 @@ impl<'a> Executor<'a> {
         let (file, link) =
             take_backup(&site.config.directory, self.connection(&view.from)?, &view.health)?;
         let content = self.custodian.store_backup(file, &link, &view.health)?;
-        verify(&self.custodian.open_backup(&content)?, &view.health)?;
+        self.verify_stored(&content, &view.health)?;
         let backup = LastBackup {
             content,
             taken,
@@ -264,6 +264,15 @@ impl<'a> Executor<'a> {
         };
         self.save(Deployment { backup: Some(backup), ..self.record.clone() })?;
         self.custodian.prune_backups(&link)
+    }
+
+    fn verify_stored(&self, content: &str, health: &Health) -> Result<Link> {
+        let link = self.custodian.open_backup(content).and_then(|file| verify(&file, health));
+        // A failure of the database or of the temporary file says nothing about the content.
+        if matches!(link, Err(HostingError::Invalid(_) | HostingError::Provider(_))) {
+            self.custodian.note_damage(content)?;
+        }
+        link
     }
 
     /// The last backup, if it is intact and the majority confirms that it has everything.
@@ -278,8 +287,7 @@ impl<'a> Executor<'a> {
             may_share && it.incarnation == Some(view.incarnation()) && it.covers == view.coverage()
         });
         let Some(last) = last else { return Ok(None) };
-        let stored = self.custodian.open_backup(&last.content);
-        let link = match stored.and_then(|file| verify(&file, &view.health)) {
+        let link = match self.verify_stored(&last.content, &view.health) {
             Ok(link) => link,
             Err(error) => {
                 tracing::error!(content = last.content, %error, "the last backup is unusable, so a full one is taken");

@@ -124,6 +124,10 @@ pub(crate) trait Custodian {
         Ok(())
     }
     fn open_backup(&self, name: &str) -> Result<File>;
+    /// Reports that the content with this name is missing or does not verify.
+    fn note_damage(&self, _name: &str) -> Result<()> {
+        Ok(())
+    }
     /// Called once `newest` is recorded as the cluster's last backup.
     fn prune_backups(&self, _newest: &Link) -> Result<()> {
         Ok(())

@@ -3,6 +3,7 @@
 
 pub(crate) mod abandoned;
 pub(crate) mod census;
+mod damaged_backups;
 pub(crate) mod deletions;
 mod feature_level;
 pub(crate) mod hand_over;

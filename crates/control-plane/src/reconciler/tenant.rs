@@ -245,6 +245,10 @@ impl Custodian for Tenant<'_> {
         tenant_backups::open(&self.installation.site, name)
     }
 
+    fn note_damage(&self, name: &str) -> Result<()> {
+        self.installation.note_damaged_content(name)
+    }
+
     fn agreed_time(&self) -> Option<i64> {
         self.installation.agreed_time().ok().flatten()
     }

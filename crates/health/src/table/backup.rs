@@ -53,15 +53,20 @@ section! {
         denies: &[(Safe, Unknown, "the backup may lack the last writes")],
     } example { "backup": { "streams": { "metadata": { "lag_seconds": 11 } } } }
     CUSTOMER_BACKUP_LAGS("customer_backup_lags", Warning, Ticket("CustomerBackupBehind", "1h")) {
-        summary: "The backup of {a customer's cluster} is {more than 10 s behind}.",
+        summary: "The backup of {a tenant's cluster} is {more than 10 s behind}.",
         action: "Check that cluster's HSMs and the store.",
-        denies: &[(Safe, Unknown, "the backup of a customer's cluster may lack its last writes")],
+        denies: &[(Safe, Unknown, "the backup of a tenant's cluster may lack its last writes")],
     } example { "backup": { "streams": { "cluster-a": { "lag_seconds": 11 } } } }
     CLUSTER_WITHOUT_BACKUP("cluster_without_backup", Warning, Ticket("ClusterWithoutBackup", "1h")) {
-        summary: "{A customer's cluster} has no backup.",
+        summary: "{A tenant's cluster} has no backup.",
         action: "Ask its owner to name a recovery key.",
         denies: &[(Safe, NotAll, "a cluster has no backup")],
     } example { "reconciler": { "without_recipient": ["cluster-a"] } }
+    TENANT_BACKUPS_DAMAGED("tenant_backups_damaged", Warning, Ticket("TenantBackupsDamaged", "5m")) {
+        summary: "The database holds damaged backups of {an account}.",
+        action: "Check the database's disks. Tell the tenant that these backups cannot be restored, \
+            and to delete them. The reconciler takes a new backup of their cluster.",
+    } example { "reconciler": { "damaged_backups": { "111122223333": ["backup-a"] } } }
     READ_BACK_OVERDUE("read_back_overdue", Critical, Page("CheckOverdue", "15m")) {
         summary: "The read-back of the backup is overdue.",
         action: CHECK_DISKS,
@@ -112,6 +117,10 @@ fn judge(seen: &Observation, found: &mut Findings) {
             .because(Some("Its owner has named no recovery key"))
             .advise(format!("Ask its owner to run `{NAME_RECIPIENTS}`."))
             .then(Remedy::AskCustomer { command });
+    }
+    for (account, ids) in seen.reconciler.iter().flat_map(|it| &it.damaged_backups) {
+        let finding = found.add(&TENANT_BACKUPS_DAMAGED, &[&format!("the account {account}")]);
+        finding.because(Some(ids.join(", ")));
     }
     if let Some(backup) = &seen.backup {
         shipping(backup, found);

@@ -3,8 +3,7 @@
 mod rules;
 
 use casemate_database::Conflict;
-use casemate_iam::{Account, Activity};
-use serde_json::json;
+use casemate_iam::Account;
 
 use self::rules::{GRACE_MS, Removal, Uses};
 use crate::installation::Installation;
@@ -49,7 +48,7 @@ async fn expire(installation: &Installation, now: i64) -> casemate_database::Res
         };
         let state = database.update_for(&backup.account, &backup.id, age).await?.map(|it| it.state);
         if state != Some(backup.state) && state == Some(BackupState::PendingDeletion) {
-            record_event("ExpireBackup", backup);
+            backup.event("ExpireBackup").record();
         }
     }
     for cluster in clusters.records().filter(|cluster| cluster.state == ClusterState::Deleted) {
@@ -58,11 +57,6 @@ async fn expire(installation: &Installation, now: i64) -> casemate_database::Res
         }
     }
     Ok(())
-}
-
-fn record_event(name: &str, backup: &BackupSummary) {
-    let event = Activity::service("cloudhsm", name).account(&backup.account).region(&backup.region);
-    event.details(json!({ "backupId": backup.id, "clusterId": backup.cluster_id })).record();
 }
 
 /// Removes deleted backups, and destroys the content that nothing needs any more.
@@ -97,7 +91,7 @@ fn purge(installation: &Installation) -> Result<bool> {
             transaction.delete::<Backup>(&backup.id).await?;
             transaction.commit().await
         })?;
-        record_event("DeleteBackup", backup);
+        backup.event("DeleteBackup").record();
     }
     Ok(true)
 }
