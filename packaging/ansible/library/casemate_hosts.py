@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, serving
+from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, redundant, serving
 from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve, write
 
 
@@ -49,17 +49,33 @@ class Host:
         return True
 
 
-def free(addresses: list[str]) -> list[str]:
-    """Releases the daemons that were replaced after the disk's snapshot. `status` offers that only for a cluster that has gone on without them."""
-    report = retry(serving, STEADY_SECONDS)
+def superseded(report: dict[str, Any]) -> list[dict[str, Any]]:
+    """The hosts of the daemons whose clusters have gone on without them."""
     # After lost writes, such a daemon may have the only copy.
     if any(it["id"] in MERGEABLE for it in report["findings"]):
         return []
-    commands = [it["command"][1:] for it in report["state"]["reconciler"]["unknown_remedy"] if it["do"] == "run"]
-    releases = [it for it in commands if it[:2] == ["pool", "release"] and it[2] in addresses]
-    for command in releases:
-        cloud(*command)
-    return [it[2] for it in releases]
+    reconciler = report["state"]["reconciler"]
+    unknown = [it["command"][-1] for it in reconciler["unknown_remedy"] if it["do"] == "run" and it["command"][1:3] == ["pool", "release"]]
+    # The reconciler sets such a daemon aside when it is in the way. So does a recovery, whose daemons stay until the operator has reviewed it.
+    is_whole = report["claims"]["safe"]["answer"] == "yes" and all(it["reason"] == "no_capacity" for it in reconciler["blocked"])
+    is_reviewed = is_whole and not reconciler["deletions_suspended"]
+    return [it for it in pool().values() if (is_reviewed if it["set_aside"] else it["daemon"] in unknown)]
+
+
+def free(addresses: list[str]) -> list[str]:
+    """Releases the daemons that were replaced after the disk's snapshot, until the clusters have repaired themselves."""
+    freed = []
+
+    def attempt() -> None:
+        for host in superseded(serving()):
+            if host["address"] in addresses:
+                cloud("pool", "release", host["address"], "--daemon", host["daemon"])
+                freed.append(host["address"])
+        redundant()
+
+    retry(serving, STEADY_SECONDS)
+    retry(attempt, STEADY_SECONDS)
+    return freed
 
 
 def converge(state: str, addresses: list[str]) -> dict[str, Any]:
