@@ -204,7 +204,13 @@ def test_keys_stay_usable_while_the_synchronous_standby_is_down(address):
 
 @pytest.mark.slow
 def test_writes_resume_after_the_packets_of_all_connections_are_lost(address):
-    with Postgres() as server, LossyProxy(server, address(1)) as proxy, Cloud(database=proxy.url, front_ends=2) as cloud, Load(cloud) as load:
+    # The proxy answers TCP keepalives, so the server keeps both front ends' whole pools after each of the three losses.
+    with (
+        Postgres(max_connections=200) as server,
+        LossyProxy(server, address(1)) as proxy,
+        Cloud(database=proxy.url, front_ends=2) as cloud,
+        Load(cloud) as load,
+    ):
         # With a lock held, and with a commit sent.
         for trigger in b"kms_search", b"COMMIT":
             load.assert_writes()
