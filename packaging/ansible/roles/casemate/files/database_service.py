@@ -15,35 +15,15 @@ from pathlib import Path
 
 import database_rules as rules
 from database_cluster import FAILURES, Cluster, RefusedError
+from database_storage import recover_as_standby, run_program, stored_position
 
 RUNTIME = Path("/run/casemate-database")
 # Patroni merges all files of this directory.
 CONFIG = RUNTIME / "patroni"
 HOLD = CONFIG / "hold.yml"
-DATA = Path("/var/lib/postgresql/casemate")
 TLS = "sslmode=verify-full sslrootcert=/etc/casemate/ca.crt sslcert=/etc/casemate/patroni.pem sslkey=/etc/casemate/patroni.pem"
 PAUSE_SECONDS = 2
 STALL_SECONDS, STALL_SECONDS_MAX = 30, 3600
-
-
-def run_program(name: str, *arguments: str) -> str | None:
-    """Runs a program of the data's version of PostgreSQL. Returns its output if it succeeds."""
-    try:
-        program = f"/usr/lib/postgresql/{(DATA / 'PG_VERSION').read_text().strip()}/bin/{name}"
-        return subprocess.run([program, *arguments], capture_output=True, text=True, env={}, timeout=5, check=True).stdout
-    except (OSError, subprocess.SubprocessError):
-        return None
-
-
-def stored_position() -> rules.Position | None:
-    """The position of a server that takes no connections, for example because it lacks the WAL that would make it consistent."""
-    output = run_program("pg_controldata", str(DATA))
-    if not output:
-        return None
-    values = {name: value.strip() for name, _, value in (line.partition(":") for line in output.splitlines())}
-    offsets = [values[it].split("/") for it in ("Latest checkpoint location", "Minimum recovery ending location")]
-    timelines = [int(values[it]) for it in ("Latest checkpoint's TimeLineID", "Min recovery ending loc's timeline")]
-    return max(timelines), max(int(high, 16) << 32 | int(low, 16) for high, low in offsets)
 
 
 def write_hold() -> None:
@@ -73,6 +53,7 @@ def start() -> None:
     # If only Patroni has crashed, its server still runs on the same data.
     if run_program("pg_isready", "--host=/run/postgresql") is None:
         write_hold()
+        recover_as_standby()
         # The holder of the leader's lease would be promoted despite its tag. No fixed delay suffices, because etcd extends leases when it starts.
         print("Waiting until etcd shows that this server does not have the leader's lease.")
         while not (records := Cluster().survey().records) or records.leader == Cluster().own:

@@ -29,6 +29,8 @@
         content: "{{ lookup('file', 'database_rules.py', rstrip=false) }}"
       - path: /usr/local/lib/casemate/database_cluster.py
         content: "{{ lookup('file', 'database_cluster.py', rstrip=false) }}"
+      - path: /usr/local/lib/casemate/database_storage.py
+        content: "{{ lookup('file', 'database_storage.py', rstrip=false) }}"
       - path: /usr/local/lib/casemate/database_service.py
         content: "{{ lookup('file', 'database_service.py', rstrip=false) }}"
       - path: /usr/local/sbin/casemate-database
@@ -97,6 +99,7 @@
     restart_for:
       - /usr/local/lib/casemate/database_rules.py
       - /usr/local/lib/casemate/database_cluster.py
+      - /usr/local/lib/casemate/database_storage.py
       - /usr/local/lib/casemate/database_service.py
       - /etc/systemd/system/casemate-database.service
 
