@@ -39,8 +39,10 @@ def message(call, **request):
 
 
 def edit(cloud, table, record, field, value):
-    """Stands in for time, or for an earlier release."""
+    """Stands in for time, or for an earlier release. Without the journal's entry, the next call could write its cached record back."""
     with editor(cloud.directory) as database:
+        change = f"json_array(json_object('table', '{table}', 'id', id, 'scope', scope))"
+        database.execute(f"INSERT INTO unsealed SELECT {change} FROM {table} WHERE id = ?", [record])
         return database.execute(f"UPDATE {table} SET body = json_set(body, ?, ?) WHERE id = ?", (field, value, record)).rowcount
 
 
@@ -89,9 +91,6 @@ def test_two_spellings_of_a_tag_key_gain_nothing(owner):
     # Release 0.3.0 stored both. They still load, and one call removes them.
     assert edit(owner.cloud, "iam_entities", f"{owner.id}/user/twice", "$.tags.Team", "web")
     assert edit(owner.cloud, "iam_entities", f"{owner.id}/user/twice", "$.tags.team", "payments")
-    with editor(owner.cloud.directory) as database:
-        change = {"table": "iam_entities", "id": f"{owner.id}/user/twice", "scope": owner.id}
-        database.execute("INSERT INTO unsealed VALUES (?)", [json.dumps([change])])
     wait_for(lambda: len(owner.iam.list_user_tags(UserName="twice")["Tags"]) == 3)
     with refused(DENIED):
         encrypt(user.kms, key)
@@ -355,8 +354,6 @@ def test_a_stored_policy_with_such_an_arn_works_and_is_listed(sqlite_cloud):
     user, admin = owner.create_user("stored", EVERYTHING), EVERYTHING | {"Principal": {"AWS": owner.id}}
     document = policy(EVERYTHING, DENY | {"Resource": MALFORMED_ARNS[0]})
     assert edit(sqlite_cloud, "iam_entities", f"{owner.id}/user/stored", "$.inline.inline", document)
-    # This makes the front end read the user again.
-    owner.iam.tag_user(UserName="stored", Tags=tags(("a", "b")))
     assert owner.iam.get_user_policy(UserName="stored", PolicyName="inline")["PolicyDocument"] == json.loads(document)
     simulated = owner.iam.simulate_principal_policy(PolicySourceArn=user.identity[0], PolicyInputList=[document], ActionNames=["kms:Encrypt"])
     assert simulated["EvaluationResults"][0]["EvalDecision"] == "allowed"
