@@ -57,6 +57,7 @@ def wait(state: str, seconds: int, is_steady: bool) -> dict[str, Any]:
         "findings": [describe(it) for it in report["findings"] if "follows_from" not in it],
         "last_drill": (report["state"]["checks"] or {}).get("last_drill"),
         "releases": [f"casemate-cloud pool release {it['address']} --daemon {it['daemon']}" for it in set_aside],
+        "expected_standbys": len((report["state"].get("standbys") or {}).get("expected", [])),
         "needs_merge": bool(ids & MERGEABLE),
         "has_losses": bool(ids & LOSSES),
     }
