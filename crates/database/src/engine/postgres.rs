@@ -1,5 +1,6 @@
 //! Finds the primary among the hosts of a PostgreSQL URL.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -108,13 +109,15 @@ async fn best(mut attempts: JoinSet<Result<Connected>>) -> Result<Connected> {
     }
     read_only.ok_or_else(|| match errors.iter().position(|error| !error.is_transient()) {
         Some(index) => errors.swap_remove(index),
-        None => {
-            let mut causes: Vec<_> = errors.iter().map(Error::to_string).collect();
-            causes.sort();
-            causes.dedup();
-            Error::Unavailable(causes.join("; ").replace("database: ", ""))
-        }
+        None => unavailable(&errors),
     })
+}
+
+/// One error that names each distinct cause.
+fn unavailable(errors: &[Error]) -> Error {
+    let cause = |text: String| text.strip_prefix("database: ").unwrap_or(&text).to_owned();
+    let causes = BTreeSet::from_iter(errors.iter().map(Error::to_string).map(cause));
+    Error::Unavailable(Vec::from_iter(causes).join("; "))
 }
 
 /// Refuses a standby, whose records can be arbitrarily old.
@@ -143,4 +146,19 @@ async fn connect(host: Host, pooled: bool) -> Result<Connected> {
         }
     };
     within(CONNECT_DEADLINE, "connecting", attempt).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cause_is_named_once_and_whole() {
+        let refused = || Error::from(sqlx::Error::Io(std::io::Error::other("refused")));
+        let standby = Error::Unavailable("the server is a standby".into());
+        assert_eq!(
+            unavailable(&[standby, unavailable(&[refused()]), refused()]).to_string(),
+            "database: error communicating with database: refused; the server is a standby"
+        );
+    }
 }
