@@ -132,6 +132,22 @@ def test_a_witness_takes_a_host_and_is_replaced():
 
 
 @pytest.mark.slow
+def test_a_host_takes_an_hsm_as_soon_as_it_answers():
+    with pool("abbb") as cloud:
+        hosts = cloud.hosts[1:]
+        for host in hosts:
+            host.kill()
+        for host in hosts:
+            cluster = cloud.create_account().create_cluster()
+            # The front end remembers for a moment that the host did not answer.
+            with refused("CloudHsmServiceException", "capacity"):
+                cluster.create_hsm("b")
+            host.start()
+            cloud.wait_for_state(host, "free")
+            assert cluster.create_hsm("b")["EniIp"] == host.address
+
+
+@pytest.mark.slow
 def test_a_third_hsm_gets_the_host_of_the_witness():
     with pool("aabc") as cloud:
         cluster, other = (cloud.create_account().create_cluster() for _ in range(2))

@@ -133,7 +133,7 @@ impl CloudHsm {
             ));
         }
         let ask = move || {
-            driver.inventory().map(|pool| (pool.vacancies(terms.as_ref()), pool.machines()))
+            driver.inventory().map(|pool| (pool.current_vacancies(terms.as_ref()), pool.machines()))
         };
         tokio::task::spawn_blocking(ask).await.map_err(Error::internal)
     }

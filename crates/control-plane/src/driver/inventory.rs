@@ -16,6 +16,8 @@ pub trait Inventory: Reachability {
     /// The hosts that are in standby and could serve an attested cluster with these terms, or
     /// without terms any other cluster. Some may be reserved.
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
+    /// Like [`Self::vacancies`], from answers that are newer than this call, for which it may wait.
+    fn current_vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
     /// The letter of a host's availability zone.
     fn zone(&self, address: Ipv4Addr) -> Option<char>;
     /// Which hosts share a machine.

@@ -201,6 +201,12 @@ impl Hosts {
         let _all_ended_or_timed_out = done.recv_timeout(INTRODUCTION_WAIT);
     }
 
+    /// Returns once [`Self::survey`] can no longer return answers from before this call.
+    pub(super) fn wait_for_expiry(&self) {
+        let age = lock(&self.survey).as_ref().map_or(SURVEY_AGE_MAX, |(at, _)| at.elapsed());
+        std::thread::sleep(SURVEY_AGE_MAX.saturating_sub(age));
+    }
+
     /// Describes every host.
     pub(super) fn survey(&self) -> Arc<Survey> {
         let mut last = lock(&self.survey);

@@ -92,6 +92,11 @@ impl Inventory for PoolDriver {
         free.into_iter().map(|it| Vacancy { address: it.address, zone: it.zone }).collect()
     }
 
+    fn current_vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy> {
+        self.hosts.wait_for_expiry();
+        self.vacancies(terms)
+    }
+
     fn zone(&self, address: Ipv4Addr) -> Option<char> {
         self.hosts.entry(address).ok().map(|entry| entry.zone)
     }
