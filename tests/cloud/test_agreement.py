@@ -35,7 +35,9 @@ def test_a_reconciler_with_an_older_list_of_hosts_gives_up_no_hsm():
         (older, newer), host = cloud.front_ends, cloud.hosts[1]
         cluster = cloud.create_account().create_cluster().bring_up("b")
         generate_key(cluster, "kept")
-        assert f"{newer.address}, version" in status(cloud) and "differ" not in status(cloud)
+        # A front end lists the others every three seconds.
+        wait_for_status(cloud, f"{newer.address}, version")
+        assert "differ" not in status(cloud)
         hosts = cloud.settings["pool"]["hosts"]
 
         def start_with(front_end, listed):

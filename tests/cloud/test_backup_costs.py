@@ -166,6 +166,8 @@ def test_contents_from_postgresql_are_restored_from_s3():
         cluster = new_cluster(cloud, MB)
         delete_hsms(cluster)
         backup = cluster.account.hsm.describe_backups()["Backups"][0]["BackupId"]
+        # The claim begins the second generation only if the store has the first.
+        wait_until_shipped(cloud)
         cloud.command("backup", "claim")
 
         def streams():

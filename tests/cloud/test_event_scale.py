@@ -4,6 +4,7 @@ import collections
 import contextlib
 import gzip
 import json
+import re
 import time
 
 import pytest
@@ -95,13 +96,18 @@ def test_a_rare_event_is_on_the_first_page_after_a_million_reads(engine):
             assert first_page("ResourceName", name) == ([read, change, request_id(rare)], False)
         for attribute in {"EventName": "GetKeyPolicy", "EventId": read, "Username": "auditor", "AccessKeyId": user.credentials["AccessKeyId"]}.items():
             assert first_page(*attribute) == ([read], False), attribute
-        found, continues = first_page("EventName", "Encrypt")
-        assert (len(found), continues) == (50, True)
 
         # Release 0.6 writes batches without an index.
-        line = next(it for it in gzip.decompress(batch).splitlines() if b'"Encrypt"' in it)
-        copy(gzip.compress(line.replace(b'"Encrypt"', b'"Verify"')), int(time.time()) + 3000, 1)
+        lines = [line for it in batches for line in gzip.decompress(it).splitlines(keepends=True) if b'"Encrypt"' in line]
+        copy(gzip.compress(lines[0].replace(b'"Encrypt"', b'"Verify"')), int(time.time()) + 3000, 1)
         assert len(first_page("EventName", "Verify")[0]) == 1
+
+        # A search orders events by their own time, so those of a full page must have the time of their batch.
+        newest = int(time.time()) + 2_000_000
+        dated = time.strftime('"eventTime":"%FT%TZ"', time.gmtime(newest)).encode()
+        copy(gzip.compress(re.sub(rb'"eventTime":"[^"]*"', dated, b"".join(lines[:60]))), newest, 1)
+        found, continues = first_page("EventName", "Encrypt")
+        assert (len(found), continues) == (50, True)
 
 
 def test_each_accounts_requests_are_counted_across_restarts():

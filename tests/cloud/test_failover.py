@@ -146,6 +146,8 @@ def test_a_front_end_logs_in_to_the_service_cluster_again_without_the_database()
         account = cloud.create_account()
         key, user = create(account.kms), account.create_user("app", USE)
         wait_until_loaded(cloud.front_end, postgres)
+        # A credential that was loaded again is decrypted by its next use, so only the user's needs an HSM below.
+        encrypt(account.kms, key)
         postgres.kill()
         # Each failure discards a login: that of KMS, and the one that decrypts credentials.
         with frozen(instances(cloud)):
