@@ -57,3 +57,12 @@ def test_an_installation_does_not_replace_a_fips_build(tmp_path):
 def test_all_that_is_missing_is_named_before_the_build(goal, scripts, named, tmp_path):
     printed = make(goal, tmp_path, scripts)
     assert [it for it in ("Rust", "C compiler", "OpenSSL", "compiling") if it in printed] == named
+
+
+def test_the_packaging_tools_need_none_of_the_tests_python_packages(tmp_path):
+    for name, text in ("apt-get", "exit 1"), ("dpkg-query", "echo installed"):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:/usr/bin:/bin", "CARGO_TARGET_DIR": str(tmp_path), "PIP_NO_INDEX": "1"}
+    done = subprocess.run(["make", "--silent", "tools"], cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout, (tmp_path / "venv").exists()) == (0, "", False)
