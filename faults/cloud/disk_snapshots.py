@@ -10,7 +10,7 @@ from pathlib import Path
 
 from pool import Host
 
-# The first two fields of the message in a host's claim file (crates/hsmd/src/standby/record.rs).
+# The first two fields of the message in a host's claim file (crates/hsm/hsmd/src/standby/record.rs).
 CLAIM = re.compile(rb"\n[\x80-\xff]*.\n.(?P<daemon>[\w-]+)\x12.(?P<cluster>[\w-]+)", re.DOTALL)
 
 

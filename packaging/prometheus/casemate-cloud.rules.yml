@@ -1,5 +1,5 @@
 # Alerts on the front ends of the cloud. A `page` needs action now, a `ticket` within days. See docs/operate/monitoring.md.
-# Generated from crates/health/src/table.
+# Generated from crates/cloud/health/src/table.
 groups:
   - name: casemate-cloud
     rules:

@@ -1,5 +1,5 @@
-//! A simulated application. The real client core (`crates/client/src/core/`) makes the routing and failover decisions;
-//! this module carries them out on the simulated network, as `crates/client/src/calls/mod.rs` does with threads and
+//! A simulated application. The real client core (`crates/clients/client/src/core/`) makes the routing and failover decisions;
+//! this module carries them out on the simulated network, as `crates/clients/client/src/calls/mod.rs` does with threads and
 //! sockets.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The membership loop and masking key rotation, modelled on `crates/hsmd/src/peers/membership.rs`.
+//! The membership loop and masking key rotation, modelled on `crates/hsm/hsmd/src/peers/membership.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

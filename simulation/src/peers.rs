@@ -1,4 +1,4 @@
-//! Which peers an HSM talks to, in both directions, modelled on `crates/hsmd/src/peers/hsm_handler.rs`.
+//! Which peers an HSM talks to, in both directions, modelled on `crates/hsm/hsmd/src/peers/hsm_handler.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

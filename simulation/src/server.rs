@@ -1,4 +1,4 @@
-//! An HSM's request handling, modelled on `crates/hsmd/src/server/requests.rs`.
+//! An HSM's request handling, modelled on `crates/hsm/hsmd/src/server/requests.rs`.
 //!
 //! A seeded delay stands in for the daemon's thread pools.
 

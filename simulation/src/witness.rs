@@ -1,4 +1,4 @@
-//! The simulated witness, modelled on `crates/hsmd/src/witness.rs`.
+//! The simulated witness, modelled on `crates/hsm/hsmd/src/witness.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

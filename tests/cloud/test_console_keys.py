@@ -241,7 +241,7 @@ def test_users_are_searched_and_paged(root):
 def test_only_a_deny_on_a_key_that_no_request_has_gets_a_warning(root):
     visitor, path = visit(root), f"keys/{create_key(root)}/policy"
     allow = {"Principal": {"AWS": root.id}, "Action": "kms:*", "Resource": "*"}
-    crates = Path(__file__).parents[2] / "crates"
+    crates = Path(__file__).parents[2] / "crates/cloud"
     source = "".join(it.read_text() for name in ("iam", "kms") for it in (crates / name).glob("src/**/*.rs") if "policy" not in it.parts)
     served = {re.sub("tag$", "tag/a", it) for it in re.findall(r'"((?:aws|kms|sts):[a-z]+)"', source)} | {"kms:EncryptionContext:a"}
     absent = {"kms:EncryptionContxt:a", "aws:SourceVpc"}

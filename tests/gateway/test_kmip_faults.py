@@ -1,4 +1,4 @@
-"""Two gateways at once, killed gateways and a killed HSM. crates/kmip/src/store/tests.rs covers each single step."""
+"""Two gateways at once, killed gateways and a killed HSM. crates/clients/kmip/src/store/tests.rs covers each single step."""
 
 import collections
 import contextlib

@@ -23,7 +23,7 @@ static LIST: LazyLock<AcceptList> =
 
 /// Reads a list. The file `genoa.pem` holds AMD's certificates, and any other holds `other`.
 fn read_list(text: &str, other: &str) -> Option<AcceptList> {
-    let chain = include_str!("../../../crates/evidence/tests/data/genoa-chain.pem");
+    let chain = include_str!("../../../crates/base/evidence/tests/data/genoa-chain.pem");
     let mut read = |name: &str| Ok(if name == "genoa.pem" { chain } else { other }.to_owned());
     AcceptList::from_toml(text, &mut read).ok()
 }

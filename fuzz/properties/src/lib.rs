@@ -23,7 +23,7 @@ mod fixture;
 mod import;
 mod kmip;
 mod module;
-#[path = "../../../crates/hsm/tests/module/one_hsm.rs"]
+#[path = "../../../crates/hsm/hsm/tests/module/one_hsm.rs"]
 #[expect(dead_code, reason = "the HSM's tests use the rest of it")]
 mod one_hsm;
 mod store;

@@ -142,7 +142,7 @@ fn foreign_peers_are_rejected_and_the_cause_is_logged() {
     generate_key(&cluster.user().unwrap(), "with two of three");
 }
 
-/// Encodes a peer message (`crates/cluster/src/transport/message.rs`).
+/// Encodes a peer message (`crates/hsm/cluster/src/transport/message.rs`).
 pub(crate) fn message(header: &Value, parts: &[Vec<u8>]) -> Vec<u8> {
     let header = serde_json::to_vec(header).unwrap();
     let mut bytes = vec![1];

@@ -34,7 +34,7 @@ def claim_to_join(cloud, address, member, cluster_key_sha256):
     client.write_bytes(certificate.public_bytes(Encoding.PEM) + key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     context = ssl.create_default_context(cadata=authority["certificate"])
     context.load_cert_chain(client)
-    # The field numbers of crates/protocol/src/messages/host.rs.
+    # The field numbers of crates/base/protocol/src/messages/host.rs.
     request = message({100: "rogue", 102: {1: "rogue", 2: "rogue", 4: "a", 8: {1: f"{member}:2224"}, 20: {3: cluster_key_sha256}}})
     name = f"host-{address.replace('.', '-')}.casemate.internal"
     with context.wrap_socket(socket.create_connection((address, 2225), 60), server_hostname=name) as port:

@@ -109,7 +109,7 @@ impl Populated {
     }
 }
 
-/// The byte ranges of a file's records (`crates/cluster/src/storage/record.rs`).
+/// The byte ranges of a file's records (`crates/hsm/cluster/src/storage/record.rs`).
 fn records(bytes: &[u8]) -> Vec<std::ops::Range<usize>> {
     let mut records = Vec::new();
     let mut at = 28;

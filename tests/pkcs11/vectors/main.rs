@@ -13,7 +13,7 @@ use casemate_tests::{Build, Cluster, USER_PASSWORD, is_application, program};
 
 mod asymmetric;
 mod coverage;
-#[path = "../../../crates/crypto/tests/wycheproof/files.rs"]
+#[path = "../../../crates/base/crypto/tests/wycheproof/files.rs"]
 mod files;
 mod keys;
 mod post_quantum;

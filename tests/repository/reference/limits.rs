@@ -59,18 +59,18 @@ fn page() -> String {
     let mut page = String::from(
         "# Limits\n\nLimits are checked early, and the error names the limit.\n\n## Protocol\n\n",
     );
-    table("crates/protocol/src/limits.rs", &mut page);
+    table("crates/base/protocol/src/limits.rs", &mut page);
     page.push_str("\n## HSM\n\n");
-    table("crates/hsm/src/limits.rs", &mut page);
+    table("crates/hsm/hsm/src/limits.rs", &mut page);
     page.push_str(
         "\nThe daemon's own limits are keys of [hsmd.toml](../operate/configuration.md).\n",
     );
     for (title, folder) in [
-        ("Cloud requests", "aws-wire"),
-        ("IAM, STS and events", "iam"),
-        ("Web identity tokens", "oidc"),
-        ("KMS", "kms"),
-        ("CloudHSM and EC2 APIs", "control-plane"),
+        ("Cloud requests", "base/aws-wire"),
+        ("IAM, STS and events", "cloud/iam"),
+        ("Web identity tokens", "cloud/oidc"),
+        ("KMS", "cloud/kms"),
+        ("CloudHSM and EC2 APIs", "cloud/control-plane"),
     ] {
         writeln!(page, "\n## {title}\n").unwrap();
         table(&format!("crates/{folder}/src/limits.rs"), &mut page);
@@ -80,14 +80,14 @@ fn page() -> String {
          and of its [`[kms]` table](../use/kms/README.md#quotas).\n",
     );
     page.push_str("\n## Gateway\n\n");
-    table("crates/gateway/src/limits.rs", &mut page);
+    table("crates/clients/gateway/src/limits.rs", &mut page);
     page.push_str(
         "\nIts connection limits and idle times are keys of [gateway.toml](../operate/gateway.md#gatewaytoml).\n\
          \n## KMIP\n\n",
     );
-    table("crates/kmip/src/limits.rs", &mut page);
+    table("crates/clients/kmip/src/limits.rs", &mut page);
     page.push_str("\n## XKS proxy\n\n");
-    table("crates/xks/src/limits.rs", &mut page);
+    table("crates/clients/xks/src/limits.rs", &mut page);
     page
 }
 

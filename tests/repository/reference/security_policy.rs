@@ -6,7 +6,7 @@ use casemate_crypto::self_test::TESTS;
 use casemate_protocol::mechanisms::{Approved, Functions, MECHANISMS, MechanismRow};
 
 const PAGE: &str = "docs/operate/fips.md";
-const PERMISSIONS: &str = "crates/hsm/src/permissions.rs";
+const PERMISSIONS: &str = "crates/hsm/hsm/src/permissions.rs";
 
 /// The known answers behind each approved mechanism, by its name without `CKM_` and without a hash.
 #[rustfmt::skip]

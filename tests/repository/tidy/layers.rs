@@ -1,8 +1,8 @@
-//! Dependencies inside `crates/hsm` point one way.
+//! Dependencies inside `crates/hsm/hsm` point one way.
 
 use crate::tree::{Tree, Violation, code, has_word};
 
-const ROOT: &str = "crates/hsm/src/";
+const ROOT: &str = "crates/hsm/hsm/src/";
 
 /// The top-level modules, lowest first. Each may use only those before it.
 const LAYERS: &str = "error entropy limits permissions x509 sealing state commands runtime handlers \
@@ -46,7 +46,9 @@ fn layers_depend_only_on_lower_layers() {
 #[test]
 fn an_upward_dependency_is_found() {
     let text = "use crate::sealing::A;\nuse crate::handlers::B;\nuse crate::{apply, limits};\nuse crate::Reader;";
-    let tree =
-        Tree::with_files(&[("crates/hsm/src/state/a.rs", text), ("crates/hsm/src/b.rs", "")]);
+    let tree = Tree::with_files(&[
+        ("crates/hsm/hsm/src/state/a.rs", text),
+        ("crates/hsm/hsm/src/b.rs", ""),
+    ]);
     crate::tree::assert_found(&check(&tree), &["a.rs:2", "a.rs:3", "a.rs:4", "no layer"]);
 }

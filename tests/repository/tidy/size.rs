@@ -8,7 +8,7 @@ const BYTES_MAX: usize = 256 * 1024;
 
 /// Exempt files, which are long because they are tables or generated.
 const EXEMPT: [(&str, &str); 3] = [
-    ("crates/protocol/src/error.rs", "each error: its text, its number, its retry class"),
+    ("crates/base/protocol/src/error.rs", "each error: its text, its number, its retry class"),
     ("docs/reference/cloud-commands.md", "generated: the help of every command"),
     ("docs/reference/command-line.md", "generated: the help of every command"),
 ];
@@ -54,7 +54,7 @@ fn a_long_file_is_found() {
         ("crates/a/src/lib.rs", &long),
         ("crates/a/tests/a.rs", &long),
         ("tests/a/run", &format!("#!/bin/sh\n{test}")),
-        ("crates/protocol/src/error.rs", "short"),
+        ("crates/base/protocol/src/error.rs", "short"),
         ("Cargo.lock", &test),
         ("data.bin", &"x".repeat(BYTES_MAX + 1)),
     ]);

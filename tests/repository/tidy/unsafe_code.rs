@@ -4,18 +4,21 @@ use crate::tree::{Tree, Violation, code, has_word};
 
 /// Where `unsafe` is allowed, and why.
 const BOUNDARIES: [(&str, &str); 15] = [
-    ("crates/crypto/", "calls AWS-LC"),
-    ("crates/platform/", "calls the SEV guest driver"),
-    ("crates/appliance/", "mounts file systems and loads kernel modules"),
-    ("crates/cloud/src/allocator.rs", "configures glibc's allocator"),
-    ("crates/cloud/src/service_user.rs", "gives up root's capabilities"),
-    ("crates/cloud/src/main.rs", "must allow it in those two"),
-    ("crates/cli/src/commands/migrate/rsa_aes.rs", "passes a mechanism to a PKCS#11 module"),
-    ("crates/cli/src/main.rs", "must allow it in `rsa_aes.rs`"),
-    ("crates/pkcs11/", "is called by C"),
-    ("crates/jni/src/lib.rs", "is called by the JVM"),
-    ("crates/linkage/", "stands in for a function of glibc"),
-    ("crates/ksp/", "is called by Windows"),
+    ("crates/base/crypto/", "calls AWS-LC"),
+    ("crates/hsm/platform/", "calls the SEV guest driver"),
+    ("crates/hsm/appliance/", "mounts file systems and loads kernel modules"),
+    ("crates/cloud/cloud/src/allocator.rs", "configures glibc's allocator"),
+    ("crates/cloud/cloud/src/service_user.rs", "gives up root's capabilities"),
+    ("crates/cloud/cloud/src/main.rs", "must allow it in those two"),
+    (
+        "crates/clients/cli/src/commands/migrate/rsa_aes.rs",
+        "passes a mechanism to a PKCS#11 module",
+    ),
+    ("crates/clients/cli/src/main.rs", "must allow it in `rsa_aes.rs`"),
+    ("crates/clients/pkcs11/", "is called by C"),
+    ("crates/clients/jni/src/lib.rs", "is called by the JVM"),
+    ("crates/clients/linkage/", "stands in for a function of glibc"),
+    ("crates/clients/ksp/", "is called by Windows"),
     ("bench/", "calls PKCS#11 modules and AWS-LC"),
     ("fuzz/calls/", "calls a PKCS#11 module"),
     ("tests/support/pkcs11-loader/", "calls a PKCS#11 module"),
@@ -55,13 +58,16 @@ fn unsafe_code_is_only_at_ffi_boundaries() {
 fn unsafe_code_is_found() {
     let forbids = "#![forbid(unsafe_code)]\n";
     let tree = Tree::with_files(&[
-        ("crates/hsm/src/lib.rs", "fn f() {}"),
-        ("crates/hsm/src/a.rs", "// unsafe\nlet a = unsafe { b() };"),
-        ("crates/cli/src/main.rs", forbids),
-        ("crates/crypto/src/lib.rs", "//! Why unsafe: FFI."),
-        ("crates/pkcs11/src/lib.rs", "unsafe extern \"C\" {}"),
+        ("crates/hsm/hsm/src/lib.rs", "fn f() {}"),
+        ("crates/hsm/hsm/src/a.rs", "// unsafe\nlet a = unsafe { b() };"),
+        ("crates/clients/cli/src/main.rs", forbids),
+        ("crates/base/crypto/src/lib.rs", "//! Why unsafe: FFI."),
+        ("crates/clients/pkcs11/src/lib.rs", "unsafe extern \"C\" {}"),
     ]);
-    let expected =
-        ["crates/hsm/src/lib.rs:1", "crates/hsm/src/a.rs:2", "crates/pkcs11/src/lib.rs:1"];
+    let expected = [
+        "crates/hsm/hsm/src/lib.rs:1",
+        "crates/hsm/hsm/src/a.rs:2",
+        "crates/clients/pkcs11/src/lib.rs:1",
+    ];
     crate::tree::assert_found(&check(&tree), &expected);
 }

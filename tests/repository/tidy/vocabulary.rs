@@ -3,12 +3,12 @@
 use crate::tree::{Tree, Violation};
 
 const CORE: [&str; 9] = [
-    "crates/client/",
-    "crates/cluster/",
-    "crates/hsm/",
-    "crates/hsmd/",
-    "crates/pkcs11/",
-    "crates/protocol/",
+    "crates/clients/client/",
+    "crates/hsm/cluster/",
+    "crates/hsm/hsm/",
+    "crates/hsm/hsmd/",
+    "crates/clients/pkcs11/",
+    "crates/base/protocol/",
     "faults/",
     "simulation/",
     "tests/",
@@ -69,7 +69,7 @@ fn comments_and_names_use_standard_terms() {
 #[test]
 fn a_nonstandard_phrase_is_found() {
     let tree = Tree::with_files(&[
-        ("crates/hsm/src/a.rs", "/// It was taken out.\n// An outlet in use."),
+        ("crates/hsm/hsm/src/a.rs", "/// It was taken out.\n// An outlet in use."),
         ("tests/a/b.rs", "fn a_stranger_is_refused(whoever: u8) {}"),
     ]);
     crate::tree::assert_found(&check(&tree), &["taken out", "stranger"]);

@@ -6,7 +6,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::{Stream, configuration, handshake};
 
-/// The kinds of messages, as `crates/hsmd/src/peers/wire.rs` numbers them.
+/// The kinds of messages, as `crates/hsm/hsmd/src/peers/wire.rs` numbers them.
 pub mod kind {
     /// The first message in each direction.
     pub const HELLO: u8 = 1;

@@ -2,7 +2,7 @@ package casemate.jce.hsm;
 
 import java.util.function.Consumer;
 
-/** A PKCS#11 mechanism with its parameter, as crates/jni/src/mechanism.rs reads it. */
+/** A PKCS#11 mechanism with its parameter, as crates/clients/jni/src/mechanism.rs reads it. */
 public final class Mechanism {
   public static final Mechanism RSA_PKCS = of(0x1);
   public static final Mechanism RSA_X_509 = of(0x3);

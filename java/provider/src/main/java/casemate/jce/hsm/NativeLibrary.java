@@ -11,7 +11,7 @@ import java.security.ProviderException;
 import java.security.SecureRandom;
 import java.util.Locale;
 
-/** Loads the library built from crates/jni and declares its only entry point. */
+/** Loads the library built from crates/clients/jni and declares its only entry point. */
 final class NativeLibrary {
   private static final String PROPERTY = "casemate.library";
   private static boolean loaded;

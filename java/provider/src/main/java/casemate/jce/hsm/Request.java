@@ -5,9 +5,9 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.Objects;
 
-/** The arguments of a native call, in the encoding of crates/jni/src/encoding.rs. */
+/** The arguments of a native call, in the encoding of crates/clients/jni/src/encoding.rs. */
 final class Request {
-  /** The ordinals are the function numbers in crates/jni/src/functions.rs. */
+  /** The ordinals are the function numbers in crates/clients/jni/src/functions.rs. */
   enum Function {
     OPEN,
     CLOSE,

@@ -1,0 +1,437 @@
+//! Reads `casemate.toml`, including the settings of the interfaces above the client.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use casemate_keyfile::{Cause, Passphrase, Reader, decode_text};
+use casemate_protocol::limits;
+use serde::Deserialize;
+
+use super::error::ConfigError;
+use super::search;
+use super::settings::{Config, Trust};
+
+const POLLING_US: u64 = 40;
+const DEFAULT_TOKEN_LABEL: &str = "casemate";
+const TOKEN_LABEL_BYTES: usize = 32;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(rename = "search_working_directory")]
+    _read_by_search: Option<bool>,
+    cluster: ClusterSection,
+    #[serde(default)]
+    client: ClientSection,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ClusterSection {
+    id: Option<String>,
+    api_id: Option<String>,
+    addresses: Vec<String>,
+    ca: Option<PathBuf>,
+    cluster_key_sha256: Option<String>,
+    token_label: Option<String>,
+    slot: Option<u64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct ClientSection {
+    deadline_ms: Option<u64>,
+    polling_us: Option<u64>,
+    keep_password: Option<bool>,
+    log_file: Option<PathBuf>,
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
+    passphrase_file: Option<PathBuf>,
+    profile: Profile,
+    clear_key_extraction: bool,
+    unstored_keys: UnstoredKeys,
+    public_objects: Option<bool>,
+}
+
+#[derive(Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+enum UnstoredKeys {
+    #[default]
+    Token,
+    Session,
+}
+
+/// Which behaviour applications expect where PKCS#11 and AWS CloudHSM differ.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Profile {
+    /// As the PKCS#11 standard specifies.
+    #[default]
+    Standard,
+    /// As AWS CloudHSM behaves.
+    CloudHsm,
+}
+
+impl Profile {
+    /// Reads `CASEMATE_PROFILE`.
+    ///
+    /// # Errors
+    /// [`ConfigError::Wrong`] for an unknown profile.
+    pub fn from_environment() -> Result<Option<Self>, ConfigError> {
+        const NAME: &str = "CASEMATE_PROFILE";
+        let value = search::variable(NAME).unwrap_or_default();
+        match value.to_ascii_lowercase().to_str() {
+            Some("") => Ok(None),
+            Some("standard") => Ok(Some(Self::Standard)),
+            Some("cloudhsm") => Ok(Some(Self::CloudHsm)),
+            _ => Err(ConfigError::Wrong {
+                path: NAME.to_owned(),
+                cause: format!("expected `standard` or `cloudhsm`, found {value:?}"),
+            }),
+        }
+    }
+}
+
+/// A configuration file: the connection settings, and those of the interfaces above the client.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConfigFile {
+    /// Where it was found.
+    pub path: PathBuf,
+    /// The connection settings.
+    pub config: Config,
+    /// `CASEMATE_PROFILE`, or else `client.profile`.
+    pub profile: Profile,
+    /// `cluster.api_id`: the cluster's id in the `cloudhsmv2` API.
+    pub api_id: Option<String>,
+    /// `cluster.token_label`: the label of the cluster's PKCS#11 token.
+    pub token_label: Option<String>,
+    /// `cluster.slot`: the id of the cluster's PKCS#11 slot.
+    pub slot: Option<u64>,
+    /// Whether `client.unstored_keys` is `session`: the `CloudHSM` JCE provider then imports a key as a session key
+    /// until its key store is stored.
+    pub unstored_session_keys: bool,
+    /// `client.clear_key_extraction`: whether the `CloudHSM` JCE provider reveals extractable keys.
+    pub clear_key_extraction: bool,
+    /// `client.public_objects`: whether searches find other users' objects that are public but not shared.
+    pub public_objects: bool,
+    /// Set if `./casemate.toml` competed with another file. [`Self::find`] also logs it.
+    pub warning: Option<String>,
+}
+
+impl ConfigFile {
+    /// Reads the file that [`Config::path`] returns.
+    ///
+    /// # Errors
+    /// [`ConfigError`].
+    pub fn find() -> Result<Self, ConfigError> {
+        let search::Choice { path, warning } = locate()?;
+        if let Some(warning) = &warning {
+            tracing::warn!("{warning}");
+        }
+        Ok(Self { warning, ..Self::load(&path)? })
+    }
+
+    /// Reads the given file.
+    ///
+    /// # Errors
+    /// [`ConfigError`].
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        let file = Config::parse(&read(path)?, path)?;
+        Ok(Self { profile: Profile::from_environment()?.unwrap_or(file.profile), ..file })
+    }
+
+    /// Checks a label for PKCS#11, which pads it with spaces to 32 bytes.
+    ///
+    /// # Errors
+    /// The rule that it breaks.
+    pub fn check_token_label(label: &str) -> Result<(), &'static str> {
+        if (1..=TOKEN_LABEL_BYTES).contains(&label.len())
+            && !label.ends_with(' ')
+            && !label.contains(char::is_control)
+        {
+            return Ok(());
+        }
+        Err("a label has 1 to 32 bytes, without control characters or a trailing space")
+    }
+
+    /// Returns the label that the PKCS#11 module gives this cluster's token when it reads the configuration `main`.
+    #[must_use]
+    pub fn token_label_under(&self, main: &Path) -> String {
+        let label = match &self.token_label {
+            Some(label) => label.into(),
+            None if self.path == main => DEFAULT_TOKEN_LABEL.into(),
+            None => self.path.file_stem().unwrap_or_default().to_string_lossy(),
+        };
+        let fitting = label.get(..label.floor_char_boundary(TOKEN_LABEL_BYTES));
+        fitting.unwrap_or_default().trim_end_matches(' ').to_owned()
+    }
+
+    /// Returns the serial number of the cluster's PKCS#11 token, which has none if any cluster is accepted.
+    #[must_use]
+    pub fn token_serial(&self) -> Option<String> {
+        let cluster = self.config.trust.as_ref()?.cluster_id()?.to_string();
+        cluster.strip_prefix("cluster-").map(str::to_owned)
+    }
+
+    /// Returns the directory of further clusters: `casemate.d` beside `casemate.toml`.
+    #[must_use]
+    pub fn further_directory(main: &Path) -> PathBuf {
+        main.with_extension("d")
+    }
+
+    /// Lists the configurations in [`Self::further_directory`], sorted.
+    #[must_use]
+    pub fn further_paths(main: &Path) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(Self::further_directory(main)).into_iter().flatten();
+        let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == "toml"));
+        paths.sort();
+        paths
+    }
+}
+
+impl Config {
+    /// Returns the file that counts: `$CASEMATE_CONFIG`, then `./casemate.toml`, `~/.config/casemate/casemate.toml`,
+    /// `/etc/casemate/casemate.toml`. The last two can forbid `./casemate.toml`; a setuid program uses only the last.
+    ///
+    /// # Errors
+    /// [`ConfigError::NotFound`] with the places.
+    pub fn path() -> Result<PathBuf, ConfigError> {
+        Ok(locate()?.path)
+    }
+
+    /// Finds and reads the configuration.
+    ///
+    /// # Errors
+    /// [`ConfigError`].
+    pub fn find() -> Result<Self, ConfigError> {
+        Ok(ConfigFile::find()?.config)
+    }
+
+    /// Reads a configuration. Paths in it are relative to it.
+    ///
+    /// # Errors
+    /// [`ConfigError`].
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        Self::read(&read(path)?, path)
+    }
+
+    /// Parses the content of the configuration at `path`.
+    ///
+    /// # Errors
+    /// [`ConfigError`].
+    pub fn read(bytes: &[u8], path: &Path) -> Result<Self, ConfigError> {
+        Ok(Self::parse(bytes, path)?.config)
+    }
+
+    fn parse(bytes: &[u8], path: &Path) -> Result<ConfigFile, ConfigError> {
+        let name = path.display().to_string();
+        let wrong = |cause: String| ConfigError::Wrong { path: name.clone(), cause };
+        let text = decode_text(bytes);
+        let text = std::str::from_utf8(text.expose()).map_err(|error| wrong(error.to_string()))?;
+        let file: File = toml::from_str(text).map_err(|error| wrong(locate_error(text, &error)))?;
+        if file.cluster.addresses.is_empty() {
+            return Err(wrong("`cluster.addresses` names no HSM".to_owned()));
+        }
+        let directory = path.parent().unwrap_or_else(|| Path::new(""));
+        let mut files = key_reader(file.client.passphrase_file.map(|file| directory.join(file)));
+        let unusable_ca = |error: casemate_keyfile::Error| match error.cause {
+            Cause::Io(cause) => {
+                ConfigError::Unreadable { path: error.path.display().to_string(), cause }
+            }
+            _ => wrong(format!("no certificate in `cluster.ca`: {error}")),
+        };
+        let trust = match (file.cluster.id, file.cluster.ca) {
+            (Some(id), Some(ca)) => {
+                let cluster = if id == Trust::ANY { Ok(Trust::ANY_CLUSTER) } else { id.parse() };
+                let cluster = cluster.map_err(|error| wrong(format!("`cluster.id`: {error}")))?;
+                let ca =
+                    files.certificates(&ca_path(directory, &ca)).map_err(unusable_ca)?.concat();
+                let pin = file.cluster.cluster_key_sha256.as_deref().map(read_pin);
+                let invalid = "`cluster.cluster_key_sha256` is not 64 hexadecimal digits";
+                let pin = pin.map(|pin| pin.ok_or_else(|| wrong(invalid.to_owned())));
+                Some(Trust { cluster, ca, key_sha256: pin.transpose()? })
+            }
+            _ => return Err(wrong("`cluster.id` and `cluster.ca` are needed".to_owned())),
+        };
+        let identity = match (file.client.certificate, file.client.key) {
+            (certificate, Some(key)) => {
+                let certificate = directory.join(certificate.as_ref().unwrap_or(&key));
+                let identity = files.identity(&directory.join(key), &certificate);
+                Some(
+                    identity
+                        .map_err(|error| {
+                            wrong(format!("`client.certificate` and `client.key`: {error}"))
+                        })?
+                        .into(),
+                )
+            }
+            (None, None) => None,
+            _ => return Err(wrong("`client.certificate` and `client.key` go together".to_owned())),
+        };
+        let config = Self {
+            addresses: file.cluster.addresses,
+            every_hsm: true,
+            trust,
+            deadline: deadline(file.client.deadline_ms).map_err(wrong)?,
+            start_patience: Duration::MAX,
+            polling: Duration::from_micros(file.client.polling_us.unwrap_or(POLLING_US).min(1_000)),
+            keep_password: file.client.keep_password.unwrap_or(true),
+            log_file: file.client.log_file.map(|file| directory.join(file)),
+            identity: identity.map(Arc::new),
+        };
+        let token_label = file.cluster.token_label;
+        let checked = token_label.as_deref().map_or(Ok(()), ConfigFile::check_token_label);
+        checked.map_err(|rule| wrong(format!("`cluster.token_label`: {rule}")))?;
+        Ok(ConfigFile {
+            path: path.to_owned(),
+            config,
+            profile: file.client.profile,
+            api_id: file.cluster.api_id,
+            token_label,
+            slot: file.cluster.slot,
+            unstored_session_keys: file.client.unstored_keys == UnstoredKeys::Session,
+            clear_key_extraction: file.client.clear_key_extraction,
+            public_objects: file.client.public_objects.unwrap_or(true),
+            warning: None,
+        })
+    }
+}
+
+fn deadline(configured_ms: Option<u64>) -> Result<Duration, String> {
+    match configured_ms.unwrap_or(limits::DEADLINE_MS) {
+        ms @ ..=limits::DEADLINE_MS_MAX => Ok(Duration::from_millis(ms)),
+        _ => Err(format!(
+            "`client.deadline_ms` is at most {}: a write that is retried later could be applied twice",
+            limits::DEADLINE_MS_MAX
+        )),
+    }
+}
+
+fn locate() -> Result<search::Choice, ConfigError> {
+    search::find().map_err(|searched| ConfigError::NotFound { searched })
+}
+
+/// The size limit of a configuration.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+fn read(file: &Path) -> Result<Vec<u8>, ConfigError> {
+    use std::io::Read as _;
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(file)
+        .and_then(|open| open.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    match read {
+        Ok(length) if length as u64 > FILE_BYTES_MAX => Err(ConfigError::Wrong {
+            path: file.display().to_string(),
+            cause: Cause::TooLarge.to_string(),
+        }),
+        Ok(_) => Ok(bytes),
+        Err(cause) => Err(ConfigError::Unreadable { path: file.display().to_string(), cause }),
+    }
+}
+
+/// Formats a TOML error as one line with its line number.
+fn locate_error(text: &str, error: &toml::de::Error) -> String {
+    let cause = error.message().replace('\n', ", ");
+    let before = error.span().and_then(|span| text.get(..span.start));
+    match before {
+        Some(before) => format!("line {}: {cause}", before.matches('\n').count() + 1),
+        None => cause,
+    }
+}
+
+/// Version 0.2 wrote an absolute path, which a copy of both files on another machine cannot follow.
+fn ca_path(directory: &Path, configured: &Path) -> PathBuf {
+    let beside = directory.join(configured.file_name().unwrap_or_default());
+    let moved = configured.is_absolute()
+        && matches!(configured.try_exists(), Ok(false))
+        && beside.is_file();
+    if moved { beside } else { directory.join(configured) }
+}
+
+fn key_reader(passphrase_file: Option<PathBuf>) -> Reader<'static> {
+    Reader::new(move |_path| {
+        let file = passphrase_file.as_ref().ok_or("set `client.passphrase_file`")?;
+        Passphrase::read(file).map_err(|error| error.to_string())
+    })
+}
+
+fn read_pin(text: &str) -> Option<[u8; 32]> {
+    let mut pin = [0; 32];
+    if text.len() != 64 || !text.is_ascii() {
+        return None;
+    }
+    for (byte, digits) in pin.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        *byte = u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
+    }
+    Some(pin)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::search::FILE;
+    use super::*;
+
+    #[test]
+    fn a_syntax_error_is_one_line_with_its_line_number() {
+        for text in
+            ["[cluster]\naddresses = ['a:1']\nport = 3", "[cluster]\n\naddresses = [", "\n\n[x"]
+        {
+            let message = message(text);
+            assert!(message.contains("line 3: "), "{message}");
+            assert_eq!(message.lines().count(), 1, "{message}");
+        }
+    }
+
+    fn message(text: &str) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE);
+        std::fs::write(&path, text).unwrap();
+        Config::load(&path).map(drop).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn errors_name_their_cause() {
+        for (text, cause) in [
+            ("", "missing field `cluster`"),
+            ("[cluster]\naddresses = []", "names no HSM"),
+            ("[cluster]\naddresses = ['a:1']\nport = 3", "port"),
+            ("[cluster]\naddresses = ['a:1']", "`cluster.id` and `cluster.ca`"),
+            ("[cluster]\naddresses = ['a:1']\nid = 'x'\nca = 'y'", "cluster-aaaaaaaaaaaaaaaa"),
+            (
+                "[cluster]\naddresses = ['a:1']\nid = 'cluster-aaaaaaaaaaaaaaaa'\nca = 'y'",
+                "cannot be read",
+            ),
+        ] {
+            assert!(message(text).contains(cause), "{text}: {}", message(text));
+        }
+    }
+
+    #[test]
+    fn the_manual_has_every_key_and_default() {
+        const MANUAL: &str = include_str!("../../../../../docs/operate/configuration.md");
+        let section = MANUAL.split("\n## ").find(|section| section.starts_with("casemate.toml"));
+        let rows = section.unwrap().lines().filter(|line| line.starts_with("| `"));
+        let cells = rows.map(|row| row.split('|').map(|cell| cell.trim().trim_matches('`')));
+        let rows: Vec<_> =
+            cells.map(|mut cells| (cells.nth(1).unwrap(), cells.next().unwrap())).collect();
+        let mut wanted = vec!["search_working_directory".to_owned()];
+        for section in ["cluster", "client"] {
+            let addresses =
+                if section == "client" { "[cluster]\naddresses = ['a:1']\n" } else { "" };
+            let refusal = message(&format!("{addresses}[{section}]\nnonsense = 1"));
+            let names = refusal.split("expected").nth(1).unwrap_or_else(|| panic!("{refusal}"));
+            wanted.extend(
+                names.split('`').skip(1).step_by(2).map(|name| format!("{section}.{name}")),
+            );
+        }
+        let shown: Vec<_> = rows.iter().map(|(key, _)| (*key).to_owned()).collect();
+        assert_eq!(shown, wanted);
+        let default = |key: &str| rows.iter().find(|(known, _)| *known == key).unwrap().1;
+        assert_eq!(default("client.deadline_ms"), limits::DEADLINE_MS.to_string());
+        assert_eq!(default("client.polling_us"), POLLING_US.to_string());
+    }
+}

@@ -1,0 +1,156 @@
+//! Tests that every command which a message, an alert or the manual names is a current one.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use casemate_control_plane::Remedy;
+use clap::{CommandFactory as _, Parser as _};
+
+use super::{Command, spelling};
+
+/// The crates whose messages reach a cloud's operator.
+const CRATES: [&str; 10] = [
+    "cloud",
+    "health",
+    "recovery",
+    "control-plane",
+    "backup",
+    "database",
+    "events",
+    "iam",
+    "kms",
+    "trail",
+];
+/// It stands for a value that the program inserts, and is valid as an address, a name and a path.
+const VALUE: &str = "10.0.0.1";
+
+fn files(path: &Path) -> Vec<PathBuf> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").join(path);
+    match fs::read_dir(&path) {
+        Ok(entries) => entries.flat_map(|entry| files(&entry.unwrap().path())).collect(),
+        Err(_) => vec![path],
+    }
+}
+
+/// Each source file without its comments and tests, and with its strings' lines joined.
+fn sources() -> Vec<(PathBuf, String)> {
+    let all = CRATES.iter().flat_map(|name| files(Path::new(&format!("crates/cloud/{name}/src"))));
+    let is_program = |file: &PathBuf| {
+        file.extension().is_some_and(|it| it == "rs")
+            && !["named.rs", "spelling.rs", "tests.rs", "generated.rs"]
+                .iter()
+                .any(|it| file.ends_with(it))
+            && !file.iter().any(|it| it == "simulation")
+    };
+    let read = |file: PathBuf| {
+        let text = fs::read_to_string(&file).unwrap();
+        let lines = text.lines().map(str::trim).take_while(|line| !line.ends_with("mod tests {"));
+        let lines = Vec::from_iter(lines.filter(|line| !line.starts_with("//")));
+        (file, lines.join("\n").replace("\\\n", ""))
+    };
+    all.filter(is_program).map(read).collect()
+}
+
+fn is_current(words: &[&str]) -> bool {
+    spelling::current(words.iter().map(OsString::from).collect()) == words
+}
+
+/// Why these arguments would not run as they are.
+fn fault(words: &[&str]) -> Option<String> {
+    let is_placeholder = |word: &&str| word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
+    if words.iter().any(is_placeholder) {
+        return Some("it has a placeholder".into());
+    }
+    let filled = words.iter().map(|word| match *word {
+        "{generation}" => "1",
+        _ if word.contains('{') => VALUE,
+        _ => word,
+    });
+    Command::try_parse_from(["casemate-cloud"].into_iter().chain(filled))
+        .err()
+        .map(|it| it.to_string())
+}
+
+/// Why a span in backticks is a command that cannot be pasted.
+fn fault_of_span(span: &str) -> Option<String> {
+    let words = Vec::from_iter(span.split(' '));
+    match words[..] {
+        ["casemate-cloud", ref arguments @ ..] => fault(arguments),
+        // A driver, and not the command.
+        ["pool"] => None,
+        [first, ..]
+            if Command::command().find_subcommand(first).is_some() || !is_current(&words) =>
+        {
+            Some("it lacks the program's name".into())
+        }
+        _ => None,
+    }
+}
+
+fn spans(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('`').skip(1).step_by(2))
+}
+
+#[test]
+fn every_command_in_a_message_or_an_alert_parses() {
+    let rules = files(Path::new("packaging/prometheus/casemate-cloud.rules.yml")).remove(0);
+    let mut texts = sources();
+    texts.push((rules.clone(), fs::read_to_string(rules).unwrap()));
+    let all =
+        Vec::from_iter(texts.iter().flat_map(|(file, text)| spans(text).map(move |it| (file, it))));
+    assert!(all.iter().filter(|(_, span)| span.starts_with("casemate-cloud ")).count() > 50);
+    let faults = all.iter().filter_map(|(file, span)| Some((file, span, fault_of_span(span)?)));
+    let faults = Vec::from_iter(faults);
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn every_remedy_parses() {
+    let mut count = 0;
+    for (file, text) in sources() {
+        for call in text.split("Remedy::run(").skip(1) {
+            let list = call.trim_start().strip_prefix("&[").and_then(|it| it.split_once(']'));
+            let (list, _) = list.unwrap_or_else(|| panic!("{file:?}: write the words in the call"));
+            let items = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+            let word = |item| Some(str::strip_prefix(item, '"')?.trim_end_matches('"'));
+            let words = Vec::from_iter(items.map(|item| word(item).unwrap_or(VALUE)));
+            assert_eq!(fault(&words), None, "{file:?}: {words:?}");
+            count += 1;
+        }
+    }
+    assert!(count > 5);
+    for step in casemate_health::rows().flat_map(|row| row.remedy.iter().chain(row.choices)) {
+        if let Remedy::Run { command } = Remedy::from(*step) {
+            assert!(Command::try_parse_from(&command).is_ok(), "{command:?}");
+        }
+    }
+}
+
+#[test]
+fn a_command_that_cannot_be_pasted_is_found() {
+    for span in [
+        "casemate-cloud deletions",
+        "casemate-cloud check-keys",
+        "casemate-cloud rotate recovery-key",
+        "casemate-cloud cluster recover --backup FILE",
+        "pool list",
+        "recover",
+    ] {
+        assert!(fault_of_span(span).is_some(), "{span}");
+    }
+    assert_eq!(fault_of_span("casemate-cloud pool drain {address}"), None);
+}
+
+#[test]
+fn the_manual_and_the_packages_use_the_current_spellings() {
+    let all = ["README.md", "docs", "packaging"].into_iter().flat_map(|it| files(Path::new(it)));
+    // That page also has commands for earlier releases.
+    for file in all.filter(|it| !it.ends_with("upgrade.md")) {
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        for rest in text.lines().flat_map(|line| line.split("casemate-cloud ").skip(1)) {
+            let words = Vec::from_iter(rest.split(['`', ' ']));
+            assert!(is_current(&words), "{file:?}: casemate-cloud {rest}");
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! Generates `docs/reference/iam.md`. Run the test with `UPDATE=1` to write it.
+
+use crate::Operation;
+
+#[test]
+fn the_page_lists_every_operation() {
+    let page = format!(
+        "# IAM and STS operations\n\nAn operation that writes commits its [event](../operate/events.md) in \
+         the same transaction. [The API reference](../use/cloud/api.md#iam-and-sts) has the differences \
+         from AWS.\n{}{}",
+        Operation::reference(super::OPERATIONS, "IAM"),
+        Operation::reference(crate::sts::OPERATIONS, "STS"),
+    );
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/iam.md");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &page).unwrap();
+    }
+    assert_eq!(std::fs::read_to_string(path).unwrap(), page, "run this test with UPDATE=1");
+}
