@@ -73,7 +73,7 @@ fn has_new_snapshot(cluster: &Cluster, number: u8) -> bool {
         name.strip_prefix("snapshot-").is_some_and(|index| index.len() == 16)
     });
     snapshots
-        .any(|file| std::fs::read(file).is_ok_and(|bytes| bytes.get(8..12) == Some(&[0, 0, 0, 7])))
+        .any(|file| std::fs::read(file).is_ok_and(|bytes| bytes.get(8..12) == Some(&[0, 0, 0, 8])))
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn applications_see_no_error_during_an_upgrade_from_the_previous_release() {
     cluster.casemate(&["audit", "export", &changes]).unwrap();
     cluster.casemate(&["audit", "export", "--logins", &logins]).unwrap();
     let raised = cluster.casemate(&["cluster", "raise-feature-level"]).unwrap();
-    assert!(raised.contains("the feature level is 6"), "{raised}");
+    assert!(raised.contains("the feature level is 7"), "{raised}");
     cluster.casemate(&["cluster", "rotate-masking-key"]).unwrap();
     cluster.casemate(&["audit", "export", &changes]).unwrap();
     cluster.casemate(&["audit", "export", "--logins", &logins]).unwrap();
@@ -201,7 +201,7 @@ fn applications_see_no_error_during_an_upgrade_from_the_previous_release() {
     let older = program(Build::Previous, "casemate-hsmd");
     let refused = cluster.dev(&["upgrade", "--daemon", &older.to_string_lossy()]).unwrap_err();
     let refused = refused.to_string();
-    assert!(refused.contains("format 7") && refused.contains("was rolled back"), "{refused}");
+    assert!(refused.contains("format 8") && refused.contains("was rolled back"), "{refused}");
     wait_for_convergence(&cluster, &[1, 2, 3]);
 }
 
@@ -212,6 +212,6 @@ fn a_cluster_with_a_witness_reaches_the_new_feature_level() {
     cluster.become_admin();
     cluster.dev(&["upgrade"]).unwrap();
     let raised = until("the raise", || cluster.casemate(&["cluster", "raise-feature-level"]).ok());
-    assert!(raised.contains("the feature level is 6"), "{raised}");
+    assert!(raised.contains("the feature level is 7"), "{raised}");
     wait_for_convergence(&cluster, &[1, 2]);
 }
