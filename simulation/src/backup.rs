@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use crate::application::{Application, NoAnswer};
 use crate::customer::{Customer, of_usual_length};
-use crate::history::History;
+use crate::history::OperationHistory;
 use crate::machine::Ids;
 use crate::network::KEEPER;
 use crate::random::Random;
@@ -31,7 +31,7 @@ impl World {
     /// Logs in, waits for `after`, by when the HSM may be partitioned, and retries until a backup completes.
     pub(crate) async fn back_up(
         &self,
-        history: &History,
+        history: &OperationHistory,
         after: Duration,
         mut random: Random,
     ) -> Result<Backup, String> {
@@ -50,7 +50,7 @@ impl World {
 }
 
 /// Reads a backup from one HSM, or returns `None` if that is interrupted.
-async fn read(admin: &Application, history: &History) -> Result<Option<Backup>, String> {
+async fn read(admin: &Application, history: &OperationHistory) -> Result<Option<Backup>, String> {
     let Some(hsm) = admin.any_hsm().await else { return Ok(None) };
     let (mut request, mut records) = (BackUp::default(), Vec::new());
     let mut begun = (history.call(), 0);

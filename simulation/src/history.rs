@@ -43,7 +43,7 @@ struct State {
 
 /// An operation history. Clones share their state.
 #[derive(Clone, Default)]
-pub struct History(Arc<Mutex<State>>);
+pub struct OperationHistory(Arc<Mutex<State>>);
 
 /// The part of a history that is not linearizable.
 #[derive(Debug, thiserror::Error)]
@@ -59,7 +59,7 @@ pub enum Wrong {
     Setting(NotLinearizable),
 }
 
-impl History {
+impl OperationHistory {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -14,7 +14,7 @@ use crate::client::{Client, Consistency};
 use crate::customer::Customer;
 use crate::disk::End;
 use crate::faults::{Faults, Injected};
-use crate::history::History;
+use crate::history::OperationHistory;
 use crate::network::FIRST_APPLICATION;
 use crate::random::Random;
 use crate::scheduler::panic_message;
@@ -122,7 +122,7 @@ pub fn play(seed: u64, customer: &Arc<Customer>) -> Report {
 /// What survives a cluster: its backup, and the clients' history.
 struct Kept {
     backup: Backup,
-    history: History,
+    history: OperationHistory,
     workload: Workload,
 }
 
@@ -182,9 +182,12 @@ impl Run {
 }
 
 /// Returns the initial history and workload, and any backup to restore.
-fn initial_state(before: Option<Kept>, world: &World) -> (History, Workload, Option<Vec<Vec<u8>>>) {
+fn initial_state(
+    before: Option<Kept>,
+    world: &World,
+) -> (OperationHistory, Workload, Option<Vec<Vec<u8>>>) {
     let Some(Kept { backup, history, workload }) = before else {
-        let history = History::default();
+        let history = OperationHistory::default();
         let workload = Workload::new(world, &history);
         return (history, workload, None);
     };
@@ -220,7 +223,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 /// Starts a backup at a random time during the faults.
 fn back_up(
     world: &World,
-    history: &History,
+    history: &OperationHistory,
     backup: &Arc<Mutex<Option<Backup>>>,
     random: &mut Random,
 ) {

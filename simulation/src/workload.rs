@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::client::{Client, Consistency};
-use crate::history::{History, Operation};
+use crate::history::{Operation, OperationHistory};
 use crate::linearizability::models::{ObjectOperation, SettingOperation, UserOperation};
 use crate::random::Random;
 use crate::world::World;
@@ -31,14 +31,14 @@ struct State {
 #[derive(Clone)]
 pub struct Workload {
     world: World,
-    history: History,
+    history: OperationHistory,
     state: Arc<Mutex<State>>,
 }
 
 impl Workload {
     /// Creates a workload without clients.
     #[must_use]
-    pub fn new(world: &World, history: &History) -> Self {
+    pub fn new(world: &World, history: &OperationHistory) -> Self {
         let state = State {
             names: BTreeMap::new(),
             passwords: BTreeMap::new(),
@@ -52,7 +52,7 @@ impl Workload {
 
     /// Continues on a restored cluster, with the same names, users and passwords.
     #[must_use]
-    pub fn elsewhere(&self, world: &World, history: &History) -> Self {
+    pub fn elsewhere(&self, world: &World, history: &OperationHistory) -> Self {
         let state = State { over: false, running: 0, ..self.state().clone() };
         let state = Arc::new(Mutex::new(state));
         Self { world: world.clone(), history: history.clone(), state }

@@ -20,7 +20,7 @@ use crate::isolation::Isolation;
 use crate::module::{self, Module};
 use crate::notify::notify;
 use crate::peers::{
-    FenceReason, History, HsmHandler, JoinError, Limits, Links, PeerTransport, compare_clocks,
+    FenceReason, HsmHandler, JoinError, Limits, Links, PeerHistory, PeerTransport, compare_clocks,
     discover_members, follow, has_majority, listen,
 };
 use crate::provider_port::{Phase, Progress, ProviderPort, ProviderPortError};
@@ -387,7 +387,7 @@ fn open_cluster(
     let config = configuration.cluster(node);
     let is_new = matches!(begin, StartMode::Genesis { .. } | StartMode::Restored { .. });
     let tls = Arc::new(tls);
-    let history = History::open(&configuration.data_directory, &reader, told);
+    let history = PeerHistory::open(&configuration.data_directory, &reader, told);
     let handler = Arc::new(HsmHandler::new(reader.clone(), Arc::clone(clock), node, history));
     // Save the member list now: a joining HSM receives it only once.
     handler.save_history();

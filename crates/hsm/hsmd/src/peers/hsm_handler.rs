@@ -16,7 +16,7 @@ use prost::Message as _;
 
 use super::discovery::{self, Discovering, Discovery};
 use super::fencing::FencingReports;
-use super::history::{FenceReason, HelloError, History, own_clock};
+use super::history::{FenceReason, HelloError, PeerHistory, own_clock};
 use super::link::{Endpoint, LinkError, Links, Outbound};
 use super::{
     Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal, clocks, write_check,
@@ -41,7 +41,7 @@ pub(crate) struct HsmHandler {
     cluster: OnceLock<Arc<Cluster>>,
     /// A random ID of this process.
     start: [u8; START_BYTES],
-    history: History,
+    history: PeerHistory,
     peers: Mutex<PeerState>,
     fencing: FencingReports,
     discovery: Discovery,
@@ -60,7 +60,7 @@ struct PeerState {
 
 impl HsmHandler {
     /// Requests are served only after [`Self::open`].
-    pub(crate) fn new(reader: Reader, clock: Arc<Clock>, node: u64, history: History) -> Self {
+    pub(crate) fn new(reader: Reader, clock: Arc<Clock>, node: u64, history: PeerHistory) -> Self {
         let mut start = [0; START_BYTES];
         casemate_crypto::random::fill(&mut start);
         let (cluster, peers) = (OnceLock::new(), Mutex::default());
@@ -262,7 +262,7 @@ impl HsmHandler {
         if members.is_empty() { self.history.members() } else { members }
     }
 
-    /// See [`History::compare_clocks`].
+    /// See [`PeerHistory::compare_clocks`].
     pub(super) fn compare_clocks(&self, found: &[(u64, i64)]) -> Vec<(u64, i64)> {
         self.history.compare_clocks(found, own_clock())
     }

@@ -32,7 +32,7 @@ mod write_check;
 
 pub(crate) use clocks::compare_clocks;
 pub(crate) use discovery::discover_members;
-pub(crate) use history::{FenceReason, History};
+pub(crate) use history::{FenceReason, PeerHistory};
 pub(crate) use hsm_handler::{HsmHandler, PeerTransport};
 pub(crate) use joining::{Applicant, JoinError, join, join_as_witness};
 pub(crate) use link::Links;

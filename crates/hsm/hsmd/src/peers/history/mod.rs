@@ -185,12 +185,12 @@ struct Known {
 }
 
 /// The histories of all members.
-pub(crate) struct History {
+pub(crate) struct PeerHistory {
     directory: PathBuf,
     known: Mutex<Known>,
 }
 
-impl History {
+impl PeerHistory {
     /// Loads the stored history. A joining HSM passes the member list that it received.
     pub(crate) fn open(directory: &Path, reader: &Reader, received: Vec<MemberAddress>) -> Self {
         let noted = match std::fs::read(directory.join(FILE)) {
@@ -352,17 +352,17 @@ mod tests {
         Standing { start: vec![start; 16], version, ..Standing::default() }
     }
 
-    fn history() -> History {
-        History { directory: PathBuf::new(), known: Mutex::default() }
+    fn history() -> PeerHistory {
+        PeerHistory { directory: PathBuf::new(), known: Mutex::default() }
     }
 
     /// A hello on a new connection.
-    fn greet(history: &History, start: u8, version: u64) -> Result<(), HelloError> {
+    fn greet(history: &PeerHistory, start: u8, version: u64) -> Result<(), HelloError> {
         history.greet(2, &standing(start, version), Instant::now())
     }
 
     /// Moves the member's last message into the past.
-    fn wait(history: &History) {
+    fn wait(history: &PeerHistory) {
         let mut known = history.lock();
         let past = known.histories.get_mut(&2).unwrap();
         let earlier = |time: Instant| time.checked_sub(2 * LIVENESS_WINDOW);
@@ -476,8 +476,10 @@ mod tests {
         };
         history.lock().members = vec![member(2), member(3)];
         let content = encode(&history.lock(), 0);
-        let again =
-            History { directory: PathBuf::new(), known: Mutex::new(decode(&content, 0).unwrap()) };
+        let again = PeerHistory {
+            directory: PathBuf::new(),
+            known: Mutex::new(decode(&content, 0).unwrap()),
+        };
         assert_eq!(again.members(), history.members());
         assert_eq!(again.faults(), [(3, FenceReason::Cloned)]);
         assert_eq!(greet(&again, 2, 8), Err(HelloError::FenceReason(FenceReason::RolledBack)));
