@@ -15,7 +15,7 @@ use casemate_protocol::{Error, Mechanism, Retry};
 use crate::handlers::backup::{self, create};
 use crate::handlers::key_use::PendingKeyUse;
 use crate::handlers::login::{log_out, password, ticket};
-use crate::handlers::operations::derive::reveals_base_key;
+use crate::handlers::operations::disclosure::reveals_base_key;
 use crate::handlers::{
     audit, certificate, custody, feature_level, key_attestation, lifecycle, masking, members, mtls,
     plaintext_keys, quorum, replica, restriction, settings, status, users,

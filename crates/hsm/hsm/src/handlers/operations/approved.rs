@@ -3,6 +3,7 @@
 //! The mechanism table says which functions of an algorithm are approved; this module checks what depends on the
 //! individual request. Each rule cites its source, and `docs/operate/fips.md` lists them.
 
+use casemate_crypto::ec::Curve;
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
 use casemate_protocol::messages::{Parameter, Pbkdf2, Pss};
 use casemate_protocol::{Error, Hash, KeyType, Mechanism};
@@ -28,8 +29,9 @@ const MD5_BYTES: usize = 16;
 const SHA_1_BYTES: usize = 20;
 
 /// Refuses to sign what is recognizably the digest of an unapproved hash function (SP 800-131A §9).
-#[expect(clippy::wildcard_enum_match_arm, reason = "the others name their hash function")]
-pub(super) fn signed_data(mechanism: Mechanism, data: &[u8]) -> Result<(), Error> {
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others must name their hash function")]
+pub(super) fn signed_data(row: &MechanismRow, data: &[u8]) -> Result<(), Error> {
+    let mechanism = row.mechanism;
     let approved = match mechanism {
         Mechanism::Ecdsa => !matches!(data.len(), MD5_BYTES | SHA_1_BYTES),
         Mechanism::RsaPkcs => match digest_info_hash(data) {
@@ -37,7 +39,15 @@ pub(super) fn signed_data(mechanism: Mechanism, data: &[u8]) -> Result<(), Error
             // TLS 1.0 and 1.1 sign both digests without a DigestInfo.
             None => data.len() != const { MD5_BYTES + SHA_1_BYTES },
         },
-        _ => true,
+        // The parameter names the hash function, or the data is not a digest.
+        Mechanism::RsaPkcsPss
+        | Mechanism::RsaX509
+        | Mechanism::Eddsa
+        | Mechanism::MlDsa
+        | Mechanism::MlDsaExternalMu
+        | Mechanism::AesCmac
+        | Mechanism::AesCmacGeneral => true,
+        _ => row.hash.is_some(),
     };
     if approved { Ok(()) } else { Err(Error::MechanismNotApproved(mechanism.number())) }
 }
@@ -108,10 +118,9 @@ pub(super) fn key(row: &MechanismRow, function: Functions, key: &OpenKey) -> Res
         OpenKey::Secret(secret) => {
             function == Functions::VERIFY || secret.len() >= SECRET_BYTES_MIN
         }
-        // This includes secp256k1, which SP 800-186 allows for blockchain applications.
-        OpenKey::Ec(_)
-        | OpenKey::EcPublic(_)
-        | OpenKey::Aes(_)
+        OpenKey::Ec(key) => is_approved_curve(key.curve()),
+        OpenKey::EcPublic(key) => is_approved_curve(key.curve()),
+        OpenKey::Aes(_)
         | OpenKey::Rsa(_)
         | OpenKey::RsaPublic(_)
         | OpenKey::Ed25519(_)
@@ -123,6 +132,13 @@ pub(super) fn key(row: &MechanismRow, function: Functions, key: &OpenKey) -> Res
         | OpenKey::None => true,
     };
     if approved { Ok(()) } else { Err(Error::KeyNotApproved(row.mechanism.number())) }
+}
+
+const fn is_approved_curve(curve: Curve) -> bool {
+    match curve {
+        // SP 800-186 allows secp256k1 for blockchain applications.
+        Curve::P224 | Curve::P256 | Curve::P384 | Curve::P521 | Curve::Secp256k1 => true,
+    }
 }
 
 /// Refuses to use a raw shared secret as a key, which needs a KDF (SP 800-56A §5.8). A generic secret or HKDF key is
@@ -137,4 +153,18 @@ pub(super) fn derived(
         return Err(Error::ParameterNotApproved(row.mechanism.number()));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use casemate_protocol::mechanisms::MECHANISMS;
+
+    use super::*;
+
+    #[test]
+    fn every_signature_mechanism_has_a_rule_for_its_data() {
+        for row in MECHANISMS.iter().filter(|row| row.functions.contains(Functions::SIGN)) {
+            assert_eq!(signed_data(row, &[0; 32]), Ok(()), "{}", row.name);
+        }
+    }
 }

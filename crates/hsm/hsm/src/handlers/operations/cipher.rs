@@ -121,12 +121,13 @@ fn seal(
                 none(mechanism, row)?;
                 key.raw(&left_padded(data, key.modulus_bytes())?).map(plain).map_err(map)
             }
-            _ => {
+            Mechanism::RsaPkcsOaep => {
                 let Parameter::Oaep(parameter) = required(mechanism, row)? else {
                     return Err(invalid(row));
                 };
                 key.encrypt_oaep(oaep(parameter, row)?, data).map(plain).map_err(map)
             }
+            _ => Err(Error::MechanismInvalid(row.mechanism.number())),
         },
         _ => Err(Error::KeyTypeInconsistent(row.mechanism.number())),
     }
@@ -204,12 +205,13 @@ fn open(
                 Mechanism::RsaX509 => {
                     none(mechanism, row).and_then(|()| key.raw(data).map_err(map))
                 }
-                _ => {
+                Mechanism::RsaPkcsOaep => {
                     let Parameter::Oaep(parameter) = required(mechanism, row)? else {
                         return Err(invalid(row));
                     };
                     key.decrypt_oaep(oaep(parameter, row)?, data).map_err(map)
                 }
+                _ => Err(Error::MechanismInvalid(row.mechanism.number())),
             };
             plaintext.map(|plaintext| plaintext.expose().to_vec())
         }

@@ -16,6 +16,7 @@ use casemate_protocol::messages::{
 };
 use casemate_protocol::{AttributeType, Error, KeyType, Mechanism, ObjectClass, Template};
 
+use super::disclosure::{encrypts_data, reveals_base_key};
 use super::generate::wanted_length;
 use super::parameters::{hash, invalid, none, required, wire_hash};
 use super::wrap::impose;
@@ -130,22 +131,6 @@ fn other_key(
     reference.map(|reference| usable(context, Some(reference), mechanism, DERIVE)).transpose()
 }
 
-/// Whether the derived key reveals the base key, or its keystream.
-pub(crate) const fn reveals_base_key(mechanism: Mechanism) -> bool {
-    encrypts_data(mechanism)
-        || matches!(
-            mechanism,
-            Mechanism::ConcatenateBaseAndKey
-                | Mechanism::ConcatenateBaseAndData
-                | Mechanism::ConcatenateDataAndBase
-                | Mechanism::XorBaseAndData
-        )
-}
-
-const fn encrypts_data(mechanism: Mechanism) -> bool {
-    matches!(mechanism, Mechanism::AesEcbEncryptData | Mechanism::AesCbcEncryptData)
-}
-
 fn inherit(header: &mut Header, base: &Header) {
     if base.flags.has(AttributeType::Sensitive) {
         header.flags.set(AttributeType::Sensitive, true);
@@ -169,13 +154,20 @@ fn value(
     let row = base.row;
     let length = || wanted_length(&target.template, target.key_type);
     let parameter = required(mechanism, row)?;
-    match parameter {
-        _ if encrypts_data(row.mechanism) => encrypt_data(base, parameter),
-        Parameter::Ecdh(ecdh) => agree(base, ecdh, target),
-        Parameter::Hkdf(parameter) => hkdf(base, other, parameter, length),
-        Parameter::CounterKdf(parameter) => counter(base, parameter, length()?),
-        Parameter::Data(data) => with_data(secret(base)?, data, row),
-        Parameter::Key(_) => {
+    match (row.mechanism, parameter) {
+        (Mechanism::AesEcbEncryptData | Mechanism::AesCbcEncryptData, _) => {
+            encrypt_data(base, parameter)
+        }
+        (Mechanism::Ecdh1Derive | Mechanism::Ecdh1CofactorDerive, Parameter::Ecdh(ecdh)) => {
+            agree(base, ecdh, target)
+        }
+        (Mechanism::HkdfDerive, Parameter::Hkdf(parameter)) => hkdf(base, other, parameter, length),
+        (
+            Mechanism::Sp800108CounterKdf | Mechanism::CloudHsmCounterKdf,
+            Parameter::CounterKdf(parameter),
+        ) => counter(base, parameter, length()?),
+        (_, Parameter::Data(data)) => with_data(secret(base)?, data, row),
+        (Mechanism::ConcatenateBaseAndKey, Parameter::Key(_)) => {
             let other =
                 other.and_then(|other| secret_bytes(&other.key)).ok_or(Error::KeyHandleInvalid)?;
             Ok(Secret::from_vec([secret(base)?, other].concat()))

@@ -7,6 +7,7 @@
 pub(crate) mod approved;
 pub(crate) mod cipher;
 pub(crate) mod derive;
+pub(crate) mod disclosure;
 pub(crate) mod envelope;
 pub(crate) mod generate;
 pub(crate) mod parameters;
@@ -230,7 +231,7 @@ fn check_quorum(
     need: Need,
 ) -> Result<(), Error> {
     // One approval would yield an equivalent key without a quorum.
-    if derive::reveals_base_key(mechanism) && key.has_quorum() {
+    if disclosure::reveals_base_key(mechanism) && key.has_quorum() {
         return Err(Error::QuorumKeyConfined);
     }
     let wraps = matches!(need.flag, AttributeType::Wrap | AttributeType::Unwrap);
@@ -250,13 +251,12 @@ fn check_restrictions(
     {
         return Err(Error::MechanismInvalid(mechanism.number()));
     }
-    let protects_new_data = matches!(
+    let protects_new_data = !matches!(
         need.flag,
-        AttributeType::Sign
-            | AttributeType::Encrypt
-            | AttributeType::Wrap
-            | AttributeType::Derive
-            | AttributeType::Encapsulate
+        AttributeType::Verify
+            | AttributeType::Decrypt
+            | AttributeType::Unwrap
+            | AttributeType::Decapsulate
     );
     let today = date(now);
     let date_of = |attribute| header.value(attribute).filter(|value| !value.is_empty());

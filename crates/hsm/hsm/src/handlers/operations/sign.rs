@@ -40,7 +40,7 @@ pub(super) fn sign(context: &Context<'_>, operation: &Operation) -> Result<Outco
     }
     expect_single_part(operation)?;
     if context.state.approved_digests_only {
-        approved::signed_data(usable.row.mechanism, &operation.data)?;
+        approved::signed_data(usable.row, &operation.data)?;
     }
     let slow = is_slow(&usable.key) || operation.data.len() > LONG_DATA_BYTES;
     let (mechanism, data) = (operation.mechanism.clone(), operation.data.clone());
@@ -113,7 +113,8 @@ fn compute(
                     let padded = left_padded(data, key.public_key().modulus_bytes())?;
                     key.raw(&padded).map(|raw| raw.expose().to_vec()).map_err(map)
                 }
-                (_, None) => key.sign_pkcs1_raw(data).map_err(map),
+                (Mechanism::RsaPkcs, None) => key.sign_pkcs1_raw(data).map_err(map),
+                (other, None) => Err(Error::MechanismInvalid(other.number())),
             }
         }
         OpenKey::Ed25519(key) => {
@@ -186,7 +187,8 @@ fn check(
                     let raw = key.raw(signature).map_err(map)?;
                     if raw == padded { Ok(()) } else { Err(Error::SignatureInvalid) }
                 }
-                (_, None) => key.verify_pkcs1_raw(data, signature).map_err(map),
+                (Mechanism::RsaPkcs, None) => key.verify_pkcs1_raw(data, signature).map_err(map),
+                (other, None) => Err(Error::MechanismInvalid(other.number())),
             }
         }
         OpenKey::Ed25519Public(key) => {

@@ -69,14 +69,10 @@ impl Draft {
         if template.number(AttributeType::ValueLen)?.is_some_and(|given| given != length) {
             return Err(Error::TemplateInconsistent(AttributeType::ValueLen.number()));
         }
-        let legal = match header.key_type {
-            Some(KeyType::Aes) => matches!(value.len(), 16 | 24 | 32),
-            _ => (1..=limits::SECRET_BYTES_MAX).contains(&value.len()),
-        };
-        if !legal {
+        let key_type = header.key_type.ok_or(Error::Internal)?;
+        if !is_secret_length(key_type, value.len()) {
             return Err(Error::KeySizeRange);
         }
-        let key_type = header.key_type.ok_or(Error::Internal)?;
         if key_type == KeyType::Des3 && matches!(header.origin, Origin::Generated | Origin::Derived)
         {
             value = des3::with_odd_parity(value.expose());
@@ -141,6 +137,28 @@ impl Draft {
         if header.origin == Origin::Generated {
             header.set(AttributeType::KeyGenMechanism, made_by.number().to_be_bytes().to_vec());
         }
+    }
+}
+
+/// Whether a secret key of this type can have so many bytes.
+fn is_secret_length(key_type: KeyType, bytes: usize) -> bool {
+    match key_type {
+        KeyType::Aes => matches!(bytes, 16 | 24 | 32),
+        // `check_value` refuses a Triple DES key of a wrong length.
+        KeyType::Des3
+        | KeyType::GenericSecret
+        | KeyType::HmacSha1
+        | KeyType::HmacSha224
+        | KeyType::HmacSha256
+        | KeyType::HmacSha384
+        | KeyType::HmacSha512
+        | KeyType::Hkdf => (1..=limits::SECRET_BYTES_MAX).contains(&bytes),
+        KeyType::Rsa
+        | KeyType::Ec
+        | KeyType::EcEdwards
+        | KeyType::EcMontgomery
+        | KeyType::MlKem
+        | KeyType::MlDsa => false,
     }
 }
 

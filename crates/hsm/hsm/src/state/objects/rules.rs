@@ -61,6 +61,24 @@ pub(crate) fn rule(attribute: AttributeType, class: ObjectClass, function: Funct
     }
 }
 
+const fn signs(key_type: KeyType) -> bool {
+    match key_type {
+        KeyType::Rsa
+        | KeyType::Ec
+        | KeyType::EcEdwards
+        | KeyType::MlDsa
+        | KeyType::GenericSecret
+        | KeyType::Des3
+        | KeyType::Aes
+        | KeyType::HmacSha1
+        | KeyType::HmacSha224
+        | KeyType::HmacSha256
+        | KeyType::HmacSha384
+        | KeyType::HmacSha512 => true,
+        KeyType::EcMontgomery | KeyType::MlKem | KeyType::Hkdf => false,
+    }
+}
+
 fn default_flag(flag: AttributeType, class: ObjectClass, key_type: Option<KeyType>) -> bool {
     let secret = matches!(class, ObjectClass::SecretKey | ObjectClass::PrivateKey);
     #[expect(clippy::wildcard_enum_match_arm, reason = "all others are false")]
@@ -70,9 +88,7 @@ fn default_flag(flag: AttributeType, class: ObjectClass, key_type: Option<KeyTyp
         AttributeType::Encrypt | AttributeType::Decrypt => {
             matches!(key_type, Some(KeyType::Rsa | KeyType::Aes | KeyType::Des3))
         }
-        AttributeType::Sign | AttributeType::Verify => {
-            !matches!(key_type, None | Some(KeyType::EcMontgomery | KeyType::MlKem | KeyType::Hkdf))
-        }
+        AttributeType::Sign | AttributeType::Verify => key_type.is_some_and(signs),
         AttributeType::Encapsulate | AttributeType::Decapsulate => key_type == Some(KeyType::MlKem),
         AttributeType::Derive => {
             matches!(key_type, Some(KeyType::Hkdf | KeyType::EcMontgomery)) && secret
