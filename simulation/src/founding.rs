@@ -50,7 +50,7 @@ impl World {
         let (secrets, entry) =
             casemate_hsm::create(&settings, &this, &ids, now).map_err(describe)?;
         let (node, member) = (secrets.node(), first_member(&secrets).map_err(describe)?);
-        self.add(node, Kind::Hsm(Machine::new(this, &secrets)));
+        self.add(node, Kind::Hsm(Machine::new(this, &secrets, Vec::new())));
         self.start(node, StartMode::Genesis { entry, member });
         while self.cluster(node).is_none() {
             self.simulation.sleep(POLL_INTERVAL).await;
@@ -84,7 +84,7 @@ impl World {
         let restored = self.customer().restore((&module, &identity), records)?;
         let node = restored.secrets().node();
         let member = first_member(restored.secrets()).map_err(describe)?;
-        self.add(node, Kind::Hsm(Machine::new(this, restored.secrets())));
+        self.add(node, Kind::Hsm(Machine::new(this, restored.secrets(), Vec::new())));
         let (ids, now) = (Ids::new(random), Time(self.simulation.date_ms(WORLD).0));
         let (reader, applier, entry) = casemate_hsm::start_restored(restored, Box::new(ids), now);
         self.run_hsm(node, (reader, with_bugs(applier)), StartMode::Restored { entry, member });
@@ -113,9 +113,9 @@ impl World {
         let Joining::Handover(handover) = self.ask_to_join(&request, &mut admin).await? else {
             return Err("an HSM is admitted without the cluster's secrets".to_owned());
         };
-        let (secrets, _) = joiner.take(&handover).map_err(describe)?;
+        let (secrets, members) = joiner.take(&handover).map_err(describe)?;
         let node = secrets.node();
-        self.add(node, Kind::Hsm(Machine::new(this, &secrets)));
+        self.add(node, Kind::Hsm(Machine::new(this, &secrets, members)));
         self.note(&format!("hsm {node} is admitted"));
         self.start(node, StartMode::Joining);
         self.wait_until_caught_up(node).await;
@@ -136,7 +136,8 @@ impl World {
     pub async fn remove_member(&self, node: u64) -> Result<()> {
         let Some(hsm) = self.id(node) else { return Ok(()) };
         self.leaves(node);
-        let masking_key = self.masking_key();
+        // Its machine may be gone when the removal is acknowledged.
+        let (masking_key, is_witness) = (self.masking_key(), self.witness(node).is_some());
         let hsm = hsm.as_bytes().to_vec();
         let mut admin = Application::new(self, OPERATOR, Some(Self::admin()), self.random());
         loop {
@@ -148,7 +149,7 @@ impl World {
         }
         self.removed(node);
         // A witness never had the masking key.
-        if self.witness(node).is_none() {
+        if !is_witness {
             self.expect_masking_key_after(masking_key);
         }
         Ok(())

@@ -1,11 +1,12 @@
-//! What a machine stores besides its log: the HSM's identity and secrets.
+//! What a machine stores besides its log: the HSM's identity, its secrets and the member list.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use casemate_cluster::daemon::replaces_stored_members;
 #[cfg(feature = "planted")]
 use casemate_cluster::testing;
 use casemate_crypto::Secret;
-use casemate_hsm::{Applier, Entropy, Reader, Secrets, ThisHsm};
+use casemate_hsm::{Applier, Entropy, MemberAddress, Reader, Secrets, ThisHsm};
 
 use crate::random::Random;
 
@@ -29,6 +30,7 @@ impl Entropy for Ids {
 struct Kept {
     this: ThisHsm,
     secrets: Secret,
+    members: Vec<MemberAddress>,
 }
 
 /// A machine. Clones share their state.
@@ -36,11 +38,11 @@ struct Kept {
 pub struct Machine(Arc<Mutex<Kept>>);
 
 impl Machine {
-    /// Creates a machine with an HSM's secrets.
+    /// Creates a machine with an HSM's secrets, and any member list that it received when joining.
     #[must_use]
-    pub fn new(this: ThisHsm, secrets: &Secrets) -> Self {
+    pub fn new(this: ThisHsm, secrets: &Secrets, members: Vec<MemberAddress>) -> Self {
         let this = ThisHsm { id: secrets.hsm(), ..this };
-        Self(Arc::new(Mutex::new(Kept { this, secrets: secrets.export() })))
+        Self(Arc::new(Mutex::new(Kept { this, secrets: secrets.export(), members })))
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
@@ -62,6 +64,19 @@ impl Machine {
     #[must_use]
     pub fn secrets(&self) -> Secret {
         Secret::from_slice(self.kept().secrets.expose())
+    }
+
+    /// Returns the stored member list.
+    pub(crate) fn members(&self) -> Vec<MemberAddress> {
+        self.kept().members.clone()
+    }
+
+    /// Updates the stored member list.
+    pub(crate) fn save_members(&self, reader: &Reader) {
+        let (mut kept, members) = (self.kept(), reader.members());
+        if replaces_stored_members(&kept.members, &members, reader.last_member()) {
+            kept.members = members;
+        }
     }
 
     /// Starts the state machine, with an empty state.

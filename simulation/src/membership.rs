@@ -1,20 +1,19 @@
-//! The membership loop and masking key rotation, modelled on `crates/hsm/hsmd/src/peers/membership.rs`.
+//! Runs the daemon's membership loop with a simulated process's clock, machine and peer links.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_cluster::voters::{self, Candidate, Presence};
-use casemate_cluster::{Cluster, Member, Status, Wanted, WriteHealth};
-use casemate_crypto::{digest, ec};
-use casemate_hsm::{DaemonStatus, Reader, Secrets, Writes};
-use casemate_protocol::limits;
+use casemate_cluster::daemon::{
+    Exit, FenceReason, Host, HsmPeers, follow, raft_member, send_keepalives,
+};
+use casemate_cluster::{Cluster, Member, Status};
+use casemate_hsm::{DaemonStatus, MemberAddress, Secrets, Time};
 
+use crate::machine::Machine;
+use crate::peers::{Links, identity};
 use crate::server::Server;
 use crate::world::World;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The combined length of a member's address and identity in JSON.
 const MEMBER_CHARACTERS: usize = 120;
 
@@ -28,84 +27,75 @@ fn member(node: u64, identity: [u8; 32], witness: bool) -> Member {
 
 /// Returns the first member of a cluster.
 pub(crate) fn first_member(secrets: &Secrets) -> Result<Member, casemate_crypto::Error> {
-    let identity = ec::PrivateKey::from_pkcs8(secrets.identity().expose())?;
-    let identity = digest::sha256(&[&identity.public_key()?.to_spki()?]);
-    Ok(member(secrets.node(), identity, false))
+    Ok(member(secrets.node(), identity(secrets.identity())?, false))
 }
 
-/// Reconciles Raft's membership with the replicated state, until the cluster is dropped.
-pub(crate) async fn follow(world: World, node: u64, server: Arc<Server>, cluster: Weak<Cluster>) {
-    let in_progress = Arc::new(AtomicBool::new(false));
-    loop {
-        world.simulation.sleep(POLL_INTERVAL).await;
-        let Some(cluster) = cluster.upgrade() else { return };
-        let status = cluster.status();
-        if let Some(index) = status.parted {
-            world.violated(format!("hsm {node} diverged from the leader at {index}"));
-        }
-        server.reader().observe(surroundings(&status));
-        let wanted = wanted(&world, server.reader(), &status);
-        let members: Vec<u64> = wanted.members.keys().copied().collect();
-        cluster.set_members(&members);
-        if !status.leads {
-            continue;
-        }
-        if status.members.iter().map(|one| one.node).eq(members) {
-            renew_masking_key(&server, &cluster);
-        }
-        if !in_progress.swap(true, Ordering::Relaxed) {
-            let in_progress = Arc::clone(&in_progress);
-            cluster
-                .reconfigure(wanted, move |_changed| in_progress.store(false, Ordering::Relaxed));
-        }
+/// One process of an HSM.
+pub(crate) struct HsmProcess {
+    pub(crate) world: World,
+    pub(crate) node: u64,
+    pub(crate) server: Arc<Server>,
+    pub(crate) machine: Machine,
+    pub(crate) peers: Arc<HsmPeers>,
+    pub(crate) links: Links,
+}
+
+impl HsmProcess {
+    /// Serves the peers, and starts the membership loop.
+    pub(crate) fn start(self, cluster: &Arc<Cluster>) {
+        let (node, reader) = (self.node, self.server.reader().clone());
+        self.links.serve(&self.world, node, cluster);
+        // These stand in for the daemon's clock queries.
+        let others = move || {
+            let others = reader.members().into_iter().filter(|one| one.node != node);
+            others.map(|one| (one.node, raft_member(one))).collect()
+        };
+        cluster.spawn(send_keepalives(others, self.links.transport()));
+        let followed = Arc::downgrade(cluster);
+        cluster.spawn(async move {
+            match follow(self.server.reader(), &followed, &self).await {
+                Some(Exit::Diverged(index)) => {
+                    self.world.violated(format!("hsm {node} diverged from the leader at {index}"));
+                }
+                Some(Exit::Fenced(fault)) => self.world.exit_fenced(node, fault),
+                None => {}
+            }
+        });
     }
 }
 
-/// Rotates the masking key if an admin requested it, or an HSM was lost.
-fn renew_masking_key(server: &Server, cluster: &Cluster) {
-    if let Ok(Some(proposal)) = server.reader().new_masking_key(server.now()) {
-        cluster.propose(proposal.entry, Box::new(|_committed| ()));
+impl Host for HsmProcess {
+    fn begin_round(&self, _cluster: &Cluster, _status: &Status) {}
+
+    fn now(&self) -> Option<Time> {
+        self.server.reader().lifecycle().map(|_| self.server.now())
     }
-}
 
-/// Returns the target membership. A stopped member counts as lost at once, whereas the daemon waits.
-fn wanted(world: &World, reader: &Reader, status: &Status) -> Wanted {
-    let members = reader.members().into_iter();
-    let members: BTreeMap<u64, Member> =
-        members.map(|one| (one.node, member(one.node, one.identity, one.witness))).collect();
-    let zones = reader.zones();
-    let candidates = status.members.iter().filter(|one| members.contains_key(&one.node));
-    let candidates = candidates.map(|one| {
-        let presence = match one.matched {
-            _ if world.cluster(one.node).is_none() => Presence::Lost,
-            Some(matched) if matched > 0 => Presence::Ready,
-            _ => Presence::Away,
-        };
-        let candidate = Candidate {
-            zone: zones.get(&one.node).cloned().unwrap_or_default(),
-            votes: one.voter,
-            leads: status.leader == Some(one.node),
-            witness: members.get(&one.node).is_some_and(|member| member.witness),
-            presence,
-        };
-        (one.node, candidate)
-    });
-    Wanted { voters: voters::choose(&candidates.collect(), limits::voters_among), members }
-}
+    fn away(&self) -> Vec<u64> {
+        self.links.away()
+    }
 
-/// The part of the status that the state machine cannot know.
-fn surroundings(status: &Status) -> DaemonStatus {
-    let members = status.members.iter();
-    DaemonStatus {
-        leader: status.leader,
-        voters: members.filter(|one| one.voter).map(|one| one.node).collect(),
-        voters_change: !status.settled,
-        term: status.term,
-        writes: match status.write_health {
-            WriteHealth::Ok => Writes::Possible,
-            WriteHealth::Full => Writes::NoRoom,
-            WriteHealth::Failed => Writes::Failed,
-        },
-        ..DaemonStatus::default()
+    fn disk_space(&self) -> Option<(u64, u64)> {
+        None
+    }
+
+    fn save_peers(&self) {
+        self.machine.save_members(self.server.reader());
+    }
+
+    fn fenced(&self) -> Option<FenceReason> {
+        self.peers.fenced()
+    }
+
+    fn status(&self) -> DaemonStatus {
+        DaemonStatus::default()
+    }
+
+    fn lost_after(&self) -> Duration {
+        self.world.lost_after
+    }
+
+    fn raft_member(&self, one: MemberAddress) -> Member {
+        member(one.node, one.identity, one.witness)
     }
 }

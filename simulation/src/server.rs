@@ -1,20 +1,18 @@
-//! An HSM's request handling, modelled on `crates/hsm/hsmd/src/server/requests.rs`.
-//!
-//! A seeded delay stands in for the daemon's thread pools.
+//! An HSM's client port. Tasks and seeded delays stand in for the daemon's workers and thread pools.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use casemate_cluster::daemon::{wire_error, withhold_without_contact};
 use casemate_cluster::runtime::Scheduler as _;
 use casemate_cluster::testing::{self, Bug};
 use casemate_cluster::{Cluster, ProposeError};
 use casemate_crypto::digest;
 use casemate_hsm::{Answered, Call, Caller, CallerChange, Leaves, Outcome, Proposal, Reader, Time};
-use casemate_protocol::Error;
 use casemate_protocol::messages::{
-    Answer, Ask, Empty, JoinRequest, ObjectReference, Reply, Request, Status,
+    Answer, Ask, Empty, JoinRequest, ObjectReference, Request, Status,
 };
 use prost::Message as _;
 use tokio::sync::oneshot;
@@ -38,16 +36,6 @@ pub struct Server {
     machine: Machine,
     simulation: Simulation,
     state: Mutex<State>,
-}
-
-const fn wire_error(error: ProposeError) -> Error {
-    match error {
-        ProposeError::DiskFull => Error::WritesRefusedDiskFull(1_000),
-        ProposeError::DiskFailed => Error::WritesRefusedDiskFailed,
-        ProposeError::Busy => Error::Busy(25),
-        ProposeError::Stopping => Error::ShuttingDown,
-        ProposeError::NoLeader => Error::NoMajority(200),
-    }
 }
 
 /// A callback, and a receiver of its result.
@@ -150,21 +138,13 @@ impl Server {
 
     /// Holds a reply until it may be sent.
     async fn release(&self, cluster: &Cluster, mut answered: Answered) -> Answered {
-        match answered.leaves {
-            Leaves::AtOnce => {}
-            Leaves::Settled if testing::has(Bug::SkipSettling) => {}
-            Leaves::Settled => {
-                let (tell, settled) = callback();
-                cluster.await_propagation(self.reader.index().0, Box::new(tell));
-                let unconfirmed: Vec<u64> = settled.await.unwrap_or_default();
-                answered.reply.unconfirmed = self.reader.name_hsms(&unconfirmed);
-            }
-            Leaves::InContact => {
-                if !self.reader.contact().is_held() {
-                    answered.reply = Reply::error(Error::MajorityNeeded);
-                }
-            }
+        if answered.leaves == Leaves::Settled && !testing::has(Bug::SkipSettling) {
+            let (tell, settled) = callback();
+            cluster.await_propagation(self.reader.index().0, Box::new(tell));
+            let unconfirmed: Vec<u64> = settled.await.unwrap_or_default();
+            answered.reply.unconfirmed = self.reader.name_hsms(&unconfirmed);
         }
+        withhold_without_contact(&self.reader, answered.leaves, &mut answered.reply);
         answered
     }
 

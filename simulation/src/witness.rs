@@ -1,34 +1,30 @@
-//! The simulated witness, modelled on `crates/hsm/hsmd/src/witness.rs`.
+//! The witness's process, and the check that it gets no secret.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use casemate_cluster::StartMode;
+use casemate_cluster::daemon::{WitnessExit, WitnessPeers, send_keepalives};
 use casemate_cluster::disk::Disk as _;
 use casemate_cluster::runtime::Scheduler as _;
-use casemate_cluster::{Cluster, StartMode};
 use casemate_hsm::Witness;
 use casemate_protocol::messages::{Joining, Seat};
 use prost::Message as _;
 
 use crate::application::Application;
 use crate::customer::of_usual_length;
+use crate::disk::End;
 use crate::founding::{Result, describe};
 use crate::machine::this_hsm;
 use crate::network::OPERATOR;
+use crate::peers::Links;
 use crate::world::{Kind, World};
 
 /// A match of this many bytes with an HSM's secrets cannot be chance.
 const KEY_BYTES: usize = 32;
-
-/// Whether a witness accepts a peer: by Raft's membership or, until the log arrives, by its initial list. A higher node
-/// ID stands for a discovered member.
-fn accepts_peer(cluster: &Cluster, seat: &Seat, other: u64) -> bool {
-    let mut members: Vec<u64> = cluster.status().members.iter().map(|one| one.node).collect();
-    if members.is_empty() {
-        members = seat.members.iter().map(|member| member.node).collect();
-    }
-    members.contains(&other) || members.iter().all(|node| *node < other)
-}
+/// How often the witness checks whether it must exit.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl World {
     /// Adds and starts a witness, and waits until it has caught up or is removed.
@@ -55,20 +51,30 @@ impl World {
     }
 
     /// Starts the witness's process.
-    pub(crate) fn run_witness(&self, node: u64, witness: Arc<Witness>) {
+    pub(crate) fn run_witness(&self, node: u64, witness: &Witness) {
+        let peers = Arc::new(WitnessPeers::new(witness.seat().cloned().unwrap_or_default()));
+        let Some(links) = Links::new(self, node, witness.identity(), Arc::clone(&peers)) else {
+            return;
+        };
         self.start_process(node, None);
-        let (world, transport) = (self.clone(), self.network.transport(node));
+        let world = self.clone();
         let living = async move {
-            let replica = casemate_cluster::Witness::default();
-            let Some(cluster) = world.open(node, replica, StartMode::Joining, transport).await
-            else {
+            let (replica, mode) = (casemate_cluster::Witness::default(), StartMode::Joining);
+            let Some(cluster) = world.open(node, replica, mode, links.transport()).await else {
                 return;
             };
-            let known = Arc::clone(&cluster);
-            let accepts_peer =
-                move |other| witness.seat().is_some_and(|seat| accepts_peer(&known, seat, other));
-            world.serve_members(node, &cluster, accepts_peer);
+            links.serve(&world, node, &cluster);
+            let known = Arc::clone(&peers);
+            cluster.spawn(send_keepalives(move || known.others(), links.transport()));
             world.note(&format!("hsm {node} runs, as the witness"));
+            loop {
+                world.simulation.sleep(CHECK_INTERVAL).await;
+                match peers.exit() {
+                    Some(WitnessExit::DiskFailed) => return world.crash(node, End::Kill),
+                    Some(WitnessExit::Fenced(fault)) => return world.exit_fenced(node, fault),
+                    None => {}
+                }
+            }
         };
         self.simulation.spawn(node, Box::pin(living));
     }

@@ -3,21 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use casemate_cluster::daemon::{FenceReason, HsmPeers, contact};
 use casemate_cluster::runtime::Scheduler as _;
 use casemate_cluster::simulated_disk::SimulatedDisk;
-use casemate_cluster::testing::told_term;
 use casemate_cluster::{BoxFuture, Cluster, Config, Replica, StartMode, Transport};
-use casemate_hsm::{Applier, Contact, Reader, Witness};
+use casemate_hsm::{Applier, Reader, Witness};
 use casemate_protocol::identity::HsmId;
 
 use crate::customer::Customer;
 use crate::disk::{CrashingDisk, End};
 use crate::invariants::{Invariants, Watched};
 use crate::machine::{Ids, Machine};
-use crate::membership::follow;
+use crate::membership::HsmProcess;
 use crate::network::{APPLICATIONS, Network, PEERS};
-use crate::peers::{Caller, Refusals, accepts_peer};
+use crate::peers::Links;
 use crate::random::Random;
 use crate::scheduler::{Pace, Simulation, WORLD};
 use crate::server::Server;
@@ -71,8 +72,10 @@ pub struct World {
     /// The network.
     pub network: Network,
     customer: Arc<Customer>,
-    invariants: Invariants,
+    pub(crate) invariants: Invariants,
     config: Config,
+    /// How long a voter may lag before it is replaced.
+    pub(crate) lost_after: Duration,
     state: Arc<Mutex<State>>,
 }
 
@@ -82,7 +85,8 @@ impl World {
     pub fn new(customer: Arc<Customer>, random: &mut Random) -> Self {
         let simulation = Simulation::new(random);
         let network = Network::new(&simulation, random);
-        // Small limits, so that snapshots, segment removal and reads from disk all occur.
+        // Small limits, so that snapshots, segment removal, reads from disk and the replacement of voters all occur.
+        let lost_after = Duration::from_millis(random.between(200, 3_000));
         let config = Config {
             snapshot_every: random.between(10, 60),
             kept_bytes: random.between(0, 20_000),
@@ -101,7 +105,7 @@ impl World {
         };
         let invariants = Invariants::default();
         let state = Arc::new(Mutex::new(state));
-        Self { simulation, network, customer, invariants, config, state }
+        Self { simulation, network, customer, invariants, config, lost_after, state }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -178,7 +182,7 @@ impl World {
             (hsm.kind.clone(), ids)
         };
         match kind {
-            Kind::Witness(witness) => self.run_witness(node, witness),
+            Kind::Witness(witness) => self.run_witness(node, &witness),
             Kind::Hsm(machine) => match machine.start(ids) {
                 Ok(module) => self.run_hsm(node, module, mode),
                 Err(error) => self
@@ -190,15 +194,17 @@ impl World {
     /// Starts an HSM's process.
     pub(crate) fn run_hsm(&self, node: u64, (reader, applier): (Reader, Applier), mode: StartMode) {
         let Some(machine) = self.machine(node) else { return };
-        let server = Arc::new(Server::new(node, reader.clone(), machine, self.simulation.clone()));
+        let stored = machine.clone();
+        let peers = Arc::new(HsmPeers::new(node, reader.clone(), move || stored.members()));
+        let Some(links) = Links::of_hsm(self, node, &machine, Arc::clone(&peers)) else { return };
+        let server = Arc::new(Server::new(node, reader, machine.clone(), self.simulation.clone()));
         let watched = Watched::new(applier, Arc::clone(&server), node, self.invariants.clone());
         self.start_process(node, Some(Arc::clone(&server)));
-        let (world, inner, refusals) =
-            (self.clone(), self.network.transport(node), Refusals::default());
-        let transport = Arc::new(Caller { reader, inner, refusals: refusals.clone() });
+        let (world, transport) = (self.clone(), links.transport());
+        let hsm = HsmProcess { world: self.clone(), node, server, machine, peers, links };
         let process = async move {
             if let Some(cluster) = world.open(node, watched, mode, transport).await {
-                world.serve(node, server, cluster, refusals).await;
+                world.serve(hsm, cluster).await;
             }
         };
         self.simulation.spawn(node, Box::pin(process));
@@ -252,49 +258,14 @@ impl World {
         Some(cluster)
     }
 
-    /// Serves the peers for which `accepts_peer` is true.
-    pub(crate) fn serve_members(
-        &self,
-        node: u64,
-        cluster: &Arc<Cluster>,
-        accepts_peer: impl Fn(u64) -> bool + Send + Sync + 'static,
-    ) {
-        let (world, cluster) = (self.clone(), Arc::clone(cluster));
-        let serve = move |from, request| -> BoxFuture<Vec<u8>> {
-            if !accepts_peer(from) {
-                return Box::pin(async { Vec::new() });
-            }
-            let (world, answer) = (world.clone(), cluster.serve_member(Some(from), request));
-            Box::pin(async move {
-                let reply = answer.await;
-                world.invariants.record_term(node, told_term(&reply).unwrap_or(0));
-                reply
-            })
-        };
-        self.network.serve((node, PEERS), Some(Arc::new(serve)));
-    }
-
     /// Serves peers and applications.
-    async fn serve(
-        &self,
-        node: u64,
-        server: Arc<Server>,
-        cluster: Arc<Cluster>,
-        refusals: Refusals,
-    ) {
+    async fn serve(&self, hsm: HsmProcess, cluster: Arc<Cluster>) {
+        let (node, server) = (hsm.node, Arc::clone(&hsm.server));
         let (reader, lease) = (server.reader().clone(), cluster.lease());
-        reader.ask_contact(move || match lease.lost_for() {
-            None => Contact::Held,
-            Some(lost) => Contact::Lost { ms: u64::try_from(lost.as_millis()).unwrap_or(u64::MAX) },
-        });
-        let known = reader.clone();
-        self.serve_members(node, &cluster, move |from| accepts_peer(&known, from));
-        let membership = follow(self.clone(), node, Arc::clone(&server), Arc::downgrade(&cluster));
-        self.simulation.spawn(node, Box::pin(membership));
-        let fencing = self.clone().exit_when_fenced(node, reader.clone(), refusals);
-        self.simulation.spawn(node, Box::pin(fencing));
+        reader.ask_contact(move || contact(lease.lost_for(), || 0));
+        hsm.start(&cluster);
         while reader.lifecycle().is_none() {
-            self.simulation.sleep(std::time::Duration::from_millis(10)).await;
+            self.simulation.sleep(Duration::from_millis(10)).await;
         }
         if let Some(hsm) = self.state().hsms.get_mut(&node) {
             hsm.joined = true;
@@ -311,10 +282,10 @@ impl World {
         self.note(&format!("hsm {node} runs"));
     }
 
-    /// A removed HSM exits once its peers reject it.
-    async fn exit_when_fenced(self, node: u64, reader: Reader, refusals: Refusals) {
-        while !refusals.are_final(&reader, node) {
-            self.simulation.sleep(std::time::Duration::from_millis(100)).await;
+    /// Ends a fenced member for good. No fault clones a member or rolls its disk back, so it must have been removed.
+    pub(crate) fn exit_fenced(&self, node: u64, fault: FenceReason) {
+        if !self.is_leaving(node) {
+            return self.violated(format!("hsm {node} is fenced without a removal: {fault}"));
         }
         let world = self.clone();
         self.spawn(async move { world.destroy_machine(node) });

@@ -413,8 +413,7 @@ impl Cluster {
             raft.add_learner(node, member, true).await?;
             let mut voters = voters(raft);
             voters.insert(node);
-            raft.change_membership(voters, false).await?;
-            Ok(())
+            self.change_voters(voters).await
         })
     }
 
@@ -427,9 +426,18 @@ impl Cluster {
         self.block_on(async {
             let mut voters = voters(raft);
             voters.remove(&node);
-            raft.change_membership(voters, false).await?;
-            Ok(())
+            self.change_voters(voters).await
         })
+    }
+
+    /// Returns once [`Self::status`] shows the change, because openraft replies before it publishes its metrics.
+    async fn change_voters(&self, voters: BTreeSet<u64>) -> Result<(), MembershipError> {
+        let raft = &self.shared.raft;
+        let change = Some(raft.change_membership(voters, false).await?.log_id);
+        let mut metrics = raft.metrics();
+        // An error means that Raft has stopped since, which does not undo the change.
+        drop(metrics.wait_for(|it| *it.membership_config.log_id() >= change).await);
+        Ok(())
     }
 
     fn block_on(

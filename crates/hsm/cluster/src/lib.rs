@@ -13,13 +13,15 @@
 //! Raft has its own runtime and threads, so cryptographic load does not delay it.
 //!
 //! Each layer imports only from those before it: `runtime`, `hooks`, `member`, `config`, `types`; `storage`; `replica`;
-//! `transport`; `raft`; `membership` and `requests`; `cluster`.
+//! `transport`; `raft`; `membership` and `requests`; `cluster`; `daemon`.
 #![forbid(unsafe_code)]
 
 #[cfg(test)]
 mod byzantine_tests;
 mod cluster;
 mod config;
+#[doc(hidden)]
+pub mod daemon;
 mod deprecated;
 pub mod fuzzing;
 mod hooks;

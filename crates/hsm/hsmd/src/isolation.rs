@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_hsm::{Contact, Reader, Time, limits};
+use casemate_cluster::daemon;
+use casemate_hsm::{Contact, Reader, Time};
 use casemate_keyfile::PendingFile;
 use casemate_protocol::canonical::{CanonicalError, Reader as CanonicalReader, Writer};
 use casemate_protocol::messages::Lifecycle;
@@ -50,16 +51,7 @@ impl Isolation {
     }
 
     pub(crate) fn contact(&self) -> Contact {
-        match (self.lost_for)() {
-            None => Contact::Held,
-            Some(lost) => {
-                let lost = u64::try_from(lost.as_millis()).unwrap_or(u64::MAX);
-                // A short gap is normal at startup or during an election, and no ticket is accepted in isolation yet.
-                let is_brief = lost < limits::ISOLATED_MS;
-                let before = if is_brief { 0 } else { self.before_ms.load(Ordering::Relaxed) };
-                Contact::Lost { ms: lost.saturating_add(before) }
-            }
-        }
+        daemon::contact((self.lost_for)(), || self.before_ms.load(Ordering::Relaxed))
     }
 
     /// Stores the time of the last contact when due. Call it several times a second, from a thread that may block.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use casemate_cluster::daemon::{FenceReason, discover_members};
 use casemate_cluster::disk::{Disk, RealDisk};
 use casemate_cluster::{Alone, Cluster, StartMode, StoreError, Transport};
 use casemate_hsm::Restored;
@@ -20,8 +21,8 @@ use crate::isolation::Isolation;
 use crate::module::{self, Module};
 use crate::notify::notify;
 use crate::peers::{
-    FenceReason, HsmHandler, JoinError, Limits, Links, PeerHistory, PeerTransport, compare_clocks,
-    discover_members, follow, has_majority, listen,
+    HsmHandler, JoinError, Limits, Links, PeerHistory, PeerTransport, compare_clocks, follow,
+    has_majority, listen,
 };
 use crate::provider_port::{Phase, Progress, ProviderPort, ProviderPortError};
 use crate::sandboxing::Unconfined;
@@ -398,7 +399,7 @@ fn open_cluster(
         Some(_) => Arc::new(PeerTransport(Arc::clone(&links))),
         None => Arc::new(Alone),
     };
-    let cluster = Arc::new(Cluster::open(config, disk, applier, begin, transport)?);
+    let cluster = Arc::new(Cluster::open(config, disk, applier, begin, Arc::clone(&transport))?);
     if is_new {
         provider.created()?;
     }
@@ -416,6 +417,8 @@ fn open_cluster(
         peers.is_some_and(|(cluster, links)| has_majority(&cluster, &links, members))
     });
     handler.open(Arc::clone(&cluster));
+    let peers = Arc::clone(handler.peers());
+    cluster.spawn(discover_members(peers, transport));
     if let Some(listener) = listener {
         cluster.spawn(async move {
             if let Err(error) = listen(listener, tls, handler, Limits::default()).await {
@@ -424,7 +427,6 @@ fn open_cluster(
         });
     }
     cluster.spawn(compare_clocks(reader.clone(), Arc::clone(&links)));
-    cluster.spawn(discover_members(Arc::clone(&links)));
     let thread = std::thread::Builder::new().name("casemate-members".to_owned());
     let followed = Arc::downgrade(&cluster);
     let watch = move || follow(&reader, &followed, &links, &isolation, &directory, &stop_sender);

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use casemate_cluster::daemon::{WitnessExit, WitnessPeers, discover_members, send_keepalives};
 use casemate_cluster::disk::Disk;
-use casemate_cluster::{Cluster, StartMode, Transport, WriteHealth, has_log};
+use casemate_cluster::{Cluster, StartMode, Transport, has_log};
 use casemate_hsm::Witness;
 use casemate_protocol::messages::Seat;
 use nix::sys::signal::Signal;
@@ -17,8 +18,8 @@ use crate::configuration::{Configuration, CustodyTerms};
 use crate::module::{peer_tls, this};
 use crate::notify::notify;
 use crate::peers::{
-    Applicant, JoinError, Limits, Links, PeerTls, PeerTransport, WitnessHandler, discover_members,
-    join_as_witness, listen, send_keepalives,
+    Applicant, JoinError, Limits, Links, PeerTls, PeerTransport, WitnessHandler, join_as_witness,
+    listen,
 };
 use crate::provider_port::{Phase, Progress, ProviderPort};
 use crate::sandboxing::Unconfined;
@@ -81,8 +82,9 @@ pub(crate) fn serve(
     let carrier = Arc::clone(&transport);
     let cluster = Arc::new(Cluster::open(config, disk, state, StartMode::Joining, carrier)?);
     handler.open(Arc::clone(&cluster));
-    cluster.spawn(discover_members(Arc::clone(&links)));
-    cluster.spawn(send_keepalives(Arc::clone(&handler), transport));
+    let (discovering, peers) = (Arc::clone(handler.peers()), Arc::clone(handler.peers()));
+    cluster.spawn(discover_members(discovering, Arc::clone(&transport)));
+    cluster.spawn(send_keepalives(move || peers.others(), transport));
     let inbound = Arc::clone(&handler);
     cluster.spawn(async move {
         if let Err(error) = listen(listener, tls, inbound, Limits::default()).await {
@@ -96,9 +98,8 @@ pub(crate) fn serve(
     let signal = loop {
         match signals.recv_timeout(CHECK_INTERVAL) {
             Ok(signal) => break signal,
-            // A witness that cannot vote must exit, or it would look healthy.
             Err(RecvTimeoutError::Timeout) => {
-                check_health(&cluster, &handler)?;
+                check_health(handler.peers())?;
                 let status = cluster.status();
                 let reaches = |leader| !links.away().contains(&leader);
                 probe::report(status.leader.is_some_and(reaches), status.write_health);
@@ -114,11 +115,12 @@ pub(crate) fn serve(
 }
 
 /// Fails if the disk has failed or the witness is fenced.
-fn check_health(cluster: &Cluster, handler: &WitnessHandler) -> Result<(), StartError> {
-    if cluster.status().write_health == WriteHealth::Failed {
-        return Err(StartError::WitnessDisk);
+fn check_health(peers: &WitnessPeers) -> Result<(), StartError> {
+    match peers.exit() {
+        Some(WitnessExit::DiskFailed) => Err(StartError::WitnessDisk),
+        Some(WitnessExit::Fenced(fault)) => Err(StartError::Fenced(fault)),
+        None => Ok(()),
     }
-    handler.fenced().map_or(Ok(()), |fault| Err(StartError::Fenced(fault)))
 }
 
 /// Reads the witness's identity, or generates one in an empty directory.

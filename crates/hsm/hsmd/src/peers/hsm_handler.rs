@@ -1,22 +1,21 @@
-//! An HSM's peer handler: authenticates members against the replicated state, serves their requests, and handles join
-//! requests.
+//! An HSM's peer handler: checks the hellos of the members that [`HsmPeers`] admits, serves their requests, and handles
+//! join requests.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use casemate_cluster::daemon::{FenceReason, HsmPeers, Peers as _};
 use casemate_cluster::{Cluster, Member, Transport, TransportError};
-use casemate_hsm::{MemberAddress, Notice, Reader};
+use casemate_hsm::{Notice, Reader};
 use casemate_protocol::Error;
 use casemate_protocol::messages::{
     JoinAnswer, JoinRequest, Joining, PeerHello, Standing, WitnessHeard,
 };
 use prost::Message as _;
 
-use super::discovery::{self, Discovering, Discovery};
-use super::fencing::FencingReports;
-use super::history::{FenceReason, HelloError, PeerHistory, own_clock};
+use super::history::{HelloError, PeerHistory, own_clock};
 use super::link::{Endpoint, LinkError, Links, Outbound};
 use super::{
     Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal, clocks, write_check,
@@ -26,9 +25,6 @@ use crate::clock::Clock;
 /// The hello's version, which never changes. Additions go into fields that older versions ignore, and wait for the
 /// cluster's feature level.
 pub(super) const PROTOCOL: u32 = 1;
-/// How long a removed member is still served if the others have a majority without it. A removed leader needs this to
-/// step down cleanly.
-const REMOVAL_GRACE: Duration = Duration::from_secs(3);
 /// How long the witness is held off when it connects before any other HSM: see [`HsmHandler::is_too_early_for`].
 const WITNESS_HOLD_OFF: Duration = Duration::from_secs(1);
 /// The length of a process ID.
@@ -41,10 +37,9 @@ pub(crate) struct HsmHandler {
     cluster: OnceLock<Arc<Cluster>>,
     /// A random ID of this process.
     start: [u8; START_BYTES],
-    history: PeerHistory,
-    peers: Mutex<PeerState>,
-    fencing: FencingReports,
-    discovery: Discovery,
+    history: Arc<PeerHistory>,
+    peers: Arc<HsmPeers>,
+    state: Mutex<PeerState>,
 }
 
 /// Transient state about peers.
@@ -52,8 +47,6 @@ pub(crate) struct HsmHandler {
 struct PeerState {
     /// Each member's self-reported address, and the recorded address that it overrides.
     addresses: BTreeMap<u64, (String, Option<String>)>,
-    /// Removed members, and when each was first seen as removed.
-    leaving: BTreeMap<u64, Began>,
     /// Since when the witness has been held off.
     witness_waits: Option<Began>,
 }
@@ -63,9 +56,14 @@ impl HsmHandler {
     pub(crate) fn new(reader: Reader, clock: Arc<Clock>, node: u64, history: PeerHistory) -> Self {
         let mut start = [0; START_BYTES];
         casemate_crypto::random::fill(&mut start);
-        let (cluster, peers) = (OnceLock::new(), Mutex::default());
-        let (fencing, discovery) = (FencingReports::default(), Discovery::default());
-        Self { reader, clock, node, cluster, start, history, peers, fencing, discovery }
+        let (cluster, state, history) = (OnceLock::new(), Mutex::default(), Arc::new(history));
+        let stored = Arc::clone(&history);
+        let peers = Arc::new(HsmPeers::new(node, reader.clone(), move || stored.members()));
+        Self { reader, clock, node, cluster, start, history, peers, state }
+    }
+
+    pub(crate) const fn peers(&self) -> &Arc<HsmPeers> {
+        &self.peers
     }
 
     pub(super) const fn node(&self) -> u64 {
@@ -78,11 +76,12 @@ impl HsmHandler {
 
     /// Starts serving requests.
     pub(crate) fn open(&self, cluster: Arc<Cluster>) {
+        self.peers.open(&cluster);
         let _first = self.cluster.set(cluster).is_ok();
     }
 
-    fn peers(&self) -> MutexGuard<'_, PeerState> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, PeerState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// This HSM's process ID and disk version, or `None` until the store is open.
@@ -110,7 +109,8 @@ impl HsmHandler {
     }
 
     fn witness(&self) -> Option<u64> {
-        self.known_members().into_iter().find(|member| member.witness).map(|member| member.node)
+        let members = self.peers.known_members();
+        members.iter().find(|member| member.witness).map(|member| member.node)
     }
 
     /// Records the witness's disk version as relayed by an HSM. Relayed versions of HSMs are ignored, so that one HSM
@@ -128,48 +128,11 @@ impl HsmHandler {
         if self.witness() != Some(member) {
             return false;
         }
-        let hsms = self.members().into_iter().filter(|node| ![self.node, member].contains(node));
-        let hsms: Vec<u64> = hsms.collect();
+        let hsms: Vec<u64> = self.peers.hsms().into_iter().map(|(node, _)| node).collect();
         if hsms.is_empty() || self.history.hears_one_of(&hsms) {
             return false;
         }
-        self.peers().witness_waits.get_or_insert_with(Began::now).elapsed() < WITNESS_HOLD_OFF
-    }
-
-    /// Returns a peer's node ID. For members newer than the local state, the stored history and discovery count too.
-    fn member(&self, who: &Identity) -> Option<u64> {
-        let known = self.reader.members().into_iter().find(|member| member.identity == *who);
-        let stored = || {
-            let last = self.reader.last_member();
-            let mut stored = self.history.members().into_iter();
-            stored.find(|member| member.identity == *who && member.node > last)
-        };
-        let known = known.or_else(stored).map(|member| member.node);
-        let newcomer = || self.discovery.find(who, self.reader.last_member());
-        let newcomer = || newcomer().filter(|_| !self.reader.was_removed(who));
-        known.or_else(newcomer).or_else(|| self.leaving(who))
-    }
-
-    /// Whether a member is known only through discovery. No history is kept for it, so that a false report cannot get a
-    /// real member fenced.
-    fn is_only_discovered(&self, member: u64) -> bool {
-        let stored = || self.history.members().iter().any(|one| one.node == member);
-        member > self.reader.last_member() && !stored()
-    }
-
-    /// Returns a removed member that Raft still lists: during a grace period, or indefinitely if the other voters are
-    /// no majority.
-    fn leaving(&self, who: &Identity) -> Option<u64> {
-        if !self.reader.was_removed(who) {
-            return None;
-        }
-        let members = self.cluster.get()?.status().members;
-        let node = members.iter().find(|one| one.member.identity == *who)?.node;
-        let since = *self.peers().leaving.entry(node).or_insert_with(Began::now);
-        let stay: Vec<u64> = self.known_members().into_iter().map(|member| member.node).collect();
-        let voters = members.iter().filter(|one| one.voter);
-        let left = voters.clone().filter(|one| stay.contains(&one.node)).count();
-        (since.elapsed() < REMOVAL_GRACE || left * 2 <= voters.count()).then_some(node)
+        self.state().witness_waits.get_or_insert_with(Began::now).elapsed() < WITNESS_HOLD_OFF
     }
 
     /// Checks that a hello is from this member of this cluster.
@@ -197,7 +160,8 @@ impl HsmHandler {
         since: Began,
     ) -> Result<Option<Vec<u8>>, Refusal> {
         let Some(standing) = &hello.standing else { return Ok(None) };
-        if self.is_only_discovered(member) {
+        // No history is kept for it, so that a false report cannot get a real member fenced.
+        if self.peers.is_only_discovered(member) {
             return Ok(None);
         }
         if self.is_too_early_for(member) {
@@ -213,7 +177,7 @@ impl HsmHandler {
             HelloError::Unclear => Refusal::Unclear,
         })?;
         if self.witness() != Some(member) {
-            self.peers().witness_waits = None;
+            self.state().witness_waits = None;
         }
         self.record_address(member, &standing.peer_address);
         Ok(Some(standing.start.clone()))
@@ -221,45 +185,18 @@ impl HsmHandler {
 
     fn record_address(&self, member: u64, address: &str) {
         if casemate_hsm::is_valid_address(address) {
-            let mut heard = self.peers();
+            let mut heard = self.state();
             if heard.addresses.get(&member).is_none_or(|(known, _)| known != address) {
                 heard.addresses.insert(member, (address.to_owned(), None));
             }
         }
     }
 
-    /// The reply to a rejected hello.
-    fn refusal(&self, refusal: &Refusal) -> Vec<u8> {
-        match refusal {
-            Refusal::Fenced(fault) => {
-                PeerHello { kept_out: *fault as u32, ..self.own_hello() }.encode_to_vec()
-            }
-            // Only members learn the reason.
-            Refusal::UnknownPeer | Refusal::Unfit(_) | Refusal::Unclear => Vec::new(),
-        }
-    }
-
     /// The fenced members, for the status.
     pub(super) fn kept_out(&self) -> Vec<(u64, &'static str)> {
         let others = self.history.faults().into_iter().map(|(node, fault)| (node, fault.advice()));
-        let own = self.fencing.any().map(|fault| (self.node, fault.advice()));
+        let own = self.peers.fencing().any().map(|fault| (self.node, fault.advice()));
         others.chain(own).collect()
-    }
-
-    /// Returns a reason to exit if more than half of the other HSMs have fenced this one. A witness cannot fence.
-    pub(super) fn fenced(&self) -> Option<FenceReason> {
-        let others = self.known_members();
-        self.fencing
-            .end(others.iter().filter(|one| one.node != self.node && !one.witness).count())
-    }
-
-    pub(super) fn members(&self) -> Vec<u64> {
-        self.known_members().into_iter().map(|member| member.node).collect()
-    }
-
-    fn known_members(&self) -> Vec<MemberAddress> {
-        let members = self.reader.members();
-        if members.is_empty() { self.history.members() } else { members }
     }
 
     /// See [`PeerHistory::compare_clocks`].
@@ -281,17 +218,7 @@ impl Inbound for HsmHandler {
     }
 
     fn receive(&self, who: &Identity, hello: &[u8], since: Began) -> Result<Peer, Refusal> {
-        let Some(number) = self.member(who) else {
-            let removed = self.reader.was_removed(who);
-            if !removed {
-                self.discovery.schedule_query();
-            }
-            return Err(if removed {
-                Refusal::Fenced(FenceReason::Removed)
-            } else {
-                Refusal::UnknownPeer
-            });
-        };
+        let number = self.peers.admit(who)?;
         let hello = PeerHello::decode(hello)
             .map_err(|_error| Refusal::Unfit("its hello message is invalid".to_owned()))?;
         self.check(number, &hello)?;
@@ -303,12 +230,12 @@ impl Inbound for HsmHandler {
     }
 
     fn refuse(&self, refusal: &Refusal) -> Vec<u8> {
-        self.refusal(refusal)
+        let hello = |kept_out| PeerHello { kept_out, ..self.own_hello() }.encode_to_vec();
+        refusal.verdict().map(hello).unwrap_or_default()
     }
 
     fn is_admitted(&self, peer: &Peer) -> bool {
-        let member = self.reader.is_member(peer.number, &peer.who)
-            || self.member(&peer.who) == Some(peer.number);
+        let member = self.peers.is_admitted(peer.number, &peer.who);
         let current = |start: &Vec<u8>| self.history.hear(peer.number, start);
         member && peer.start.as_ref().is_none_or(current)
     }
@@ -317,24 +244,16 @@ impl Inbound for HsmHandler {
         if let Some(time) = clocks::answer(&request) {
             return Box::pin(async { time });
         }
-        if let Some(members) = discovery::answer(&request, || self.reader.members()) {
-            return Box::pin(async { members });
-        }
         if let Some(reply) = write_check::answer(&request, self.cluster.get()) {
             return Box::pin(async { reply });
         }
-        match self.cluster.get() {
-            // An empty request is a keepalive.
-            Some(cluster) if !request.is_empty() => {
-                Box::pin(cluster.serve_member(Some(from), request))
-            }
-            _ => Box::pin(async { Vec::new() }),
-        }
+        self.peers.serve(from, request)
     }
 
     fn join(&self, who: Identity, from: IpAddr, request: Vec<u8>) -> BoxFuture<Vec<u8>> {
         // The requester has copied a member's keys, perhaps before the cluster was activated.
-        if self.member(&who).is_some_and(|node| node == self.node || self.history.has_met(node)) {
+        let member = self.peers.member(&who);
+        if member.is_some_and(|node| node == self.node || self.history.has_met(node)) {
             tracing::warn!("rejected a join request that uses the keys of an existing member");
             let refused = JoinAnswer::from(Joining::Refused(Error::HsmKnown.into()));
             return Box::pin(async move { refused.encode_to_vec() });
@@ -389,14 +308,14 @@ impl DiskVersions for HsmHandler {
 
     fn observe(&self, member: u64, standing: &[u8]) -> bool {
         let observe = |standing| self.history.observe(member, &standing);
-        self.is_only_discovered(member) || Standing::decode(standing).is_ok_and(observe)
+        self.peers.is_only_discovered(member) || Standing::decode(standing).is_ok_and(observe)
     }
 }
 
 impl Outbound for HsmHandler {
     /// Prefers the self-reported address until the recorded one changes.
     fn address_of(&self, member: u64, known: &str) -> String {
-        let mut heard = self.peers();
+        let mut heard = self.state();
         let Some((address, instead)) = heard.addresses.get_mut(&member) else {
             return known.to_owned();
         };
@@ -415,29 +334,13 @@ impl Outbound for HsmHandler {
     fn check_hello(&self, member: u64, hello: &[u8], since: Began) -> Result<bool, LinkError> {
         let hello = PeerHello::decode(hello).map_err(|_error| LinkError::NotReceived)?;
         self.check(member, &hello).map_err(|_refusal| LinkError::NotReceived)?;
-        self.fencing.hear(member, &hello)?;
+        self.peers.fencing().hear(member, hello.kept_out).map_err(LinkError::Fenced)?;
         let start = self.compare(member, &hello, since).map_err(|refusal| match refusal {
             Refusal::Fenced(fault) => LinkError::PeerFenced(fault),
             Refusal::Unclear => LinkError::Unclear,
             Refusal::UnknownPeer | Refusal::Unfit(_) => LinkError::NotReceived,
         })?;
         Ok(start.is_some())
-    }
-}
-
-impl Discovering for HsmHandler {
-    fn discovery(&self) -> &Discovery {
-        &self.discovery
-    }
-
-    fn hsms(&self) -> Vec<(u64, Endpoint)> {
-        let others =
-            self.known_members().into_iter().filter(|one| one.node != self.node && !one.witness);
-        let place = |one: MemberAddress| {
-            let address = self.address_of(one.node, &one.peer_address);
-            (one.node, Endpoint { address, identity: one.identity })
-        };
-        others.map(place).collect()
     }
 }
 

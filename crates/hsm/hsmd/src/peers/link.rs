@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use casemate_cluster::daemon::FenceReason;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncWriteExt as _, BufReader, BufWriter, ReadHalf, WriteHalf};
 use tokio::net::{TcpSocket, TcpStream};
@@ -19,7 +20,6 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::history::FenceReason;
 use super::tls::{Identity, PeerTls, identity};
 use super::wire::{self, Kind, Message};
 use super::{Began, DiskVersions};

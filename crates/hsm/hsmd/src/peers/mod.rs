@@ -13,10 +13,10 @@ use std::pin::Pin;
 /// When a connection was opened or accepted.
 pub(crate) use std::time::Instant as Began;
 
+use casemate_cluster::daemon::Refusal;
+
 mod clocks;
 mod connection_limiter;
-mod discovery;
-mod fencing;
 mod history;
 mod hsm_handler;
 mod joining;
@@ -31,35 +31,17 @@ mod witness_handler;
 mod write_check;
 
 pub(crate) use clocks::compare_clocks;
-pub(crate) use discovery::discover_members;
-pub(crate) use history::{FenceReason, PeerHistory};
+pub(crate) use history::PeerHistory;
 pub(crate) use hsm_handler::{HsmHandler, PeerTransport};
 pub(crate) use joining::{Applicant, JoinError, join, join_as_witness};
 pub(crate) use link::Links;
 pub(crate) use listener::{Limits, listen};
 pub(crate) use membership::follow;
 pub(crate) use tls::{Identity, PeerTls, identity};
-pub(crate) use witness_handler::{WitnessHandler, send_keepalives};
+pub(crate) use witness_handler::WitnessHandler;
 pub(crate) use write_check::has_majority;
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
-/// Why a peer is rejected.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
-    /// It is not a member.
-    #[error("this key belongs to no HSM of the cluster")]
-    UnknownPeer,
-    /// It has a member's key, but its hello is invalid or names another cluster.
-    #[error("{0}")]
-    Unfit(String),
-    /// It is a fenced member.
-    #[error("{0}")]
-    Fenced(FenceReason),
-    /// Its disk version may only be stale. It can retry.
-    #[error("its hello may be stale")]
-    Unclear,
-}
 
 /// An authenticated member.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+pub(crate) use casemate_cluster::daemon::Identity;
 use casemate_crypto::digest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
@@ -15,9 +16,6 @@ use rustls::{
     SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-
-/// The SHA-256 of an identity key's SubjectPublicKeyInfo.
-pub(crate) type Identity = [u8; 32];
 
 /// Accepts any certificate whose key signs the handshake.
 #[derive(Debug)]

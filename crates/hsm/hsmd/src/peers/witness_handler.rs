@@ -1,19 +1,16 @@
-//! The witness's peer handler. A witness has no state machine, so it authenticates peers against Raft's membership.
+//! The witness's peer handler: checks the hellos of the members that [`WitnessPeers`] admits, and serves their requests.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use casemate_cluster::{Cluster, Member, MemberStatus, Transport};
+use casemate_cluster::Cluster;
+use casemate_cluster::daemon::{Peers as _, WitnessPeers};
 use casemate_protocol::Error;
-use casemate_protocol::messages::{JoinAnswer, Joining, PeerHello, Seat, SeatedMember, Standing};
+use casemate_protocol::messages::{JoinAnswer, Joining, PeerHello, Seat, Standing};
 use prost::Message as _;
 
-use super::discovery::{Discovering, Discovery};
-use super::fencing::FencingReports;
-use super::history::FenceReason;
 use super::hsm_handler::{PROTOCOL, START_BYTES};
-use super::link::{Endpoint, LinkError, Outbound};
+use super::link::{LinkError, Outbound};
 use super::{Began, BoxFuture, DiskVersions, Identity, Inbound, Peer, Refusal, write_check};
 
 pub(crate) struct WitnessHandler {
@@ -23,8 +20,7 @@ pub(crate) struct WitnessHandler {
     start: [u8; START_BYTES],
     /// Its peer address.
     address: String,
-    fencing: FencingReports,
-    discovery: Discovery,
+    peers: Arc<WitnessPeers>,
 }
 
 impl WitnessHandler {
@@ -32,17 +28,17 @@ impl WitnessHandler {
     pub(crate) fn new(seat: Seat, address: String) -> Self {
         let mut start = [0; START_BYTES];
         casemate_crypto::random::fill(&mut start);
-        let (fencing, discovery) = (FencingReports::default(), Discovery::default());
-        Self { seat, cluster: OnceLock::new(), start, address, fencing, discovery }
+        let peers = Arc::new(WitnessPeers::new(seat.clone()));
+        Self { seat, cluster: OnceLock::new(), start, address, peers }
     }
 
-    /// Returns Raft's members. Empty until the log arrives.
-    fn members(&self) -> Vec<MemberStatus> {
-        self.cluster.get().map(|cluster| cluster.status().members).unwrap_or_default()
+    pub(crate) const fn peers(&self) -> &Arc<WitnessPeers> {
+        &self.peers
     }
 
     /// Starts serving requests.
     pub(crate) fn open(&self, cluster: Arc<Cluster>) {
+        self.peers.open(&cluster);
         let _first = self.cluster.set(cluster).is_ok();
     }
 
@@ -66,31 +62,6 @@ impl WitnessHandler {
         }
     }
 
-    /// Looks a peer up in Raft's membership or, until the log arrives, in the list received when joining. Newer members
-    /// are discovered.
-    fn member(&self, who: &Identity) -> Option<u64> {
-        let members = self.members();
-        let last = members.iter().map(|one| one.node).max();
-        let known = if last.is_none() {
-            let initial = self.seat.members.iter().find(|member| member.identity == who);
-            initial.map(|member| member.node)
-        } else {
-            members.iter().find(|one| one.member.identity == *who).map(|one| one.node)
-        };
-        known.or_else(|| self.discovery.find(who, last.unwrap_or(0)))
-    }
-
-    /// The HSMs in Raft's membership.
-    fn hsms(&self) -> Vec<(u64, Member)> {
-        let others = self.members().into_iter().filter(|one| one.node != self.seat.node);
-        others.map(|one| (one.node, one.member)).collect()
-    }
-
-    /// Returns a reason to exit if more than half of the HSMs have fenced this witness.
-    pub(crate) fn fenced(&self) -> Option<FenceReason> {
-        self.fencing.end(self.hsms().len())
-    }
-
     /// Decodes a hello, if it is from this member of this cluster.
     fn read(&self, node: u64, hello: &[u8]) -> Option<PeerHello> {
         let own = self.own_hello();
@@ -109,10 +80,7 @@ impl Inbound for WitnessHandler {
     }
 
     fn receive(&self, who: &Identity, hello: &[u8], _since: Began) -> Result<Peer, Refusal> {
-        let Some(number) = self.member(who) else {
-            self.discovery.schedule_query();
-            return Err(Refusal::UnknownPeer);
-        };
+        let number = self.peers.admit(who)?;
         let unfit = || Refusal::Unfit("it belongs to another cluster or incarnation".to_owned());
         let start = self.read(number, hello).ok_or_else(unfit)?.standing.map(|it| it.start);
         Ok(Peer { number, who: *who, start })
@@ -123,20 +91,14 @@ impl Inbound for WitnessHandler {
     }
 
     fn is_admitted(&self, peer: &Peer) -> bool {
-        self.member(&peer.who) == Some(peer.number)
+        self.peers.is_admitted(peer.number, &peer.who)
     }
 
     fn serve(&self, from: u64, request: Vec<u8>) -> BoxFuture<Vec<u8>> {
         if let Some(reply) = write_check::answer(&request, self.cluster.get()) {
             return Box::pin(async { reply });
         }
-        match self.cluster.get() {
-            // An empty request is a keepalive.
-            Some(cluster) if !request.is_empty() => {
-                Box::pin(cluster.serve_member(Some(from), request))
-            }
-            _ => Box::pin(async { Vec::new() }),
-        }
+        self.peers.serve(from, request)
     }
 
     fn join(&self, _who: Identity, _address: IpAddr, _request: Vec<u8>) -> BoxFuture<Vec<u8>> {
@@ -171,45 +133,7 @@ impl Outbound for WitnessHandler {
 
     fn check_hello(&self, member: u64, hello: &[u8], _since: Began) -> Result<bool, LinkError> {
         let hello = self.read(member, hello).ok_or(LinkError::NotReceived)?;
-        self.fencing.hear(member, &hello)?;
+        self.peers.fencing().hear(member, hello.kept_out).map_err(LinkError::Fenced)?;
         Ok(hello.standing.is_some())
-    }
-}
-
-/// The keepalive interval and timeout.
-const SECOND: Duration = Duration::from_secs(1);
-
-/// Sends keepalives to the HSMs. They then detect a rolled-back or cloned witness before its vote is needed, and the
-/// witness learns that it is fenced.
-pub(crate) async fn send_keepalives(handler: Arc<WitnessHandler>, transport: Arc<dyn Transport>) {
-    loop {
-        for (node, member) in handler.hsms() {
-            let keepalive = transport.call(node, &member, Vec::new(), SECOND);
-            // Only the hello and the version update that precede the request matter.
-            tokio::spawn(async move { drop(keepalive.await) });
-        }
-        tokio::time::sleep(SECOND).await;
-    }
-}
-
-impl Discovering for WitnessHandler {
-    fn discovery(&self) -> &Discovery {
-        &self.discovery
-    }
-
-    fn hsms(&self) -> Vec<(u64, Endpoint)> {
-        let members = self.members();
-        if members.is_empty() {
-            let initial = self.seat.members.iter().filter(|one| one.node != self.seat.node);
-            let place = |one: &SeatedMember| {
-                let identity = one.identity.as_slice().try_into().ok()?;
-                Some((one.node, Endpoint { address: one.peer_address.clone(), identity }))
-            };
-            return initial.filter_map(place).collect();
-        }
-        let hsms = members.into_iter().map(|one| (one.node, one.member));
-        let hsms = hsms.filter(|(_, member)| !member.witness);
-        hsms.map(|(node, Member { address, identity, .. })| (node, Endpoint { address, identity }))
-            .collect()
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use casemate_cluster::daemon::wire_error;
 use casemate_cluster::{Cluster, ProposeError};
 use casemate_hsm::{EmptyModule, Outcome, Reader, Restored};
 use casemate_protocol::Error;
@@ -13,7 +14,6 @@ use casemate_protocol::messages::provider::{Health, Operation, Stage};
 use casemate_protocol::messages::{Answer, JoinRequest, Reply};
 
 use crate::clock::Clock;
-use crate::server::wire_error;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_MS: u64 = 100;

@@ -39,7 +39,6 @@ mod wrong_protocol;
 use memory::Memory;
 use pool::{PASSWORD_THREADS, Pool};
 pub(crate) use rejection_log::RejectionLog;
-pub(crate) use requests::wire_error;
 use worker::{Inbox, Message, Parts, Worker};
 use write_queue::WriteQueue;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use casemate_cluster::{Cluster, ProposeError};
+use casemate_cluster::Cluster;
+use casemate_cluster::daemon::{BUSY, wire_error};
 use casemate_hsm::{Answered, Caller, Job, Leaves, Outcome, Proposal};
 use casemate_protocol::Error;
 use casemate_protocol::identity::ClientInstance;
@@ -71,20 +72,6 @@ impl ReplyRoute {
 
     fn fail(self, error: Error) {
         self.send(Answered::new(Reply::error(error)), Urgency::Now);
-    }
-}
-
-const BUSY_MS: u64 = 25;
-const DISK_FULL_MS: u64 = 1_000;
-const NO_LEADER_MS: u64 = 200;
-
-pub(crate) const fn wire_error(error: ProposeError) -> Error {
-    match error {
-        ProposeError::DiskFull => Error::WritesRefusedDiskFull(DISK_FULL_MS),
-        ProposeError::DiskFailed => Error::WritesRefusedDiskFailed,
-        ProposeError::Busy => Error::Busy(BUSY_MS),
-        ProposeError::Stopping => Error::ShuttingDown,
-        ProposeError::NoLeader => Error::NoMajority(NO_LEADER_MS),
     }
 }
 
@@ -158,7 +145,7 @@ fn with_current_voters(mut outcome: Outcome, cluster: &Cluster) -> Outcome {
 fn submit(job: Job, route: ReplyRoute, pool: impl FnOnce(&Shared) -> &Pool) {
     let shared = Arc::clone(&route.shared);
     if let Err((_job, route)) = pool(&shared).submit((job, route)) {
-        route.fail(Error::Busy(BUSY_MS));
+        route.fail(BUSY);
     }
 }
 

@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use casemate_cluster::daemon::{FenceReason, replaces_stored_members};
 use casemate_cluster::runtime::since_boot;
 use casemate_hsm::limits::CLOCK_OFF_MS;
 use casemate_hsm::{MemberAddress, Reader};
@@ -44,34 +45,6 @@ const FILE: &str = "members.noted";
 const STARTS_KEPT: usize = 8;
 /// How long after its last message a process may still be running. Members send one each second.
 const LIVENESS_WINDOW: Duration = Duration::from_secs(3);
-
-/// Why a member is fenced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FenceReason {
-    #[error("its disk was rolled back and lacks acknowledged writes")]
-    RolledBack = 1,
-    #[error("it was cloned (two processes share its keys and data)")]
-    Cloned = 2,
-    #[error("it was removed from the cluster")]
-    Removed = 3,
-}
-
-impl FenceReason {
-    /// Decodes the number used on the wire and on disk.
-    pub(super) fn from_number(number: u32) -> Option<Self> {
-        let all = [Self::RolledBack, Self::Cloned, Self::Removed];
-        all.into_iter().find(|&fault| fault as u32 == number)
-    }
-
-    /// The text in the cluster's status.
-    pub(super) const fn advice(self) -> &'static str {
-        match self {
-            Self::RolledBack => "its disk was rolled back: replace the member",
-            Self::Cloned => "it was cloned: replace the member",
-            Self::Removed => "it was removed",
-        }
-    }
-}
 
 /// Why a member's hello is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -314,9 +287,7 @@ impl PeerHistory {
         let content = {
             let mut known = self.lock();
             let members = reader.members();
-            // Keep the received member list until the replicated state has caught up with it.
-            let received = known.members.iter().map(|member| member.node).max().unwrap_or(0);
-            if members != known.members && reader.last_member() >= received {
+            if replaces_stored_members(&known.members, &members, reader.last_member()) {
                 known.histories.retain(|node, _| members.iter().any(|member| member.node == *node));
                 (known.members, known.changed) = (members, true);
             }

@@ -11,10 +11,11 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
+use casemate_cluster::daemon::withhold_without_contact;
 use casemate_crypto::wipe;
-use casemate_hsm::{Answered, Call, Caller, CallerChange, Leaves, Outcome};
+use casemate_hsm::{Answered, Call, Caller, CallerChange, Outcome};
 use casemate_protocol::frame::{self, Frame};
-use casemate_protocol::messages::{Answer, Reply};
+use casemate_protocol::messages::Answer;
 use casemate_protocol::{Error, limits as wire};
 use mio::{Interest, Registry, Token};
 
@@ -454,9 +455,7 @@ impl Connection {
             }
         }
         let mut reply = answered.reply;
-        if answered.leaves == Leaves::InContact && !shared.reader.contact().is_held() {
-            reply = Reply::error(Error::MajorityNeeded);
-        }
+        withhold_without_contact(&shared.reader, answered.leaves, &mut reply);
         let token = shared.reader.index_token();
         // Client threads read replies in any order, so every reply that exposes state carries its index token.
         let exposes_state = !matches!(reply.answer, Some(Answer::Data(_)));
