@@ -76,9 +76,9 @@ impl Call {
 
 /// A history file, which threads may share.
 #[derive(Debug)]
-pub(crate) struct History(File);
+pub(crate) struct HistoryFile(File);
 
-impl History {
+impl HistoryFile {
     pub(crate) fn create(path: &Path) -> Result<Self, Error> {
         let file = OpenOptions::new().create(true).append(true).open(path);
         file.map(Self).map_err(Error::io(path.display().to_string()))
@@ -135,7 +135,7 @@ mod tests {
     fn a_history_round_trips() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("history");
-        let history = History::create(&path).unwrap();
+        let history = HistoryFile::create(&path).unwrap();
         assert_eq!(history.call("make", || Ok::<_, String>(7)).unwrap(), Some(7));
         assert_eq!(history.call("sign", || Err::<u8, _>("two words")).unwrap(), None);
         let calls = read(PKCS11, &path).unwrap();

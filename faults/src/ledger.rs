@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::error::Error;
-use crate::history::History;
+use crate::history::HistoryFile;
 
 /// A key's last acknowledged state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,11 +24,11 @@ pub(crate) enum Entry {
 pub(crate) const MESSAGE: &[u8] = b"the same key gives the same answer";
 
 #[derive(Debug)]
-pub(crate) struct Ledger(History);
+pub(crate) struct Ledger(HistoryFile);
 
 impl Ledger {
     pub(crate) fn create(path: &Path) -> Result<Self, Error> {
-        History::create(path).map(Self)
+        HistoryFile::create(path).map(Self)
     }
 
     /// Records a key's new state.

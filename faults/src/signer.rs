@@ -9,7 +9,7 @@ use std::time::Duration;
 use casemate_pkcs11_loader::{Attribute, Code, Handle, Mechanism, Module, Parameter, Session, ck};
 
 use crate::error::Error;
-use crate::history::History;
+use crate::history::HistoryFile;
 use crate::ledger::{Entry, Ledger, MESSAGE};
 
 #[derive(Debug, clap::Args)]
@@ -67,7 +67,7 @@ pub(crate) fn authenticate(session: &mut Session, key: Handle) -> Result<String,
 }
 
 struct Shared {
-    history: History,
+    history: HistoryFile,
     ledger: Ledger,
     stop: AtomicBool,
 }
@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Error> {
     let pair = generate_pair(&mut session, &pair_label(&arguments.name))
         .map_err(|code| Error::Machine(format!("key pair generation failed: {code}")))?;
     let shared = Shared {
-        history: History::create(&arguments.history)?,
+        history: HistoryFile::create(&arguments.history)?,
         ledger: Ledger::create(&arguments.ledger)?,
         stop: AtomicBool::new(false),
     };

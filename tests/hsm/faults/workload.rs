@@ -45,7 +45,7 @@ enum InFlight {
 
 /// The writes of all threads.
 #[derive(Clone, Debug, Default)]
-struct History {
+struct RecordedWrites {
     keys: BTreeMap<u64, ExpectedKey>,
     deleted: BTreeSet<u64>,
     in_flight: BTreeMap<usize, InFlight>,
@@ -65,7 +65,7 @@ struct Shared {
     client: Client,
     /// The prefix of this workload's labels.
     name: String,
-    history: Mutex<History>,
+    history: Mutex<RecordedWrites>,
     stop: AtomicBool,
     acknowledged: AtomicU64,
     progress: Condvar,
@@ -78,7 +78,7 @@ pub(crate) struct Workload {
 }
 
 impl Shared {
-    fn history(&self) -> std::sync::MutexGuard<'_, History> {
+    fn history(&self) -> std::sync::MutexGuard<'_, RecordedWrites> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -92,7 +92,7 @@ impl Shared {
         &self,
         thread: usize,
         result: Result<T, casemate_client::ClientError>,
-        record: impl FnOnce(&mut History, T),
+        record: impl FnOnce(&mut RecordedWrites, T),
     ) -> bool {
         let mut history = self.history();
         match result {
@@ -263,7 +263,7 @@ impl Workload {
     fn check_unacknowledged(
         &self,
         seen: &[ListedObject],
-        histories: [&History; 2],
+        histories: [&RecordedWrites; 2],
         violations: &mut Vec<String>,
     ) {
         let known = |object: &ListedObject| {
@@ -293,7 +293,7 @@ impl Workload {
     fn use_keys(
         &self,
         checker: &Client,
-        histories: [&History; 2],
+        histories: [&RecordedWrites; 2],
         violations: &mut Vec<String>,
     ) -> usize {
         let [before, after] = histories;

@@ -9,7 +9,7 @@ use casemate_backup::Store;
 use casemate_control_plane::Installation;
 use casemate_database::Database;
 use casemate_events::{
-    Archive, EventLog, EventStore, ExpiryClock, History, Relay, WhenFull, Writer,
+    Archive, EventHistory, EventLog, EventStore, ExpiryClock, Relay, WhenFull, Writer,
 };
 use casemate_health::observation;
 use casemate_iam::Activity;
@@ -82,7 +82,7 @@ async fn keep_storing_counts(log: Arc<EventLog>, database: Database) {
 
 pub(crate) struct Events {
     pub(crate) log: Arc<EventLog>,
-    pub(crate) history: Arc<History>,
+    pub(crate) history: Arc<EventHistory>,
     archive: Arc<Archive>,
     relay: Arc<Relay>,
     trail: Option<Trail>,
@@ -98,7 +98,7 @@ impl Events {
     pub(crate) fn start(backend: &Backend) -> Result<Arc<Self>> {
         let Backend { config, database, runtime, .. } = backend;
         let (directory, settings) = (config.events_directory(), &config.event_log);
-        let history = runtime.block_on(History::open(database.clone()))?;
+        let history = runtime.block_on(EventHistory::open(database.clone()))?;
         let log = EventLog::open_with_history(&directory, settings, Arc::clone(&history));
         let log = log.context(directory.display()).exit(Exit::Configuration)?;
         Activity::record_to(Arc::clone(&log));

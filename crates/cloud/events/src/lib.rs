@@ -22,7 +22,9 @@ mod writers;
 
 use casemate_database::{Migration, Record as _, Rules, Schema};
 
-pub use history::{History, Page, Position, Query, Term, head, source_member, visit_own_changes};
+pub use history::{
+    EventHistory, Page, Position, Query, Term, head, source_member, visit_own_changes,
+};
 pub use kind::Kind;
 pub use log::{
     Archive, ArchiveState, DeliveryQueue, DeliveryState, Destination, DiskSpace, EventLog,

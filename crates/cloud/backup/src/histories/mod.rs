@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
 use casemate_database::{Branch, Database, Ledger, LostWrites, Position, Record as _};
-use casemate_recovery::histories::{Ancestry, History, Line, Tree, Verdict};
+use casemate_recovery::histories::{Ancestry, DatabaseHistory, Line, Tree, Verdict};
 use tokio::runtime::Handle;
 
 use self::memory::Memory;
@@ -29,7 +29,7 @@ const COMMAND_PERMIT: Duration = Duration::from_secs(86_400);
 #[derive(Clone, Debug)]
 pub struct StoredHistory {
     /// Its line and ancestry.
-    pub history: History,
+    pub history: DatabaseHistory,
     /// What has become of it.
     pub verdict: Verdict,
     /// Its newest backup.
@@ -66,12 +66,13 @@ pub(crate) struct Review<'a> {
 }
 
 pub(crate) fn list(survey: &Survey, tree: &Tree, current: &Ancestry) -> Vec<StoredHistory> {
-    let describe = |((history, verdict), head): ((&History, Verdict), &Head)| StoredHistory {
-        history: history.clone(),
-        verdict,
-        head: head.position.clone(),
-        writer: head.writer.clone(),
-    };
+    let describe =
+        |((history, verdict), head): ((&DatabaseHistory, Verdict), &Head)| StoredHistory {
+            history: history.clone(),
+            verdict,
+            head: head.position.clone(),
+            writer: head.writer.clone(),
+        };
     tree.judge(current).into_iter().zip(&survey.heads).map(describe).collect()
 }
 
@@ -102,7 +103,7 @@ impl<'a> Review<'a> {
     pub(crate) fn continues(&self, generation: u64) -> bool {
         let mut all = self.survey.tree.histories.iter();
         match self.survey.history(generation) {
-            Some(History { line, .. }) => {
+            Some(DatabaseHistory { line, .. }) => {
                 all.all(|it| it.ancestry.revision(line) <= self.located.revision(line))
             }
             None => all.all(|it| it.line.generation < generation),

@@ -1,7 +1,7 @@
 //! Reads the store's tree of histories, and finds a database in it.
 
 use casemate_database::{Database, Position};
-use casemate_recovery::histories::{Ancestry, History, Line, Mark, Tree};
+use casemate_recovery::histories::{Ancestry, DatabaseHistory, Line, Mark, Tree};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
@@ -103,7 +103,7 @@ impl Survey {
                 ancestry = survey.ancestry_at(catalog, &parent)?;
             }
             ancestry.add(&line, position.number);
-            survey.tree.histories.push(History { line, ancestry, is_legacy });
+            survey.tree.histories.push(DatabaseHistory { line, ancestry, is_legacy });
             survey.heads.push(Head { position, writer: tip.writer });
         }
         // Marks that cannot be verified leave their histories open.
@@ -114,11 +114,11 @@ impl Survey {
         Ok(survey)
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&History, &Head)> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&DatabaseHistory, &Head)> {
         self.tree.histories.iter().zip(&self.heads)
     }
 
-    pub(crate) fn history(&self, generation: u64) -> Option<&History> {
+    pub(crate) fn history(&self, generation: u64) -> Option<&DatabaseHistory> {
         self.tree.histories.iter().find(|it| it.line.generation == generation)
     }
 
@@ -172,7 +172,7 @@ impl Survey {
 
 impl Cursor {
     /// The ancestry of a backup in the line of `history`.
-    pub(crate) fn ancestry_in(&self, history: &History) -> Ancestry {
+    pub(crate) fn ancestry_in(&self, history: &DatabaseHistory) -> Ancestry {
         let inherited = || history.ancestry.clone().without(&history.line);
         let mut ancestry = self.ancestry.clone().unwrap_or_else(inherited);
         ancestry.add(&history.line, self.position.number);

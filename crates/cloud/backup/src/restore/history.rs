@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use casemate_database::{Base, Comparison, Database, Entry, Fork, Ledger, Merge, Position};
-use casemate_recovery::histories::{Ancestry, History, Tree};
+use casemate_recovery::histories::{Ancestry, DatabaseHistory, Tree};
 use futures_util::{StreamExt as _, stream};
 
 use super::walk::Object;
@@ -108,7 +108,7 @@ impl Archive {
     /// The last intact restore point of a line that `is_wanted` accepts.
     fn last_point(
         &self,
-        history: &History,
+        history: &DatabaseHistory,
         is_wanted: impl Fn(&Position) -> Result<bool>,
     ) -> Result<Option<Point>> {
         let generation = history.line.generation;
@@ -202,7 +202,7 @@ impl Archive {
             lost.merged.add(&history.line, until);
             current.join(&lost.merged);
         }
-        for History { line, .. } in &tree.histories {
+        for DatabaseHistory { line, .. } in &tree.histories {
             if current.revision(line) > before.revision(line) {
                 self.check_key(line.generation)?;
                 lost.generations.push(line.generation);

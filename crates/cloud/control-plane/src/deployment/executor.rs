@@ -161,7 +161,7 @@ impl<'a> Executor<'a> {
             transaction.put(&next).await?;
             Ok(transaction.commit().await?)
         })?;
-        self.monitor.history.note_save();
+        self.monitor.timers.note_save();
         self.record = next;
         Ok(())
     }

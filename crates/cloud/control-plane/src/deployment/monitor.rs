@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use casemate_sdk::provider::{Connection, Health, ProviderError, Stage};
 
 pub(crate) use super::observation::own_status;
-use super::observation::{History, Observation, Reading, Unknown};
+use super::observation::{ConditionTimers, Observation, Reading, Unknown};
 use super::record::{Deployment, Instance};
 use crate::site::Site;
 use crate::site::error::Result;
@@ -33,7 +33,7 @@ pub(crate) struct Monitor {
     /// By daemon and recorded address. If the database loses a host's new address, a connection to
     /// it must not hide that nobody else can reach the daemon.
     connections: BTreeMap<(String, Ipv4Addr), Connection>,
-    pub(super) history: History,
+    pub(super) timers: ConditionTimers,
     created: Instant,
     /// By daemon, the failure that was last logged.
     logged: BTreeMap<String, String>,
@@ -47,7 +47,7 @@ impl Default for Monitor {
     fn default() -> Self {
         Self {
             connections: BTreeMap::new(),
-            history: History::default(),
+            timers: ConditionTimers::default(),
             created: Instant::now(),
             logged: BTreeMap::new(),
             lease: None,
@@ -109,11 +109,11 @@ impl Monitor {
             }
             readings.insert(instance.name.clone(), reading);
         }
-        Ok(self.history.observe(record, readings, self.unknown.clone(), self.created.elapsed()))
+        Ok(self.timers.observe(record, readings, self.unknown.clone(), self.created.elapsed()))
     }
 
     pub(super) fn note_start(&mut self, name: &str) {
-        self.history.note_start(name, self.created.elapsed());
+        self.timers.note_start(name, self.created.elapsed());
     }
 
     /// Warns once of each reason why a daemon does not run.

@@ -193,7 +193,7 @@ pub(crate) struct Observation {
     /// All of the installation's, not only this cluster's.
     pub(super) unknown: Vec<Unknown>,
     pub(crate) view: Option<View>,
-    history: History,
+    timers: ConditionTimers,
     now: Duration,
 }
 
@@ -284,7 +284,7 @@ impl Observation {
     }
 
     fn has_lasted(&self, condition: Condition, limit: Duration) -> bool {
-        let since = self.history.since.get(&condition);
+        let since = self.timers.since.get(&condition);
         since.is_some_and(|since| self.now.saturating_sub(*since) >= limit)
     }
 
@@ -312,7 +312,7 @@ impl Observation {
     }
 
     fn keeps_exiting(&self, instance: &Instance) -> bool {
-        let backoff = self.history.starts.get(&instance.name);
+        let backoff = self.timers.starts.get(&instance.name);
         !self.reading(instance).may_run() && backoff.is_some_and(|it| it.delay == RESTART_DELAY_MAX)
     }
 
@@ -331,12 +331,12 @@ impl Observation {
 
     /// Whether its backoff has passed.
     pub(super) fn may_start(&self, instance: &Instance) -> bool {
-        self.history.starts.get(&instance.name).is_none_or(|start| self.now >= start.next)
+        self.timers.starts.get(&instance.name).is_none_or(|start| self.now >= start.next)
     }
 
     /// Whether this reconciler has written the record yet.
     pub(super) const fn is_fenced(&self) -> bool {
-        self.history.fenced
+        self.timers.fenced
     }
 }
 
@@ -364,14 +364,14 @@ struct Backoff {
 /// Lives in memory only, so a new reconciler starts every grace period again. Its times are
 /// monotonic, so no wall clock can end one.
 #[derive(Clone, Default)]
-pub(super) struct History {
+pub(super) struct ConditionTimers {
     /// Since when each condition has held without a break.
     since: BTreeMap<Condition, Duration>,
     starts: BTreeMap<String, Backoff>,
     fenced: bool,
 }
 
-impl History {
+impl ConditionTimers {
     pub(super) fn observe(
         &mut self,
         record: &Deployment,
@@ -421,7 +421,7 @@ impl History {
             let since = before.get(&condition).copied().unwrap_or(now);
             self.since.insert(condition, since);
         }
-        Observation { history: self.clone(), ..seen }
+        Observation { timers: self.clone(), ..seen }
     }
 
     /// Doubles the backoff of a daemon that has not been healthy since its last start.

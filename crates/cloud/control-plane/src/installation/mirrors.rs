@@ -8,7 +8,7 @@ use casemate_database::{Database, Record, View, Views};
 
 use crate::deployment::record::Deployment;
 use crate::model::{BackupSummary, Cluster};
-use crate::reconciler::copies::History;
+use crate::reconciler::copies::RestoreHistory;
 
 /// A table's records by id.
 #[derive(Clone)]
@@ -61,7 +61,7 @@ impl<R: Record + Clone + 'static> Mirror<R> {
 pub(crate) struct Mirrors {
     pub(crate) clusters: Mirror<Cluster>,
     pub(crate) deployments: Mirror<Deployment>,
-    pub(crate) histories: Mirror<History>,
+    pub(crate) histories: Mirror<RestoreHistory>,
     pub(crate) backups: Mirror<BackupSummary>,
 }
 

@@ -10,7 +10,7 @@ use casemate_sdk::provider::{Health, JoinRequest, Lifecycle, ProviderError};
 use casemate_x509::{Validity, from_pem, parse_all};
 use zeroize::Zeroizing;
 
-use super::copies::History;
+use super::copies::RestoreHistory;
 use super::tenant_status::{self, custody};
 use super::{adoption, tenant_backups};
 use crate::deployment::monitor::Monitor;
@@ -131,7 +131,7 @@ async fn publish(site: &Site, before: &Cluster, next: &Cluster) -> casemate_data
     if next.state == ClusterState::Deleted {
         network::delete_cluster_group(&mut transaction, next).await?;
         transaction.delete::<Deployment>(&next.id).await?;
-        transaction.delete::<History>(&next.id).await?;
+        transaction.delete::<RestoreHistory>(&next.id).await?;
     }
     transaction.put(next).await?;
     transaction.commit().await

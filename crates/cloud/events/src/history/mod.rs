@@ -82,7 +82,7 @@ pub(crate) fn next_order() -> u64 {
 }
 
 /// Collects this front end's events for the history, and searches those of all.
-pub struct History {
+pub struct EventHistory {
     database: Database,
     pending: Mutex<Pending>,
     /// Compressed, but not yet known to be stored.
@@ -92,7 +92,7 @@ pub struct History {
     long_search: tokio::sync::Mutex<()>,
 }
 
-impl History {
+impl EventHistory {
     /// Migrates the history's tables.
     pub async fn open(database: Database) -> casemate_database::Result<Arc<Self>> {
         database.migrate_history().await?;

@@ -3,7 +3,7 @@
 use casemate_aws_wire::{Error, Result};
 use casemate_database::{HistoryBatch, HistoryFilter};
 
-use super::{History, batches};
+use super::{EventHistory, batches};
 use crate::gzip;
 
 const BATCHES_PER_QUERY: usize = 100;
@@ -41,7 +41,7 @@ impl<S> Pass<S> {
     }
 }
 
-impl History {
+impl EventHistory {
     /// Visits the events other than changes from the Unix second `first` on, each with the second
     /// of its batch, which can be a few seconds after the event.
     /// Returns `state` and the first second that was covered, which is later in a busy account.

@@ -8,7 +8,7 @@ use casemate_aws_wire::{Error, Result};
 use casemate_crypto::digest::sha256;
 use casemate_database::{HistoryFilter, Record as _};
 
-use super::{ChangeBatch, History, Term, batches, changes, index};
+use super::{ChangeBatch, EventHistory, Term, batches, changes, index};
 use crate::{Kind, PendingEvent, gzip};
 
 /// More events wait only while no front end can write its log. They are found once one can.
@@ -184,7 +184,7 @@ impl Scan {
     }
 }
 
-impl History {
+impl EventHistory {
     /// One page of an account's events in `region`.
     pub async fn search(&self, account: &str, region: &str, query: Query) -> Result<Page> {
         // This front end's own reads are found at once, and the others' within five seconds.

@@ -8,13 +8,13 @@ use casemate_aws_wire::{Timestamp, ids};
 use casemate_database::Database;
 use serde_json::{Value, json};
 
-use super::History;
+use super::EventHistory;
 use super::search::{Position, Query};
 use crate::{EventLog, EventSettings, Kind, PendingEvent, Relay, Writer};
 
-async fn front_end(directory: &tempfile::TempDir) -> Arc<History> {
+async fn front_end(directory: &tempfile::TempDir) -> Arc<EventHistory> {
     let url = format!("sqlite:{}/db?mode=rwc", directory.path().display());
-    History::open(Database::open(&url).await.unwrap()).await.unwrap()
+    EventHistory::open(Database::open(&url).await.unwrap()).await.unwrap()
 }
 
 fn event(number: usize, age_seconds: i64, now: Timestamp, padding: &str) -> Vec<u8> {
@@ -26,7 +26,7 @@ fn event(number: usize, age_seconds: i64, now: Timestamp, padding: &str) -> Vec<
 
 /// The numbers of all matching events, oldest first, and the number of pages.
 async fn read(
-    history: &History,
+    history: &EventHistory,
     account: &str,
     limit: usize,
     word: &'static str,
@@ -35,7 +35,7 @@ async fn read(
 }
 
 async fn read_between(
-    history: &History,
+    history: &EventHistory,
     account: &str,
     limit: usize,
     word: &'static str,

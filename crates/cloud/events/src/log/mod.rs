@@ -32,7 +32,7 @@ pub use self::delivery::{DeliveryQueue, DeliveryState, Destination};
 pub use self::disk::DiskSpace;
 use self::segment::Writer;
 pub use self::settings::{EventSettings, ExpiryClock, WhenFull};
-use crate::{History, Kind, RequestCounts};
+use crate::{EventHistory, Kind, RequestCounts};
 
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// Events that cannot be written wait in memory up to this size. Further ones are dropped.
@@ -63,7 +63,7 @@ pub struct EventLogState {
 pub struct EventLog {
     directory: PathBuf,
     when_full: WhenFull,
-    history: Option<Arc<History>>,
+    history: Option<Arc<EventHistory>>,
     pending: Mutex<Vec<u8>>,
     output: Mutex<Output>,
     /// Apart from `output`, so that reading it never waits for the disk.
@@ -92,7 +92,7 @@ impl EventLog {
     pub fn open_with_history(
         directory: &Path,
         settings: &EventSettings,
-        history: Arc<History>,
+        history: Arc<EventHistory>,
     ) -> io::Result<Arc<Self>> {
         match disk::create_directory(directory) {
             Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error),
@@ -103,7 +103,7 @@ impl EventLog {
     fn start(
         directory: &Path,
         settings: &EventSettings,
-        history: Option<Arc<History>>,
+        history: Option<Arc<EventHistory>>,
     ) -> io::Result<Arc<Self>> {
         let lifetime = Duration::from_secs(settings.segment_seconds.get().into());
         let mark = if history.is_some() { "" } else { segment::IMPORT };

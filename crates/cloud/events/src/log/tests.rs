@@ -19,7 +19,7 @@ use super::{
     disk,
 };
 use crate::history::ChangeBatch;
-use crate::{History, Kind, PendingEvent, Relay, UNDELIVERED_SCHEMA, UndeliveredEvents};
+use crate::{EventHistory, Kind, PendingEvent, Relay, UNDELIVERED_SCHEMA, UndeliveredEvents};
 
 const EVENT: &str =
     r#"{"eventTime":"2020-01-02T03:04:05Z","readOnly":false,"recipientAccountId":"1"}"#;
@@ -71,7 +71,7 @@ impl FrontEnd {
         let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
         let url = format!("sqlite:{}/db?mode=rwc", directory.path().display());
         let database = runtime.block_on(Database::open(&url)).unwrap();
-        let history = runtime.block_on(History::open(database.clone())).unwrap();
+        let history = runtime.block_on(EventHistory::open(database.clone())).unwrap();
         let settings = EventSettings { store_days: NonZeroU16::new(400), ..Default::default() };
         let log = EventLog::open_with_history(&directory.path().join("events"), &settings, history);
         let (log, store, handle) = (log.unwrap(), Memory::default(), runtime.handle().clone());

@@ -20,7 +20,7 @@ pub use self::ancestry::{Ancestry, Line};
 
 /// The newest backup of a line.
 #[derive(Clone, Debug)]
-pub struct History {
+pub struct DatabaseHistory {
     /// The line.
     pub line: Line,
     /// It includes the backup itself.
@@ -75,11 +75,11 @@ pub struct Spared {
 #[derive(Clone, Debug, Default)]
 pub struct Tree {
     /// In the order of their generations.
-    pub histories: Vec<History>,
+    pub histories: Vec<DatabaseHistory>,
     marks: Vec<Mark>,
 }
 
-impl History {
+impl DatabaseHistory {
     /// Its last revision.
     #[must_use]
     pub fn end(&self) -> u64 {
@@ -132,7 +132,7 @@ impl Tree {
         self.decide(line, None);
     }
 
-    fn judge_alone(&self, history: &History, current: &Ancestry) -> Verdict {
+    fn judge_alone(&self, history: &DatabaseHistory, current: &Ancestry) -> Verdict {
         let (held, end) = (current.revision(&history.line), history.end());
         let mark = self.mark(&history.line);
         match mark.and_then(|it| it.discard).filter(|it| end <= it.until) {
@@ -146,10 +146,10 @@ impl Tree {
 
     /// Judges each history, for a database with the ancestry `current`.
     #[must_use]
-    pub fn judge(&self, current: &Ancestry) -> Vec<(&History, Verdict)> {
+    pub fn judge(&self, current: &Ancestry) -> Vec<(&DatabaseHistory, Verdict)> {
         let alone =
             Vec::from_iter(self.histories.iter().map(|it| (it, self.judge_alone(it, current))));
-        let among_others = |&(history, verdict): &(&History, Verdict)| {
+        let among_others = |&(history, verdict): &(&DatabaseHistory, Verdict)| {
             let wanted = match verdict {
                 Verdict::Open(until) => until,
                 Verdict::Unexplained => history.end(),
@@ -168,7 +168,7 @@ impl Tree {
     /// The history to merge next, and up to which revision. The newest comes first, so that its
     /// values stay in a conflict with an older one.
     #[must_use]
-    pub fn next_to_merge(&self, current: &Ancestry) -> Option<(&History, u64)> {
+    pub fn next_to_merge(&self, current: &Ancestry) -> Option<(&DatabaseHistory, u64)> {
         self.judge(current).into_iter().rev().find_map(|(history, verdict)| match verdict {
             Verdict::Open(until) if history.ancestry.is_related_to(current) => {
                 Some((history, until))
@@ -179,7 +179,7 @@ impl Tree {
 
     /// An open history that a restore of `chosen` would hide, because no merge could follow.
     #[must_use]
-    pub fn hidden_by(&self, chosen: &Ancestry) -> Option<&History> {
+    pub fn hidden_by(&self, chosen: &Ancestry) -> Option<&DatabaseHistory> {
         let mut judged = self.judge(chosen).into_iter().rev();
         let found =
             judged.find(|(it, verdict)| verdict.is_open() && !it.ancestry.is_related_to(chosen));

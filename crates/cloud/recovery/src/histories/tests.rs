@@ -1,6 +1,6 @@
 //! Generated sequences of operations, against a model that tracks each single write.
 
-use super::{Ancestry, History, Line, Tree, Verdict};
+use super::{Ancestry, DatabaseHistory, Line, Tree, Verdict};
 
 /// One bit for each write.
 type Writes = u128;
@@ -82,7 +82,7 @@ impl World {
         })
     }
 
-    fn own_history(&self) -> Option<&History> {
+    fn own_history(&self) -> Option<&DatabaseHistory> {
         let Database { line, ancestry, .. } = &self.database;
         let own = self.tree.histories.iter().find(|it| Some(&it.line) == line.as_ref());
         own.filter(|it| {
@@ -103,7 +103,11 @@ impl World {
         self.backups.push(database.clone());
         let histories = &mut self.tree.histories;
         histories.retain(|it| it.line != line);
-        histories.push(History { line, ancestry: database.ancestry.clone(), is_legacy: false });
+        histories.push(DatabaseHistory {
+            line,
+            ancestry: database.ancestry.clone(),
+            is_legacy: false,
+        });
         histories.sort_by_key(|it| it.line.generation);
     }
 

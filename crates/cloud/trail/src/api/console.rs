@@ -1,7 +1,7 @@
 //! The console's search of the history, by kind, service and words.
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, validate};
-use casemate_events::{History, Position, Query, head, source_member};
+use casemate_events::{EventHistory, Position, Query, head, source_member};
 use casemate_iam::Call;
 use casemate_iam::policy::Access;
 use serde::{Deserialize, Serialize};
@@ -84,7 +84,7 @@ impl Search {
     }
 }
 
-pub(super) async fn events(history: &History, call: &Call<'_>) -> Result<Output> {
+pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Output> {
     let search: Search = call.input.parse()?;
     validate::length("text", search.text.chars().count(), 0..=256)?;
     call.record_parameters(&search);

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use casemate_aws_wire::{Error, Output, Result, Timestamp};
-use casemate_events::{History, head};
+use casemate_events::{EventHistory, head};
 use casemate_iam::Call;
 use casemate_iam::policy::Access;
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,7 @@ impl Counter {
     }
 }
 
-pub(super) async fn events(history: &History, call: &Call<'_>) -> Result<Output> {
+pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Output> {
     if !call.origin.console {
         return Err(Error::unknown_operation(call.operation));
     }

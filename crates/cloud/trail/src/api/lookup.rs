@@ -1,7 +1,7 @@
 //! CloudTrail's `LookupEvents`.
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp};
-use casemate_events::{History, Position, Query, Term};
+use casemate_events::{EventHistory, Position, Query, Term};
 use casemate_iam::Call;
 use casemate_iam::policy::Access;
 use serde::{Deserialize, Serialize};
@@ -190,7 +190,7 @@ impl Request {
     }
 }
 
-pub(super) async fn events(history: &History, call: &Call<'_>) -> Result<Output> {
+pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Output> {
     let request: Request = call.input.parse()?;
     call.record_parameters(&request);
     call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;

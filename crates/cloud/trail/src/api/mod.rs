@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use casemate_aws_wire::{Output, Protocol, Result};
 use casemate_database::Database;
-use casemate_events::History;
+use casemate_events::EventHistory;
 use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
 
 type Handler = for<'a> fn(&'a CloudTrail, &'a Call<'a>) -> Reply<'a>;
@@ -35,7 +35,7 @@ const OPERATIONS: &[Operation<Handler>] = &[
 /// Serves the history and the trail's public keys.
 pub struct CloudTrail {
     database: Database,
-    history: Arc<History>,
+    history: Arc<EventHistory>,
 }
 
 impl CloudTrail {
@@ -44,7 +44,7 @@ impl CloudTrail {
 
     /// The database must have [`crate::SCHEMA`].
     #[must_use]
-    pub fn new(database: Database, history: Arc<History>) -> Self {
+    pub fn new(database: Database, history: Arc<EventHistory>) -> Self {
         Self { database, history }
     }
 

@@ -23,14 +23,14 @@ pub(crate) struct Outcome {
     pub(crate) refused: Option<String>,
 }
 
-struct History {
+struct Proposer {
     choices: Choices,
     proposed: BTreeSet<Vec<u8>>,
     acknowledged: BTreeSet<String>,
     next: usize,
 }
 
-impl History {
+impl Proposer {
     /// Proposes up to `most` names concurrently. The channel yields the acknowledged ones.
     fn propose(&mut self, cluster: &Cluster, most: usize) -> Receiver<String> {
         let (sender, receiver) = channel();
@@ -86,7 +86,7 @@ impl History {
 
 /// Runs a history of `runs` processes.
 pub(crate) fn play(seed: u64, runs: usize) -> Outcome {
-    let mut history = History {
+    let mut proposer = Proposer {
         choices: Choices::new(seed),
         proposed: BTreeSet::from([b"genesis".to_vec()]),
         acknowledged: BTreeSet::new(),
@@ -104,26 +104,26 @@ pub(crate) fn play(seed: u64, runs: usize) -> Outcome {
             }
         };
         let lost: Vec<_> =
-            history.acknowledged.iter().filter(|name| !names.has(name)).cloned().collect();
+            proposer.acknowledged.iter().filter(|name| !names.has(name)).cloned().collect();
         outcome.lost += lost.len();
         for name in lost {
-            history.acknowledged.remove(&name);
+            proposer.acknowledged.remove(&name);
         }
-        let unproposed: Vec<_> = names.all().difference(&history.proposed).cloned().collect();
+        let unproposed: Vec<_> = names.all().difference(&proposer.proposed).cloned().collect();
         assert!(unproposed.is_empty(), "seed {seed}, run {run}: {unproposed:?}");
-        history.run_process(&disk, &cluster);
+        proposer.run_process(&disk, &cluster);
         let before = disk.clone();
         // The crash happens here. Later acknowledgements are not observed.
-        disk = if history.choices.up_to(2) == 0 {
+        disk = if proposer.choices.up_to(2) == 0 {
             outcome.kills += 1;
             disk.after_kill()
         } else {
             outcome.power_losses += 1;
-            disk.after_power_loss(|most| history.choices.up_to(most))
+            disk.after_power_loss(|most| proposer.choices.up_to(most))
         };
         // Keep the abandoned writer from waiting for free space.
         before.set_room(None);
     }
-    outcome.acknowledged = history.next.min(history.acknowledged.len());
+    outcome.acknowledged = proposer.next.min(proposer.acknowledged.len());
     outcome
 }

@@ -8,7 +8,7 @@ use casemate_sdk::provider::{Health, Stage};
 
 use super::Run;
 use super::world::FrontEnd;
-use crate::deployment::observation::History;
+use crate::deployment::observation::ConditionTimers;
 
 const BY_ITSELF: [&str; 0] = [];
 
@@ -91,7 +91,7 @@ fn a_daemon_that_exits_after_each_start_is_dead_and_one_that_starts_slowly_is_no
     let record = &run.world.database.record;
     let instance = record.instances.iter().find(|it| it.name == name).unwrap();
     let second_of_death = |start_seconds| {
-        let (mut history, mut exit) = (History::default(), 0);
+        let (mut timers, mut exit) = (ConditionTimers::default(), 0);
         (0..600).find(|&second| {
             let read = |name: &String| {
                 (name.clone(), run.world.hsms.read(name, run.world.now(), run.world.now()))
@@ -100,9 +100,9 @@ fn a_daemon_that_exits_after_each_start_is_dead_and_one_that_starts_slowly_is_no
             let starting = Health { stage: Stage::Starting.into(), ..Health::default() };
             readings.get_mut(&name).unwrap().health = (second < exit).then_some(starting);
             let now = Duration::from_secs(second);
-            let seen = history.observe(record, readings, Vec::new(), now);
+            let seen = timers.observe(record, readings, Vec::new(), now);
             if second >= exit && seen.may_start(instance) {
-                history.note_start(&name, now);
+                timers.note_start(&name, now);
                 exit = second + start_seconds;
             }
             // The default, which is longer than any pause between two starts.

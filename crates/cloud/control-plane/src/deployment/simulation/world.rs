@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::hosts::Hosts;
 use super::hsms::{AUTHORITY, DAY, Hsms, Position};
-use crate::deployment::observation::{History, Observation, Reading, Unknown};
+use crate::deployment::observation::{ConditionTimers, Observation, Reading, Unknown};
 use crate::deployment::plan::{ClusterKind, Plan, Recipient, with_witness};
 use crate::deployment::planner::{Decision, RULES, Setting, Situation};
 use crate::deployment::reason::{Cure, Obstacle, Reason};
@@ -45,7 +45,7 @@ struct Pass {
 
 #[derive(Default)]
 pub(super) struct FrontEnd {
-    history: History,
+    timers: ConditionTimers,
     /// How far its wall clock is off.
     pub(super) skew: i64,
     pass: Option<Pass>,
@@ -200,7 +200,7 @@ impl World {
             (it.name.clone(), reading)
         };
         let readings = record.instances.iter().map(read).collect();
-        let seen = front_end.history.observe(&record, readings, self.census(clock), self.elapsed);
+        let seen = front_end.timers.observe(&record, readings, self.census(clock), self.elapsed);
         let plan = self.plan();
         let mut setting = Setting {
             release: "release".into(),
@@ -292,7 +292,7 @@ impl World {
         for instance in next.instances.iter_mut().filter(|it| it.provider_ip.is_unspecified()) {
             instance.provider_ip = self.free_address();
         }
-        front_end.history.note_save();
+        front_end.timers.note_save();
         (self.database.record, pass.record) = (next.clone(), next);
     }
 
@@ -309,7 +309,7 @@ impl World {
                 return self.act(Action::Save(next), pass, front_end);
             }
             Action::Start(instance) => {
-                front_end.history.note_start(&instance.name, self.elapsed);
+                front_end.timers.note_start(&instance.name, self.elapsed);
                 let is_listed = self.hosts.zones.contains_key(&instance.provider_ip);
                 (!hsms.on_hosts || is_listed && !hsms.is_hidden(&instance.name)).then_some(())?;
                 hsms.start(&instance, pass.setting.now);

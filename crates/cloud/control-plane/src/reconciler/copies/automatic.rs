@@ -5,7 +5,7 @@ use casemate_sdk::backup_chain::Link;
 use casemate_sdk::provider::Health;
 
 use super::catalog::{Location, Search};
-use super::history::{History, Stage, format_time};
+use super::history::{RestoreHistory, Stage, format_time};
 use super::lineage::Position;
 use super::store::{CopyStore, StoreOpener};
 use crate::deployment::record::{Deployment, Phase};
@@ -15,7 +15,7 @@ use crate::site::error::{HostingError, Result};
 /// How long a cluster's `StateMessage` tells of its recovery.
 const NOTICE_MILLIS: i64 = 7 * 86_400_000;
 
-impl History {
+impl RestoreHistory {
     /// What the customer should know about the cluster's lost writes.
     pub(crate) fn notice(&self) -> Option<String> {
         let offer = self.offer.as_ref().filter(|it| now_millis() - it.made < NOTICE_MILLIS);
@@ -61,7 +61,7 @@ impl Installation {
     }
 
     /// Runs before each pass. After an error, no first HSM may be created.
-    pub(crate) fn follow_history(&self, id: &str, wants_hsm: bool) -> Result<History> {
+    pub(crate) fn follow_history(&self, id: &str, wants_hsm: bool) -> Result<RestoreHistory> {
         let (record, before) = (self.deployment(id)?, self.history(id)?);
         let mut history = before.clone();
         let is_empty = record.instances.is_empty();
@@ -76,7 +76,7 @@ impl Installation {
             history.stage = Stage::Lost;
         }
         if history != before {
-            let History { stage, lineage, .. } = history.clone();
+            let RestoreHistory { stage, lineage, .. } = history.clone();
             self.update_history(id, |it| (it.stage, it.lineage) = (stage, lineage))?;
         }
         let starts = is_empty && wants_hsm;
@@ -104,7 +104,7 @@ impl Installation {
     }
 
     /// Deletions are suspended whenever the database may be older than the store.
-    fn needs_store(&self, record: &Deployment, history: &History) -> Result<bool> {
+    fn needs_store(&self, record: &Deployment, history: &RestoreHistory) -> Result<bool> {
         let has_run = record.backup.as_ref().is_some_and(|last| last.incarnation.is_some());
         Ok(has_run && (history.stage == Stage::Lost || self.site.suspension()?.is_some()))
     }
@@ -115,7 +115,7 @@ impl Installation {
         record: &Deployment,
         store: Option<&dyn CopyStore>,
         starts: bool,
-    ) -> Result<History> {
+    ) -> Result<RestoreHistory> {
         let (id, before) = (&record.id, self.history(&record.id)?);
         let Some(chosen) = self.choose_copy(id, &Search { store, ..Search::default() })? else {
             self.update_history(id, |history| history.stage = Stage::Normal)?;
@@ -133,13 +133,13 @@ impl Installation {
         let history = match (starts, is_ordinary) {
             (true, true) => imported.begin_restore(before),
             (true, false) => imported.begin_recovery(before, false),
-            (false, true) => History { lineage: imported.lineage, ..before },
-            (false, false) if imported.losses.is_empty() => History {
+            (false, true) => RestoreHistory { lineage: imported.lineage, ..before },
+            (false, false) if imported.losses.is_empty() => RestoreHistory {
                 stage: Stage::Secured(imported.source),
                 lineage: imported.lineage,
                 ..before
             },
-            (false, false) => History { stage: Stage::Secured(imported.source), ..before },
+            (false, false) => RestoreHistory { stage: Stage::Secured(imported.source), ..before },
         };
         let backup = if is_recorded { record.backup.clone() } else { Some(imported.backup) };
         let next = Deployment { revision: record.revision + 1, backup, ..record.clone() };

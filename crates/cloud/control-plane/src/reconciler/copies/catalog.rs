@@ -9,7 +9,7 @@ use casemate_database::Record as _;
 use casemate_sdk::backup_chain::{Link, Verifier};
 
 use super::choice::{Candidate, Catalog, CopySource, choose};
-use super::history::History;
+use super::history::RestoreHistory;
 use super::lineage::{Lineage, Position};
 use super::store::{CopyStore, StoreListing, time_of};
 use crate::deployment::record::{Deployment, LastBackup};
@@ -255,7 +255,7 @@ impl Installation {
     fn list_database(
         &self,
         record: &Deployment,
-        history: &History,
+        history: &RestoreHistory,
         listing: &mut Listing,
     ) -> Result<()> {
         let (site, Some(last)) = (&self.site, &record.backup) else { return Ok(()) };

@@ -11,7 +11,7 @@ use crate::installation::Installation;
 use crate::site::error::Result;
 
 pub(crate) const SCHEMA: Schema =
-    Schema { component: "copies", migrations: &[Migration::Tables(&[History::TABLE])] };
+    Schema { component: "copies", migrations: &[Migration::Tables(&[RestoreHistory::TABLE])] };
 
 /// The restore of a cluster from a copy that may lack its last writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ pub(super) enum Stage {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct History {
+pub(crate) struct RestoreHistory {
     pub(super) id: String,
     pub(super) stage: Stage,
     pub(super) lineage: Lineage,
@@ -72,7 +72,7 @@ pub(crate) struct Offer {
     pub(crate) made: i64,
 }
 
-impl Record for History {
+impl Record for RestoreHistory {
     const TABLE: &'static str = "cluster_histories";
 
     fn id(&self) -> String {
@@ -84,7 +84,7 @@ impl Record for History {
     }
 }
 
-impl History {
+impl RestoreHistory {
     /// Notes that the cluster's members share `incarnation`.
     pub(super) fn note_running(&mut self, incarnation: &str) {
         // Adopted daemons may continue a history that had been given up.
@@ -106,16 +106,20 @@ impl History {
 }
 
 impl Installation {
-    pub(crate) fn history(&self, id: &str) -> Result<History> {
+    pub(crate) fn history(&self, id: &str) -> Result<RestoreHistory> {
         let stored = self.site.run(self.site.database.get(id))?;
-        Ok(History { id: id.to_owned(), ..stored.unwrap_or_default() })
+        Ok(RestoreHistory { id: id.to_owned(), ..stored.unwrap_or_default() })
     }
 
-    pub(crate) fn update_history(&self, id: &str, change: impl FnOnce(&mut History)) -> Result<()> {
+    pub(crate) fn update_history(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut RestoreHistory),
+    ) -> Result<()> {
         self.site.run(async {
             let mut transaction = self.site.database.begin().await?;
             let mut history =
-                History { id: id.into(), ..transaction.get(id).await?.unwrap_or_default() };
+                RestoreHistory { id: id.into(), ..transaction.get(id).await?.unwrap_or_default() };
             change(&mut history);
             transaction.put(&history).await?;
             transaction.commit().await

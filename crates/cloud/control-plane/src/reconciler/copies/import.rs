@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::catalog::{Chosen, Location};
 use super::choice::CopySource;
-use super::history::{History, Recovered, Stage, format_time};
+use super::history::{Recovered, RestoreHistory, Stage, format_time};
 use super::lineage::Lineage;
 use crate::deployment::record::LastBackup;
 use crate::installation::Installation;
@@ -35,12 +35,16 @@ pub(crate) struct Imported {
 impl Imported {
     /// The history of a cluster that is about to be restored from this copy. The lineage changes
     /// only then, so that a loss is not given up before it has been reported.
-    pub(super) fn begin_restore(&self, history: History) -> History {
-        History { stage: self.stage.clone(), lineage: self.lineage.clone(), ..history }
+    pub(super) fn begin_restore(&self, history: RestoreHistory) -> RestoreHistory {
+        RestoreHistory { stage: self.stage.clone(), lineage: self.lineage.clone(), ..history }
     }
 
     /// Like [`Self::begin_restore`], for a copy that may lack the cluster's last writes.
-    pub(crate) fn begin_recovery(&self, history: History, is_attended: bool) -> History {
+    pub(crate) fn begin_recovery(
+        &self,
+        history: RestoreHistory,
+        is_attended: bool,
+    ) -> RestoreHistory {
         let was_pending = history.recovered.as_ref().is_some_and(|it| it.needs_review);
         let recovered = Recovered {
             cluster: history.id.clone(),
@@ -50,7 +54,7 @@ impl Imported {
             needs_review: was_pending || !is_attended || !self.losses.is_empty(),
             chosen: now_millis(),
         };
-        History { recovered: Some(recovered), ..self.begin_restore(history) }
+        RestoreHistory { recovered: Some(recovered), ..self.begin_restore(history) }
     }
 }
 
@@ -100,7 +104,7 @@ impl Installation {
     }
 
     /// Logs a recovery and records its event, which the cluster's owner sees too.
-    pub(crate) fn announce(&self, history: &History) -> Result<()> {
+    pub(crate) fn announce(&self, history: &RestoreHistory) -> Result<()> {
         let Some(Recovered { cluster, time, source, losses, .. }) = &history.recovered else {
             return Ok(());
         };

@@ -21,7 +21,7 @@ mod tests;
 pub(super) use catalog::{Search, last_link_of};
 pub use choice::CopySource;
 pub(crate) use history::SCHEMA;
-pub(crate) use history::{History, Offer};
+pub(crate) use history::{Offer, RestoreHistory};
 pub use history::{Recovered, format_time};
 pub(super) use import::Imported;
 pub(super) use lineage::Position;
