@@ -4,7 +4,8 @@ use casemate_database::{Ledger, Record};
 use casemate_recovery::histories::{Ancestry, Mark, Tree, Verdict};
 use serde::{Deserialize, Serialize};
 
-use super::survey::{Survey, line_of};
+use super::branches;
+use super::survey::Survey;
 
 /// It is a record, so it rolls back and is restored with the writes that it describes.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -58,7 +59,7 @@ impl Memory {
             if settled.revision(line) >= history.end() {
                 tree.discard(line, history.end(), current, now);
             } else if newest == Some(line)
-                || ledger.open.branches.iter().any(|it| line_of(it.generation, &it.head) == *line)
+                || ledger.open.branches.iter().any(|it| branches::line(it) == *line)
             {
                 tree.reopen(line);
             }

@@ -1,6 +1,7 @@
 //! Compares a database with the store's histories, and records the result in both. The verdicts
 //! come from [`casemate_recovery::histories`].
 
+mod branches;
 pub(crate) mod memory;
 pub(crate) mod survey;
 
@@ -9,12 +10,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
-use casemate_database::{Branch, Database, Ledger, LostWrites, Position, Record as _};
+use casemate_database::{Database, Ledger, LostWrites, Position, Record as _};
 use casemate_recovery::histories::{Ancestry, DatabaseHistory, Line, Tree, Verdict};
 use tokio::runtime::Handle;
 
 use self::memory::Memory;
-use self::survey::{Head, Survey, line_of};
+use self::survey::{Head, Survey};
 use crate::catalog::Catalog;
 use crate::object::Header;
 use crate::ship::chain::Writer;
@@ -110,25 +111,10 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// A branch that the store has lost stays open, until a merge reports that.
-    fn open_branches(&self, listed: &[StoredHistory], known: &[Branch]) -> Vec<Branch> {
-        let line = |it: &Branch| line_of(it.generation, &it.head);
-        let gone =
-            known.iter().filter(|it| listed.iter().all(|other| other.history.line != line(it)));
-        let open = listed.iter().filter(|it| matches!(it.verdict, Verdict::Open(_))).map(|it| {
-            let known = known.iter().find(|known| line(known) == it.history.line);
-            let age = u128::try_from(self.now - it.head.time).unwrap_or(u128::MAX);
-            let was_in_use = self.database.continuous_for().is_some_and(|it| it.as_millis() > age);
-            let base = self.stored.iter().find(|base| base.precedes(&it.head));
-            Branch {
-                base: known.map_or(base, |known| known.base.as_ref()).cloned(),
-                generation: it.history.line.generation,
-                head: it.head.clone(),
-                writer: it.writer.clone(),
-                is_concurrent: was_in_use || known.is_some_and(|known| known.is_concurrent),
-            }
-        });
-        gone.cloned().chain(open).collect()
+    /// Whether the database has been in uninterrupted use since `time`.
+    fn was_in_use(&self, time: i64) -> bool {
+        let age = u128::try_from(self.now - time).unwrap_or(u128::MAX);
+        self.database.continuous_for().is_some_and(|it| it.as_millis() > age)
     }
 
     /// Records the verdicts in the database, which goes on shipping to the generation `continued`.
@@ -163,9 +149,11 @@ impl<'a> Review<'a> {
             None => {}
         }
         let listed = list(&self.survey, &tree, &ancestry);
-        let branches = self.open_branches(&listed, &ledger.open.branches);
-        if branches != ledger.open.branches {
-            ledger.open.branches = branches;
+        let known = &ledger.open.branches;
+        let open =
+            branches::after_comparison(known, &listed, &self.stored, |it| self.was_in_use(it));
+        if open != *known {
+            ledger.open.branches = open;
             runtime.block_on(tx.put(&ledger))?;
         }
         if let Some(generation) = continued.filter(|it| self.continues(*it)) {
@@ -259,8 +247,7 @@ pub async fn record_merge(
     let mut ledger: Ledger = tx.get(Ledger::ID).await?.unwrap_or_default();
     memory.ancestry.join(merged);
     ledger.settle(handled);
-    let lacks = |it: &Branch| merged.revision(&line_of(it.generation, &it.head)) < it.head.number;
-    ledger.open.branches.retain(lacks);
+    ledger.open.branches.retain(|it| branches::is_open(it, &memory));
     tx.put(&memory).await?;
     tx.put(&ledger).await?;
     Ok(tx.commit().await?)

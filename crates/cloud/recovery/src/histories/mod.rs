@@ -88,6 +88,19 @@ impl DatabaseHistory {
 }
 
 impl Verdict {
+    /// Judges a line that ends at the revision `end`, for a database with the ancestry `current`.
+    #[must_use]
+    pub fn of(line: &Line, end: u64, marks: &[Mark], current: &Ancestry) -> Self {
+        let held = current.revision(line);
+        let mark = marks.iter().find(|it| it.line == *line);
+        match mark.and_then(|it| it.discard).filter(|it| end <= it.until) {
+            _ if held >= end => Self::Contained,
+            Some(Discard { after, time, .. }) if held >= after => Self::Discarded(time),
+            Some(Discard { after, .. }) => Self::Open(after.min(end)),
+            None => Self::Open(end),
+        }
+    }
+
     /// Whether the history awaits a merge or a discard.
     #[must_use]
     pub const fn is_open(self) -> bool {
@@ -133,14 +146,11 @@ impl Tree {
     }
 
     fn judge_alone(&self, history: &DatabaseHistory, current: &Ancestry) -> Verdict {
-        let (held, end) = (current.revision(&history.line), history.end());
-        let mark = self.mark(&history.line);
-        match mark.and_then(|it| it.discard).filter(|it| end <= it.until) {
-            _ if held >= end => Verdict::Contained,
-            Some(Discard { after, time, .. }) if held >= after => Verdict::Discarded(time),
-            Some(Discard { after, .. }) => Verdict::Open(after.min(end)),
-            None if history.is_legacy && mark.is_none() => Verdict::Unexplained,
-            None => Verdict::Open(end),
+        match Verdict::of(&history.line, history.end(), &self.marks, current) {
+            Verdict::Open(_) if history.is_legacy && self.mark(&history.line).is_none() => {
+                Verdict::Unexplained
+            }
+            verdict => verdict,
         }
     }
 

@@ -1,0 +1,83 @@
+//! Derives the ledger's open branches from the tree, which alone decides about a history.
+//!
+//! The ledger has this summary for code that cannot read the store, and for front ends of 0.7.0,
+//! which know no other record of a loss. It also remembers a history that the store has lost.
+
+use casemate_database::{Branch, Position};
+use casemate_recovery::histories::{Line, Verdict};
+
+use super::StoredHistory;
+use super::memory::Memory;
+use super::survey::line_of;
+
+pub(super) fn line(branch: &Branch) -> Line {
+    line_of(branch.generation, &branch.head)
+}
+
+/// The branches after a comparison. One that the store has lost stays open, until a merge reports
+/// that. `stored` has the database's positions, and `was_in_use` tells whether it has been in
+/// uninterrupted use since a time.
+pub(super) fn after_comparison(
+    known: &[Branch],
+    listed: &[StoredHistory],
+    stored: &[Position],
+    was_in_use: impl Fn(i64) -> bool,
+) -> Vec<Branch> {
+    let gone = known.iter().filter(|it| listed.iter().all(|other| other.history.line != line(it)));
+    let open = listed.iter().filter(|it| matches!(it.verdict, Verdict::Open(_))).map(|it| {
+        let known = known.iter().find(|known| line(known) == it.history.line);
+        let base = stored.iter().find(|base| base.precedes(&it.head));
+        Branch {
+            base: known.map_or(base, |known| known.base.as_ref()).cloned(),
+            generation: it.history.line.generation,
+            head: it.head.clone(),
+            writer: it.writer.clone(),
+            is_concurrent: was_in_use(it.head.time) || known.is_some_and(|it| it.is_concurrent),
+        }
+    });
+    gone.cloned().chain(open).collect()
+}
+
+/// Whether the next comparison would find the branch open, by what the database remembers.
+pub(super) fn is_open(branch: &Branch, memory: &Memory) -> bool {
+    Verdict::of(&line(branch), branch.head.number, &memory.marks, &memory.ancestry).is_open()
+}
+
+#[cfg(test)]
+mod tests {
+    use casemate_recovery::histories::{Ancestry, DatabaseHistory, Tree};
+    use serde_json::json;
+
+    use super::*;
+
+    fn up_to(revision: u64) -> Ancestry {
+        let mut ancestry = Ancestry::default();
+        ancestry.add(&Line { generation: 1, incarnation: String::new() }, revision);
+        ancestry
+    }
+
+    /// The line ends at revision 30. The database has 10, and a merge brings it to `merged`.
+    #[test]
+    fn a_merge_closes_a_branch_exactly_if_a_comparison_would() {
+        let head = json!({ "incarnation": "", "number": 30, "time": 0, "bound": 30, "digest": "" });
+        let branch = json!({ "base": null, "generation": 1, "head": head });
+        let branch: Branch = serde_json::from_value(branch).unwrap();
+        for (discarded_after, merged, stays_open) in
+            [(None, 20, true), (None, 30, false), (Some(20), 15, true), (Some(20), 20, false)]
+        {
+            let mut tree = Tree::default();
+            tree.histories.push(DatabaseHistory {
+                line: line(&branch),
+                ancestry: up_to(30),
+                is_legacy: false,
+            });
+            if let Some(revision) = discarded_after {
+                tree.discard(&line(&branch), 30, &up_to(revision), 0);
+            }
+            let (ancestry, marks) = (up_to(merged), tree.marks().to_vec());
+            assert_eq!(tree.judge(&ancestry)[0].1.is_open(), stays_open);
+            let memory = Memory { ancestry, marks, unexplained: Vec::new() };
+            assert_eq!(is_open(&branch, &memory), stays_open, "{discarded_after:?} {merged}");
+        }
+    }
+}
