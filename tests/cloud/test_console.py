@@ -280,6 +280,9 @@ def test_the_forms_of_a_key_change_it(root):
     key = kms.describe_key(KeyId="alias/first")["KeyMetadata"]["KeyId"]
     other = visitor.submit("keys/new", type="SIGN_VERIFY ECC_NIST_P256")
     assert path == f"{BASE}/keys/{key}" and "cannot be rotated" in visitor.get(f"{other}/rotation").text
+    offered = [it["value"] for it in visitor.get("keys/new").find("option")]
+    assert offered[0] == "ENCRYPT_DECRYPT SYMMETRIC_DEFAULT" and "KEY_AGREEMENT ECC_NIST_P521" in offered and "SIGN_VERIFY SM2" not in offered
+    assert "Download public key" in visitor.get(other).text and "Download public key" not in visitor.get(path).text
 
     visitor.submit(path, action="describe", description="two\r\nlines")
     assert kms.describe_key(KeyId=key)["KeyMetadata"]["Description"] == "two\nlines"

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::fields::{self, Fields};
 use crate::request::Request;
-use crate::services::Services;
+use crate::services::{KeyType, Services};
 
 pub(crate) const CLOUDHSM: &str = "cloudhsm";
 pub(crate) const CLOUDTRAIL: &str = "cloudtrail";
@@ -80,6 +80,10 @@ impl<'a> Context<'a> {
 
     pub(crate) fn regions(&self) -> &[String] {
         self.services.regions()
+    }
+
+    pub(crate) fn key_types(&self) -> &[KeyType] {
+        self.services.key_types()
     }
 
     /// `root`, or the name of the user or of the role and its session.

@@ -29,5 +29,5 @@ mod sign_in;
 mod single_sign_on;
 
 pub use server::Console;
-pub use services::Services;
+pub use services::{KeyType, Services};
 pub use sessions::Sessions;

@@ -3,6 +3,19 @@
 use casemate_aws_wire::Result;
 use casemate_iam::{Call, CallLog, Federation, Reply};
 
+/// A key spec with one of its usages, as KMS offers it.
+#[derive(Clone)]
+pub struct KeyType {
+    /// Its `KeySpec`.
+    pub spec: &'static str,
+    /// Its `KeyUsage`.
+    pub usage: &'static str,
+    /// The length of a generated secret key, or `None` for a key pair.
+    pub secret_bytes: Option<usize>,
+    /// What an application can do with the key, as policies and grants name it.
+    pub operations: Vec<&'static str>,
+}
+
 /// The console's only way to the services.
 pub trait Services: Send + Sync {
     /// Makes a call with the API's authorization, rate limits and event log.
@@ -19,4 +32,7 @@ pub trait Services: Send + Sync {
 
     /// The regions that are served. Empty means any.
     fn regions(&self) -> &[String];
+
+    /// Every type of key, grouped by usage. The default comes first.
+    fn key_types(&self) -> &[KeyType];
 }

@@ -1,11 +1,13 @@
 //! Operations that need only a public key, and therefore no HSM.
+#![warn(clippy::wildcard_enum_match_arm)]
 
 use casemate_aws_wire::{Error, Result};
 use casemate_crypto::{Secret, ec, ed25519, ml_dsa, ml_kem, rsa};
+use casemate_sdk::{KeyPairSpec, MlDsaParameterSet, MlKemParameterSet};
 use der::Decode;
 use der::asn1::{AnyRef, BitStringRef, UintRef};
 
-use crate::model::algorithms::{Algorithm, MessageType, Spec};
+use crate::model::algorithms::{Algorithm, MessageType, Scheme, Spec};
 
 fn two_elements(sequence: &[u8]) -> Option<[AnyRef<'_>; 2]> {
     Vec::<AnyRef<'_>>::from_der(sequence).ok()?.try_into().ok()
@@ -27,17 +29,23 @@ fn malformed() -> Error {
 }
 
 pub(crate) fn encrypt(spki: &[u8], algorithm: Algorithm, plaintext: &[u8]) -> Result<Vec<u8>> {
-    let (key, hash) = rsa_key(spki).zip(algorithm.hash()).ok_or_else(malformed)?;
+    let Some(Scheme::Oaep(hash)) = algorithm.scheme() else {
+        return Err(Error::internal(format!("{algorithm} does not encrypt with a public key")));
+    };
+    let key = rsa_key(spki).ok_or_else(malformed)?;
     key.encrypt_oaep(rsa::Oaep { hash, mgf: hash, label: &[] }, plaintext)
         .map_err(Error::internal)
 }
 
 /// Returns the ciphertext and the shared secret.
 pub(crate) fn encapsulate(spki: &[u8], spec: Spec) -> Result<(Vec<u8>, Secret)> {
-    let set = match spec {
-        Spec::MlKem512 => ml_kem::ParameterSet::MlKem512,
-        Spec::MlKem768 => ml_kem::ParameterSet::MlKem768,
-        _ => ml_kem::ParameterSet::MlKem1024,
+    let Some(KeyPairSpec::MlKem(set)) = spec.pair() else {
+        return Err(Error::internal(format!("{spec} keys do not encapsulate")));
+    };
+    let set = match set {
+        MlKemParameterSet::MlKem512 => ml_kem::ParameterSet::MlKem512,
+        MlKemParameterSet::MlKem768 => ml_kem::ParameterSet::MlKem768,
+        MlKemParameterSet::MlKem1024 => ml_kem::ParameterSet::MlKem1024,
     };
     let key = ml_kem::PublicKey::new(set, key_bits(spki).ok_or_else(malformed)?);
     key.and_then(|key| key.encapsulate()).map_err(Error::internal)
@@ -58,43 +66,39 @@ pub(crate) fn verify(
     input: &[u8],
     signature: &[u8],
 ) -> Option<()> {
-    match algorithm {
-        Algorithm::Pkcs256 | Algorithm::Pkcs384 | Algorithm::Pkcs512 => {
-            rsa_key(spki)?.verify_pkcs1(algorithm.hash()?, input, signature).ok()
-        }
-        Algorithm::Pss256 | Algorithm::Pss384 | Algorithm::Pss512 => {
-            let hash = algorithm.hash()?;
+    let verify_ed25519 =
+        |scheme| ed25519::verify(key_bits(spki)?.try_into().ok()?, scheme, input, signature).ok();
+    match algorithm.scheme()? {
+        Scheme::Pkcs1(hash) => rsa_key(spki)?.verify_pkcs1(hash, input, signature).ok(),
+        Scheme::Pss(hash) => {
             let pss = rsa::Pss { hash, mgf: hash, salt_bytes: input.len() };
             rsa_key(spki)?.verify_pss(pss, input, signature).ok()
         }
-        Algorithm::Ecdsa256 | Algorithm::Ecdsa384 | Algorithm::Ecdsa512 => {
-            let mut raw = Vec::new();
+        Scheme::Ecdsa(_) => {
+            let (mut raw, bytes) = (Vec::new(), spec.coordinate_bytes()?);
             for number in two_elements(signature)? {
                 let number = number.decode_as::<UintRef<'_>>().ok()?;
-                raw.resize(raw.len() + spec.bytes().checked_sub(number.as_bytes().len())?, 0);
+                raw.resize(raw.len() + bytes.checked_sub(number.as_bytes().len())?, 0);
                 raw.extend(number.as_bytes());
             }
             ec::PublicKey::from_spki(spki).ok()?.verify(input, &raw).ok()
         }
-        Algorithm::Ed25519 | Algorithm::Ed25519ph => {
-            let scheme = match algorithm {
-                Algorithm::Ed25519 => ed25519::Scheme::Pure,
-                _ => ed25519::Scheme::Prehashed(&[]),
-            };
-            ed25519::verify(key_bits(spki)?.try_into().ok()?, scheme, input, signature).ok()
-        }
-        Algorithm::MlDsa => {
-            let set = match spec {
-                Spec::MlDsa44 => ml_dsa::ParameterSet::MlDsa44,
-                Spec::MlDsa65 => ml_dsa::ParameterSet::MlDsa65,
-                _ => ml_dsa::ParameterSet::MlDsa87,
+        Scheme::Ed25519 => verify_ed25519(ed25519::Scheme::Pure),
+        Scheme::Ed25519ph => verify_ed25519(ed25519::Scheme::Prehashed(&[])),
+        Scheme::MlDsa => {
+            let KeyPairSpec::MlDsa(set) = spec.pair()? else { return None };
+            let set = match set {
+                MlDsaParameterSet::MlDsa44 => ml_dsa::ParameterSet::MlDsa44,
+                MlDsaParameterSet::MlDsa65 => ml_dsa::ParameterSet::MlDsa65,
+                MlDsaParameterSet::MlDsa87 => ml_dsa::ParameterSet::MlDsa87,
             };
             let key = ml_dsa::PublicKey::new(set, key_bits(spki)?).ok()?;
             match message_type {
                 MessageType::ExternalMu => key.verify_mu(input, signature).ok(),
-                _ => key.verify(&[], input, signature).ok(),
+                MessageType::Raw => key.verify(&[], input, signature).ok(),
+                MessageType::Digest | MessageType::PreHash => None,
             }
         }
-        _ => None,
+        Scheme::Oaep(_) => None,
     }
 }

@@ -116,6 +116,8 @@ macro_rules! enumeration {
         }
 
         impl $name {
+            pub(crate) const ALL: &'static [Self] = &[$(Self::$variant),*];
+
             pub(crate) const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $text),* }
             }
@@ -129,7 +131,7 @@ macro_rules! enumeration {
 
         impl $crate::Member for $name {
             fn read(node: $crate::Node<'_>, path: &$crate::Path<'_>) -> $crate::Result<Self> {
-                node.into_one_of(path, &[$(Self::$variant),*], Self::name)
+                node.into_one_of(path, Self::ALL, Self::name)
             }
         }
     )*};

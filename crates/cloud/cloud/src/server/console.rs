@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use casemate_aws_wire::Result;
 use casemate_aws_wire::limits::BODY_BYTES;
-use casemate_console::{Console, Services, Sessions};
+use casemate_console::{Console, KeyType, Services, Sessions};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, CallLog, Federation, Gateway, Origin, Reply};
 use casemate_service::http::{Content, read_body};
@@ -22,6 +22,7 @@ use crate::backend::Backend;
 struct GatewayServices {
     federation: Federation,
     gateway: Arc<Gateway>,
+    key_types: Vec<KeyType>,
     metrics: Arc<Metrics>,
     settings: ApiSettings,
 }
@@ -52,6 +53,15 @@ impl Services for GatewayServices {
     fn regions(&self) -> &[String] {
         &self.settings.regions
     }
+
+    fn key_types(&self) -> &[KeyType] {
+        &self.key_types
+    }
+}
+
+fn key_type(of_kms: casemate_kms::KeyType) -> KeyType {
+    let casemate_kms::KeyType { spec, usage, secret_bytes, operations } = of_kms;
+    KeyType { spec, usage, secret_bytes, operations }
 }
 
 pub(super) fn start(
@@ -63,8 +73,9 @@ pub(super) fn start(
     let sessions = Arc::new(backend.runtime.block_on(sessions)?);
     backend.runtime.spawn(Arc::clone(&sessions).delete_expired());
     let federation = Federation::new(Arc::clone(&backend.iam), Arc::clone(&gateway));
-    let services =
-        GatewayServices { federation, gateway, metrics, settings: backend.config.api_settings() };
+    let key_types = casemate_kms::key_types().into_iter().map(key_type).collect();
+    let settings = backend.config.api_settings();
+    let services = GatewayServices { federation, gateway, key_types, metrics, settings };
     Ok(Console::new(Box::new(services), sessions))
 }
 

@@ -24,8 +24,6 @@ struct Page<'a> {
     cx: &'a Context<'a>,
     key: &'a Key,
     parameters: Option<Parameters<'a>>,
-    /// The length of a secret key.
-    bytes: u32,
 }
 
 /// The parameters that KMS has just issued, or those of an import that it has rejected.
@@ -37,9 +35,7 @@ fn parameters<'a>(cx: &Context<'a>, reply: &'a Value) -> Option<Parameters<'a>> 
 }
 
 pub(super) fn show(cx: &Context<'_>, key: &Key, reply: &Value) -> Result<Content> {
-    let bits: u32 =
-        key.key_spec.strip_prefix("HMAC_").and_then(|it| it.parse().ok()).unwrap_or(256);
-    Content::new("Import", &Page { cx, key, parameters: parameters(cx, reply), bytes: bits / 8 })
+    Content::new("Import", &Page { cx, key, parameters: parameters(cx, reply) })
 }
 
 pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {

@@ -6,20 +6,19 @@ use serde_json::json;
 
 use crate::context::{Context, KMS};
 use crate::format::{State, Time};
+use crate::services::KeyType;
 
-/// Each `KeyUsage` with its title and the key specs that can have it.
-pub(super) const TYPES: [(&str, &str, &str); 5] = [
-    ("ENCRYPT_DECRYPT", "Encrypt and decrypt", "SYMMETRIC_DEFAULT RSA_2048 RSA_3072 RSA_4096"),
-    (
-        "SIGN_VERIFY",
-        "Sign and verify",
-        "ECC_NIST_P256 ECC_NIST_P384 ECC_NIST_P521 ECC_SECG_P256K1 ECC_NIST_EDWARDS25519 \
-         RSA_2048 RSA_3072 RSA_4096 ML_DSA_44 ML_DSA_65 ML_DSA_87",
-    ),
-    ("GENERATE_VERIFY_MAC", "Generate and verify MACs", "HMAC_224 HMAC_256 HMAC_384 HMAC_512"),
-    ("KEY_AGREEMENT", "Agree on keys", "ECC_NIST_P256 ECC_NIST_P384 ECC_NIST_P521"),
-    ("ENCAPSULATE_DECAPSULATE", "Encapsulate keys", "ML_KEM_512 ML_KEM_768 ML_KEM_1024"),
-];
+/// What the console calls a `KeyUsage`. One without a title keeps its name.
+pub(super) fn usage_title(usage: &str) -> &str {
+    match usage {
+        "ENCRYPT_DECRYPT" => "Encrypt and decrypt",
+        "SIGN_VERIFY" => "Sign and verify",
+        "GENERATE_VERIFY_MAC" => "Generate and verify MACs",
+        "KEY_AGREEMENT" => "Agree on keys",
+        "ENCAPSULATE_DECAPSULATE" => "Encapsulate keys",
+        name => name,
+    }
+}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -54,6 +53,9 @@ pub(super) struct Key {
         alias = "MacAlgorithms"
     )]
     pub(super) algorithms: Vec<String>,
+    /// Set by [`Self::describe`].
+    #[serde(skip)]
+    key_type: Option<KeyType>,
 }
 
 #[derive(Deserialize)]
@@ -65,28 +67,23 @@ pub(super) struct ExternalKey {
 impl Key {
     pub(super) async fn describe(cx: &Context<'_>, id: &str) -> Result<Self> {
         let described: Described = cx.call(KMS, "DescribeKey", json!({ "KeyId": id })).await?;
-        Ok(described.key_metadata)
+        let key = described.key_metadata;
+        let mut types = cx.key_types().iter();
+        let key_type = types.find(|it| it.spec == key.key_spec && it.usage == key.key_usage);
+        Ok(Self { key_type: key_type.cloned(), ..key })
     }
 
     /// What an application can do with the key, as policies and grants name it.
-    pub(super) fn operations(&self) -> std::str::Split<'static, char> {
-        let names = match self.key_usage.as_str() {
-            _ if self.is_symmetric() => {
-                "Encrypt Decrypt ReEncryptFrom ReEncryptTo GenerateDataKey \
-                 GenerateDataKeyWithoutPlaintext GenerateDataKeyPair \
-                 GenerateDataKeyPairWithoutPlaintext"
-            }
-            "ENCRYPT_DECRYPT" => "Encrypt Decrypt ReEncryptFrom ReEncryptTo GetPublicKey",
-            "SIGN_VERIFY" => "Sign Verify GetPublicKey",
-            "GENERATE_VERIFY_MAC" => "GenerateMac VerifyMac",
-            "KEY_AGREEMENT" => "DeriveSharedSecret GetPublicKey",
-            _ => "Encapsulate Decapsulate GetPublicKey",
-        };
-        names.split(' ')
+    pub(super) fn operations(&self) -> impl Iterator<Item = &'static str> {
+        self.key_type.iter().flat_map(|it| &it.operations).copied()
     }
 
     pub(super) fn is_pair(&self) -> bool {
-        !self.is_symmetric() && self.key_usage != "GENERATE_VERIFY_MAC"
+        self.key_type.as_ref().is_some_and(|it| it.secret_bytes.is_none())
+    }
+
+    pub(super) fn secret_bytes(&self) -> Option<usize> {
+        self.key_type.as_ref()?.secret_bytes
     }
 
     pub(super) fn is_imported(&self) -> bool {
@@ -94,8 +91,7 @@ impl Key {
     }
 
     pub(super) fn usage(&self) -> &str {
-        let known = TYPES.iter().find(|(usage, ..)| *usage == self.key_usage);
-        known.map_or(self.key_usage.as_str(), |(_, title, _)| title)
+        usage_title(&self.key_usage)
     }
 
     pub(super) fn is_symmetric(&self) -> bool {

@@ -8,10 +8,11 @@ use serde_json::json;
 
 use super::aliases;
 use super::content::Content;
-use super::key_metadata::{Described, Key, TYPES};
+use super::key_metadata::{Described, Key, usage_title};
 use super::key_stores::{self, Store};
 use crate::action::Outcome;
 use crate::context::{Context, KMS, Pager};
+use crate::services::KeyType;
 
 const STATES: [(&str, &str); 5] = [
     ("", "Any state"),
@@ -59,7 +60,8 @@ pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
 #[template(path = "key_new.html")]
 struct Form<'a> {
     cx: &'a Context<'a>,
-    types: &'a [(&'a str, &'a str, &'a str)],
+    /// The title of each usage, with its types.
+    usages: Vec<(&'a str, &'a [KeyType])>,
     stores: Vec<Store>,
     has_external_store: bool,
 }
@@ -70,7 +72,9 @@ pub(super) async fn form(cx: &Context<'_>) -> Result<Content> {
         key_stores::describe(cx).await.map(|it| it.custom_key_stores).unwrap_or_default();
     stores.retain(|store| store.connection_state.is("CONNECTED"));
     let has_external_store = stores.iter().any(|store| store.xks_proxy_configuration.is_some());
-    Content::new("Create a key", &Form { cx, types: &TYPES, stores, has_external_store })
+    let usages = cx.key_types().chunk_by(|a, b| a.usage == b.usage);
+    let usages = usages.map(|types| (usage_title(types[0].usage), types)).collect();
+    Content::new("Create a key", &Form { cx, usages, stores, has_external_store })
 }
 
 pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {

@@ -49,7 +49,8 @@ pub(super) async fn derive(request: &Request<'_>, input: Derive) -> Result<Outpu
     stop_dry_run(input.dry_run)?;
     let parameters = Parameters::Ecdh { kdf: EcdhKdf::None, shared_data: Vec::new(), public_key };
     let mechanism = Mechanism::new(MechanismType::Ecdh1Derive, parameters);
-    let template = shared_secret_template(key.spec.bytes());
+    let no_curve = || Error::internal(format!("{} keys are not on a curve", key.spec));
+    let template = shared_secret_template(key.spec.coordinate_bytes().ok_or_else(no_curve)?);
     let secret = request.kms.hsms.with_key_blocking(material.hsm_object()?, move |hsm, key| {
         let secret = hsm.derive_key(key, mechanism, template)?;
         hsm.attribute(&secret, AttributeType::Value)

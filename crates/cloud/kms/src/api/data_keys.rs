@@ -90,7 +90,7 @@ pub(super) async fn pair<const PLAINTEXT: bool>(
     input: Pair,
 ) -> Result<Output> {
     let (kms, spec, context) = (request.kms, input.key_pair_spec, &input.encryption_context.0);
-    ensure(spec != Spec::Sm2, || unsupported("KeyPairSpec SM2 is not supported."))?;
+    ensure(spec.kind().is_some(), || unsupported(format!("KeyPairSpec {spec} is not supported.")))?;
     let pair = spec
         .pair()
         .ok_or_else(|| Error::validation(format!("{spec} is not a valid KeyPairSpec.")))?;

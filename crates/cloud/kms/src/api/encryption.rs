@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::ciphertext::{self, Ciphertext, NewBlob};
 use crate::errors::{ensure, invalid_ciphertext, invalid_state, stop_dry_run};
 use crate::hsm::mechanisms;
-use crate::model::algorithms::{Algorithm, EncryptionAlgorithm, Spec, Usage};
+use crate::model::algorithms::{Algorithm, EncryptionAlgorithm, Scheme, Spec, Usage};
 use crate::model::grant::GrantTokens;
 use crate::model::key::Origin;
 use crate::public_key;
@@ -71,8 +71,8 @@ pub(super) fn key_use<'a>(
 }
 
 fn check_length(spec: Spec, algorithm: Algorithm, length: usize) -> Result<()> {
-    let Some(hash) = algorithm.hash() else { return Ok(()) };
-    let max = spec.bytes() - 2 * hash.output_bytes() - 2;
+    let Some(Scheme::Oaep(hash)) = algorithm.scheme() else { return Ok(()) };
+    let max = spec.modulus_bytes().map_or(0, |bytes| bytes - 2 * hash.output_bytes() - 2);
     ensure(length <= max, || {
         Error::validation(format!(
             "Algorithm {algorithm} and key spec {spec} cannot encrypt data larger than {max} bytes."

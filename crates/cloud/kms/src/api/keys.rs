@@ -98,7 +98,7 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
     let store = input.custom_key_store_id.map(|id| id.0);
     let multi_region = input.multi_region == Some(true);
     valid(new.and(old).is_none(), "Specify KeySpec or CustomerMasterKeySpec, not both.")?;
-    supported(spec != Spec::Sm2, "KeySpec SM2 is not supported.")?;
+    supported(spec.kind().is_some(), &format!("KeySpec {spec} is not supported."))?;
     valid(
         input.key_usage.is_some() || spec == Spec::Symmetric,
         "You must specify a KeyUsage value for all KMS keys except for symmetric encryption keys.",

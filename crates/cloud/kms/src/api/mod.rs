@@ -26,6 +26,7 @@ mod tags;
 use casemate_aws_wire::{Code, Error, Protocol, Result};
 use casemate_iam::{Call, Effect, Reply, Service, ServiceInfo};
 
+use crate::model::algorithms::{Spec, Usage};
 use crate::model::grant::Grantable;
 use crate::model::key::Key;
 use crate::request::{Reach, Request};
@@ -175,7 +176,17 @@ fn is_grantable(operation: &str, key: &Key) -> bool {
         "ReEncryptFrom" | "ReEncryptTo" => "ReEncrypt",
         name => name,
     };
-    find(name, false).is_some_and(|row| row.grantable.on(key))
+    find(name, false).is_some_and(|row| row.grantable.on(key.spec, key.usage))
+}
+
+/// The operations that use a key of this type, as policies and grants name them.
+pub(crate) fn uses(spec: Spec, usage: Usage) -> Vec<&'static str> {
+    let is_use = |it: Grantable| it != Grantable::Always && it.on(spec, usage);
+    let names = OPERATIONS.iter().filter(|row| is_use(row.grantable)).map(|row| match row.name {
+        "ReEncrypt" => &["ReEncryptFrom", "ReEncryptTo"][..],
+        _ => std::slice::from_ref(&row.name),
+    });
+    names.flatten().copied().collect()
 }
 
 impl Kms {

@@ -38,7 +38,7 @@ fn new_key(arn: &str, spec: &str, usage: &str) -> Result<Key> {
         &format!("{spec} keys cannot have the usage {usage}"),
     )?;
     valid(
-        spec != Spec::Sm2 && usage != Usage::Encapsulate,
+        spec.kind().is_some() && usage != Usage::Encapsulate,
         &format!("{spec} keys cannot be seeded"),
     )?;
     let regions = Regions { primary: arn.region.into(), replicas: [].into() };

@@ -1,16 +1,17 @@
 //! Creating keys in a cluster. These functions block.
+#![warn(clippy::wildcard_enum_match_arm)]
 
 use std::time::Duration;
 
 use casemate_sdk::{
-    AttributeType as A, Attributes, Buffer, Client, Curve, Error, KeyPair, KeyPairSpec, KeySpec,
-    KeyType, Mechanism, MechanismType, MlKemParameterSet, Object, ObjectClass, Refusal, Result,
+    AttributeType as A, Attributes, Buffer, Client, Error, KeyPair, KeyPairSpec, KeySpec, KeyType,
+    Mechanism, MechanismType, MlKemParameterSet, Object, ObjectClass, Refusal, Result,
 };
 use der::asn1::{Any, AnyRef, BitStringRef, ObjectIdentifier};
 use der::{Encode, Tag, TagNumber};
 
 use crate::limits::RSA_GENERATION_SECONDS;
-use crate::model::algorithms::{Spec, Usage};
+use crate::model::algorithms::{Kind, Spec, Usage};
 
 const FINGERPRINT_LABEL: &[u8] = b"casemate/kms-material/v1";
 
@@ -63,15 +64,19 @@ fn generate_pair(client: &Client, spec: KeyPairSpec, private: Attributes) -> Res
     client.generate_key_pair_within(spec, Attributes::new(), private, deadline)
 }
 
+fn unsupported_kind() -> Error {
+    Refusal::TemplateInconsistent(A::KeyType.number()).into()
+}
+
 pub(crate) fn generate(client: &Client, spec: Spec, template: Attributes) -> Result<Created> {
-    let (public_key, key) = match (spec, spec.pair()) {
-        (_, Some(spec)) => {
+    let (public_key, key) = match spec.kind().ok_or_else(unsupported_kind)? {
+        Kind::Pair(spec) => {
             let pair = generate_pair(client, spec, template)?;
             (public_key_der(client, spec, &pair)?, pair.private.into())
         }
-        (Spec::Symmetric, _) => (vec![], client.generate_key(KeySpec::Aes256, template)?.into()),
-        _ => {
-            let spec = KeySpec::GenericSecret { bytes: spec.bytes() as u64 };
+        Kind::Aes256 => (vec![], client.generate_key(KeySpec::Aes256, template)?.into()),
+        Kind::Hmac { bytes, .. } => {
+            let spec = KeySpec::GenericSecret { bytes: bytes as u64 };
             (vec![], client.generate_key(spec, template)?.into())
         }
     };
@@ -88,44 +93,42 @@ pub(crate) fn unwrap(
     template: Attributes,
 ) -> Result<Created> {
     let class = spec.pair().map_or(ObjectClass::SecretKey, |_| ObjectClass::PrivateKey);
-    let template = match spec.pair() {
-        None if spec == Spec::Symmetric => template.key_type(KeyType::Aes),
-        None => template.key_type(KeyType::GenericSecret),
-        Some(KeyPairSpec::Ec(Curve::Ed25519)) => template.key_type(KeyType::EcEdwards),
-        Some(KeyPairSpec::Ec(_)) => template.key_type(KeyType::Ec),
-        Some(KeyPairSpec::MlDsa(set)) => {
+    let kind = spec.kind().ok_or_else(unsupported_kind)?;
+    let template = match kind {
+        Kind::Aes256 => template.key_type(KeyType::Aes),
+        Kind::Hmac { .. } => template.key_type(KeyType::GenericSecret),
+        Kind::Pair(KeyPairSpec::Rsa { .. }) => template.key_type(KeyType::Rsa),
+        Kind::Pair(KeyPairSpec::Ec(curve)) => template.key_type(curve.key_type()),
+        Kind::Pair(KeyPairSpec::MlDsa(set)) => {
             template.key_type(KeyType::MlDsa).with_number(A::ParameterSet, set as u64)
         }
-        Some(_) => template.key_type(KeyType::Rsa),
+        Kind::Pair(_) => return Err(unsupported_kind()),
     };
     let key = client.unwrap_key(wrapping_key, mechanism, wrapped, template.class(class))?;
-    if !matches_spec(&client.attributes(&key, &[A::ValueLen, A::Modulus, A::EcParams])?, spec) {
+    if !matches_kind(&client.attributes(&key, &[A::ValueLen, A::Modulus, A::EcParams])?, kind) {
         return Err(Refusal::WrappedKeyInvalid.into());
     }
-    let fingerprint = match spec.pair() {
-        Some(_) => client.public_key_der(&key)?,
-        None if spec == Spec::Symmetric => {
-            client.sign(&key, MechanismType::AesCmac, FINGERPRINT_LABEL)?
-        }
-        None => client.sign(&key, MechanismType::Sha256Hmac, FINGERPRINT_LABEL)?,
+    let fingerprint = match kind {
+        Kind::Pair(_) => client.public_key_der(&key)?,
+        Kind::Aes256 => client.sign(&key, MechanismType::AesCmac, FINGERPRINT_LABEL)?,
+        Kind::Hmac { .. } => client.sign(&key, MechanismType::Sha256Hmac, FINGERPRINT_LABEL)?,
     };
     let public_key = spec.pair().map(|_| fingerprint.to_vec()).unwrap_or_default();
     Ok(Created { key, public_key, fingerprint: Some(fingerprint.to_vec()) })
 }
 
-fn matches_spec(key: &Attributes, spec: Spec) -> bool {
-    let longest = match spec {
-        Spec::Hmac224 | Spec::Hmac256 => 64,
-        Spec::Hmac384 | Spec::Hmac512 => 128,
-        _ => 32,
-    };
-    match spec.pair() {
-        None => (spec.bytes() as u64..=longest).contains(&key.number(A::ValueLen).unwrap_or(0)),
-        Some(KeyPairSpec::Rsa { .. }) => {
-            key.bytes(A::Modulus).map(<[u8]>::len) == Some(spec.bytes())
+fn matches_kind(key: &Attributes, kind: Kind) -> bool {
+    let length = key.number(A::ValueLen).unwrap_or(0);
+    match kind {
+        Kind::Aes256 => length == Kind::AES_256_BYTES as u64,
+        Kind::Hmac { bytes, bytes_max } => (bytes as u64..=bytes_max as u64).contains(&length),
+        Kind::Pair(KeyPairSpec::Rsa { bits }) => {
+            key.bytes(A::Modulus).is_some_and(|it| it.len() as u64 == bits / 8)
         }
-        Some(KeyPairSpec::Ec(curve)) => key.bytes(A::EcParams) == Some(curve.ec_params()),
-        Some(_) => true,
+        Kind::Pair(KeyPairSpec::Ec(curve)) => key.bytes(A::EcParams) == Some(curve.ec_params()),
+        // The HSM has checked the parameter set.
+        Kind::Pair(KeyPairSpec::MlDsa(_)) => true,
+        Kind::Pair(_) => false,
     }
 }
 

@@ -1,6 +1,8 @@
 //! Key specs and the algorithms that each supports.
+#![warn(clippy::wildcard_enum_match_arm)]
 
 use casemate_aws_wire::{Member, Node, Path, Result};
+use casemate_crypto::Hash;
 use casemate_sdk::{Curve, KeyPairSpec, MlDsaParameterSet, MlKemParameterSet};
 
 use crate::wire::enumeration;
@@ -63,6 +65,34 @@ algorithms! {
     EncapsulationAlgorithm = MlKem;
 }
 
+/// What the HSM holds for a key spec.
+#[derive(Clone, Copy)]
+pub(crate) enum Kind {
+    Aes256,
+    /// A generated key has `bytes`, and an imported one can have up to `bytes_max`.
+    Hmac {
+        bytes: usize,
+        bytes_max: usize,
+    },
+    Pair(KeyPairSpec),
+}
+
+/// How an algorithm encrypts or signs with a key pair.
+#[derive(Clone, Copy)]
+pub(crate) enum Scheme {
+    Oaep(Hash),
+    Pkcs1(Hash),
+    Pss(Hash),
+    Ecdsa(Hash),
+    Ed25519,
+    Ed25519ph,
+    MlDsa,
+}
+
+impl Kind {
+    pub(crate) const AES_256_BYTES: usize = 32;
+}
+
 impl Spec {
     /// Empty if a key of this spec cannot have that usage.
     pub(crate) const fn algorithms(self, usage: Usage) -> &'static [Algorithm] {
@@ -88,43 +118,53 @@ impl Spec {
         }
     }
 
-    pub(crate) const fn is_rsa(self) -> bool {
-        matches!(self, Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096)
+    /// `None` if the spec is not supported.
+    pub(crate) const fn kind(self) -> Option<Kind> {
+        use KeyPairSpec::{Ec, MlDsa, MlKem, Rsa};
+        Some(match self {
+            Self::Symmetric => Kind::Aes256,
+            Self::Hmac224 => Kind::Hmac { bytes: 28, bytes_max: 64 },
+            Self::Hmac256 => Kind::Hmac { bytes: 32, bytes_max: 64 },
+            Self::Hmac384 => Kind::Hmac { bytes: 48, bytes_max: 128 },
+            Self::Hmac512 => Kind::Hmac { bytes: 64, bytes_max: 128 },
+            Self::Rsa2048 => Kind::Pair(Rsa { bits: 2048 }),
+            Self::Rsa3072 => Kind::Pair(Rsa { bits: 3072 }),
+            Self::Rsa4096 => Kind::Pair(Rsa { bits: 4096 }),
+            Self::P256 => Kind::Pair(Ec(Curve::P256)),
+            Self::P384 => Kind::Pair(Ec(Curve::P384)),
+            Self::P521 => Kind::Pair(Ec(Curve::P521)),
+            Self::Secp256k1 => Kind::Pair(Ec(Curve::Secp256k1)),
+            Self::Ed25519 => Kind::Pair(Ec(Curve::Ed25519)),
+            Self::MlDsa44 => Kind::Pair(MlDsa(MlDsaParameterSet::MlDsa44)),
+            Self::MlDsa65 => Kind::Pair(MlDsa(MlDsaParameterSet::MlDsa65)),
+            Self::MlDsa87 => Kind::Pair(MlDsa(MlDsaParameterSet::MlDsa87)),
+            Self::MlKem512 => Kind::Pair(MlKem(MlKemParameterSet::MlKem512)),
+            Self::MlKem768 => Kind::Pair(MlKem(MlKemParameterSet::MlKem768)),
+            Self::MlKem1024 => Kind::Pair(MlKem(MlKemParameterSet::MlKem1024)),
+            Self::Sm2 => return None,
+        })
     }
 
     /// The HSM's name for an asymmetric spec.
     pub(crate) const fn pair(self) -> Option<KeyPairSpec> {
-        Some(match self {
-            Self::Rsa2048 => KeyPairSpec::Rsa { bits: 2048 },
-            Self::Rsa3072 => KeyPairSpec::Rsa { bits: 3072 },
-            Self::Rsa4096 => KeyPairSpec::Rsa { bits: 4096 },
-            Self::P256 => KeyPairSpec::Ec(Curve::P256),
-            Self::P384 => KeyPairSpec::Ec(Curve::P384),
-            Self::P521 => KeyPairSpec::Ec(Curve::P521),
-            Self::Secp256k1 => KeyPairSpec::Ec(Curve::Secp256k1),
-            Self::Ed25519 => KeyPairSpec::Ec(Curve::Ed25519),
-            Self::MlDsa44 => KeyPairSpec::MlDsa(MlDsaParameterSet::MlDsa44),
-            Self::MlDsa65 => KeyPairSpec::MlDsa(MlDsaParameterSet::MlDsa65),
-            Self::MlDsa87 => KeyPairSpec::MlDsa(MlDsaParameterSet::MlDsa87),
-            Self::MlKem512 => KeyPairSpec::MlKem(MlKemParameterSet::MlKem512),
-            Self::MlKem768 => KeyPairSpec::MlKem(MlKemParameterSet::MlKem768),
-            Self::MlKem1024 => KeyPairSpec::MlKem(MlKemParameterSet::MlKem1024),
-            _ => return None,
-        })
+        match self.kind() {
+            Some(Kind::Pair(pair)) => Some(pair),
+            Some(Kind::Aes256 | Kind::Hmac { .. }) | None => None,
+        }
     }
 
-    /// The length in bytes of a generated secret key, an RSA modulus or a curve coordinate.
-    pub(crate) const fn bytes(self) -> usize {
-        match self {
-            Self::Hmac224 => 28,
-            Self::Hmac384 | Self::P384 => 48,
-            Self::Hmac512 => 64,
-            Self::P521 => 66,
-            Self::Rsa2048 => 256,
-            Self::Rsa3072 => 384,
-            Self::Rsa4096 => 512,
-            _ => 32,
-        }
+    pub(crate) const fn is_rsa(self) -> bool {
+        matches!(self.pair(), Some(KeyPairSpec::Rsa { .. }))
+    }
+
+    pub(crate) fn modulus_bytes(self) -> Option<usize> {
+        let KeyPairSpec::Rsa { bits } = self.pair()? else { return None };
+        usize::try_from(bits / 8).ok()
+    }
+
+    pub(crate) fn coordinate_bytes(self) -> Option<usize> {
+        let KeyPairSpec::Ec(curve) = self.pair()? else { return None };
+        Some(curve.field_bytes())
     }
 }
 
@@ -153,19 +193,44 @@ impl Usage {
 }
 
 impl Algorithm {
-    /// The hash of OAEP, or of a signature algorithm that signs a digest.
-    pub(crate) const fn hash(self) -> Option<casemate_crypto::Hash> {
-        use casemate_crypto::Hash;
+    pub(crate) const fn scheme(self) -> Option<Scheme> {
         Some(match self {
-            Self::OaepSha1 => Hash::Sha1,
-            Self::OaepSha256 | Self::Pkcs256 | Self::Pss256 | Self::Ecdsa256 => Hash::Sha256,
-            Self::Pkcs384 | Self::Pss384 | Self::Ecdsa384 => Hash::Sha384,
-            Self::Pkcs512 | Self::Pss512 | Self::Ecdsa512 | Self::Ed25519ph => Hash::Sha512,
-            _ => return None,
+            Self::OaepSha1 => Scheme::Oaep(Hash::Sha1),
+            Self::OaepSha256 => Scheme::Oaep(Hash::Sha256),
+            Self::Pkcs256 => Scheme::Pkcs1(Hash::Sha256),
+            Self::Pkcs384 => Scheme::Pkcs1(Hash::Sha384),
+            Self::Pkcs512 => Scheme::Pkcs1(Hash::Sha512),
+            Self::Pss256 => Scheme::Pss(Hash::Sha256),
+            Self::Pss384 => Scheme::Pss(Hash::Sha384),
+            Self::Pss512 => Scheme::Pss(Hash::Sha512),
+            Self::Ecdsa256 => Scheme::Ecdsa(Hash::Sha256),
+            Self::Ecdsa384 => Scheme::Ecdsa(Hash::Sha384),
+            Self::Ecdsa512 => Scheme::Ecdsa(Hash::Sha512),
+            Self::Ed25519 => Scheme::Ed25519,
+            Self::Ed25519ph => Scheme::Ed25519ph,
+            Self::MlDsa => Scheme::MlDsa,
+            Self::Symmetric
+            | Self::Hmac224
+            | Self::Hmac256
+            | Self::Hmac384
+            | Self::Hmac512
+            | Self::Ecdh
+            | Self::MlKem
+            | Self::Sm2Pke
+            | Self::Sm2Dsa => return None,
         })
     }
 
+    /// The hash of a signature algorithm that signs a digest.
+    pub(crate) fn hash(self) -> Option<Hash> {
+        match self.scheme()? {
+            Scheme::Pkcs1(hash) | Scheme::Pss(hash) | Scheme::Ecdsa(hash) => Some(hash),
+            Scheme::Ed25519ph => Some(Hash::Sha512),
+            Scheme::Oaep(_) | Scheme::Ed25519 | Scheme::MlDsa => None,
+        }
+    }
+
     pub(crate) const fn is_ecdsa(self) -> bool {
-        matches!(self, Self::Ecdsa256 | Self::Ecdsa384 | Self::Ecdsa512)
+        matches!(self.scheme(), Some(Scheme::Ecdsa(_)))
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 
 use super::algorithms::{Spec, Usage};
-use super::key::{Key, is_key_id};
+use super::key::is_key_id;
 use super::{path, record};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -188,17 +188,17 @@ pub(crate) enum Grantable {
 }
 
 impl Grantable {
-    pub(crate) fn on(self, key: &Key) -> bool {
+    pub(crate) fn on(self, spec: Spec, usage: Usage) -> bool {
         match self {
             Self::Never => false,
             Self::Always => true,
-            Self::Pair => key.spec.pair().is_some(),
-            Self::Symmetric => key.spec == Spec::Symmetric,
-            Self::Encrypt => key.usage == Usage::Encrypt,
-            Self::Sign => key.usage == Usage::Sign,
-            Self::Mac => key.usage == Usage::Mac,
-            Self::Agree => key.usage == Usage::Agree,
-            Self::Encapsulate => key.usage == Usage::Encapsulate,
+            Self::Pair => spec.pair().is_some(),
+            Self::Symmetric => spec == Spec::Symmetric,
+            Self::Encrypt => usage == Usage::Encrypt,
+            Self::Sign => usage == Usage::Sign,
+            Self::Mac => usage == Usage::Mac,
+            Self::Agree => usage == Usage::Agree,
+            Self::Encapsulate => usage == Usage::Encapsulate,
         }
     }
 }
