@@ -9,7 +9,7 @@ from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from postgres import Postgres
 from processes import wait_for
-from records import postgres_insert
+from records import editor, postgres_insert
 from tenant import policy, refused
 
 INTERNAL = "KMSInternalException"
@@ -158,3 +158,41 @@ def test_a_guard_does_not_disappear_with_its_record():
         assert {it["requestParameters"]["id"] for it in cloud.events() if it["eventName"] == "RefuseRecord"} == {deny, group, suspended.id}
         iam.detach_user_policy(UserName="direct", PolicyArn=deny)
         assert direct.kms.list_keys()
+
+
+def test_calls_keep_the_members_that_a_later_release_wrote(sqlite_cloud):
+    account = sqlite_cloud.create_account()
+    kms, iam = account.kms, account.iam
+    key, other = create(kms), create(kms)
+    kms.create_alias(AliasName="alias/later", TargetKeyId=key)
+    kms.enable_key_rotation(KeyId=key)
+    kms.tag_resource(KeyId=key, Tags=[{"TagKey": "team", "TagValue": "a"}])
+    iam.create_user(UserName="before")
+    members = {
+        "kms_keys": ["$.later", "$.rotation.later", "$.materials[0].later", "$.materials[0].object.later"],
+        "kms_aliases": ["$.later"],
+        "iam_entities": ["$.later", "$.versions.later"],
+    }
+    own = "instr(scope, :account) AND id <> :other"
+    values = {"account": account.id, "other": record(other)}
+    with editor(sqlite_cloud.directory) as database:
+        for table, paths in members.items():
+            for path in paths:
+                added = database.execute(f"UPDATE {table} SET body = json_set(body, :path, :path) WHERE {own}", values | {"path": path})
+                assert added.rowcount == 1
+
+    kms.untag_resource(KeyId=key, TagKeys=["team"])
+    kms.enable_key_rotation(KeyId=key, RotationPeriodInDays=100)
+    kms.rotate_key_on_demand(KeyId=key)
+    kms.update_alias(AliasName="alias/later", TargetKeyId=other)
+    iam.update_user(UserName="before", NewUserName="after")
+
+    for table, paths in members.items():
+        for path in paths:
+            assert query(sqlite_cloud, f"SELECT body ->> :path FROM {table} WHERE {own}", path=path, **values) == [(path,)]
+    ((body,),) = query(sqlite_cloud, f"SELECT body FROM kms_keys WHERE {own}", **values)
+    stored = json.loads(body)
+    assert (stored["tags"], stored["aliases"], stored["rotation"]["period_days"]) == ({}, [], 100)
+    assert ["later" in it for it in stored["materials"]] == [True, False]
+    assert_decrypts(kms, encrypt(kms, key))
+    assert iam.get_user(UserName="after")["User"]["UserName"] == "after"

@@ -15,6 +15,8 @@ mod files;
 mod histories;
 mod layout;
 mod object;
+#[cfg(test)]
+mod released_members;
 mod restore;
 mod ship;
 mod status;

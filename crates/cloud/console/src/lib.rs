@@ -30,4 +30,4 @@ mod single_sign_on;
 
 pub use server::Console;
 pub use services::{KeyType, Services};
-pub use sessions::Sessions;
+pub use sessions::{SCHEMA, Sessions, merge_rules};

@@ -6,12 +6,13 @@ use std::time::Duration;
 use casemate_aws_wire::{Code, Result, now_millis};
 use casemate_crypto::digest::sha256;
 use casemate_crypto::{Secret, constant_time_eq};
-use casemate_database::{Cache, Database, Evict, Migration, Record, Schema};
+use casemate_database::{Cache, Database, Evict, Migration, Record, Rules, Schema};
 use casemate_iam::{Caller, Iam, Origin};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-const SCHEMA: Schema =
+/// The table of sessions.
+pub const SCHEMA: Schema =
     Schema { component: "console", migrations: &[Migration::Tables(&[Session::TABLE])] };
 const SESSION_MILLIS: i64 = 12 * 3600 * 1000;
 const LINK_MILLIS: i64 = 15 * 60 * 1000;
@@ -19,6 +20,12 @@ const LINK_MILLIS: i64 = 15 * 60 * 1000;
 const SESSIONS_PER_KEY: usize = 20;
 const SESSIONS_CACHED: usize = 10_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// A session that a lost history ended stays ended, and none returns.
+#[must_use]
+pub fn merge_rules() -> Rules {
+    Rules::ended(&[Session::TABLE])
+}
 
 /// The secret of a browser's cookie or of a sign-in link.
 pub(crate) struct Token(Zeroizing<String>);

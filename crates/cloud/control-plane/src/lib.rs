@@ -16,6 +16,8 @@ pub mod model;
 pub mod network;
 pub mod pool;
 mod reconciler;
+#[cfg(test)]
+mod released_members;
 pub mod sealed_credentials;
 mod settings;
 mod site;
@@ -27,16 +29,17 @@ pub use deployment::plan::ClusterKind;
 pub use deployment::reason::Obstacle;
 pub use deployment::remedy::{Remedy, quoted};
 pub use ec2::Ec2;
-pub use installation::Installation;
 pub use installation::abandoned::{AbandonedChain, ChainState};
 pub use installation::census::UnknownDaemon;
 pub use installation::deletions::DeletionState;
 pub use installation::hand_over::{HandOver, HandOverStage};
 pub use installation::health::{ClusterHealth, Failure, JobState, MaintenanceState, Voter};
 pub use installation::hosted::{BackupKeys, HostedCluster, Placement};
+pub use installation::merge::merge_rules;
 pub use installation::obstacles::Obstacles;
 pub use installation::rotation::{CredentialsFile, Leftover};
 pub use installation::usage::Holdings;
+pub use installation::{Installation, SCHEMAS};
 pub use reconciler::{
     Adoption, Reconciler, Recovery, RestoreOutcome, RestoredCredentials, Salvaged, WrittenBackup,
     copies,

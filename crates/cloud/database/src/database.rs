@@ -8,7 +8,10 @@ use crate::journal::feed::Feed;
 use crate::locks::Queues;
 use crate::monitor::Health;
 use crate::properties::{self, Property};
-use crate::{Error, Result, journal, monitor, schema};
+use crate::{Error, Result, Schema, journal, merge, monitor, schema};
+
+/// The tables of this crate's records.
+pub const SCHEMAS: &[&Schema] = &[&journal::lost::SCHEMA, &merge::SCHEMA];
 
 /// A connection pool. Clones share it.
 #[derive(Clone)]
@@ -48,8 +51,7 @@ impl Database {
         let database = Self::open_unmigrated(url)?;
         database.migrate(&schema::OWN).await?;
         database.migrate(journal::schema(database.engine())).await?;
-        database.migrate(&journal::lost::SCHEMA).await?;
-        database.migrate(&crate::merge::SCHEMA).await?;
+        database.migrate_all(SCHEMAS).await?;
         monitor::start(&database).await?;
         for warning in &database.shared.pool.warnings {
             tracing::warn!("{warning}");

@@ -25,6 +25,19 @@ pub enum Error {
     /// A stored document does not have the form of its record type.
     #[error("database: malformed record: {0}")]
     Record(#[from] serde_json::Error),
+    /// A write was refused, because it could have lost or misplaced what a later release stored.
+    #[error(
+        "database: this program cannot keep the member {member} of the record {table} {id}, which \
+         a later release wrote; upgrade it"
+    )]
+    UnknownMember {
+        /// The record's table.
+        table: &'static str,
+        /// The record's id.
+        id: String,
+        /// The member's name.
+        member: String,
+    },
     /// A stored record is not authentic.
     #[error("database: refused the record {0}")]
     Refused(Box<Refusal>),

@@ -3,7 +3,8 @@
 //! Each [`Record`] type has a table of JSON documents, addressed by id and listed by scope. A write
 //! transaction locks one account or the whole database, which makes it serializable on both
 //! engines. It names what it changed in a journal, from which every front end invalidates its
-//! caches and a backup takes its increments. Each record carries a MAC under [`RecordKeys`].
+//! caches and a backup takes its increments. Each record carries a MAC under [`RecordKeys`], and
+//! keeps the members that its type does not know.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "every failure is an `Error` of the storage layer")]
 
@@ -19,11 +20,14 @@ mod journal;
 mod last_known;
 mod leases;
 mod locks;
+mod members;
 mod merge;
 mod monitor;
 mod preload;
 mod properties;
 mod records;
+#[cfg(test)]
+mod released_members;
 mod replication;
 mod schema;
 mod secrets;
@@ -31,12 +35,14 @@ mod secrets;
 mod tests;
 mod transaction;
 mod transfer;
+mod unknown;
 mod views;
+mod writes;
 
 pub use admission::Admission;
 pub use authentication::{RecordKeys, Refusal, Review, Trust};
 pub use cache::{Cache, Evict, Reservation};
-pub use database::Database;
+pub use database::{Database, SCHEMAS};
 pub use engine::Engine;
 pub use error::{Error, Result};
 pub use history::{HistoryBatch, HistoryFilter, HistoryStream};
@@ -44,6 +50,7 @@ pub use journal::bookmark::Bookmark;
 pub use journal::lost::{Branch, Fork, Ledger, LostWrites};
 pub use journal::position::{Position, Shipping};
 pub use last_known::LastKnown;
+pub use members::Members;
 pub use merge::{
     Base, Comparison, Conflict, Draft, Effect, Merge, Merged, Preview, Reported, Rules, Shape, Unit,
 };
@@ -56,6 +63,7 @@ pub use secrets::{Encrypted, SecretCipher, Secrets};
 pub use transaction::Transaction;
 pub use transfer::{Entry, Export, Import, Since};
 pub use views::{Sorted, View, Views};
+pub use writes::Writes;
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)

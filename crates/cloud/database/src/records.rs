@@ -12,7 +12,7 @@ use crate::{Database, Result};
 /// Rows in one statement.
 pub(crate) const BATCH_ROWS: usize = 200;
 
-/// A type that is stored in a table of its own.
+/// A type that is stored in a table of its own. `docs/internals/formats.md` says how it may change.
 pub trait Record: Serialize + DeserializeOwned + Send + Sync {
     /// The table, created by a `Migration::Tables`.
     const TABLE: &'static str;
@@ -32,7 +32,12 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    fn of(row: &Row) -> Result<Self> {
+    /// Its body has no MAC yet.
+    pub(crate) fn of_record<R: Record>(record: &R) -> Result<Self> {
+        Ok(Self { id: record.id(), scope: record.scope(), body: serde_json::to_string(record)? })
+    }
+
+    pub(crate) fn of(row: &Row) -> Result<Self> {
         Ok(Self { id: row.text(0)?.into(), scope: row.text(1)?.into(), body: row.text(2)?.into() })
     }
 

@@ -33,7 +33,22 @@ fn table_statements(dialect: &Dialect, table: &str, columns: &str) -> String {
     )
 }
 
+impl Schema {
+    /// Its tables of records.
+    pub fn tables(&self) -> impl Iterator<Item = &'static str> {
+        self.migrations.iter().flat_map(Migration::tables).copied()
+    }
+}
+
 impl Migration {
+    fn tables(&self) -> &[&'static str] {
+        match self {
+            Self::Tables(tables) => tables,
+            Self::SearchTable(table) => std::slice::from_ref(table),
+            Self::Sql(_) => &[],
+        }
+    }
+
     fn statements(&self, dialect: &Dialect) -> String {
         match self {
             Self::Tables(tables) => {
@@ -103,6 +118,14 @@ impl Database {
         }
         let applied = applied(&mut self.shared.pool.acquire().await?, schema.component).await?;
         Ok(usize::try_from(applied) == Ok(schema.migrations.len()))
+    }
+
+    /// Migrates each component in turn.
+    pub async fn migrate_all(&self, schemas: &[&Schema]) -> Result<()> {
+        for schema in schemas {
+            self.migrate(schema).await?;
+        }
+        Ok(())
     }
 
     /// Applies the migrations that the database lacks, all or none.

@@ -1,10 +1,17 @@
 //! Writing records.
 
-use crate::engine::{Boxed, Connection, Engine, Purpose, Statement};
+use std::collections::{HashMap, HashSet};
+
+use crate::engine::{Boxed, Connection, Engine, Purpose, Row, Statement};
 use crate::journal::{self, Change};
 use crate::locks::{Exclude, Writer, advisory_lock};
 use crate::records::{BATCH_ROWS, Selection, Stored, count, placeholders, select, select_many};
-use crate::{Database, Record, Result};
+use crate::unknown::Type;
+use crate::writes::Write;
+use crate::{Database, Record, Result, Writes};
+
+/// A transaction that has handled more does not remember the further rows that it reads.
+const REMEMBERED_BYTES_MAX: usize = 4 << 20;
 
 impl Database {
     /// Starts a transaction that excludes every other writer, so it must be rare and short. Its
@@ -28,20 +35,14 @@ impl Database {
         let writer = self.writer(Purpose::Write, exclude).await?;
         let mode =
             if matches!(exclude, Exclude::Everyone) { Mode::Exclusive } else { Mode::Account };
-        Ok(Transaction { writer, database: self.clone(), changes: Vec::new(), bytes: 0, mode })
+        Ok(Transaction::new(writer, self, mode))
     }
 
     /// A transaction that takes no lock and ignores writes. Running a request's code with it first
     /// refuses a request that is unauthorized or invalid before it can delay any writer.
     pub async fn rehearse(&self) -> Result<Transaction> {
         let writer = Box::pin(self.mock_writer()).await?;
-        Ok(Transaction {
-            writer,
-            database: self.clone(),
-            changes: Vec::new(),
-            bytes: 0,
-            mode: Mode::Rehearsal,
-        })
+        Ok(Transaction::new(writer, self, Mode::Rehearsal))
     }
 
     /// Inserts or replaces one record, excluding every other writer.
@@ -87,6 +88,9 @@ pub struct Transaction {
     writer: Writer,
     database: Database,
     changes: Vec<Change>,
+    /// The rows that it has read or deleted and not written since, by table and id. They are not
+    /// verified. A put takes the unknown members from here, which spares it a read.
+    earlier: HashMap<&'static str, HashMap<String, Stored>>,
     bytes: usize,
     mode: Mode,
 }
@@ -101,18 +105,33 @@ enum Mode {
 }
 
 impl Transaction {
+    fn new(writer: Writer, database: &Database, mode: Mode) -> Self {
+        let (changes, earlier) = Default::default();
+        Self { writer, database: database.clone(), changes, earlier, bytes: 0, mode }
+    }
+
     pub(crate) const fn connection(&mut self) -> &mut Connection {
         &mut self.writer.connection
     }
 
     async fn select<R: Record>(&mut self, selection: Selection<'_>) -> Result<Vec<R>> {
         let rows = select(&mut self.writer.connection, R::TABLE, selection).await?;
-        self.decode(&rows)
+        self.decode(rows)
     }
 
-    fn decode<R: Record>(&mut self, rows: &[Stored]) -> Result<Vec<R>> {
+    fn decode<R: Record>(&mut self, rows: Vec<Stored>) -> Result<Vec<R>> {
         self.bytes += rows.iter().map(|row| row.body.len()).sum::<usize>();
-        self.database.decode(rows)
+        let records = self.database.decode(&rows)?;
+        if self.mode != Mode::Rehearsal && self.bytes <= REMEMBERED_BYTES_MAX {
+            self.remember(R::TABLE, rows);
+        }
+        Ok(records)
+    }
+
+    fn remember(&mut self, table: &'static str, rows: Vec<Stored>) {
+        for row in rows {
+            self.earlier.entry(table).or_default().insert(row.id.clone(), row);
+        }
     }
 
     /// The size of the records that were read and put so far.
@@ -131,7 +150,7 @@ impl Transaction {
         let mut records = Vec::new();
         for ids in ids.chunks(BATCH_ROWS) {
             let rows = select_many(&mut self.writer.connection, R::TABLE, ids).await?;
-            records.extend(self.decode(&rows)?);
+            records.extend(self.decode(rows)?);
         }
         Ok(records)
     }
@@ -196,7 +215,9 @@ impl Transaction {
         self.writer.connection.now().await
     }
 
-    /// Inserts or replaces a record. Storing an unchanged record notifies nobody.
+    /// Inserts or replaces a record, which keeps the stored members that its type does not know.
+    /// Storing an unchanged record notifies nobody. Replacing one that the transaction has not
+    /// read takes two more statements.
     pub async fn put<R: Record>(&mut self, record: &R) -> Result<()> {
         self.put_many(std::slice::from_ref(record)).await
     }
@@ -204,20 +225,96 @@ impl Transaction {
     /// Like [`Self::put`], for records with distinct ids.
     pub async fn put_many<R: Record>(&mut self, records: &[R]) -> Result<()> {
         for records in records.chunks(BATCH_ROWS) {
-            let mut rows = Vec::new();
-            for record in records {
-                let body = serde_json::to_string(record)?;
-                self.bytes += body.len();
-                rows.push(Stored { id: record.id(), scope: record.scope(), body });
-            }
-            self.upsert(R::TABLE, &rows).await?;
+            let rows = records.iter().map(Stored::of_record).collect::<Result<_>>()?;
+            self.write(Type::of::<R>(), rows).await?;
         }
         Ok(())
     }
 
-    /// Adds a MAC to each row's body.
+    /// Like [`Self::put`], for a record that had the id `old_id`.
+    pub async fn rename<R: Record>(&mut self, old_id: &str, record: &R) -> Result<()> {
+        self.delete::<R>(old_id).await?;
+        if let Some(earlier) = self.earlier.get_mut(R::TABLE)
+            && let Some(row) = earlier.remove(old_id)
+        {
+            earlier.insert(record.id(), row);
+        }
+        self.put(record).await
+    }
+
+    /// Makes each of the writes.
+    pub async fn apply(&mut self, writes: Writes) -> Result<()> {
+        for write in writes.0 {
+            match write {
+                Write::Put(record_type, row) => self.write(record_type, vec![row]).await?,
+                Write::Delete(table, id) => self.delete_one(table, &id).await?,
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, record_type: Type, mut rows: Vec<Stored>) -> Boxed<'_, ()> {
+        self.bytes += rows.iter().map(|row| row.body.len()).sum::<usize>();
+        Box::pin(async move {
+            if self.mode == Mode::Rehearsal {
+                return Ok(());
+            }
+            let table = record_type.table;
+            let earlier = self.earlier.get(table);
+            let is_unread = |row: &mut Stored| {
+                row.body.starts_with('{') && earlier.is_none_or(|it| !it.contains_key(&row.id))
+            };
+            let unread = Vec::from_iter(rows.extract_if(.., is_unread));
+            // Most of these are new, and need only this statement.
+            let existing = self.insert(table, unread).await?;
+            if !existing.is_empty() {
+                let ids = Vec::from_iter(existing.iter().map(|row| row.id.clone()));
+                let found = select_many(&mut self.writer.connection, table, &ids).await?;
+                self.remember(table, found);
+                rows.extend(existing);
+            }
+            for row in &mut rows {
+                let Some(old) = self.earlier.get(table).and_then(|it| it.get(&row.id)) else {
+                    continue;
+                };
+                // A row that is not authentic is reported, and replaced whole.
+                let authenticator = &self.database.shared.authenticator;
+                if let Ok(old) = authenticator.verify(old.place(table), &old.body) {
+                    let content = std::mem::take(&mut row.body);
+                    row.body = record_type.rewrite(&row.id, content, &[&old])?;
+                }
+            }
+            self.upsert(table, &rows).await
+        })
+    }
+
+    /// Inserts the rows whose ids are free, and returns the others.
+    async fn insert(&mut self, table: &str, mut rows: Vec<Stored>) -> Result<Vec<Stored>> {
+        let first = self.changes.len();
+        self.store(table, &rows, "NOTHING").await?;
+        let inserted = HashSet::<&str>::from_iter(self.changes[first..].iter().map(|it| &*it.id));
+        rows.retain(|row| !inserted.contains(row.id.as_str()));
+        Ok(rows)
+    }
+
+    /// Inserts or replaces rows whose bodies already have their unknown members.
     pub(crate) async fn upsert(&mut self, table: &str, rows: &[Stored]) -> Result<()> {
-        if self.mode == Mode::Rehearsal {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        if let Some(earlier) = self.earlier.get_mut(table) {
+            rows.iter().for_each(|row| drop(earlier.remove(&row.id)));
+        }
+        let update = format!(
+            "UPDATE SET scope = excluded.scope, body = excluded.body \
+             WHERE {table}.body <> excluded.body"
+        );
+        self.store(table, rows, &update).await
+    }
+
+    /// Adds a MAC to each row's body.
+    async fn store(&mut self, table: &str, rows: &[Stored], on_conflict: &str) -> Result<()> {
+        if self.mode == Mode::Rehearsal || rows.is_empty() {
             return Ok(());
         }
         let authenticator = &self.database.shared.authenticator;
@@ -227,28 +324,40 @@ impl Transaction {
         let values: Vec<_> = values.map(String::as_str).collect();
         let rows = rows.len();
         let sql = format!(
-            "INSERT INTO {table} (id, scope, body) VALUES {} ON CONFLICT (id) DO UPDATE \
-             SET scope = excluded.scope, body = excluded.body WHERE {table}.body <> excluded.body \
+            "INSERT INTO {table} (id, scope, body) VALUES {} ON CONFLICT (id) DO {on_conflict} \
              RETURNING id, scope",
             placeholders(rows, 3)
         );
         let recurs = rows == 1 || rows == BATCH_ROWS;
-        let upsert = if recurs { Statement::new(sql) } else { Statement::uncached(sql) };
-        self.change(table, upsert.texts(values)).await
+        let insert = if recurs { Statement::new(sql) } else { Statement::uncached(sql) };
+        self.change(table, insert.texts(values)).await.map(drop)
     }
 
     /// Runs a statement that returns the id and scope of each row that it changes.
-    async fn change(&mut self, table: &str, statement: Statement<'_>) -> Result<()> {
-        for row in self.writer.connection.fetch(statement).await? {
+    async fn change(&mut self, table: &str, statement: Statement<'_>) -> Result<Vec<Row>> {
+        let rows = self.writer.connection.fetch(statement).await?;
+        for row in &rows {
             let (id, scope) = (row.text(0)?.into(), row.text(1)?.into());
             self.changes.push(Change { table: table.into(), id, scope });
         }
-        Ok(())
+        Ok(rows)
     }
 
-    /// Deletes a record if it exists.
+    /// Deletes a record if it exists. If the transaction puts it again, it counts as replaced.
     pub async fn delete<R: Record>(&mut self, id: &str) -> Result<()> {
-        self.delete_where(R::TABLE, "id = $1", id).await
+        self.delete_one(R::TABLE, id).await
+    }
+
+    async fn delete_one(&mut self, table: &'static str, id: &str) -> Result<()> {
+        if self.mode == Mode::Rehearsal {
+            return Ok(());
+        }
+        let sql = format!("DELETE FROM {table} WHERE id = $1 RETURNING id, scope, body");
+        let rows = self.change(table, Statement::new(sql).text(id)).await?;
+        // As in a read, the MAC is checked against the id that was asked for.
+        let as_asked = |row| Ok(Stored { id: id.into(), ..Stored::of(row)? });
+        self.remember(table, rows.iter().map(as_asked).collect::<Result<_>>()?);
+        Ok(())
     }
 
     /// Deletes those of the records that exist.
@@ -288,7 +397,7 @@ impl Transaction {
         }
         let delete =
             Statement::new(format!("DELETE FROM {table} WHERE {condition} RETURNING id, scope"));
-        self.change(table, delete.text(value)).await
+        self.change(table, delete.text(value)).await.map(drop)
     }
 
     /// Makes the writes durable, and invalidates this process's caches before it returns.

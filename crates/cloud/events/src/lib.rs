@@ -16,6 +16,8 @@ mod kind;
 mod log;
 mod pending;
 mod relay;
+#[cfg(test)]
+mod released_members;
 mod requests;
 mod undelivered;
 mod writers;
@@ -45,6 +47,9 @@ pub const SCHEMA: Schema = Schema {
         Writer::TABLE,
     ])],
 };
+
+/// All tables of this crate.
+pub const SCHEMAS: &[&Schema] = &[&SCHEMA, &UNDELIVERED_SCHEMA, &REQUESTS_SCHEMA];
 
 /// A merge adds the events of a lost history's changes, including the changes that it leaves out.
 #[must_use]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use casemate_aws_wire::sigv4::{Signature, SigningKey, sha256_hex};
 use casemate_aws_wire::{Code, Error, Result};
 use casemate_crypto::{Secret, constant_time_eq};
-use casemate_database::{Cache, Database, Preload, Record as _, Secrets, Sorted, Views};
+use casemate_database::{Cache, Database, Preload, Record as _, Schema, Secrets, Sorted, Views};
 
 use crate::call::Origin;
 use crate::caller::{Caller, CallerKind};
@@ -21,6 +21,18 @@ use crate::session_counts::SessionCounts;
 use crate::sessions;
 use crate::suspensions::Suspensions;
 use crate::uses::{self, LastUse, UNKNOWN};
+
+/// IAM's tables.
+pub const SCHEMAS: &[&Schema] = &[
+    &SCHEMA,
+    &crate::events::SCHEMA,
+    &sessions::SCHEMA,
+    &crate::revocation::SCHEMA,
+    &quotas::SCHEMA,
+    &uses::SCHEMA,
+    &crate::federation::SCHEMA,
+    &instance_profiles::SCHEMA,
+];
 
 const SCOPES_CACHED: usize = 8;
 /// Credentials that are younger may depend on writes that this front end has not heard of.
@@ -114,14 +126,8 @@ impl Iam {
         database: Database,
         secrets: Secrets,
     ) -> casemate_database::Result<Arc<Self>> {
-        database.migrate(&SCHEMA).await?;
-        crate::events::migrate(&database).await?;
-        database.migrate(&sessions::SCHEMA).await?;
-        database.migrate(&crate::revocation::SCHEMA).await?;
-        database.migrate(&quotas::SCHEMA).await?;
-        database.migrate(&uses::SCHEMA).await?;
-        database.migrate(&crate::federation::SCHEMA).await?;
-        database.migrate(&instance_profiles::SCHEMA).await?;
+        database.migrate(&casemate_events::SCHEMA).await?;
+        database.migrate_all(SCHEMAS).await?;
         Ok(Arc::new(Self {
             credentials: Cache::new(
                 &database,

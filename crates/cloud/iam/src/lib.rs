@@ -25,6 +25,8 @@ pub mod principals;
 mod quotas;
 mod rate;
 mod records;
+#[cfg(test)]
+mod released_members;
 mod revocation;
 mod session_counts;
 mod sessions;
@@ -35,7 +37,7 @@ mod uses;
 mod writing;
 
 pub use accounts::Credentials;
-pub use authentication::Iam;
+pub use authentication::{Iam, SCHEMAS};
 pub use call::{Call, Origin};
 pub use caller::{Basis, Caller, CallerKind, Session};
 pub use events::{Activity, CallLog};

@@ -209,7 +209,7 @@ pub(crate) async fn delete_all(transaction: &mut Transaction, account: &str) -> 
 /// Each quota merges by itself, and none returns to a deleted account.
 pub(crate) fn merge_rules() -> Rules {
     let plan = |draft: &mut Draft<'_>| {
-        for merged in draft.merge::<Override>(&Shape::TAGGED)? {
+        for merged in draft.merge::<Override>(&Shape::PLAIN)? {
             let owner = merged.lost.as_ref().map(|it| draft.get::<Account>(&it.account));
             if owner.transpose()?.flatten().is_none_or(|it| it.state != AccountState::Deleted) {
                 draft.accept(&merged)?;
@@ -217,5 +217,5 @@ pub(crate) fn merge_rules() -> Rules {
         }
         Ok(())
     };
-    Rules::new(&[Override::TABLE], |_, record| record["account"].clone(), plan)
+    Rules::new(&[(Override::TABLE, &["account"])], plan)
 }

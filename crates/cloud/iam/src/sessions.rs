@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use casemate_aws_wire::{Code, Error, Result, now_millis};
-use casemate_database::{Migration, Record, Schema, Transaction};
+use casemate_database::{Migration, Record, Schema, Transaction, Writes};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Source;
@@ -25,7 +25,7 @@ const PAGE: usize = 200;
 /// Lets the valid sessions of an account or principal be counted. Those that release 0.3.0 issued
 /// have none, and do not count.
 #[derive(Serialize, Deserialize)]
-struct Expiry {
+pub(crate) struct Expiry {
     account: String,
     owner: String,
     expires: i64,
@@ -62,26 +62,27 @@ fn check_quota(valid: usize, quota: usize, holder: &str) -> Result<()> {
     Err(Error::new(Code::LimitExceededException, message))
 }
 
-pub(crate) async fn delete(
-    transaction: &mut Transaction,
-    key: &AccessKey,
-) -> casemate_database::Result<()> {
-    transaction.delete::<Expiry>(&Expiry::of(key).id()).await?;
-    transaction.delete::<AccessKey>(&key.id).await
-}
-
 impl AccessKey {
     /// Deletes a long-term key or a session, with the records that depend on it.
+    pub(crate) fn deletion(&self) -> Writes {
+        let mut writes = Writes::default();
+        match self.session {
+            Some(_) => writes.delete::<Expiry>(&Expiry::of(self).id()),
+            None => writes.delete::<LastUse>(&self.id),
+        }
+        writes.delete::<Self>(&self.id);
+        writes
+    }
+
+    /// Applies [`Self::deletion`], and remembers whose long-term key it was.
     pub(crate) async fn delete(
         &self,
         transaction: &mut Transaction,
     ) -> casemate_database::Result<()> {
-        if self.session.is_some() {
-            return delete(transaction, self).await;
+        if self.session.is_none() {
+            remember_deleted_key(transaction, self).await?;
         }
-        remember_deleted_key(transaction, self).await?;
-        transaction.delete::<LastUse>(&self.id).await?;
-        transaction.delete::<Self>(&self.id).await
+        transaction.apply(self.deletion()).await
     }
 }
 

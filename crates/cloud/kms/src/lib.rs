@@ -38,6 +38,8 @@ mod parsed_policies;
 mod preload;
 mod probes;
 mod public_key;
+#[cfg(test)]
+mod released_members;
 mod request;
 mod state;
 mod storage;
@@ -55,8 +57,7 @@ pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry, KeyCheck, LocationCheck, Remark};
 pub use key_types::{KeyType, key_types};
 pub use lockout::{PolicyRepair, restore_key_access, visit_locked_keys};
-pub use merge::{LostMaterial, merge_rules, migrate};
-pub use model::external::EXTERNAL_SCHEMA;
+pub use merge::{LostMaterial, SCHEMAS, merge_rules, migrate, prepare_merge};
 pub use probes::StoreHealth;
 pub use state::{Kms, Quotas};
 pub use store_clusters::{STORE_TABLES, store_clusters};

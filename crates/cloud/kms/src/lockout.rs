@@ -107,7 +107,7 @@ pub async fn restore_key_access(
         }
     };
     let previous = std::mem::replace(&mut key.policy, policy);
-    storage::put(&mut tx, &key).await?;
+    storage::save(&mut tx, &mut key).await?;
     let replaced = repair == PolicyRepair::Replace;
     let details =
         json!({ "keyId": arn, "replaced": replaced, "forced": force, "previousPolicy": previous });

@@ -16,12 +16,11 @@ use crate::group_commit::GroupCommit;
 use crate::hsm::{Clusters, Pool};
 use crate::key_reader::{KeyReader, StoredKey};
 use crate::limits::KEYS_CACHED;
-use crate::model::deadline::{self, RefusedCall};
+use crate::model::deadline::RefusedCall;
 use crate::model::disposal_queue::DisposalQueue;
-use crate::model::external::EXTERNAL_SCHEMA;
 use crate::model::grant_index::Grants;
 use crate::model::key::{Key, KeyState, Origin};
-use crate::model::records::{Alias, LastUse, SCHEMA};
+use crate::model::records::{Alias, LastUse};
 use crate::parsed_policies::ParsedPolicies;
 use crate::{preload, storage};
 
@@ -131,10 +130,7 @@ impl Kms {
         endpoints: Endpoints,
         quotas: Quotas,
     ) -> Result<Arc<Self>> {
-        database.migrate(&SCHEMA).await?;
-        database.migrate(&EXTERNAL_SCHEMA).await?;
-        database.migrate(&crate::inventory::remarks::SCHEMA).await?;
-        database.migrate(&deadline::SCHEMA).await?;
+        crate::migrate(&database).await?;
         storage::complete_search_entries(&database).await?;
         Ok(Arc::new(Self {
             group_commit: GroupCommit::new(database.clone()),

@@ -4,13 +4,12 @@ use casemate_aws_wire::{Code, Error, Result, now_millis};
 use casemate_database::{Database, Record, Transaction};
 
 use crate::errors::{ensure, key_not_found, limit_exceeded};
-use crate::model::deadline::Deadline;
 use crate::model::external::OuterKey;
 use crate::model::grant::{Grant, Retirable};
 use crate::model::key::{Key, Material, Origin};
-use crate::model::records::{Alias, Disposal, HsmObject, KeyCount, LastUse, Timer};
+use crate::model::records::{Alias, Disposal, HsmObject, KeyCount, LastUse};
 use crate::model::search::SearchEntry;
-use crate::model::{arn, path};
+use crate::model::{arn, path, writes};
 
 /// Reads the current version of a key that came from the cache. If its policy has changed since,
 /// the client must retry, or a caller whom the new policy removes could still overwrite it.
@@ -23,14 +22,7 @@ pub(crate) async fn reload(tx: &mut Transaction, key: &Key) -> Result<Key> {
 }
 
 pub(crate) async fn save(tx: &mut Transaction, key: &mut Key) -> Result<()> {
-    set_timer(tx, key, key.next_event()).await?;
-    put(tx, key).await
-}
-
-/// Writes a key and its search entry, and leaves its timer as it is.
-pub(crate) async fn put(tx: &mut Transaction, key: &Key) -> Result<()> {
-    tx.put(&SearchEntry::of(key)).await?;
-    Ok(tx.put(key).await?)
+    Ok(tx.apply(writes::save(key)?).await?)
 }
 
 /// Adds the search entries of a database that is older than their table.
@@ -52,22 +44,6 @@ pub(crate) async fn complete_search_entries(database: &Database) -> Result<()> {
         }
     }
     Ok(database.put(&SearchEntry::complete()).await?)
-}
-
-pub(crate) async fn set_timer(tx: &mut Transaction, key: &mut Key, due: Option<i64>) -> Result<()> {
-    if let Some(due) = std::mem::replace(&mut key.timer, due) {
-        tx.delete::<Timer>(&Timer { due, key: key.id() }.id()).await?;
-        for id in Deadline::possible_ids(key, due) {
-            tx.delete::<Deadline>(&id).await?;
-        }
-    }
-    if let Some(due) = due {
-        tx.put(&Timer { due, key: key.id() }).await?;
-    }
-    if let Some(deadline) = Deadline::of(key) {
-        tx.put(&deadline).await?;
-    }
-    Ok(())
 }
 
 fn check_quota(keys: usize, quota: usize) -> Result<()> {
@@ -114,10 +90,11 @@ pub(crate) async fn claim(tx: &mut Transaction, outer: &OuterKey) -> Result<()> 
 /// Adjusts the counts of the key's store and account, and returns the account's.
 async fn count(tx: &mut Transaction, key: &Key, change: isize) -> Result<usize> {
     let mut keys = 0;
-    for owner in key.store.clone().into_iter().chain([key.scope()]) {
-        let before = tx.get::<KeyCount>(&owner).await?.map_or(0, |count| count.keys);
-        keys = before.saturating_add_signed(change);
-        tx.put(&KeyCount { owner, keys }).await?;
+    for owner in KeyCount::owners(key) {
+        let before = tx.get(&owner).await?;
+        let count = KeyCount::changed(owner, before.as_ref(), change);
+        tx.put(&count).await?;
+        keys = count.keys;
     }
     Ok(keys)
 }
@@ -142,22 +119,9 @@ pub(crate) async fn save_shared(tx: &mut Transaction, key: &mut Key) -> Result<(
 
 async fn synchronize(tx: &mut Transaction, key: &Key) -> Result<()> {
     for mut other in related(tx, key).await? {
-        let mut own = std::mem::take(&mut other.materials);
-        own.extend(other.pending_material.take());
-        // Regions share generated material, but each imports its own copy.
-        let mut localize = |shared: &Material| match own.iter().position(|it| it.id == shared.id) {
-            Some(index) => Material { rotated: shared.rotated, ..own.swap_remove(index) },
-            None if key.origin == Origin::External => shared.awaiting_import(),
-            None => shared.clone(),
-        };
-        other.materials = key.materials.iter().map(&mut localize).collect();
-        other.pending_material = key.pending_material.as_ref().map(localize);
-        for withdrawn in &mut own {
+        for withdrawn in &mut other.follow(key, key.regions.clone()) {
             discard(tx, withdrawn).await?;
         }
-        other.regions.clone_from(&key.regions);
-        other.rotation = key.rotation;
-        other.start_deletion_window();
         save(tx, &mut other).await?;
     }
     Ok(())
@@ -184,15 +148,10 @@ pub(crate) async fn remove(tx: &mut Transaction, mut key: Key) -> Result<()> {
     tx.delete_matching::<Retirable, Grant>(&key.id()).await?;
     tx.delete_scope::<Grant>(&key.id()).await?;
     count(tx, &key, -1).await?;
-    set_timer(tx, &mut key, None).await?;
+    tx.apply(writes::set_timer(&mut key, None)?).await?;
     tx.delete::<LastUse>(&key.id()).await?;
     tx.delete::<SearchEntry>(&SearchEntry::of(&key).id()).await?;
     Ok(tx.delete::<Key>(&key.id()).await?)
-}
-
-pub(crate) async fn remove_grant(tx: &mut Transaction, id: &str) -> Result<()> {
-    tx.delete::<Retirable>(id).await?;
-    Ok(tx.delete::<Grant>(id).await?)
 }
 
 /// Writes the alias record, and adds the name to the key, which the caller saves.

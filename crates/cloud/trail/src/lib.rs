@@ -15,6 +15,8 @@ mod keys;
 mod layout;
 mod parallel;
 mod records;
+#[cfg(test)]
+mod released_members;
 mod signing;
 mod store;
 #[cfg(test)]

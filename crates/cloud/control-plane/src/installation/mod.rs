@@ -17,7 +17,7 @@ pub(crate) mod obstacles;
 pub(crate) mod reachability;
 mod relocation;
 pub(crate) mod rotation;
-mod secrets_key;
+pub(crate) mod secrets_key;
 pub(crate) mod service_access;
 mod tenant_access;
 mod trail_key;
@@ -43,6 +43,16 @@ const SCHEMA: Schema = Schema {
     component: "maintenance",
     migrations: &[Migration::Tables(&["deployments", "service_clusters"])],
 };
+
+/// The control plane's tables.
+pub const SCHEMAS: &[&Schema] = &[
+    &crate::model::SCHEMA,
+    &SCHEMA,
+    &secrets_key::SCHEMA,
+    &copies::SCHEMA,
+    &abandoned::SCHEMA,
+    &hand_over::SCHEMA,
+];
 
 /// The provider's side of all clusters. Its methods block.
 pub struct Installation {
@@ -102,7 +112,7 @@ impl Installation {
         credentials.write(&config.credentials_file())
     }
 
-    /// Reads the credentials and migrates the maintenance tables. It contacts no HSM.
+    /// Reads the credentials and migrates the control plane's tables. It contacts no HSM.
     pub fn open(
         config: HostingConfig,
         database: Database,
@@ -113,11 +123,7 @@ impl Installation {
         let credentials = LiveCredentials::read(&config.credentials_file())?;
         database.use_record_keys(credentials.record_keys());
         let site = Site { config, credentials, database, driver, runtime };
-        site.run(site.database.migrate(&SCHEMA))?;
-        site.run(site.database.migrate(&secrets_key::SCHEMA))?;
-        site.run(site.database.migrate(&copies::SCHEMA))?;
-        site.run(site.database.migrate(&abandoned::SCHEMA))?;
-        site.run(site.database.migrate(&hand_over::SCHEMA))?;
+        site.run(site.database.migrate_all(SCHEMAS))?;
         Ok(Arc::new(Self {
             service_names: LastKnown::new(&site.database),
             routes: LastKnown::new(&site.database),

@@ -21,7 +21,7 @@ const IV_BYTES: usize = 12;
 
 /// The generation that encrypts new secrets.
 #[derive(Default, Serialize, Deserialize)]
-struct KeyInUse {
+pub(crate) struct KeyInUse {
     generation: u32,
 }
 

@@ -9,7 +9,9 @@ use serde_json::Value;
 use super::comparison::{Change, Changes, Name, Stored, digest, name};
 use super::conflict::Conflict;
 use super::rule::{Base, Rule, Shape, differing};
-use crate::{Record, Result};
+use crate::unknown::Type;
+use crate::writes::Write;
+use crate::{Record, Result, Writes, members, records};
 
 /// Records by name. `None` is one that does not exist.
 pub(super) type Rows = BTreeMap<Name, Option<Stored>>;
@@ -69,6 +71,15 @@ pub struct Merged<R> {
     /// Whether the database has changed more than its derived members, or may have.
     pub has_changed: bool,
     reasons: Vec<String>,
+    whole: Whole,
+}
+
+/// The versions of a [`Merged`] before a planner changes them, with their unknown members.
+struct Whole {
+    lost: Value,
+    current: Value,
+    result: Value,
+    alternative: Value,
 }
 
 impl<R: Clone> Merged<R> {
@@ -95,6 +106,7 @@ impl<R: Clone> Merged<R> {
     /// Makes it a conflict, in which the database's record stays.
     pub fn hold(&mut self, reason: impl Into<String>) {
         self.result.clone_from(&self.current);
+        self.whole.result.clone_from(&self.whole.current);
         self.flag(reason);
     }
 
@@ -120,6 +132,8 @@ pub struct Draft<'a> {
     pub account: String,
     pub(super) unobserved: BTreeSet<(String, Query)>,
     pub(super) plan: Plan,
+    /// Each table that was merged, with its members and its shape.
+    pub(super) shapes: Vec<(&'static str, &'static [&'static str], Shape)>,
 }
 
 pub(super) fn parse<R: Record>(stored: Option<&Stored>) -> Result<Option<R>> {
@@ -127,8 +141,22 @@ pub(super) fn parse<R: Record>(stored: Option<&Stored>) -> Result<Option<R>> {
 }
 
 /// Through its type, which fills in the members that an earlier release did not write.
-fn normalized<R: Record>(stored: Option<&Stored>) -> Result<Value> {
-    Ok(serde_json::to_value(parse::<R>(stored)?)?)
+fn normalized<R: Record>(stored: &Stored) -> Result<Value> {
+    completed(&serde_json::from_str::<R>(&stored.body)?, &[&stored.body])
+}
+
+/// With the unknown members of its earlier versions.
+fn completed<R: Record>(record: &R, earlier: &[&str]) -> Result<Value> {
+    let content = Type::of::<R>().rewrite(&record.id(), serde_json::to_string(record)?, earlier)?;
+    Ok(serde_json::from_str(&content)?)
+}
+
+/// What a planner has made of the first of `earlier` that exists, with the unknown members.
+fn planned<R: Record>(record: Option<&R>, earlier: [&Value; 3]) -> Result<Value> {
+    let earlier =
+        Vec::from_iter(earlier.iter().filter(|it| !it.is_null()).map(|it| it.to_string()));
+    let earlier = Vec::from_iter(earlier.iter().map(String::as_str));
+    record.map_or(Ok(Value::Null), |it| completed(it, &earlier))
 }
 
 fn apply_rule<R: Record>(
@@ -149,15 +177,16 @@ fn apply_rule<R: Record>(
         base: serde_json::from_value(base.clone())?,
         lost: serde_json::from_value(lost.clone())?,
         current: serde_json::from_value(current.clone())?,
-        result: serde_json::from_value(result)?,
-        alternative: serde_json::from_value(alternative)?,
+        result: serde_json::from_value(result.clone())?,
+        alternative: serde_json::from_value(alternative.clone())?,
+        whole: Whole { lost: lost.clone(), current: current.clone(), result, alternative },
     })
 }
 
 impl<'a> Draft<'a> {
     pub(super) fn new(changes: &'a Changes, names: &'a [Name], observed: &'a Observed) -> Self {
-        let (account, unobserved, plan) = Default::default();
-        Self { changes, names, observed, account, unobserved, plan }
+        let (account, unobserved, plan, shapes) = Default::default();
+        Self { changes, names, observed, account, unobserved, plan, shapes }
     }
 
     /// Whether the operator has chosen these changes, so that mere caution must not hold them back.
@@ -195,14 +224,20 @@ impl<'a> Draft<'a> {
 
     /// The records of a scope, or all.
     pub fn list<R: Record>(&mut self, scope: Option<&str>) -> Result<Vec<R>> {
-        self.ask(R::TABLE, scope.map_or(Query::All, |it| Query::Scope(it.into())));
+        let rows = self.rows(R::TABLE, scope).into_iter();
+        rows.map(|it| Ok(serde_json::from_str(&it.body)?)).collect()
+    }
+
+    fn rows(&mut self, table: &str, scope: Option<&str>) -> Vec<&Stored> {
+        self.ask(table, scope.map_or(Query::All, |it| Query::Scope(it.into())));
         let mut rows = BTreeMap::new();
         for layer in [&self.observed.rows, &self.plan.writes] {
-            rows.extend(layer.range(name(R::TABLE, "")..).take_while(|it| it.0.0 == R::TABLE));
+            rows.extend(layer.range(name(table, "")..).take_while(|it| it.0.0 == table));
         }
-        let rows =
-            rows.into_values().flatten().filter(|it| scope.is_none_or(|scope| it.scope == scope));
-        rows.map(|it| Ok(serde_json::from_str(&it.body)?)).collect()
+        rows.into_values()
+            .flatten()
+            .filter(|it| scope.is_none_or(|scope| it.scope == scope))
+            .collect()
     }
 
     /// Whether the database has written a record since the histories diverged, or may have.
@@ -221,13 +256,48 @@ impl<'a> Draft<'a> {
 
     /// The lost version of a record that the lost history changed, also outside this unit.
     pub fn lost<R: Record>(&self, id: &str) -> Result<Option<R>> {
-        parse(self.changes.records.get(&name(R::TABLE, id)).and_then(|it| it.lost.as_ref()))
+        parse(self.lost_row(&name(R::TABLE, id)))
     }
 
-    /// Writes a record without reporting it.
+    fn lost_row(&self, name: &Name) -> Option<&'a Stored> {
+        self.changes.records.get(name)?.lost.as_ref()
+    }
+
+    /// Writes a record without reporting it. It keeps the unknown members of the version that it
+    /// replaces, or else of the lost one.
     pub fn put<R: Record>(&mut self, record: &R) -> Result<()> {
-        let stored = Stored { scope: record.scope(), body: serde_json::to_string(record)? };
-        self.plan.writes.insert(name(R::TABLE, &record.id()), Some(stored));
+        self.write(Type::of::<R>(), records::Stored::of_record(record)?)
+    }
+
+    /// Like [`Self::put`], for a record that was made from its lost version.
+    pub fn put_lost<R: Record>(&mut self, record: &R) -> Result<()> {
+        let name = name(R::TABLE, &record.id());
+        let lost = self.lost_row(&name).cloned();
+        self.plan.writes.insert(name, lost);
+        self.put(record)
+    }
+
+    /// Makes each of the writes without reporting it.
+    pub fn apply(&mut self, writes: Writes) -> Result<()> {
+        for write in writes.0 {
+            match write {
+                Write::Put(record_type, row) => self.write(record_type, row)?,
+                Write::Delete(table, id) => drop(self.plan.writes.insert((table.into(), id), None)),
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, record_type: Type, row: records::Stored) -> Result<()> {
+        let records::Stored { id, scope, mut body } = row;
+        let name = (record_type.table.to_owned(), id);
+        if body.starts_with('{') {
+            let (before, lost) = (self.before(&name), self.lost_row(&name));
+            let replaced = self.plan.writes.get(&name).and_then(Option::as_ref).or(before);
+            let earlier = Vec::from_iter(replaced.into_iter().chain(lost).map(|it| &*it.body));
+            body = record_type.rewrite(&name.1, body, &earlier)?;
+        }
+        self.plan.writes.insert(name, Some(Stored { scope, body }));
         Ok(())
     }
 
@@ -250,24 +320,26 @@ impl<'a> Draft<'a> {
 
     /// Applies the rule to the unit's records of one table. Nothing is written before [`Self::accept`].
     pub fn merge<R: Record>(&mut self, shape: &Shape) -> Result<Vec<Merged<R>>> {
+        self.shapes.push((R::TABLE, members::top_level::<R>(), *shape));
         let mut found = BTreeMap::<String, ([Value; 3], Base)>::new();
         let mut scopes = BTreeSet::new();
         for name in self.names.iter().filter(|it| it.0 == R::TABLE) {
             let change = &self.changes.records[name];
             let versions = [change.base.as_ref(), change.lost.as_ref(), self.before(name)];
-            for (index, stored) in versions.into_iter().enumerate().filter(|it| it.1.is_some()) {
+            for (index, stored) in versions.into_iter().enumerate() {
+                let Some(stored) = stored else { continue };
                 let value = normalized::<R>(stored)?;
                 let key = shape.identity.map_or_else(|| name.1.clone(), |it| value[it].to_string());
                 let entry = found.entry(key).or_default();
                 (entry.0[index], entry.1) = (value, entry.1.max(change.certainty));
-                scopes.extend(stored.map(|it| it.scope.as_str()));
+                scopes.insert(stored.scope.as_str());
             }
         }
         if let Some(identity) = shape.identity {
             // The database may have renamed a record.
             for scope in scopes {
-                for record in self.list::<R>(Some(scope))? {
-                    let value = serde_json::to_value(record)?;
+                for stored in self.rows(R::TABLE, Some(scope)) {
+                    let value = normalized::<R>(stored)?;
                     found.entry(value[identity].to_string()).and_modify(|it| it.0[2] = value);
                 }
             }
@@ -299,21 +371,27 @@ impl<'a> Draft<'a> {
 
     /// Writes and reports the result, and records its conflict.
     pub fn accept<R: Record>(&mut self, merged: &Merged<R>) -> Result<()> {
-        let Merged { lost, current, result, alternative, reasons, base, .. } = merged;
+        let Merged { lost, current, result, alternative, reasons, base, whole, .. } = merged;
         let Some(record) = [result, current, lost, base].into_iter().flatten().next() else {
             return Ok(());
         };
-        let (before, kept) = (serde_json::to_value(current)?, serde_json::to_value(result)?);
-        if before != kept {
+        let before = &whole.current;
+        let kept = planned(result.as_ref(), [&whole.result, before, &whole.lost])?;
+        if *before != kept {
             if let Some(current) = current {
                 // Another record may have taken its name already.
                 self.plan.writes.entry(name(R::TABLE, &current.id())).or_default();
             }
-            result.iter().try_for_each(|it| self.put(it))?;
+            if let Some(result) = result {
+                let content = serde_json::to_string(result)?;
+                let body = Type::of::<R>().rewrite(&result.id(), content, &[&kept.to_string()])?;
+                let stored = Stored { scope: result.scope(), body };
+                self.plan.writes.insert(name(R::TABLE, &result.id()), Some(stored));
+            }
             let what = match (current, result) {
                 (None, _) => "added".into(),
                 (_, None) => "deleted".into(),
-                _ => format!("changed {}", Vec::from_iter(differing(&before, &kept)).join(", ")),
+                _ => format!("changed {}", Vec::from_iter(differing(before, &kept)).join(", ")),
             };
             self.report(record, Effect::Merged(what))?;
         }
@@ -336,7 +414,7 @@ impl<'a> Draft<'a> {
             reason,
             scope: record.scope(),
             kept,
-            lost: serde_json::to_value(alternative)?,
+            lost: planned(alternative.as_ref(), [&whole.alternative, &whole.lost, before])?,
         };
         self.put(&conflict)?;
         self.report(record, Effect::Conflict(Box::new(conflict)))

@@ -14,7 +14,6 @@ mod rules;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 pub use self::comparison::Comparison;
 use self::comparison::{Change, Changes, Name, Stored, digest, name};
@@ -28,6 +27,7 @@ use crate::authentication::mac::Place;
 use crate::engine::Connection;
 use crate::records::{self, Selection, select};
 use crate::transfer::record_tables;
+use crate::unknown::Type;
 use crate::{Database, Encrypted, Error, Ledger, Position, Record, Result, Secrets, Transaction};
 
 const PROGRESS: &str = "progress";
@@ -178,27 +178,31 @@ impl Merge {
             .collect()
     }
 
-    /// Gives equal secrets at a JSON pointer equal ciphertexts, so that encrypting one again is no
+    /// Gives equal secrets in one member equal ciphertexts, so that encrypting one again is no
     /// change. Their context must be the record's id. What cannot be decrypted stays as it is.
     pub async fn compare_as_plaintext<R: Record>(
         &mut self,
         secrets: &Secrets,
-        pointer: &str,
+        member: fn(&mut R) -> Option<&mut Encrypted>,
     ) -> Result<()> {
         for ((_, id), change) in self.changes.records.iter_mut().filter(|it| it.0.0 == R::TABLE) {
-            let body = serde_json::to_string(&self.database.get::<R>(id).await?)?;
-            let (mut current, mut known) =
-                (Some(Stored { scope: String::new(), body }), BTreeMap::new());
-            for stored in [&mut current, &mut change.base, &mut change.lost].into_iter().flatten() {
-                let mut record: Value = serde_json::from_str(&stored.body)?;
-                if let Some(member) = record.pointer_mut(pointer)
-                    && let Ok(encrypted) = Encrypted::deserialize(&*member)
-                    && let Ok(secret) = secrets.decrypt(id, &encrypted).await
+            let mut known = BTreeMap::new();
+            let mut unify = async |record: &mut R| {
+                if let Some(encrypted) = member(record)
+                    && let Ok(secret) = secrets.decrypt(id, encrypted).await
                 {
                     let digest = casemate_crypto::digest::sha256(&[secret.expose()]);
-                    *member = known.entry(digest).or_insert_with(|| member.clone()).clone();
-                    stored.body = record.to_string();
+                    *encrypted = known.entry(digest).or_insert_with(|| encrypted.clone()).clone();
                 }
+            };
+            if let Some(mut current) = self.database.get::<R>(id).await? {
+                unify(&mut current).await;
+            }
+            for stored in [&mut change.base, &mut change.lost].into_iter().flatten() {
+                let mut record = serde_json::from_str(&stored.body)?;
+                unify(&mut record).await;
+                let content = serde_json::to_string(&record)?;
+                stored.body = Type::of::<R>().rewrite(id, content, &[&stored.body])?;
             }
         }
         Ok(())
@@ -214,7 +218,7 @@ impl Merge {
     #[must_use]
     pub fn left_out(&self, rules: &[Rules]) -> Vec<Reported> {
         let is_unknown =
-            |name: &&Name| rules.iter().all(|it| !it.tables.contains(&name.0.as_str()));
+            |name: &&Name| rules.iter().all(|it| !it.tables().contains(&name.0.as_str()));
         let unknown = self.changes.records.keys().filter(is_unknown);
         let unknown = unknown.map(|it| (it.clone(), "this release does not know its table".into()));
         let line = |((table, id), what)| Reported {

@@ -32,8 +32,16 @@ pub struct Shape {
 }
 
 impl Shape {
+    /// Of a record in which each member is one value.
+    pub const PLAIN: Self = Self { sets: &[], together: &[], derived: &[], identity: None };
     /// Of a record whose only set is its tags.
-    pub const TAGGED: Self = Self { sets: &["tags"], together: &[], derived: &[], identity: None };
+    pub const TAGGED: Self = Self { sets: &["tags"], ..Self::PLAIN };
+
+    /// The members that it names.
+    pub(super) fn members(&self) -> impl Iterator<Item = &'static str> {
+        let lists = self.together.iter().copied().chain([self.sets, self.derived]);
+        lists.flatten().copied().chain(self.identity)
+    }
 
     /// Whether two versions differ in more than derived members.
     pub(super) fn differs(&self, one: &Value, other: &Value) -> bool {

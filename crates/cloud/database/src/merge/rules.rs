@@ -3,20 +3,21 @@
 use serde_json::Value;
 
 use super::comparison::{Change, Changes, Name};
-use super::draft::Draft;
+use super::draft::{Draft, Observed};
 use crate::Result;
 
 /// Independent records in one transaction, which excludes every other writer.
 const BATCH: usize = 100;
 
 type Planner = Box<dyn Fn(&mut Draft<'_>) -> Result<()>>;
-/// Names the unit of a record, from its table and its content.
-type UnitOf = fn(&str, &Value) -> Value;
+/// A table, and the members whose values name the unit of each of its records.
+type Grouping = (&'static str, &'static [&'static str]);
 
 /// How some tables merge.
 pub struct Rules {
-    pub(super) tables: &'static [&'static str],
-    unit_of: Option<UnitOf>,
+    tables: Vec<&'static str>,
+    /// Empty if the records are independent.
+    groupings: &'static [Grouping],
     planner: Option<Planner>,
 }
 
@@ -28,21 +29,29 @@ pub struct Unit<'a> {
     pub(super) planner: &'a Planner,
 }
 
+/// An interrupted merge has stored such a name, so its form must not change.
+fn unit_name(members: &[&str], record: &Value) -> String {
+    match members {
+        [member] => record[member].to_string(),
+        _ => Value::from_iter(members.iter().map(|it| record[it].clone())).to_string(),
+    }
+}
+
 impl Rules {
-    /// The records for which `unit_of` gives the same value, from their table and content, belong
-    /// together. `planner` must be a pure function.
+    /// Each table comes with some members, and the records that have equal values in them belong
+    /// together. `planner` must be a pure function that always calls [`Draft::merge`] for each table.
     pub fn new(
-        tables: &'static [&'static str],
-        unit_of: UnitOf,
+        groupings: &'static [(&'static str, &'static [&'static str])],
         planner: impl Fn(&mut Draft<'_>) -> Result<()> + 'static,
     ) -> Self {
-        Self { tables, unit_of: Some(unit_of), planner: Some(Box::new(planner)) }
+        let tables = groupings.iter().map(|it| it.0).collect();
+        Self { tables, groupings, planner: Some(Box::new(planner)) }
     }
 
     /// Tables that are derived from others, or describe running processes.
     #[must_use]
-    pub const fn skipped(tables: &'static [&'static str]) -> Self {
-        Self { tables, unit_of: None, planner: None }
+    pub fn skipped(tables: &'static [&'static str]) -> Self {
+        Self { tables: tables.into(), groupings: &[], planner: None }
     }
 
     /// Logs, to which the lost records are added.
@@ -68,7 +77,38 @@ impl Rules {
             draft.copy(is_wanted);
             Ok(())
         };
-        Self { tables, unit_of: None, planner: Some(Box::new(planner)) }
+        Self { planner: Some(Box::new(planner)), ..Self::skipped(tables) }
+    }
+
+    /// The tables that it covers.
+    #[must_use]
+    pub fn tables(&self) -> &[&'static str] {
+        &self.tables
+    }
+
+    /// For tests: where the declarations, the planner and the record types disagree.
+    pub fn mistakes(&self) -> Result<Vec<String>> {
+        let (changes, observed) = (Changes::default(), Observed::default());
+        let (mut draft, mut mistakes) = (Draft::new(&changes, &[], &observed), Vec::new());
+        self.planner.iter().try_for_each(|planner| planner(&mut draft))?;
+        for (table, _) in self.groupings {
+            if draft.shapes.iter().all(|it| it.0 != *table) {
+                mistakes.push(format!("the planner does not merge {table}"));
+            }
+        }
+        for (table, members, shape) in draft.shapes {
+            let Some((_, unit)) = self.groupings.iter().find(|it| it.0 == table) else {
+                mistakes.push(format!("the planner merges {table}, which is not declared"));
+                continue;
+            };
+            let absent =
+                shape.members().chain(unit.iter().copied()).filter(|it| !members.contains(it));
+            mistakes.extend(absent.map(|it| format!("{table} has no member {it}")));
+            if members.contains(&"tags") && !shape.sets.contains(&"tags") {
+                mistakes.push(format!("the tags of {table} are not a set"));
+            }
+        }
+        Ok(mistakes)
     }
 
     pub(super) fn units(&self, index: usize, changes: &Changes) -> Result<Vec<Unit<'_>>> {
@@ -78,21 +118,21 @@ impl Rules {
             changes.records.iter().filter(|it| self.tables.contains(&it.0.0.as_str()))
         {
             let key = match (
-                self.unit_of,
+                self.groupings.iter().find(|it| it.0 == name.0),
                 change.lost.as_ref().or(change.base.as_ref()).or(change.seen.as_ref()),
             ) {
                 (_, None) => continue,
-                (Some(unit_of), Some(it)) => {
-                    unit_of(&name.0, &serde_json::from_str(&it.body)?).to_string()
+                (Some((_, members)), Some(it)) => {
+                    unit_name(members, &serde_json::from_str(&it.body)?)
                 }
                 (None, _) => format!("{} {}", name.0, name.1),
             };
             keyed.push((key, name));
         }
         keyed.sort();
-        let groups = match self.unit_of {
-            Some(_) => Vec::from_iter(keyed.chunk_by(|one, other| one.0 == other.0)),
-            None => Vec::from_iter(keyed.chunks(BATCH)),
+        let groups = match self.groupings {
+            [] => Vec::from_iter(keyed.chunks(BATCH)),
+            _ => Vec::from_iter(keyed.chunk_by(|one, other| one.0 == other.0)),
         };
         let unit = |group: &[(String, &Name)]| {
             let names = group.iter().map(|it| it.1.clone()).collect();

@@ -6,6 +6,7 @@ mod authentication;
 mod locks;
 mod servers;
 mod transfer;
+mod unknown_members;
 mod views;
 
 use casemate_database::{Database, Migration, Record, Schema};

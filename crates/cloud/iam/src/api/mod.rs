@@ -197,8 +197,7 @@ impl Iam {
                 result
             }
             Outcome::Move(old_id, entity) => {
-                transaction.delete::<Entity>(&old_id).await?;
-                transaction.put(&entity).await?;
+                transaction.rename(&old_id, &entity).await?;
                 json!({})
             }
             Outcome::Delete(entity, result) => {

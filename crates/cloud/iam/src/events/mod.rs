@@ -10,14 +10,7 @@ mod record;
 mod revoked;
 mod shorten;
 
-use casemate_database::Database;
-
 pub use self::activity::Activity;
 pub use self::calls::CallLog;
 pub(crate) use self::details::Details;
-pub(crate) use self::revoked::{DELETED_KEYS, KeyOwner, remember_deleted_key};
-
-pub(crate) async fn migrate(database: &Database) -> casemate_database::Result<()> {
-    database.migrate(&casemate_events::SCHEMA).await?;
-    database.migrate(&revoked::SCHEMA).await
-}
+pub(crate) use self::revoked::{KeyOwner, SCHEMA, remember_deleted_key};

@@ -10,8 +10,7 @@ use crate::Iam;
 use crate::limits::DELETED_KEYS_REMEMBERED;
 use crate::records::AccessKey;
 
-pub(crate) const DELETED_KEYS: &str = "deleted_access_keys";
-pub(super) const SCHEMA: Schema =
+pub(crate) const SCHEMA: Schema =
     Schema { component: "deleted-keys", migrations: &[Migration::Tables(&[KeyOwner::TABLE])] };
 
 /// A signature, with the request and the body that it must cover.
@@ -36,7 +35,7 @@ pub(crate) struct KeyOwner {
 }
 
 impl Record for KeyOwner {
-    const TABLE: &'static str = DELETED_KEYS;
+    const TABLE: &'static str = "deleted_access_keys";
 
     fn id(&self) -> String {
         self.access_key_id.clone()

@@ -10,7 +10,7 @@ use crate::records::{AccessKey, Entity, SESSIONS};
 use crate::revocation::Cutoff;
 
 /// A key's secret never changes, although its ciphertext does.
-const ACCESS_KEY: Shape = Shape { derived: &["secret", "deactivations"], ..Shape::TAGGED };
+const ACCESS_KEY: Shape = Shape { derived: &["secret", "deactivations"], ..Shape::PLAIN };
 
 /// Whether the operator has revoked such credentials while this one was lost.
 fn is_cut_off(draft: &mut Draft<'_>, key: &AccessKey) -> Result<bool> {
@@ -64,21 +64,22 @@ fn check_revoked(
     merged: &mut Merged<AccessKey>,
     calls: &InterimCalls,
     sessions: &[AccessKey],
-) {
-    let Some(key) = merged.current.as_ref().filter(|_| !draft.is_decided()) else { return };
+) -> Result<()> {
+    let Some(key) = merged.current.as_ref().filter(|_| !draft.is_decided()) else { return Ok(()) };
     let mut revoked = vec![key.id.clone()];
     for session in sessions {
         let source = session.session.as_ref().and_then(|it| it.source.as_ref());
         if source.is_some_and(|it| it.access_key_id == key.id)
             && draft.is_new::<AccessKey>(&session.id)
         {
-            draft.delete::<AccessKey>(&session.id);
+            draft.apply(session.deletion())?;
             revoked.push(session.id.clone());
         }
     }
     if let Some(made) = calls.describe(&revoked) {
         merged.flag(format!("it is revoked again, but the changes that it made in the meantime stay, beginning with {made}"));
     }
+    Ok(())
 }
 
 fn is_revoked(key: &Merged<AccessKey>) -> bool {
@@ -121,10 +122,10 @@ pub(super) fn plan(
         if keys.iter().any(is_revoked) { draft.list(Some(SESSIONS))? } else { Vec::new() };
     for key in &mut keys {
         if is_revoked(key) {
-            check_revoked(draft, key, calls, &sessions);
+            check_revoked(draft, key, calls, &sessions)?;
         }
         match key.deleted().filter(|it| it.session.is_some() && !key.is_conflict()) {
-            Some(session) => draft.delete::<AccessKey>(&session.id),
+            Some(session) => draft.apply(session.deletion())?,
             None => draft.accept(key)?,
         }
     }

@@ -122,7 +122,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<BTreeM
         let Some(user) = entity.deleted() else { continue };
         let keys = draft.list::<AccessKey>(Some(&user.unique_id))?;
         if draft.is_decided() {
-            keys.iter().for_each(|it| draft.delete::<AccessKey>(&it.id));
+            keys.iter().try_for_each(|it| draft.apply(it.deletion()))?;
         } else if keys.iter().any(|it| draft.is_new::<AccessKey>(&it.id)) {
             entity.hold("the lost history deleted it, but it has a new access key");
         }

@@ -7,17 +7,17 @@ mod entities;
 use std::sync::Arc;
 
 use casemate_database::{Draft, Record as _, Result, Rules, Shape};
-use serde_json::Value;
 
 pub use self::calls::InterimCalls;
-use crate::events::DELETED_KEYS;
+use crate::events::KeyOwner;
 use crate::federation::Provider;
 use crate::instance_profiles::InstanceProfile;
 use crate::records::{AccessKey, Account, AccountState, Entity};
 use crate::revocation::Cutoff;
+use crate::sessions::Expiry;
 use crate::uses::LastUse;
 
-const ACCOUNT: Shape = Shape { derived: &["created", "suspensions", "resumed"], ..Shape::TAGGED };
+const ACCOUNT: Shape = Shape { derived: &["created", "suspensions", "resumed"], ..Shape::PLAIN };
 const PROVIDER: Shape =
     Shape { sets: &["tags", "client_ids"], derived: &["created"], ..Shape::TAGGED };
 
@@ -62,19 +62,20 @@ fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
     Ok(())
 }
 
-fn account_of(table: &str, record: &Value) -> Value {
-    record[if table == Account::TABLE { "id" } else { "account" }].clone()
-}
-
 /// The rules for accounts, identities and credentials.
 #[must_use]
 pub fn merge_rules(calls: Arc<InterimCalls>) -> Vec<Rules> {
-    const TABLES: &[&str] =
-        &[Account::TABLE, Entity::TABLE, AccessKey::TABLE, Provider::TABLE, InstanceProfile::TABLE];
+    const TABLES: &[(&str, &[&str])] = &[
+        (Account::TABLE, &["id"]),
+        (Entity::TABLE, &["account"]),
+        (AccessKey::TABLE, &["account"]),
+        (Provider::TABLE, &["account"]),
+        (InstanceProfile::TABLE, &["account"]),
+    ];
     vec![
-        Rules::new(TABLES, account_of, move |draft| plan(draft, &calls)),
+        Rules::new(TABLES, move |draft| plan(draft, &calls)),
         crate::quotas::merge_rules(),
-        Rules::quiet(&[Cutoff::TABLE, DELETED_KEYS, LastUse::TABLE]),
-        Rules::skipped(&["iam_session_expiries"]),
+        Rules::quiet(&[Cutoff::TABLE, KeyOwner::TABLE, LastUse::TABLE]),
+        Rules::skipped(&[Expiry::TABLE]),
     ]
 }

@@ -15,7 +15,7 @@ use crate::model::grant::{
     is_service, service_scope,
 };
 use crate::model::key::Key;
-use crate::model::{arn, path, root_arn};
+use crate::model::{arn, path, root_arn, writes};
 use crate::request::{Permission, Request, page};
 use crate::storage;
 use crate::wire::{KeyId, Limit, Marker, Text, input};
@@ -191,10 +191,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     }
     // The same terms for a recreated principal replace its predecessor's grant.
     if existing.is_none_or(|it| it.principal_ids != grant.principal_ids) {
-        tx.put(&grant).await?;
-        if input.retiring_principal.is_some() || input.retiring_service_principal.is_some() {
-            tx.put(&Retirable(grant.clone())).await?;
-        }
+        tx.apply(writes::save_grant(&grant)?).await?;
     }
     request.call.record_response(&json!({ "grantId": grant.id, "keyId": grant.key_arn }));
     request.call.commit(tx).await?;
@@ -293,7 +290,7 @@ async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> 
     stop_dry_run(dry_run)?;
     let owner = Arn::parse(&grant.key_arn).ok_or_else(|| Error::internal("a grant has no key"))?;
     let mut tx = request.begin(owner.account).await?;
-    storage::remove_grant(&mut tx, &grant.id).await?;
+    tx.apply(writes::remove_grant(&grant.id)).await?;
     request.commit_for(tx, &grant.key_arn).await?;
     request.reply_empty()
 }

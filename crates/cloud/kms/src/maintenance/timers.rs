@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use super::{INTERVAL, LEASE, LEASE_NAME, RETRY_MILLIS, report};
 use crate::model::key::{Key, RotationType};
 use crate::model::records::Timer;
+use crate::model::writes;
 use crate::state::Kms;
 use crate::{material, storage};
 
@@ -99,8 +100,7 @@ impl Kms {
         }
         let rotate = must_rotate(&key);
         let next = if rotate { Some(now + RETRY_MILLIS) } else { key.next_event() };
-        storage::set_timer(&mut tx, &mut key, next).await?;
-        storage::put(&mut tx, &key).await?;
+        tx.apply(writes::save_with_timer(&mut key, next)?).await?;
         let expiry = |id| event("DeleteExpiredKeyMaterial", &key, json!({ "keyMaterialId": id }));
         let events = Vec::from_iter(expired.into_iter().map(|id| expiry(id).pending()));
         PendingEvent::commit(tx, &events).await?;

@@ -7,13 +7,11 @@ use casemate_database::{Draft, Merged, Record as _, Result, Shape};
 use casemate_iam::InterimCalls;
 
 use super::materials::{self, object_ids};
-use crate::model::deadline::Deadline;
 use crate::model::external::{ExternalStore, OuterKey};
-use crate::model::grant::{Grant, Retirable};
-use crate::model::key::{Deletion, Key, Material, Origin, Regions};
-use crate::model::path;
-use crate::model::records::{Alias, Disposal, KeyCount, Store, Timer};
-use crate::model::search::SearchEntry;
+use crate::model::grant::Grant;
+use crate::model::key::{Deletion, Key, Regions};
+use crate::model::records::{Alias, Disposal, KeyCount, Store};
+use crate::model::{path, writes};
 
 const KEY: Shape = Shape {
     sets: &["tags", "imports"],
@@ -25,7 +23,7 @@ const KEY: Shape = Shape {
     derived: &["aliases", "timer", "imports", "regions", "materials", "pending_material"],
     identity: None,
 };
-const ALIAS: Shape = Shape { derived: &["created", "updated"], ..Shape::TAGGED };
+const ALIAS: Shape = Shape { derived: &["created", "updated"], ..Shape::PLAIN };
 const KEY_GONE: &str = "its key no longer exists";
 
 /// The merge destroys nothing. A key that the lost history deleted is due once deletions resume.
@@ -56,14 +54,7 @@ fn check_store(draft: &mut Draft<'_>, key: &mut Merged<Key>) -> Result<()> {
 }
 
 fn save(draft: &mut Draft<'_>, mut key: Key) -> Result<()> {
-    let due = key.next_event();
-    if let Some(due) = std::mem::replace(&mut key.timer, due) {
-        draft.delete::<Timer>(&Timer { due, key: key.id() }.id());
-    }
-    due.into_iter().try_for_each(|due| draft.put(&Timer { due, key: key.id() }))?;
-    Deadline::of(&key).iter().try_for_each(|it| draft.put(it))?;
-    draft.put(&SearchEntry::of(&key))?;
-    draft.put(&key)
+    draft.apply(writes::save(&mut key)?)
 }
 
 fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) -> Result<()> {
@@ -92,11 +83,9 @@ fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) 
             ))?;
         }
     }
-    for owner in
-        key.added().into_iter().flat_map(|it| it.store.clone().into_iter().chain([it.scope()]))
-    {
-        let keys = draft.get::<KeyCount>(&owner)?.map_or(0, |it| it.keys) + 1;
-        draft.put(&KeyCount { owner, keys })?;
+    for owner in key.added().into_iter().flat_map(KeyCount::owners) {
+        let before = draft.get(&owner)?;
+        draft.put(&KeyCount::changed(owner, before.as_ref(), 1))?;
     }
     key.result.clone().map_or(Ok(()), |it| save(draft, it))
 }
@@ -123,25 +112,14 @@ fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>]) -> Result<()> {
     let replicas =
         BTreeSet::from_iter(family.iter().map(|it| it.region.clone()).filter(|it| *it != primary));
     for mut key in family {
-        // Regions share generated material, but each imports its own copy.
-        let localize = |shared: &Material| match materials::find(&key, &shared.id) {
-            Some(own) => Material { rotated: shared.rotated, ..own.clone() },
-            None if key.origin == Origin::External => shared.awaiting_import(),
-            None => shared.clone(),
-        };
-        (key.materials, key.pending_material) = (
-            model.materials.iter().map(localize).collect(),
-            model.pending_material.as_ref().map(localize),
-        );
         // A primary key owns the shared material, so it waits for its replicas.
         if let Some(deletion) =
             key.deletion.as_mut().filter(|_| key.region == primary && !replicas.is_empty())
         {
             deletion.at = None;
         }
-        key.regions = Some(Regions { primary: primary.clone(), replicas: replicas.clone() });
-        key.rotation = model.rotation;
-        key.start_deletion_window();
+        // Material that a region has alone stays in the HSMs, because the merge destroys nothing.
+        key.follow(model, Some(Regions { primary: primary.clone(), replicas: replicas.clone() }));
         save(draft, key)?;
     }
     Ok(())
@@ -189,13 +167,11 @@ fn plan_grant(
     if grant.terms.operations.iter().any(|it| it == "CreateGrant") {
         calls.review(draft, &mut merged, |_| (), |it| vec![it.key_arn.clone()]);
     }
-    let is_retirable = grant.terms.retiring_principal.is_some()
-        || grant.terms.retiring_service_principal.is_some();
-    match merged.result.clone().filter(|_| is_retirable) {
-        Some(grant) => draft.put(&Retirable(grant))?,
-        None => draft.delete::<Retirable>(&grant.id),
-    }
-    draft.accept(&merged)
+    draft.accept(&merged)?;
+    draft.apply(match &merged.result {
+        Some(grant) => writes::save_grant(grant)?,
+        None => writes::remove_grant(&grant.id),
+    })
 }
 
 pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
@@ -204,7 +180,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
     unite_regions(draft, &keys)?;
     draft.merge(&ALIAS)?.into_iter().try_for_each(|it| plan_alias(draft, it))?;
     draft
-        .merge(&Shape::TAGGED)?
+        .merge(&Shape::PLAIN)?
         .into_iter()
         .try_for_each(|it| plan_grant(draft, it, &keys, calls))
 }

@@ -16,7 +16,7 @@ fn materials(key: &Key) -> impl Iterator<Item = &Material> {
     key.materials.iter().chain(&key.pending_material)
 }
 
-pub(super) fn find<'a>(key: &'a Key, id: &str) -> Option<&'a Material> {
+fn find<'a>(key: &'a Key, id: &str) -> Option<&'a Material> {
     materials(key).find(|material| material.id == id)
 }
 

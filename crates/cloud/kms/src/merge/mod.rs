@@ -7,9 +7,10 @@ mod stores;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use casemate_database::{Database, Draft, Merge, Record as _, Result, Rules, Secrets, Shape};
+use casemate_database::{
+    Database, Draft, Merge, Record as _, Result, Rules, Schema, Secrets, Shape,
+};
 use casemate_iam::InterimCalls;
-use serde_json::Value;
 
 pub use self::materials::LostMaterial;
 use crate::inventory::remarks::{self, Remarked};
@@ -20,14 +21,13 @@ use crate::model::key::Key;
 use crate::model::records::{Alias, Disposal, KeyCount, LastUse, SCHEMA, Store, Timer};
 use crate::model::search::SearchEntry;
 
-fn key_id(table: &str, record: &Value) -> Value {
-    record[if table == Key::TABLE { "id" } else { "key_id" }].clone()
-}
+/// KMS's tables.
+pub const SCHEMAS: &[&Schema] = &[&SCHEMA, &EXTERNAL_SCHEMA, &remarks::SCHEMA, &deadline::SCHEMA];
 
 /// Takes the lost disposals of objects that only the lost history had. Those of `shared` material
 /// follow from its key.
 fn plan_disposals(draft: &mut Draft<'_>, shared: &BTreeSet<String>) -> Result<()> {
-    for merged in draft.merge::<Disposal>(&Shape::TAGGED)? {
+    for merged in draft.merge::<Disposal>(&Shape::PLAIN)? {
         let disposal =
             merged.result.filter(|it| merged.current.is_none() && !shared.contains(&it.id));
         disposal.iter().try_for_each(|it| draft.put(it))?;
@@ -37,40 +37,39 @@ fn plan_disposals(draft: &mut Draft<'_>, shared: &BTreeSet<String>) -> Result<()
 
 /// Creates KMS's tables, for a database on which no front end has run.
 pub async fn migrate(database: &Database) -> Result<()> {
-    database.migrate(&SCHEMA).await?;
-    database.migrate(&remarks::SCHEMA).await?;
-    database.migrate(&deadline::SCHEMA).await?;
-    database.migrate(&EXTERNAL_SCHEMA).await
+    database.migrate_all(SCHEMAS).await
 }
 
-/// The rules for keys, grants and key stores. Without `secrets`, it compares ciphertexts.
-pub async fn merge_rules(
+/// Returns the `shared` material for [`merge_rules`]. Without `secrets`, the merge compares
+/// ciphertexts.
+pub async fn prepare_merge(
     merge: &mut Merge,
     secrets: Option<&Secrets>,
-    calls: Arc<InterimCalls>,
-) -> Result<Vec<Rules>> {
+) -> Result<BTreeSet<String>> {
     if let Some(secrets) = secrets {
-        merge.compare_as_plaintext::<Store>(secrets, "/password").await?;
-        merge.compare_as_plaintext::<Store>(secrets, "/next_password").await?;
-        merge.compare_as_plaintext::<ExternalStore>(secrets, "/proxy/secret").await?;
+        merge.compare_as_plaintext::<Store>(secrets, |it| Some(&mut it.password)).await?;
+        merge.compare_as_plaintext::<Store>(secrets, |it| it.next_password.as_mut()).await?;
+        merge
+            .compare_as_plaintext::<ExternalStore>(secrets, |it| Some(&mut it.proxy.secret))
+            .await?;
     }
-    let shared =
-        merge.versions::<Key>()?.iter().flatten().flat_map(materials::object_ids).collect();
-    Ok(vec![
+    Ok(merge.versions::<Key>()?.iter().flatten().flat_map(materials::object_ids).collect())
+}
+
+/// The rules for keys, grants and key stores.
+#[must_use]
+pub fn merge_rules(shared: BTreeSet<String>, calls: Arc<InterimCalls>) -> Vec<Rules> {
+    vec![
         Rules::new(
-            &[Store::TABLE, ExternalStore::TABLE],
-            |_, it| it["account"].clone(),
+            &[(Store::TABLE, &["account"]), (ExternalStore::TABLE, &["account"])],
             stores::plan,
         ),
         Rules::appended(&[OuterKey::TABLE]),
-        Rules::new(&[Key::TABLE, Alias::TABLE, Grant::TABLE], key_id, move |it| {
-            family::plan(it, &calls)
-        }),
         Rules::new(
-            &[Disposal::TABLE],
-            |_, it| it["id"].clone(),
-            move |it| plan_disposals(it, &shared),
+            &[(Key::TABLE, &["id"]), (Alias::TABLE, &["key_id"]), (Grant::TABLE, &["key_id"])],
+            move |it| family::plan(it, &calls),
         ),
+        Rules::new(&[(Disposal::TABLE, &["id"])], move |it| plan_disposals(it, &shared)),
         Rules::quiet(&[LastUse::TABLE]),
         Rules::skipped(&[
             Retirable::TABLE,
@@ -81,5 +80,5 @@ pub async fn merge_rules(
             KeyCount::TABLE,
             Remarked::TABLE,
         ]),
-    ])
+    ]
 }

@@ -8,7 +8,12 @@ use crate::model::records::{ConnectionState, KeyCount, Store};
 const STORE: Shape = Shape {
     together: &[&["state", "error_code"], &["password", "next_password"]],
     derived: &["state", "error_code", "password", "next_password"],
-    ..Shape::TAGGED
+    ..Shape::PLAIN
+};
+const EXTERNAL_STORE: Shape = Shape {
+    together: &[&["state", "error_code"]],
+    derived: &["state", "error_code"],
+    ..Shape::PLAIN
 };
 
 /// A store stays disconnected if either history disconnected it. A failure since the loss is
@@ -79,7 +84,8 @@ fn accept<S: Record + Clone>(
 }
 
 pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
-    let (stores, external) = (draft.merge::<Store>(&STORE)?, draft.merge::<ExternalStore>(&STORE)?);
+    let (stores, external) =
+        (draft.merge::<Store>(&STORE)?, draft.merge::<ExternalStore>(&EXTERNAL_STORE)?);
     // A store that is renamed or deleted frees its name for another.
     stores.iter().try_for_each(|it| free_name(draft, it))?;
     external.iter().try_for_each(|it| free_name(draft, it))?;

@@ -12,7 +12,7 @@ use super::records::ConnectionState;
 use super::{path, record};
 
 /// The tables of external key stores.
-pub const EXTERNAL_SCHEMA: Schema = Schema {
+pub(crate) const EXTERNAL_SCHEMA: Schema = Schema {
     component: "kms-external",
     migrations: &[Migration::Tables(&["kms_external_stores", "kms_outer_keys"])],
 };

@@ -248,6 +248,24 @@ impl Key {
         materials.filter_map(|it| it.valid_to).chain(deletion).chain(self.next_rotation()).min()
     }
 
+    /// Takes the material and the rotation of the same multi-Region key in another region, and
+    /// returns its own material that `shared` lacks.
+    pub(crate) fn follow(&mut self, shared: &Self, regions: Option<Regions>) -> Vec<Material> {
+        let mut own = std::mem::take(&mut self.materials);
+        own.extend(self.pending_material.take());
+        // Regions share generated material, but each imports its own copy.
+        let mut localize = |shared: &Material| match own.iter().position(|it| it.id == shared.id) {
+            Some(index) => Material { rotated: shared.rotated, ..own.swap_remove(index) },
+            None if self.origin == Origin::External => shared.awaiting_import(),
+            None => shared.clone(),
+        };
+        self.materials = shared.materials.iter().map(&mut localize).collect();
+        self.pending_material = shared.pending_material.as_ref().map(localize);
+        (self.regions, self.rotation) = (regions, shared.rotation);
+        self.start_deletion_window();
+        own
+    }
+
     /// Starts the waiting period of a scheduled deletion, unless replicas remain.
     pub(crate) fn start_deletion_window(&mut self) {
         let ready = self.is_replica() || self.regions.iter().all(|it| it.replicas.is_empty());

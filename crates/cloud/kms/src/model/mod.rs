@@ -9,6 +9,7 @@ pub(crate) mod grant_index;
 pub(crate) mod key;
 pub(crate) mod records;
 pub(crate) mod search;
+pub(crate) mod writes;
 
 pub(crate) const DAY: i64 = 86_400_000;
 

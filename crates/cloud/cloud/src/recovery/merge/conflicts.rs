@@ -6,7 +6,8 @@ use casemate_events::PendingEvent;
 use casemate_iam::Activity;
 use serde_json::json;
 
-use super::records::{event, rules, show};
+use super::records::{event, show};
+use super::rules::rules;
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::recovery::report::Report;

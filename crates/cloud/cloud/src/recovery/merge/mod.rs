@@ -5,6 +5,7 @@ mod clusters;
 mod conflicts;
 mod credentials;
 mod records;
+mod rules;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

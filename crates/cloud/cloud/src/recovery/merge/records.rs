@@ -3,44 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use casemate_backup::{Archive, LostHistories, METADATA};
 use casemate_control_plane::copies::{CopySource, format_time};
-use casemate_database::{
-    Base, Conflict, Effect, Ledger, LostWrites, Merge, Preview, Record as _, Reported, Rules,
-    Secrets,
-};
+use casemate_database::{Base, Conflict, Effect, LostWrites, Merge, Preview, Reported, Secrets};
 use casemate_events::PendingEvent;
-use casemate_iam::{Activity, InterimCalls};
+use casemate_iam::Activity;
 use casemate_kms::LostMaterial;
 use casemate_recovery::Fact;
 use casemate_recovery::histories::Verdict;
 use serde_json::json;
 
+use super::rules::rules;
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::recovery::report::Report;
 use crate::recovery::scratch::Scratch;
-
-/// The rules of every table. Revocations come first, so that no key returns to a caller who had
-/// lost access to it. Only `can_decrypt` lets it use the service cluster.
-pub(super) fn rules(backend: &Backend, merge: &mut Merge, can_decrypt: bool) -> Result<Vec<Rules>> {
-    let Backend { database, installation, runtime, .. } = backend;
-    let secrets = can_decrypt.then(|| Secrets::new(installation.clone()));
-    let calls = Arc::new(runtime.block_on(InterimCalls::read(database, merge))?);
-    let mut rules = casemate_iam::merge_rules(calls.clone());
-    rules.extend(installation.merge_rules());
-    rules.extend(runtime.block_on(casemate_kms::merge_rules(merge, secrets.as_ref(), calls))?);
-    rules.extend(casemate_events::merge_rules());
-    rules.extend([
-        casemate_trail::merge_rules(),
-        Rules::ended(&["console_sessions"]),
-        Rules::quiet(&[Conflict::TABLE]),
-        Rules::skipped(&[Ledger::TABLE]),
-    ]);
-    Ok(rules)
-}
 
 /// Tells the record's owner.
 pub(super) fn event(Reported { table, id, account, region, effect }: &Reported) -> PendingEvent {
@@ -100,9 +78,7 @@ impl<'a> Records<'a> {
         };
         // No front end may have run on this database yet.
         runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
-        runtime.block_on(database.migrate(&casemate_events::SCHEMA))?;
-        runtime.block_on(database.migrate(&casemate_events::UNDELIVERED_SCHEMA))?;
-        runtime.block_on(database.migrate(&casemate_events::REQUESTS_SCHEMA))?;
+        runtime.block_on(database.migrate_all(casemate_events::SCHEMAS))?;
         runtime.block_on(casemate_kms::migrate(database))?;
         records.lost = archive.lost_histories(database)?;
         let mut contents = BTreeSet::new();

@@ -8,15 +8,16 @@ mod networks;
 
 use casemate_database::{Draft, Merged, Record as _, Result, Rules, Shape};
 use ipnet::Ipv4Net;
-use serde_json::json;
 
 use self::networks::allocation;
 use super::Installation;
+use super::secrets_key::KeyInUse;
 use super::service_access::ServiceCluster;
-use crate::AbandonedChain;
 use crate::deployment::record::Deployment;
 use crate::model::{Backup, BackupState, Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{Allocation, NetworkInterface, PROVIDER_POOL, SecurityGroup, Subnet, Vpc};
+use crate::reconciler::copies::RestoreHistory;
+use crate::{AbandonedChain, HandOver};
 
 const BACKUP: Shape =
     Shape { together: &[&["policy", "principal_ids"], &["state", "delete_at"]], ..Shape::TAGGED };
@@ -106,7 +107,7 @@ fn follow_daemons(merged: &mut Merged<Cluster>, has_lost_daemons: bool) {
 /// A cluster and its daemons come back together. Otherwise the reconciler would create new HSMs.
 fn plan_cluster(draft: &mut Draft<'_>, provider: Ipv4Net, on_hosts: bool) -> Result<()> {
     let cluster = draft.merge::<Cluster>(&CLUSTER)?.pop();
-    let daemons = draft.merge::<Deployment>(&Shape::TAGGED)?.pop();
+    let daemons = draft.merge::<Deployment>(&Shape::PLAIN)?.pop();
     let daemons = daemons.and_then(|it| returning_daemons([it.base, it.lost, it.current]));
     let daemons = daemons.filter(|_| cluster.as_ref().is_none_or(takes_hsms));
     if let Some(mut cluster) = cluster {
@@ -127,33 +128,42 @@ fn plan_cluster(draft: &mut Draft<'_>, provider: Ipv4Net, on_hosts: bool) -> Res
         let owner = if on_hosts { &instance.name } else { &instance.slot.id };
         draft.put(&allocation(PROVIDER_POOL, owner, instance.provider_ip))?;
     }
-    daemons.iter().try_for_each(|it| draft.put(it))
+    daemons.iter().try_for_each(|it| draft.put_lost(it))
+}
+
+/// The rules for clusters, backups and networks, given the provider's network and whether the HSMs
+/// run on a pool of hosts.
+#[must_use]
+pub fn merge_rules(provider: Ipv4Net, on_hosts: bool) -> Vec<Rules> {
+    const REGION: &[&str] = &["account", "region"];
+    const NETWORKS: &[(&str, &[&str])] = &[
+        (Vpc::TABLE, REGION),
+        (Subnet::TABLE, REGION),
+        (SecurityGroup::TABLE, REGION),
+        (NetworkInterface::TABLE, REGION),
+    ];
+    vec![
+        Rules::new(NETWORKS, move |it| networks::plan(it, provider)),
+        Rules::new(&[(Backup::TABLE, &["id"])], plan_backup),
+        Rules::new(&[(Cluster::TABLE, &["id"]), (Deployment::TABLE, &["id"])], move |it| {
+            plan_cluster(it, provider, on_hosts)
+        }),
+        Rules::appended(&[ServiceCluster::TABLE]),
+        Rules::quiet(&[AbandonedChain::TABLE]),
+        // `Installation::take_secrets_key` follows once the service cluster has that key.
+        Rules::skipped(&[
+            Allocation::TABLE,
+            RestoreHistory::TABLE,
+            HandOver::TABLE,
+            KeyInUse::TABLE,
+        ]),
+    ]
 }
 
 impl Installation {
-    /// The rules for clusters, backups and networks. [`Self::contents_to_merge`] must be stored first.
+    /// Its [`merge_rules`]. [`Self::contents_to_merge`] must be stored first.
     pub fn merge_rules(&self) -> Vec<Rules> {
-        const NETWORKS: &[&str] =
-            &[Vpc::TABLE, Subnet::TABLE, SecurityGroup::TABLE, NetworkInterface::TABLE];
-        let (provider, on_hosts) =
-            (self.site.config.network, self.site.driver.inventory().is_some());
-        vec![
-            Rules::new(
-                NETWORKS,
-                |_, it| json!([it["account"], it["region"]]),
-                move |it| networks::plan(it, provider),
-            ),
-            Rules::new(&[Backup::TABLE], |_, it| it["id"].clone(), plan_backup),
-            Rules::new(
-                &[Cluster::TABLE, Deployment::TABLE],
-                |_, it| it["id"].clone(),
-                move |it| plan_cluster(it, provider, on_hosts),
-            ),
-            Rules::appended(&[ServiceCluster::TABLE]),
-            Rules::quiet(&[AbandonedChain::TABLE]),
-            // `Self::take_secrets_key` follows once the service cluster has that key.
-            Rules::skipped(&[Allocation::TABLE, "cluster_histories", "hand_over", "secrets_key"]),
-        ]
+        merge_rules(self.site.config.network, self.site.driver.inventory().is_some())
     }
 }
 

@@ -11,7 +11,9 @@ use crate::network::{
     Allocation, GATEWAY, NetworkInterface, SecurityGroup, Subnet, Vpc, binding_objection,
 };
 
-const NETWORK: Shape = Shape { sets: &["tags", "attributes", "rules", "groups"], ..Shape::TAGGED };
+const VPC: Shape = Shape { sets: &["tags", "attributes"], ..Shape::PLAIN };
+const GROUP: Shape = Shape { sets: &["tags", "rules"], ..Shape::PLAIN };
+const INTERFACE: Shape = Shape { sets: &["tags", "groups"], ..Shape::PLAIN };
 
 pub(super) fn allocation(pool: &str, owner: &str, address: Ipv4Addr) -> Allocation {
     Allocation { pool: pool.into(), owner: owner.into(), address }
@@ -132,7 +134,7 @@ fn plan_interface(draft: &mut Draft<'_>, mut merged: Merged<NetworkInterface>) -
 
 /// Deletions come first, because they free names and addresses.
 pub(super) fn plan(draft: &mut Draft<'_>, provider: Ipv4Net) -> Result<()> {
-    let mut interfaces = draft.merge::<NetworkInterface>(&NETWORK)?;
+    let mut interfaces = draft.merge::<NetworkInterface>(&INTERFACE)?;
     // An HSM's interface comes and goes with that HSM.
     interfaces.retain(|it| match (&it.lost, &it.current) {
         (Some(only), None) | (None, Some(only)) => only.is_customers,
@@ -148,9 +150,10 @@ pub(super) fn plan(draft: &mut Draft<'_>, provider: Ipv4Net) -> Result<()> {
         }
     }
     let interfaces = delete_unused(draft, interfaces)?;
-    let groups = draft.merge(&NETWORK).and_then(|it| delete_unused(draft, it))?;
-    let mut subnets = draft.merge::<Subnet>(&NETWORK).and_then(|it| delete_unused(draft, it))?;
-    let vpcs = draft.merge(&NETWORK).and_then(|it| delete_unused(draft, it))?;
+    let groups = draft.merge(&GROUP).and_then(|it| delete_unused(draft, it))?;
+    let mut subnets =
+        draft.merge::<Subnet>(&Shape::TAGGED).and_then(|it| delete_unused(draft, it))?;
+    let vpcs = draft.merge(&VPC).and_then(|it| delete_unused(draft, it))?;
     vpcs.into_iter().try_for_each(|it| plan_vpc(draft, it))?;
     subnets.sort_by_key(|it| it.result.as_ref().is_some_and(|it| it.link.is_some()));
     subnets.into_iter().try_for_each(|it| plan_subnet(draft, it, provider))?;

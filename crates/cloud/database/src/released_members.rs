@@ -1,0 +1,21 @@
+//! The members of the record types that release 0.7.0 rewrites.
+
+use crate::{Conflict, Ledger, Members};
+
+const RELEASED: &str = "\
+lost_writes.open.branches.base: incarnation number time bound digest
+lost_writes.open.branches.head: incarnation number time bound digest
+lost_writes.open.branches: base generation head writer is_concurrent
+lost_writes.open: branches seen_until
+lost_writes.settled.branches.base: incarnation number time bound digest
+lost_writes.settled.branches.head: incarnation number time bound digest
+lost_writes.settled.branches: base generation head writer is_concurrent
+lost_writes.settled: branches seen_until
+lost_writes: open settled
+merge_conflicts: id account table record reason scope kept lost
+";
+
+#[test]
+fn no_member_is_added_or_removed() {
+    Members::default().and::<Ledger>().and::<Conflict>().assert_released(RELEASED);
+}

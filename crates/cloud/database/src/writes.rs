@@ -1,0 +1,29 @@
+//! Writes that are decided without I/O, so that a transaction and a merge can share the decision.
+
+use crate::records::Stored;
+use crate::unknown::Type;
+use crate::{Record, Result};
+
+pub(crate) enum Write {
+    /// The row's body is the record's JSON.
+    Put(Type, Stored),
+    Delete(&'static str, String),
+}
+
+/// Writes in their order, for [`crate::Transaction::apply`] or [`crate::Draft::apply`].
+#[derive(Default)]
+#[must_use]
+pub struct Writes(pub(crate) Vec<Write>);
+
+impl Writes {
+    /// Inserts or replaces a record.
+    pub fn put<R: Record>(&mut self, record: &R) -> Result<()> {
+        self.0.push(Write::Put(Type::of::<R>(), Stored::of_record(record)?));
+        Ok(())
+    }
+
+    /// Deletes a record if it exists.
+    pub fn delete<R: Record>(&mut self, id: &str) {
+        self.0.push(Write::Delete(R::TABLE, id.into()));
+    }
+}
