@@ -347,3 +347,40 @@ fn heal(world: &World, workload: &Workload, faults: &Faults) {
     world.check_witnesses();
     world.note("whole");
 }
+
+#[cfg(test)]
+mod tests {
+    use casemate_protocol::messages::{Ask, CreateUser};
+
+    use super::*;
+    use crate::application::Application;
+    use crate::network::OPERATOR;
+
+    /// Raft sends 300 entries at a time, so the first membership that the witness sees names only the first HSM.
+    #[test]
+    fn a_witness_catches_up_with_a_long_log_whose_first_hsm_is_gone() {
+        let customer = Arc::new(Customer::new().unwrap());
+        let world = World::new(customer, &mut Random::new(1)).with_default_limits();
+        let _entered = runtime::enter(Arc::new(world.simulation.clone()));
+        let it = world.clone();
+        finish(&world, "replacing the first HSM", async move {
+            it.found().await.unwrap();
+            let mut admin = Application::new(&it, OPERATOR, Some(World::admin()), it.random());
+            for number in 0..300 {
+                let user = World::crypto_user();
+                let (role, password) = (user.role.number(), user.password);
+                let create = CreateUser { user: format!("user{number}"), role, password };
+                admin.call(Ask::CreateUser(create)).await.unwrap();
+            }
+            it.add_hsm().await.unwrap();
+            it.add_hsm().await.unwrap();
+            it.remove_member(1).await.unwrap();
+        });
+        within(&world, "fencing the first HSM", || world.nodes() == [2, 3]);
+        let it = world.clone();
+        finish(&world, "adding the witness", async move { it.add_witness().await.unwrap() });
+        within(&world, "converging", || world.has_converged());
+        assert_eq!(world.violation(), None, "{}", world.log());
+        end(&world);
+    }
+}

@@ -108,6 +108,12 @@ impl World {
         Self { simulation, network, customer, invariants, config, lost_after, state }
     }
 
+    /// Replaces the small limits, before the first member starts.
+    #[cfg(test)]
+    pub(crate) fn with_default_limits(self) -> Self {
+        Self { config: Config::default(), ..self }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -62,7 +62,7 @@ impl WitnessPeers {
     /// Returns a peer's node ID. Members newer than Raft's membership are discovered.
     fn member(&self, who: &Identity) -> Option<u64> {
         let raft = self.raft_members();
-        let last = raft.iter().map(|one| one.node).max().unwrap_or(0);
+        let last = last_node(&raft);
         let known = known_members(raft, &self.seat);
         let known = known.iter().find(|(_, member)| member.identity == *who);
         known.map(|(node, _)| *node).or_else(|| self.discovery.find(who, last))
@@ -104,17 +104,24 @@ impl Peers for WitnessPeers {
     }
 }
 
-/// Returns Raft's members or, until the log arrives, those in the list received when joining.
+/// Returns Raft's members and, until the log has reached the witness's own admission, the newer ones in the list
+/// received when joining. The start of a long log may name only HSMs that are gone, which cannot vouch for the leader.
 fn known_members(raft: Vec<MemberStatus>, seat: &Seat) -> Vec<(u64, Member)> {
     let received = |one: &SeatedMember| {
         let (address, witness) = (one.peer_address.clone(), one.node == seat.node);
         let identity = one.identity.as_slice().try_into().ok()?;
         Some((one.node, Member { address, identity, witness }))
     };
-    if raft.is_empty() {
-        return seat.members.iter().filter_map(received).collect();
-    }
-    raft.into_iter().map(|one| (one.node, one.member)).collect()
+    let last = last_node(&raft);
+    let newer = seat.members.iter().filter(|one| last < seat.node && one.node > last);
+    raft.into_iter()
+        .map(|one| (one.node, one.member))
+        .chain(newer.filter_map(received))
+        .collect()
+}
+
+fn last_node(raft: &[MemberStatus]) -> u64 {
+    raft.iter().map(|one| one.node).max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -134,9 +141,12 @@ mod tests {
     }
 
     #[test]
-    fn the_log_replaces_the_received_list() {
-        assert_eq!(nodes(&known_members(Vec::new(), &seat())), [2, 3, 4]);
-        assert_eq!(nodes(&known_members(raft_members(&[2, 4, 5], &[]), &seat())), [2, 4, 5]);
+    fn the_received_list_counts_until_the_log_has_caught_up() {
+        let known = |raft: &[u8]| nodes(&known_members(raft_members(raft, &[]), &seat()));
+        assert_eq!(known(&[]), [2, 3, 4]);
+        assert_eq!(known(&[1]), [1, 2, 3, 4]);
+        assert_eq!(known(&[1, 2]), [1, 2, 3, 4]);
+        assert_eq!(known(&[2, 4, 5]), [2, 4, 5], "node 3 was removed");
     }
 
     #[test]
