@@ -9,6 +9,8 @@ const PERIOD: Duration = Duration::from_secs(3_600);
 
 /// Runs the pre-operational tests. Must run before the sandbox closes, because it opens the program's file.
 pub(crate) fn run_at_start() -> Result<(), casemate_crypto::Error> {
+    #[cfg(feature = "testing")]
+    self_test::allow_injected_failures();
     let integrity = self_test::run_at_start()?;
     tracing::info!("{integrity}");
     self_test::on_failure(|test| {

@@ -10,6 +10,7 @@ mod symmetric;
 mod vector;
 
 use std::fs::File;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::SystemTime;
 
@@ -23,6 +24,7 @@ const INTEGRITY: &str = "integrity";
 
 static FAILURE: OnceLock<&str> = OnceLock::new();
 static REPORTER: OnceLock<fn(&str)> = OnceLock::new();
+static INJECTS_FAILURES: AtomicBool = AtomicBool::new(cfg!(feature = "testing"));
 static LAST_RUN: Mutex<Option<SystemTime>> = Mutex::new(None);
 /// The running program's file, if it is stamped. It stays open, because a sandbox or an upgrade takes its path away.
 static PROGRAM: OnceLock<Mutex<File>> = OnceLock::new();
@@ -80,6 +82,14 @@ pub fn on_failure(report: fn(&str)) {
     REPORTER.get_or_init(|| report);
 }
 
+/// Lets environment variables name a self-test that then fails. It cannot make a test pass.
+///
+/// The testing daemon calls this instead of enabling the feature `testing`, which recompiles every dependent crate.
+#[doc(hidden)]
+pub fn allow_injected_failures() {
+    INJECTS_FAILURES.store(true, Ordering::Relaxed);
+}
+
 /// Returns when the tests last ended.
 #[must_use]
 pub fn last_run() -> Option<SystemTime> {
@@ -120,7 +130,8 @@ fn is_intact(program: &Mutex<File>) -> bool {
 
 /// Whether a test of the testing build wants this self-test to fail.
 fn is_injected(variable: &str, name: &str) -> bool {
-    cfg!(feature = "testing") && std::env::var(variable).is_ok_and(|failing| failing == name)
+    INJECTS_FAILURES.load(Ordering::Relaxed)
+        && std::env::var(variable).is_ok_and(|failing| failing == name)
 }
 
 #[cfg(test)]
