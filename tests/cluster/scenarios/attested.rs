@@ -6,7 +6,7 @@ use std::process::{Child, Command};
 
 use casemate_tests::{Build, Cluster, Tpm, program, until};
 
-use crate::{generate_key, status, wait_for_convergence};
+use crate::scenarios::{generate_key, status, wait_for_convergence};
 
 fn run_plain(program: &str, arguments: &[&str]) {
     assert!(Command::new(program).args(arguments).status().unwrap().success(), "{program}");

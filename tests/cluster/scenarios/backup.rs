@@ -13,8 +13,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::load::Load;
-use crate::{
+use crate::scenarios::load::Load;
+use crate::scenarios::{
     client_for, count_labeled, generate_key, sign, status, wait_for_convergence, with_one_address,
 };
 

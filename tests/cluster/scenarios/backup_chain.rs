@@ -8,7 +8,7 @@ use casemate_protocol::messages::Ask;
 use casemate_tests::{Build, Cluster, program, until};
 use serde_json::Value;
 
-use crate::{count_labeled, generate_key, sign};
+use crate::scenarios::{count_labeled, generate_key, sign};
 
 struct Follower {
     child: Child,
@@ -128,7 +128,12 @@ fn continuous_backup_loses_no_key_when_all_hsms_are_lost() {
     let serving =
         <casemate_protocol::messages::BackupHeader as prost::Message>::decode(serving.header());
     let serving = serving.unwrap().hsm;
-    let zone = crate::status(&user).hsms.into_iter().find(|hsm| hsm.hsm == serving).unwrap().zone;
+    let zone = crate::scenarios::status(&user)
+        .hsms
+        .into_iter()
+        .find(|hsm| hsm.hsm == serving)
+        .unwrap()
+        .zone;
     cluster.dev(&["kill", &zone]).unwrap();
     generate_key(&user, "second");
     assert_eq!(wait_for_chain(&directory, 3), chain);

@@ -2,7 +2,7 @@
 
 use casemate_tests::{Build, Cluster, until};
 
-use crate::{client_for, generate_key, sign, status};
+use crate::scenarios::{client_for, generate_key, sign, status};
 
 #[test]
 fn a_single_thread_signs_on_every_hsm() {

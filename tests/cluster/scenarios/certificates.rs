@@ -8,8 +8,8 @@ use casemate_protocol::messages::{Ask, Empty};
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, program, until};
 use rcgen::{CertificateSigningRequestParams, Issuer, KeyPair};
 
-use crate::load::Load;
-use crate::{client_for, generate_key, sign, wait_for_convergence};
+use crate::scenarios::load::Load;
+use crate::scenarios::{client_for, generate_key, sign, wait_for_convergence};
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 const SIGNED: &str = "--customer-key @ca.key --customer-cert @ca.crt";

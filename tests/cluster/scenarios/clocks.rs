@@ -5,8 +5,8 @@ use std::time::Duration;
 use casemate_sdk::backup_chain::Link;
 use casemate_tests::{Build, Cluster, Shim, USER_PASSWORD, until};
 
-use crate::load::Load;
-use crate::{client_for, generate_key, leader, wait_for_convergence};
+use crate::scenarios::load::Load;
+use crate::scenarios::{client_for, generate_key, leader, wait_for_convergence};
 
 const HOUR: i64 = 3_600;
 

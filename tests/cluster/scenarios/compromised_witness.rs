@@ -6,9 +6,9 @@ use casemate_raw_client::peer::{Peer, kind};
 use casemate_tests::{Build, Cluster, until};
 use serde_json::{Value, json};
 
-use crate::stolen_identity::{StolenIdentity, entry, id, message, vote};
-use crate::witness::TWO_AND_A_WITNESS;
-use crate::{client_for, count_labeled, generate_key, status, wait_for_convergence};
+use crate::scenarios::stolen_identity::{StolenIdentity, entry, id, message, vote};
+use crate::scenarios::witness::TWO_AND_A_WITNESS;
+use crate::scenarios::{client_for, count_labeled, generate_key, status, wait_for_convergence};
 
 /// Sends a peer request, and returns the JSON header of the reply.
 fn ask(peer: &mut Peer, request: &[u8]) -> Value {

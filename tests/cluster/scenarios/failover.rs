@@ -15,7 +15,7 @@ use casemate_tests::{Build, Cluster, USER_PASSWORD, is_application, program, unt
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::{client_for, leader, wait_for_convergence, with_one_address};
+use crate::scenarios::{client_for, leader, wait_for_convergence, with_one_address};
 
 /// The number of threads that use keys, and of those that generate them.
 const THREADS: usize = 8;
@@ -35,8 +35,7 @@ fn application_sees_no_error_while_hsms_are_killed_frozen_and_restarted() {
         return run_application();
     }
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
-    let test = "failover::application_sees_no_error_while_hsms_are_killed_frozen_and_restarted";
-    let mut command = cluster.application(test).unwrap();
+    let mut command = cluster.application().unwrap();
     command.env("CASEMATE_CONFIG", with_one_address(&cluster, &cluster.address()));
     let mut application = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut input = application.stdin.take().unwrap();

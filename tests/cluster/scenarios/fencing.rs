@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use casemate_tests::{Build, Cluster, program, until};
 
-use crate::revocation::user;
-use crate::witness::TWO_AND_A_WITNESS;
-use crate::{
+use crate::scenarios::revocation::user;
+use crate::scenarios::witness::TWO_AND_A_WITNESS;
+use crate::scenarios::{
     client_for, count_labeled, generate_key, generate_request, leader, status, wait_for_convergence,
 };
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use casemate_tests::{Build, Cluster, until};
 use nix::sys::socket;
 
-use crate::{client_for, generate_key, leader, status, wait_for_convergence};
+use crate::scenarios::{client_for, generate_key, leader, status, wait_for_convergence};
 
 /// The same for all three, because the sandbox lets an HSM connect only to ports that its configuration names.
 const PORT: u16 = 2299;

@@ -5,7 +5,7 @@ use casemate_protocol::Role;
 use casemate_protocol::messages::{Answer, Ask, AuditEntry, ChangeSettings};
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, USER_PASSWORD, until};
 
-use crate::{client_for, generate_key, sign, wait_for_convergence};
+use crate::scenarios::{client_for, generate_key, sign, wait_for_convergence};
 
 fn log(admin: &Client) -> Vec<AuditEntry> {
     match admin.call(Ask::ReadKeyUse(0)).unwrap() {

@@ -9,7 +9,7 @@ use casemate_client::Client;
 use casemate_protocol::Role;
 use casemate_tests::{Cluster, USER_PASSWORD, until};
 
-use crate::{client_for, count_labeled, generate_key, sign, wait_for_convergence};
+use crate::scenarios::{client_for, count_labeled, generate_key, sign, wait_for_convergence};
 
 const THREADS: usize = 4;
 

@@ -8,9 +8,9 @@ use casemate_protocol::messages::{Answer, Ask, GenerateKey, MechanismUse, Object
 use casemate_protocol::{Attribute, AttributeType, Mechanism, Template};
 use casemate_tests::{Build, Cluster, Shim, until};
 
-use crate::clocks::restart_third_with;
-use crate::revocation::user;
-use crate::{generate_key, leader, sign, sign_request, wait_for_convergence};
+use crate::scenarios::clocks::restart_third_with;
+use crate::scenarios::revocation::user;
+use crate::scenarios::{generate_key, leader, sign, sign_request, wait_for_convergence};
 
 /// Generates a key that works only while its HSM is in contact with a majority.
 fn generate_strict_key(client: &Client) -> ObjectReference {

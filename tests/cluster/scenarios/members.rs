@@ -6,10 +6,10 @@ use casemate_protocol::messages::{Ask, HsmStatus, RemoveHsm};
 use casemate_protocol::{Error, Role};
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, Shim, USER_PASSWORD, until};
 
-use crate::clocks::restart_third_with;
-use crate::load::Load;
-use crate::revocation::Stopped;
-use crate::{
+use crate::scenarios::clocks::restart_third_with;
+use crate::scenarios::load::Load;
+use crate::scenarios::revocation::Stopped;
+use crate::scenarios::{
     client_for, count_labeled, generate_key, leader, status, wait_for_convergence, with_one_address,
 };
 

@@ -7,10 +7,10 @@ use casemate_protocol::Role;
 use casemate_protocol::messages::Status;
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 
-use crate::load::Load;
-use crate::members::remover;
-use crate::revocation::Stopped;
-use crate::{client_for, generate_key, leader, sign, status, wait_for_convergence};
+use crate::scenarios::load::Load;
+use crate::scenarios::members::remover;
+use crate::scenarios::revocation::Stopped;
+use crate::scenarios::{client_for, generate_key, leader, sign, status, wait_for_convergence};
 
 const NEW: &str = env!("CARGO_PKG_VERSION");
 

@@ -8,8 +8,8 @@ use casemate_sdk::{
 };
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster};
 
-use crate::members::{name, of_zone, successor};
-use crate::{client_for, leader, wait_for_convergence};
+use crate::scenarios::members::{name, of_zone, successor};
+use crate::scenarios::{client_for, leader, wait_for_convergence};
 
 const PASSWORD: &str = "an approver's password";
 

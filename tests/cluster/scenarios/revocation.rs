@@ -13,7 +13,7 @@ use casemate_tests::{Build, Cluster, USER_PASSWORD, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::{
+use crate::scenarios::{
     client_for, generate_key, generate_object, leader, sign, sign_request, status, try_sign,
 };
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use casemate_protocol::identity::HsmId;
 use casemate_tests::{Build, Cluster, program, until};
 
-use crate::load::Load;
-use crate::{client_for, generate_key, leader, sign, status, wait_for_convergence};
+use crate::scenarios::load::Load;
+use crate::scenarios::{client_for, generate_key, leader, sign, status, wait_for_convergence};
 
 fn cluster_of_three() -> Cluster {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();

@@ -10,8 +10,8 @@ use casemate_protocol::Role;
 use casemate_protocol::messages::{Answer, Ask, Empty, ObjectReference};
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, until};
 
-use crate::revocation::user;
-use crate::{generate_key, generate_request, leader, sign, wait_for_convergence};
+use crate::scenarios::revocation::user;
+use crate::scenarios::{generate_key, generate_request, leader, sign, wait_for_convergence};
 
 const ALL: [u8; 3] = [1, 2, 3];
 const TIMEOUT: Duration = Duration::from_secs(1);

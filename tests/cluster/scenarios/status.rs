@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use casemate_tests::{Build, Cluster, program, until};
 use serde_json::Value;
 
-use crate::revocation::Stopped;
-use crate::{generate_key, leader};
+use crate::scenarios::revocation::Stopped;
+use crate::scenarios::{generate_key, leader};
 
 fn json_status(cluster: &Cluster) -> Value {
     let text = cluster.casemate(&["--json", "cluster", "status"]).unwrap();

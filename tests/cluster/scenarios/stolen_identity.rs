@@ -15,8 +15,8 @@ use prost::Message as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use serde_json::{Value, json};
 
-use crate::load::Load;
-use crate::{client_for, count_labeled, generate_key, leader, status};
+use crate::scenarios::load::Load;
+use crate::scenarios::{client_for, count_labeled, generate_key, leader, status};
 
 /// The peer identity from a member's disk.
 pub(crate) struct StolenIdentity {

@@ -8,7 +8,7 @@ use std::process::Command;
 use casemate_crypto::digest::sha256;
 use casemate_tests::{Build, Cluster, Tpm, until};
 
-use crate::{generate_key, status};
+use crate::scenarios::{generate_key, status};
 
 /// The credential's name, which the daemon expects.
 const SEALED: &str = "casemate-passphrase";

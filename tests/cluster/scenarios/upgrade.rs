@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use casemate_tests::{Build, Cluster, program};
 
-use crate::load::Load;
-use crate::{generate_key, wait_for_convergence};
+use crate::scenarios::load::Load;
+use crate::scenarios::{generate_key, wait_for_convergence};
 
 /// Every HSM is restarted with the new program in turn, the leader last.
 #[test]

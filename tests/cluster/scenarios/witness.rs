@@ -7,9 +7,9 @@ use casemate_protocol::Role;
 use casemate_protocol::identity::HsmId;
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 
-use crate::load::Load;
-use crate::members::elect_a_new_member;
-use crate::{client_for, count_labeled, generate_key, sign, status};
+use crate::scenarios::load::Load;
+use crate::scenarios::members::elect_a_new_member;
+use crate::scenarios::{client_for, count_labeled, generate_key, sign, status};
 
 pub(crate) const TWO_AND_A_WITNESS: [&str; 3] = ["--hsms", "2", "--witness"];
 

@@ -9,7 +9,7 @@ use rustls::{
     AlertDescription, CipherSuite, ClientConfig, ClientConnection, NamedGroup, RootCertStore,
 };
 
-use crate::provider::Installation;
+use crate::daemon::provider::Installation;
 
 /// Returns what the server chooses from an offer, or `None` if it refuses all of it.
 fn choice(address: &str, offer: CryptoProvider) -> Option<(CipherSuite, NamedGroup)> {

@@ -7,8 +7,8 @@ use casemate_protocol::Role;
 use casemate_protocol::messages::{Ask, ChangePassword, Empty};
 use casemate_tests::{ADMIN_PASSWORD, Build, Shim, USER_PASSWORD};
 
-use crate::daemon::Fixture;
-use crate::keys;
+use crate::faults::daemon::Fixture;
+use crate::faults::keys;
 
 const HOUR: i64 = 3_600;
 const YEAR: i64 = 365 * 24 * HOUR;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use casemate_tests::Build;
 
-use crate::daemon::{Fixture, SNAPSHOT_EVERY, TIMEOUT};
-use crate::keys::{self, ListedObject};
+use crate::faults::daemon::{Fixture, SNAPSHOT_EVERY, TIMEOUT};
+use crate::faults::keys::{self, ListedObject};
 
 const CORRUPT: i32 = 3;
 const IN_USE: i32 = 4;

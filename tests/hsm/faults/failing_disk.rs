@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use casemate_tests::{Build, Shim};
 
-use crate::daemon::{Fixture, TIMEOUT};
-use crate::keys;
-use crate::workload::Workload;
+use crate::faults::daemon::{Fixture, TIMEOUT};
+use crate::faults::keys;
+use crate::faults::workload::Workload;
 
 #[test]
 fn failed_fsync_rejects_writes_and_keeps_keys_usable() {

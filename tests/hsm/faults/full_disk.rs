@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use casemate_tests::{Build, Shim, program};
 use nix::unistd::geteuid;
 
-use crate::daemon::{Fixture, TIMEOUT};
-use crate::keys;
-use crate::workload::Workload;
+use crate::faults::daemon::{Fixture, TIMEOUT};
+use crate::faults::keys;
+use crate::faults::workload::Workload;
 
 /// A shell in a mount namespace, with a small file system in place of the data directory.
 struct Namespace {

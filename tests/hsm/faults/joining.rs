@@ -5,7 +5,7 @@ use casemate_client::survey::{Health, survey};
 use casemate_tests::{Build, Cluster, Network, until};
 use nix::sys::signal::Signal;
 
-use crate::daemon::Daemon;
+use crate::faults::daemon::Daemon;
 
 #[test]
 fn hsm_killed_at_its_first_write_joins_after_a_restart() {

@@ -9,9 +9,9 @@ use casemate_client::Client;
 use casemate_cluster::testing::{CREATION_POINTS, POINTS};
 use casemate_tests::{Build, Cluster};
 
-use crate::daemon::{Fixture, TIMEOUT};
-use crate::relay::{Mode, Relay};
-use crate::workload::{CheckCounts, Workload};
+use crate::faults::daemon::{Fixture, TIMEOUT};
+use crate::faults::relay::{Mode, Relay};
+use crate::faults::workload::{CheckCounts, Workload};
 
 const THREADS: usize = 4;
 
@@ -169,7 +169,7 @@ fn cluster_creation_that_is_killed_completes_or_restarts() {
             // With the same configuration, the daemon must now become ready and leave no partial state.
             let start = Instant::now();
             let directory = cluster.path().join("hsm-1");
-            let mut daemon = crate::daemon::Daemon::spawn(&directory, Build::Plain, &[]);
+            let mut daemon = crate::faults::daemon::Daemon::spawn(&directory, Build::Plain, &[]);
             while !daemon.log().contains("ready") {
                 assert!(
                     daemon.exit_status().is_none(),

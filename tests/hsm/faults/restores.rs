@@ -7,7 +7,7 @@ use casemate_client::{Client, Config};
 use casemate_protocol::Role;
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 
-use crate::keys;
+use crate::faults::keys;
 
 /// An HSM that waits for a backup. Its directory may hold the remains of an earlier attempt.
 struct RestoreTarget {

@@ -7,10 +7,10 @@ use casemate_protocol::{Attribute, AttributeType, Mechanism, Template};
 use casemate_tests::Build;
 use nix::sys::signal::Signal;
 
-use crate::daemon::{Fixture, SNAPSHOT_EVERY, TIMEOUT};
-use crate::keys;
-use crate::relay::{Mode, Relay};
-use crate::workload::Workload;
+use crate::faults::daemon::{Fixture, SNAPSHOT_EVERY, TIMEOUT};
+use crate::faults::keys;
+use crate::faults::relay::{Mode, Relay};
+use crate::faults::workload::Workload;
 
 #[test]
 fn restarts_under_load_cause_no_error_and_no_duplicate() {

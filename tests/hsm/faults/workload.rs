@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 
 use casemate_client::Client;
 
-use crate::keys::{self, ListedObject};
+use crate::faults::keys::{self, ListedObject};
 
 /// A key as it was acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use casemate_protocol::{Attribute, AttributeType, Curve, KeyType, ObjectClass, R
 use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, USER_PASSWORD, program};
 use prost::Message as _;
 
-use crate::relay::Relay;
-use crate::scan::Scanner;
+use crate::leaks::relay::Relay;
+use crate::leaks::scan::Scanner;
 
 /// Kills the process when dropped.
 pub(crate) struct ChildGuard(pub(crate) Child);

@@ -11,10 +11,10 @@ use casemate_protocol::{Mechanism, Role};
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 use serde_json::Value;
 
-use crate::NO_MATCHES;
-use crate::fixture::ChildGuard;
-use crate::scan::Scanner;
-use crate::witness::{add_secrets_of, import_known_key};
+use crate::leaks::NO_MATCHES;
+use crate::leaks::fixture::ChildGuard;
+use crate::leaks::scan::Scanner;
+use crate::leaks::witness::{add_secrets_of, import_known_key};
 
 /// An additional HSM, started as `docs/operate/several-hsms.md` describes.
 struct JoiningHsm {

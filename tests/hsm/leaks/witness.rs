@@ -9,9 +9,9 @@ use casemate_protocol::{Attribute, AttributeType, KeyType, ObjectClass, Template
 use casemate_tests::{Build, Cluster};
 use nix::unistd::geteuid;
 
-use crate::NO_MATCHES;
-use crate::fixture::memory_of;
-use crate::scan::Scanner;
+use crate::leaks::NO_MATCHES;
+use crate::leaks::fixture::memory_of;
+use crate::leaks::scan::Scanner;
 
 /// Adds the secrets in an HSM's `module.sealed`, which a development cluster stores unencrypted.
 pub(crate) fn add_secrets_of(hsm: &Path, scanner: &mut Scanner) {

@@ -18,10 +18,10 @@ use casemate_tests::{ADMIN_PASSWORD, Build, Cluster, USER_PASSWORD, until};
 use nix::unistd::geteuid;
 use prost::Message as _;
 
-use crate::fixture::{known_keys, memory_of};
-use crate::scan::Scanner;
-use crate::witness::add_secrets_of;
-use crate::{NO_MATCHES, add_passwords};
+use crate::leaks::fixture::{known_keys, memory_of};
+use crate::leaks::scan::Scanner;
+use crate::leaks::witness::add_secrets_of;
+use crate::leaks::{NO_MATCHES, add_passwords};
 
 /// The time that the policy promises.
 const LIMIT: Duration = Duration::from_secs(10);

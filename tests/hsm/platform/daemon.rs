@@ -7,7 +7,7 @@ use std::process::Command;
 use casemate_evidence::testing::SimulatedGuest;
 use casemate_tests::{Build, Network, program, until};
 
-use crate::booted;
+use crate::platform::booted;
 
 const OTHER_MEASUREMENT: &str = "were not sealed by this image on this host";
 

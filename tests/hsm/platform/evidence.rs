@@ -8,7 +8,7 @@ use casemate_evidence::{AcceptList, Challenge, ChallengeSecret, Evidence, Offer,
 use casemate_platform::{Platform, PlatformError};
 use casemate_tests::Tpm;
 
-use crate::{booted, open, tool};
+use crate::platform::{booted, open, tool};
 
 const SECRET: ChallengeSecret = ChallengeSecret::from_bytes([1; 32]);
 const BINDING: [u8; 32] = [2; 32];

@@ -8,8 +8,8 @@ use casemate_evidence::{AcceptList, Challenge, ChallengeSecret};
 use casemate_platform::Platform;
 use casemate_tests::Tpm;
 
-use crate::site::Site;
-use crate::{open, tool};
+use crate::daemon::custody::site::Site;
+use crate::platform::{open, tool};
 
 fn site_with_boots() -> Site {
     let site = Site::new();

@@ -7,7 +7,7 @@ use casemate_platform::Platform;
 use casemate_protocol::identity::ClusterId;
 use casemate_tests::Tpm;
 
-use crate::{booted, open, tool};
+use crate::platform::{booted, open, tool};
 
 const PCRS: &str = "sha256:0,2,4,7,9,11,12,13";
 const ATTRIBUTES: &str = "fixedtpm|fixedparent|sensitivedataorigin|adminwithpolicy|noda|sign";

@@ -8,9 +8,9 @@ use rcgen::{
     IsCa, Issuer, KeyPair, SigningKey as _,
 };
 
-use crate::connection::Connection;
-use crate::daemon::Daemon;
-use crate::fixture::Fixture;
+use crate::robustness::connection::Connection;
+use crate::robustness::daemon::Daemon;
+use crate::robustness::fixture::Fixture;
 
 /// A CA whose certificate a test can make invalid.
 struct Authority {

@@ -6,7 +6,7 @@ use std::process::Command;
 use casemate_protocol::canonical::Reader;
 use casemate_tests::{Build, Network, program};
 
-use crate::daemon::run_to_exit;
+use crate::robustness::daemon::run_to_exit;
 
 #[test]
 fn daemon_reports_the_cause_of_an_invalid_configuration() {
@@ -133,7 +133,7 @@ fn run_until_ready(directory: &Path, configuration: &str, environment: &[(&str, 
     let log = || std::fs::read_to_string(directory.join("log")).unwrap();
     while !log().contains("ready") {
         assert!(child.try_wait().unwrap().is_none(), "{}", log());
-        assert!(start.elapsed() < crate::connection::TIMEOUT, "{}", log());
+        assert!(start.elapsed() < crate::robustness::connection::TIMEOUT, "{}", log());
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
     child.kill().unwrap();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use casemate_tests::{Build, Network, program};
 
-use crate::connection::{Connection, TIMEOUT};
+use crate::robustness::connection::{Connection, TIMEOUT};
 
 /// A running daemon, killed when dropped.
 pub(crate) struct Daemon {
@@ -47,7 +47,7 @@ impl Daemon {
     /// Asserts that the daemon is still running and has logged no error.
     pub(crate) fn assert_alive(&mut self, case: &str) {
         assert!(self.child.try_wait().unwrap().is_none(), "{case}: {}", self.log());
-        crate::fixture::assert_no_errors(&self.log(), case);
+        crate::robustness::fixture::assert_no_errors(&self.log(), case);
     }
 }
 

@@ -7,8 +7,8 @@ use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Template, li
 use casemate_tests::USER_PASSWORD;
 use prost::Message as _;
 
-use crate::connection::{Connection, client_hello_for, message};
-use crate::fixture::Fixture;
+use crate::robustness::connection::{Connection, client_hello_for, message};
+use crate::robustness::fixture::Fixture;
 
 fn ping() -> Vec<u8> {
     message(Ask::Ping(Empty {}))

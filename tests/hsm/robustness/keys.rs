@@ -10,9 +10,9 @@ use casemate_protocol::{
 };
 use casemate_tests::{ADMIN_PASSWORD, USER_PASSWORD};
 
-use crate::connection::Connection;
-use crate::fixture::Fixture;
-use crate::objects::{generate_aes_key, token_template, without_parameter};
+use crate::robustness::connection::Connection;
+use crate::robustness::fixture::Fixture;
+use crate::robustness::objects::{generate_aes_key, token_template, without_parameter};
 
 fn with_parameter(mechanism: Mechanism, parameter: Parameter) -> Option<MechanismUse> {
     Some(MechanismUse { mechanism: mechanism.number(), parameter: Some(parameter) })

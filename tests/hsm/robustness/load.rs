@@ -10,8 +10,8 @@ use casemate_protocol::messages::{
 };
 use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Template};
 
-use crate::connection::{Connection, message, tcp};
-use crate::fixture::Fixture;
+use crate::robustness::connection::{Connection, message, tcp};
+use crate::robustness::fixture::Fixture;
 
 const MIB: u64 = 1 << 20;
 

@@ -6,8 +6,8 @@ use casemate_protocol::messages::{
 use casemate_protocol::{Error, Role};
 use casemate_tests::USER_PASSWORD;
 
-use crate::connection::Connection;
-use crate::fixture::Fixture;
+use crate::robustness::connection::Connection;
+use crate::robustness::fixture::Fixture;
 
 const CRYPTO_USER: u32 = 3;
 
@@ -52,7 +52,7 @@ fn wrong_names_and_passwords_get_the_same_error() {
         role: CRYPTO_USER,
         client: vec![7; 16],
     };
-    let mut bytes = crate::connection::message(Ask::LogIn(log_in.clone()));
+    let mut bytes = crate::robustness::connection::message(Ask::LogIn(log_in.clone()));
     let at = bytes.windows(4).position(|window| window == [1, 2, 3, 4]).unwrap();
     bytes[at] = 0xff;
     let mut connection = Connection::open(&address);

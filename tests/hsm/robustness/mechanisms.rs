@@ -10,9 +10,9 @@ use casemate_protocol::messages::{
 };
 use casemate_protocol::{Attribute, AttributeType, Curve, Error, KeyType, Mechanism, Template};
 
-use crate::connection::Connection;
-use crate::fixture::Fixture;
-use crate::objects::without_parameter;
+use crate::robustness::connection::Connection;
+use crate::robustness::fixture::Fixture;
+use crate::robustness::objects::without_parameter;
 
 /// The parameters to test, each with its form. They include empty, oversized and extreme values.
 fn parameters(other: &ObjectReference) -> Vec<(ParameterForm, Option<Parameter>)> {

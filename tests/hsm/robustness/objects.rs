@@ -8,8 +8,8 @@ use casemate_protocol::{
     Attribute, AttributeType, Error, KeyType, Mechanism, ObjectClass, Role, Template, limits,
 };
 
-use crate::connection::Connection;
-use crate::fixture::Fixture;
+use crate::robustness::connection::Connection;
+use crate::robustness::fixture::Fixture;
 
 pub(crate) fn without_parameter(mechanism: Mechanism) -> Option<MechanismUse> {
     Some(MechanismUse { mechanism: mechanism.number(), parameter: None })
@@ -284,7 +284,9 @@ fn invalid_template_is_rejected_with_a_specific_error() {
     bad.attributes
         .push(Attribute { number: AttributeType::Token.number(), value: vec![9, 9] });
     let find = FindObjects { template: Some(bad), ..FindObjects::default() };
-    connection.send(9_999, &crate::connection::message(Ask::FindObjects(find))).unwrap();
+    connection
+        .send(9_999, &crate::robustness::connection::message(Ask::FindObjects(find)))
+        .unwrap();
     connection.reply();
     let all = FindObjects {
         after: u64::MAX,
@@ -292,7 +294,9 @@ fn invalid_template_is_rejected_with_a_specific_error() {
         attributes: vec![u64::MAX; 500],
         template: None,
     };
-    connection.send(10_000, &crate::connection::message(Ask::FindObjects(all))).unwrap();
+    connection
+        .send(10_000, &crate::robustness::connection::message(Ask::FindObjects(all)))
+        .unwrap();
     connection.reply();
     fixture.assert_unharmed("templates");
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use casemate_protocol::messages::{Answer, Ask, Empty};
 use casemate_tests::{Build, Cluster};
 
-use crate::connection::{Connection, TIMEOUT, read_to_end, tcp};
-use crate::fixture::Fixture;
+use crate::robustness::connection::{Connection, TIMEOUT, read_to_end, tcp};
+use crate::robustness::fixture::Fixture;
 
 /// A fatal alert, protocol_version (70).
 const PROTOCOL_VERSION: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];

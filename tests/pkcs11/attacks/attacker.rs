@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use casemate_pkcs11_loader::{Attribute, Code, Handle, Mechanism, Parameter, Session, ck};
 
-use crate::known_keys::{KnownKey, MASK, P256};
+use crate::attacks::known_keys::{KnownKey, MASK, P256};
 
 /// A seeded generator (SplitMix64).
 pub(crate) struct Rng(pub(crate) u64);

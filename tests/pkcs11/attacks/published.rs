@@ -2,8 +2,8 @@
 
 use casemate_pkcs11_loader::{Attribute, Code, Handle, Mechanism, Parameter, Session, ck};
 
-use crate::as_application;
-use crate::known_keys::{KnownKey, MASK, generate_trusted_key, import_known_key};
+use crate::attacks::as_application;
+use crate::attacks::known_keys::{KnownKey, MASK, generate_trusted_key, import_known_key};
 
 const VALUE: [u8; 32] = *b"the value that nobody may see...";
 
@@ -26,7 +26,7 @@ const ATTACKS: [(&str, Attack); 11] = [
 
 #[test]
 fn published_attacks_are_refused_or_harmless() {
-    as_application("published::published_attacks_are_refused_or_harmless", |module| {
+    as_application(|module| {
         for (name, attack) in ATTACKS {
             let mut session = module.open().unwrap();
             for key_type in [ck::CKK_AES, ck::CKK_GENERIC_SECRET] {

@@ -5,16 +5,16 @@ use std::thread;
 
 use casemate_pkcs11_loader::{Module, ck};
 
-use crate::as_application;
-use crate::attacker::{Attacker, Rng};
-use crate::known_keys::{generate_trusted_key, import_known_key};
+use crate::attacks::as_application;
+use crate::attacks::attacker::{Attacker, Rng};
+use crate::attacks::known_keys::{generate_trusted_key, import_known_key};
 
 const SEEDS: u64 = 8;
 const STEPS: usize = 6000;
 
 #[test]
 fn no_sequence_of_calls_leaks_a_key() {
-    as_application("search::no_sequence_of_calls_leaks_a_key", |module| {
+    as_application(|module| {
         let (mut succeeded, mut revealed) = (BTreeMap::new(), BTreeMap::new());
         thread::scope(|scope| {
             let runs: Vec<_> =

@@ -2,8 +2,8 @@
 
 use std::fmt::Debug;
 
-use crate::files::{FORMS, SKIPPED, all};
-use crate::tally::Tally;
+use crate::vectors::files::{FORMS, SKIPPED, all};
+use crate::vectors::tally::Tally;
 
 /// Whether the whole file is skipped, so that it needs no job.
 pub(crate) fn is_skipped(family: &str, name: impl Debug) -> bool {

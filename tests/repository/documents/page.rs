@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use casemate_tests::{Build, Network, PASSWORD_ROUNDS, Tpm, program};
 
-use crate::blocks::{Block, matches};
+use crate::documents::blocks::{Block, matches};
 
 /// The result of running a page.
 #[derive(Debug)]
@@ -129,7 +129,7 @@ fn daemons_that_a_page_starts_are_stopped() {
     let file = directory.path().join("pid");
     let page =
         format!("```sh\ncasemate dev up --hsms 1\ncp .casemate/hsm-1/pid {}\n```", file.display());
-    let outcome = run_page(root, &crate::blocks::read_blocks(&page).unwrap());
+    let outcome = run_page(root, &crate::documents::blocks::read_blocks(&page).unwrap());
     assert_eq!(outcome.failure, None);
     let pid = std::fs::read_to_string(file).unwrap();
     // A zombie process has an empty command line.

@@ -39,7 +39,7 @@ fn check(name: &str, introduction: &str, programs: &[&str]) {
     for program in programs {
         walk(&[(*program).to_owned()], &mut page);
     }
-    crate::check(name, &page);
+    crate::reference::check(name, &page);
 }
 
 #[test]

@@ -35,5 +35,5 @@ fn page() -> String {
 
 #[test]
 fn errors_page_is_current() {
-    crate::check("errors.md", &page());
+    crate::reference::check("errors.md", &page());
 }

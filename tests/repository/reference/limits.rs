@@ -36,7 +36,7 @@ fn with_thousands(number: u64) -> String {
 fn table(path: &str, page: &mut String) {
     page.push_str("| limit | value | description |\n| --- | --- | --- |\n");
     let (mut reason, mut known) = (String::new(), Known::new());
-    for line in crate::source(path).lines() {
+    for line in crate::reference::source(path).lines() {
         if let Some(words) = line.strip_prefix("///") {
             reason = format!("{reason}{words}");
         } else if line.starts_with("pub const fn ") {
@@ -93,7 +93,7 @@ fn page() -> String {
 
 #[test]
 fn limits_page_is_current() {
-    crate::check("limits.md", &page());
+    crate::reference::check("limits.md", &page());
 }
 
 #[test]

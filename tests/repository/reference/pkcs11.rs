@@ -15,7 +15,7 @@ const GROUPS: [(&str, &str); 8] = [
 
 /// The functions of the 3.2 function list, each with the module that implements it.
 fn functions() -> Vec<(String, String)> {
-    let list = crate::source("crates/clients/pkcs11/src/interfaces.rs");
+    let list = crate::reference::source("crates/clients/pkcs11/src/interfaces.rs");
     let lines = list.lines().skip_while(|line| !line.contains("static LIST_3_2")).skip(1);
     let lines = lines.take_while(|line| *line != "};");
     let functions = lines.filter_map(|line| {
@@ -50,7 +50,7 @@ fn page() -> String {
     page.push_str(
         "\n## Functions that are refused\n\nWith `CKR_FUNCTION_NOT_SUPPORTED`, or with the code that the standard prescribes for legacy functions:\n\n",
     );
-    let source = crate::source("crates/clients/pkcs11/src/entry/unsupported.rs");
+    let source = crate::reference::source("crates/clients/pkcs11/src/entry/unsupported.rs");
     for row in source.lines().filter_map(|line| line.strip_prefix("//! |")) {
         writeln!(page, "|{row}").unwrap();
     }
@@ -59,5 +59,5 @@ fn page() -> String {
 
 #[test]
 fn pkcs11_page_is_current() {
-    crate::check("pkcs11.md", &page());
+    crate::reference::check("pkcs11.md", &page());
 }

@@ -90,7 +90,7 @@ fn algorithms() -> Vec<String> {
 
 /// The variants of `Asker`, with the first sentence of each one's documentation.
 fn roles() -> Vec<(String, String)> {
-    let source = crate::source(PERMISSIONS);
+    let source = crate::reference::source(PERMISSIONS);
     let body = source.split("pub enum Asker {").nth(1).unwrap().split('}').next().unwrap();
     let (mut roles, mut text) = (Vec::new(), String::new());
     for line in body.trim().lines().map(str::trim) {
@@ -108,7 +108,7 @@ fn roles() -> Vec<(String, String)> {
 
 /// The rows of the permission table, grouped by the roles that they admit.
 fn services() -> Vec<String> {
-    let (source, roles) = (crate::source(PERMISSIONS), roles());
+    let (source, roles) = (crate::reference::source(PERMISSIONS), roles());
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for line in source.lines() {
         let row = line.trim().strip_prefix("Action::").and_then(|row| row.split_once("=> ["));
@@ -146,14 +146,14 @@ fn security_policy_page_is_current() {
         ("| services | roles |", services()),
     ]
     .iter()
-    .fold(crate::source(PAGE), |page, (heading, rows)| with_rows(&page, heading, rows));
-    crate::check_file(PAGE, &page);
+    .fold(crate::reference::source(PAGE), |page, (heading, rows)| with_rows(&page, heading, rows));
+    crate::reference::check_file(PAGE, &page);
 }
 
 /// `tests/repository/tidy/evidence.rs` checks that the cited tests exist.
 #[test]
 fn each_requirement_names_a_test_or_is_not_claimed() {
-    let page = crate::source(PAGE);
+    let page = crate::reference::source(PAGE);
     let tables = page.split("| requirement | status | evidence |\n").skip(1);
     let rows = tables.flat_map(|table| table.lines().skip(1).take_while(|line| !line.is_empty()));
     let rows: Vec<Vec<_>> = rows.map(|row| row.split('|').map(str::trim).collect()).collect();

@@ -150,12 +150,12 @@ fn as_constant(page: &str) -> String {
 
 #[test]
 fn mechanisms_page_is_current() {
-    crate::check("mechanisms.md", &mechanisms());
+    crate::reference::check("mechanisms.md", &mechanisms());
 }
 
 #[test]
 fn attributes_page_is_current() {
-    crate::check("attributes.md", &as_constant(&attributes()));
+    crate::reference::check("attributes.md", &as_constant(&attributes()));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Every test that a security page cites exists, and each row of its tables cites one or says `not built`.
 
-use crate::markdown::{cells, code_spans, prose};
-use crate::tree::{File, Tree, Violation};
+use crate::tidy::markdown::{cells, code_spans, prose};
+use crate::tidy::tree::{self, File, Tree, Violation};
 
 /// Splits `path/to/file::name`.
 fn reference(span: &str) -> Option<(&str, &str)> {
@@ -69,12 +69,12 @@ fn check_rows(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn every_cited_test_exists() {
-    crate::tree::assert_none(&check_tests(&Tree::repository()));
+    tree::assert_none(&check_tests(&Tree::repository()));
 }
 
 #[test]
 fn every_row_cites_a_test() {
-    crate::tree::assert_none(&check_rows(&Tree::repository()));
+    tree::assert_none(&check_rows(&Tree::repository()));
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn missing_tests_are_found() {
         ("tests/run", "check 'some words'"),
     ]);
     let expected = ["b.rs::is_gone", "tests/run::other words", "tests/none::a"];
-    crate::tree::assert_found(&check_tests(&tree), &expected);
+    tree::assert_found(&check_tests(&tree), &expected);
 }
 
 #[test]
@@ -95,5 +95,5 @@ fn rows_without_a_test_are_found() {
     let page = "# T\n| what | test |\n| --- | --- |\n| a | `a/b.rs::c` |\n| b | later |\n| c | not built |\n| d | `a/b.rs::c`; more HSMs: issue 6 |\n\n\
                 | x | y |\n| --- | --- |\n| no | test |\n";
     let tree = Tree::with_files(&[("docs/security/t.md", page)]);
-    crate::tree::assert_found(&check_rows(&tree), &["t.md:5", "t.md:7"]);
+    tree::assert_found(&check_rows(&tree), &["t.md:5", "t.md:7"]);
 }

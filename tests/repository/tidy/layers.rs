@@ -1,6 +1,6 @@
 //! Dependencies inside `crates/hsm/hsm` point one way.
 
-use crate::tree::{Tree, Violation, code, has_word};
+use crate::tidy::tree::{self, Tree, Violation, code, has_word};
 
 const ROOT: &str = "crates/hsm/hsm/src/";
 
@@ -40,7 +40,7 @@ fn check(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn layers_depend_only_on_lower_layers() {
-    crate::tree::assert_none(&check(&Tree::repository()));
+    tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
@@ -50,5 +50,5 @@ fn an_upward_dependency_is_found() {
         ("crates/hsm/hsm/src/state/a.rs", text),
         ("crates/hsm/hsm/src/b.rs", ""),
     ]);
-    crate::tree::assert_found(&check(&tree), &["a.rs:2", "a.rs:3", "a.rs:4", "no layer"]);
+    tree::assert_found(&check(&tree), &["a.rs:2", "a.rs:3", "a.rs:4", "no layer"]);
 }

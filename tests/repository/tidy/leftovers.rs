@@ -1,6 +1,6 @@
 //! No leftovers: to-do markers without an issue, paths of a developer's machine, silenced lints or ignored tests.
 
-use crate::tree::{Tree, Violation, code, has_word};
+use crate::tidy::tree::{self, Tree, Violation, code, has_word};
 
 /// To-do markers, each split in two so that this file contains none.
 const MARKERS: [&str; 4] =
@@ -64,17 +64,17 @@ fn silenced(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn every_marker_names_an_issue() {
-    crate::tree::assert_none(&markers(&Tree::repository()));
+    tree::assert_none(&markers(&Tree::repository()));
 }
 
 #[test]
 fn no_local_path_is_committed() {
-    crate::tree::assert_none(&local_paths(&Tree::repository()));
+    tree::assert_none(&local_paths(&Tree::repository()));
 }
 
 #[test]
 fn no_lint_and_no_test_is_silenced() {
-    crate::tree::assert_none(&silenced(&Tree::repository()));
+    tree::assert_none(&silenced(&Tree::repository()));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn markers_without_an_issue_are_found() {
         MARKERS[1]
     );
     let tree = Tree::with_files(&[("a.rs", &text)]);
-    crate::tree::assert_found(&markers(&tree), &["a.rs:1", "a.rs:4"]);
+    tree::assert_found(&markers(&tree), &["a.rs:1", "a.rs:4"]);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn local_paths_are_found() {
         LOCAL_PATHS[0], LOCAL_PATHS[0], LOCAL_PATHS[2], LOCAL_PATHS[1]
     );
     let tree = Tree::with_files(&[("a.md", &text)]);
-    crate::tree::assert_found(&local_paths(&tree), &["a.md:1", "a.md:3"]);
+    tree::assert_found(&local_paths(&tree), &["a.md:1", "a.md:3"]);
 }
 
 #[test]
@@ -103,5 +103,5 @@ fn silenced_lints_and_tests_are_found() {
     let text =
         "#[allow(dead_code)]\n#![allow(x)]\n#[ignore = \"slow\"]\n// #[allow(x)]\n#[expect(x)]";
     let tree = Tree::with_files(&[("a.rs", text), ("a.md", text)]);
-    crate::tree::assert_found(&silenced(&tree), &["a.rs:1", "a.rs:2", "a.rs:3"]);
+    tree::assert_found(&silenced(&tree), &["a.rs:1", "a.rs:2", "a.rs:3"]);
 }

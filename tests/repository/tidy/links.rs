@@ -1,7 +1,7 @@
 //! Every link resolves, and every page has one title.
 
-use crate::markdown::{anchors, headings, links, resolve};
-use crate::tree::{Tree, Violation};
+use crate::tidy::markdown::{anchors, headings, links, resolve};
+use crate::tidy::tree::{self, Tree, Violation};
 
 fn check_links(tree: &Tree) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -40,12 +40,12 @@ fn check_titles(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn every_link_resolves() {
-    crate::tree::assert_none(&check_links(&Tree::repository()));
+    tree::assert_none(&check_links(&Tree::repository()));
 }
 
 #[test]
 fn every_page_has_one_title() {
-    crate::tree::assert_none(&check_titles(&Tree::repository()));
+    tree::assert_none(&check_titles(&Tree::repository()));
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn broken_links_are_found() {
         ("x/y.rs", ""),
     ]);
     let expected = ["b.md does not exist", "no heading #three", "../j does not exist"];
-    crate::tree::assert_found(&check_links(&tree), &expected);
+    tree::assert_found(&check_links(&tree), &expected);
 }
 
 #[test]
@@ -68,5 +68,5 @@ fn missing_and_second_titles_are_found() {
         ("b.md", "words\n\n## B"),
         ("c.md", "# C\n## D"),
     ]);
-    crate::tree::assert_found(&check_titles(&tree), &["a.md:5", "b.md:1"]);
+    tree::assert_found(&check_titles(&tree), &["a.md:5", "b.md:1"]);
 }

@@ -1,6 +1,6 @@
 //! The dependencies between our crates, and what every manifest must inherit from the workspace.
 
-use crate::tree::{File, Tree, Violation};
+use crate::tidy::tree::{self, File, Tree, Violation};
 
 /// The workspace crates that each crate may depend on.
 const ALLOWED: &[(&str, &[&str])] = &[
@@ -84,7 +84,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "crypto",
         ],
     ),
-    ("bench", &["sdk", "client", "crypto", "protocol", "raw-client", "tests"]),
+    ("bench", &["sdk", "client", "crypto", "protocol", "pkcs11-loader", "raw-client", "tests"]),
     ("faults", &["client", "pkcs11-loader", "protocol", "tests"]),
     ("fuzz/calls", &["pkcs11"]),
     (
@@ -110,6 +110,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("simulation", &["client", "cluster", "hsm", "crypto", "protocol"]),
     ("tests", &["sdk", "client", "crypto", "protocol"]),
+    ("tests/support/features", &["evidence"]),
     // It tests the C ABI, so it must not share our types.
     ("tests/support/pkcs11-loader", &[]),
     ("tests/support/raw-client", &["crypto", "protocol"]),
@@ -162,7 +163,7 @@ fn check(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn crates_have_only_allowed_dependencies() {
-    crate::tree::assert_none(&check(&Tree::repository()));
+    tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
@@ -183,5 +184,5 @@ fn forbidden_dependency_and_missing_workspace_keys_are_found() {
         ("crates/new/Cargo.toml", &new),
     ]);
     let expected = ["lacks `rust-version", "must not use client", "lints", "table of allowed"];
-    crate::tree::assert_found(&check(&tree), &expected);
+    tree::assert_found(&check(&tree), &expected);
 }

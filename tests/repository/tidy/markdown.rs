@@ -1,6 +1,6 @@
 //! The parts of Markdown that the rules need: headings, links and tables, outside code blocks.
 
-use crate::tree::File;
+use crate::tidy::tree::File;
 
 /// The lines outside fenced code blocks, numbered from 1.
 pub(crate) fn prose(page: &File) -> impl Iterator<Item = (usize, &str)> {

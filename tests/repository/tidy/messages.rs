@@ -1,7 +1,7 @@
 //! Every log message that the manual explains exists in the code.
 
-use crate::markdown::{cells, prose};
-use crate::tree::{File, Tree, Violation};
+use crate::tidy::markdown::{cells, prose};
+use crate::tidy::tree::{self, File, Tree, Violation};
 
 const PAGE: &str = "docs/operate/logs.md";
 const LEVELS: [&str; 4] = ["error", "warn", "info", "debug"];
@@ -30,7 +30,7 @@ fn check(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn documented_messages_exist() {
-    crate::tree::assert_none(&check(&Tree::repository()));
+    tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
@@ -42,5 +42,5 @@ fn undefined_messages_are_found() {
         ),
         ("crates/a/src/lib.rs", "warn!(\"here: {cause}\"); info!(\"there\");"),
     ]);
-    crate::tree::assert_found(&check(&tree), &["gone"]);
+    tree::assert_found(&check(&tree), &["gone"]);
 }

@@ -1,6 +1,6 @@
 //! No catch-all names: a file's or module's name says what it contains.
 
-use crate::tree::{Tree, Violation};
+use crate::tidy::tree::{self, Tree, Violation};
 
 const REFUSED: [&str; 8] =
     ["util", "utils", "helper", "helpers", "common", "misc", "manager", "managers"];
@@ -30,7 +30,7 @@ fn check(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn no_name_is_a_catch_all() {
-    crate::tree::assert_none(&check(&Tree::repository()));
+    tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
@@ -41,5 +41,5 @@ fn catch_all_names_are_found() {
         ("crates/a/src/lib.rs", "pub(crate) mod helpers {\n}\nmod manager;\nmod uncommon;"),
     ]);
     let expected = ["`utils`", "`common`", "module helpers", "module manager"];
-    crate::tree::assert_found(&check(&tree), &expected);
+    tree::assert_found(&check(&tree), &expected);
 }

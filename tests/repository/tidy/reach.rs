@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::markdown::{links, resolve};
-use crate::tree::{File, Tree, Violation, code, has_word};
+use crate::tidy::markdown::{links, resolve};
+use crate::tidy::tree::{self, File, Tree, Violation, code, has_word};
 
 /// The crate roots of all libraries, programs and tests.
 fn roots(tree: &Tree) -> Vec<String> {
@@ -22,9 +22,10 @@ fn roots(tree: &Tree) -> Vec<String> {
                 roots.push(inside(path));
             }
         }
-        for kind in ["tests", "benches", "examples", "src/bin"].map(inside) {
+        let skipped = usize::from(manifest.text.contains("\nautotests = false"));
+        for kind in ["tests", "benches", "examples", "src/bin"].map(inside).iter().skip(skipped) {
             for file in tree.0.iter().filter(|file| file.is_rust()) {
-                let subfolder = file.folder().strip_prefix(&kind);
+                let subfolder = file.folder().strip_prefix(kind);
                 let main = file.name() == "main.rs"
                     && subfolder.is_some_and(|rest| rest.matches('/').count() == 1);
                 if subfolder == Some("") || main {
@@ -63,15 +64,20 @@ fn modules(file: &File, is_root: bool) -> Vec<String> {
     found
 }
 
-fn check_rust(tree: &Tree) -> Vec<Violation> {
-    let roots = roots(tree);
-    let mut pending = roots.clone();
+/// The files of the crates that have these roots.
+pub(super) fn reached_from(tree: &Tree, roots: &[String]) -> BTreeSet<String> {
+    let mut pending = roots.to_vec();
     let mut reached = BTreeSet::new();
     while let Some(path) = pending.pop() {
         if let Some(file) = tree.find(&path).filter(|_| reached.insert(path.clone())) {
             pending.extend(modules(file, roots.contains(&path)));
         }
     }
+    reached
+}
+
+fn check_rust(tree: &Tree) -> Vec<Violation> {
+    let reached = reached_from(tree, &roots(tree));
     let dead = tree.0.iter().filter(|file| file.is_rust() && !reached.contains(&file.path));
     dead.map(|file| file.violation(1, "no crate has this module")).collect()
 }
@@ -115,17 +121,17 @@ fn check_pages(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn every_rust_file_belongs_to_a_crate() {
-    crate::tree::assert_none(&check_rust(&Tree::repository()));
+    tree::assert_none(&check_rust(&Tree::repository()));
 }
 
 #[test]
 fn every_script_has_a_caller() {
-    crate::tree::assert_none(&check_scripts(&Tree::repository()));
+    tree::assert_none(&check_scripts(&Tree::repository()));
 }
 
 #[test]
 fn every_page_is_linked() {
-    crate::tree::assert_none(&check_pages(&Tree::repository()));
+    tree::assert_none(&check_pages(&Tree::repository()));
 }
 
 #[test]
@@ -145,11 +151,13 @@ fn dead_rust_files_are_found() {
         ("crates/a/tests/two/main.rs", "mod part;"),
         ("crates/a/tests/two/part.rs", ""),
         ("crates/a/tests/two/dead.rs", ""),
+        ("crates/b/Cargo.toml", "[package]\nautotests = false"),
+        ("crates/b/tests/unlisted.rs", ""),
         ("tests/Cargo.toml", "[[test]]\npath = \"hsm/daemon/start.rs\""),
         ("tests/hsm/daemon/start.rs", "mod beside;"),
         ("tests/hsm/daemon/beside.rs", ""),
     ]);
-    crate::tree::assert_found(&check_rust(&tree), &["a/src/dead.rs", "two/dead.rs"]);
+    tree::assert_found(&check_rust(&tree), &["a/src/dead.rs", "two/dead.rs", "unlisted.rs"]);
 }
 
 #[test]
@@ -166,7 +174,7 @@ fn dead_scripts_are_found() {
         ("tests/dead", script),
         ("README.md", "# R\ntests/dead"),
     ]);
-    crate::tree::assert_found(&check_scripts(&tree), &["forgotten/run", "tests/dead"]);
+    tree::assert_found(&check_scripts(&tree), &["forgotten/run", "tests/dead"]);
 }
 
 #[test]
@@ -177,5 +185,5 @@ fn dead_pages_are_found() {
         ("docs/a.md", "# A"),
         ("docs/dead.md", "# X\n[self](dead.md)"),
     ]);
-    crate::tree::assert_found(&check_pages(&tree), &["docs/dead.md"]);
+    tree::assert_found(&check_pages(&tree), &["docs/dead.md"]);
 }

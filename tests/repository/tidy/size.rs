@@ -1,6 +1,6 @@
 //! Files stay small enough to review: 500 lines, or 800 for tests.
 
-use crate::tree::{Tree, Violation};
+use crate::tidy::tree::{self, Tree, Violation};
 
 const LINES_MAX: usize = 500;
 const TEST_LINES_MAX: usize = 800;
@@ -43,7 +43,7 @@ fn check(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn no_file_is_too_long() {
-    crate::tree::assert_none(&check(&Tree::repository()));
+    tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
@@ -59,5 +59,5 @@ fn a_long_file_is_found() {
         ("data.bin", &"x".repeat(BYTES_MAX + 1)),
     ]);
     let expected = ["501 lines", "802 lines", "remove its exemption", "too large"];
-    crate::tree::assert_found(&check(&tree), &expected);
+    tree::assert_found(&check(&tree), &expected);
 }

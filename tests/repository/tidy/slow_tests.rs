@@ -1,9 +1,9 @@
 //! Each name in the groups of slow tests selects a test. After a rename, that test would silently run in `make test`.
 //! Each slow stage is in the weekly workflow, and in the manual's table of what to run after a change.
 
-use crate::tree::{Tree, Violation};
+use crate::tidy::tree::{self, Tree, Violation};
 
-const LIST: &str = ".config/nextest.toml";
+const LIST: &str = "tests/support/rust-tests.toml";
 const STAGES: &str = "tests/support/stages";
 const MANUAL: &str = "docs/internals/testing.md";
 const WEEKLY: &str = ".github/workflows/weekly.yml";
@@ -13,7 +13,7 @@ fn check(tree: &Tree) -> Vec<Violation> {
     let lines = tree.0.iter().filter(|file| file.is_rust()).flat_map(|file| file.text.lines());
     let functions: Vec<_> = lines.filter_map(|line| line.trim().strip_prefix("fn ")).collect();
     list.lines()
-        .filter_map(|(number, line)| Some((number, line.split_once("test(")?.1.split_once(')')?.0)))
+        .filter_map(|(number, line)| Some((number, line.split('"').nth(1)?)))
         .filter(|(_, name)| !name.ends_with("::") && !functions.iter().any(|it| it.contains(name)))
         .map(|(number, name)| list.violation(number, format!("`{name}` matches no test")))
         .collect()
@@ -53,7 +53,7 @@ fn check_table(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn the_table_of_changed_folders_has_every_crate_and_slow_stage() {
-    crate::tree::assert_none(&check_table(&Tree::repository()));
+    tree::assert_none(&check_table(&Tree::repository()));
 }
 
 #[test]
@@ -64,12 +64,12 @@ fn a_gap_in_that_table_is_found() {
         ("crates/b/Cargo.toml", ""),
         (MANUAL, "`fips`\n\n| changed folder |\n| `crates/a` | `docs` |"),
     ]);
-    crate::tree::assert_found(&check_table(&tree), &["`crates/b`", "`fips`"]);
+    tree::assert_found(&check_table(&tree), &["`crates/b`", "`fips`"]);
 }
 
 #[test]
 fn every_slow_stage_runs_weekly() {
-    crate::tree::assert_none(&check_weekly(&Tree::repository()));
+    tree::assert_none(&check_weekly(&Tree::repository()));
 }
 
 #[test]
@@ -78,19 +78,19 @@ fn an_unscheduled_stage_is_found() {
         (STAGES, "slow=(cloud-slow cloud)\nrelease_checks=(fips windows kubernetes)"),
         (WEEKLY, "# cloud\n  - cloud-slow fips"),
     ]);
-    crate::tree::assert_found(&check_weekly(&tree), &["`cloud`", "`windows`"]);
+    tree::assert_found(&check_weekly(&tree), &["`cloud`", "`windows`"]);
 }
 
 #[test]
 fn every_listed_slow_test_exists() {
-    crate::tree::assert_none(&check(&Tree::repository()));
+    tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
 fn an_outdated_name_is_found() {
     let tree = Tree::with_files(&[
-        (LIST, "# Long runs\ntest(slow::)\n+ test(present)\n+ test(renamed)"),
+        (LIST, "# Long runs\nlong = [\n\"slow::\",\n\"present\",\n\"renamed\",\n]"),
         ("tests/a.rs", "// renamed\nfn is_present() {}"),
     ]);
-    crate::tree::assert_found(&check(&tree), &["`renamed`"]);
+    tree::assert_found(&check(&tree), &["`renamed`"]);
 }

@@ -1,6 +1,6 @@
 //! `unsafe` appears only at FFI boundaries, whose crates say why. Every other crate forbids it.
 
-use crate::tree::{Tree, Violation, code, has_word};
+use crate::tidy::tree::{self, Tree, Violation, code, has_word};
 
 /// Where `unsafe` is allowed, and why.
 const BOUNDARIES: [(&str, &str); 15] = [
@@ -19,7 +19,7 @@ const BOUNDARIES: [(&str, &str); 15] = [
     ("crates/clients/jni/src/lib.rs", "is called by the JVM"),
     ("crates/clients/linkage/", "stands in for a function of glibc"),
     ("crates/clients/ksp/", "is called by Windows"),
-    ("bench/", "calls PKCS#11 modules and AWS-LC"),
+    ("bench/", "calls AWS-LC"),
     ("fuzz/calls/", "calls a PKCS#11 module"),
     ("tests/support/pkcs11-loader/", "calls a PKCS#11 module"),
 ];
@@ -51,7 +51,7 @@ fn check(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn unsafe_code_is_only_at_ffi_boundaries() {
-    crate::tree::assert_none(&check(&Tree::repository()));
+    tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
@@ -69,5 +69,5 @@ fn unsafe_code_is_found() {
         "crates/hsm/hsm/src/a.rs:2",
         "crates/clients/pkcs11/src/lib.rs:1",
     ];
-    crate::tree::assert_found(&check(&tree), &expected);
+    tree::assert_found(&check(&tree), &expected);
 }

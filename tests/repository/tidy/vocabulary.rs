@@ -1,6 +1,6 @@
 //! Comments and function names in the core and its tests use the terms of Raft, TLS and PKCS#11 (docs/internals/style.md).
 
-use crate::tree::{Tree, Violation};
+use crate::tidy::tree::{self, Tree, Violation};
 
 const CORE: [&str; 9] = [
     "crates/clients/client/",
@@ -63,7 +63,7 @@ fn check(tree: &Tree) -> Vec<Violation> {
 
 #[test]
 fn comments_and_names_use_standard_terms() {
-    crate::tree::assert_none(&check(&Tree::repository()));
+    tree::assert_none(&check(&Tree::repository()));
 }
 
 #[test]
@@ -72,5 +72,5 @@ fn a_nonstandard_phrase_is_found() {
         ("crates/hsm/hsm/src/a.rs", "/// It was taken out.\n// An outlet in use."),
         ("tests/a/b.rs", "fn a_stranger_is_refused(whoever: u8) {}"),
     ]);
-    crate::tree::assert_found(&check(&tree), &["taken out", "stranger"]);
+    tree::assert_found(&check(&tree), &["taken out", "stranger"]);
 }

@@ -166,14 +166,15 @@ impl Cluster {
         Ok(command.args(arguments).output()?)
     }
 
-    /// Returns a command that reruns `test` in a child process, with this cluster's configuration. The PKCS#11 module reads
+    /// Returns a command that reruns the calling test in a child process, with this cluster's configuration. The PKCS#11 module reads
     /// its environment when loaded, and a test must not change the environment that it shares with other tests.
     ///
     /// # Errors
     /// [`TestError::System`] if this program cannot be found.
-    pub fn application(&self, test: &str) -> Result<Command, TestError> {
+    pub fn application(&self) -> Result<Command, TestError> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([test, "--exact", "--nocapture"]);
+        // The test harness names each test's thread after the test.
+        command.args(std::thread::current().name()).args(["--exact", "--nocapture"]);
         command.env("CASEMATE_CONFIG", self.config_path()).env(APPLICATION, "1");
         Ok(command)
     }

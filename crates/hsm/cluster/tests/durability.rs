@@ -13,10 +13,7 @@ use casemate_cluster::{
     Alone, Cluster, Config, Member, ProposeError, StartMode, StoreError, WriteHealth,
 };
 
-#[expect(dead_code, reason = "other tests use the rest")]
-mod names;
-
-use names::{Choices, Names, open};
+use crate::names::{self, Choices, Names, open};
 
 fn write(cluster: &Cluster, name: &str) -> Result<Vec<u8>, ProposeError> {
     let (sender, receiver) = channel();

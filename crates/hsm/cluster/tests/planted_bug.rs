@@ -1,11 +1,8 @@
 //! The control for `power_loss.rs`: the same check must catch an injected bug that acknowledges before the fsync.
 //!
-//! An environment variable enables the bug, so this test has its own process.
-#![cfg(feature = "testing")]
+//! An environment variable enables the bug, so the stage `injected-bugs` runs this test alone.
 
-mod histories;
-#[expect(dead_code, reason = "other tests use the rest")]
-mod names;
+use crate::histories;
 
 #[test]
 fn acknowledging_before_the_fsync_is_found() {

@@ -3,11 +3,7 @@
 //! `CASEMATE_SEEDS` sets the number of histories (60), and `CASEMATE_SEED` selects one.
 #![expect(clippy::unwrap_used, reason = "a test fails by a panic")]
 
-mod histories;
-#[expect(dead_code, reason = "other tests use the rest")]
-mod names;
-
-use histories::{Outcome, play};
+use crate::histories::{Outcome, play};
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())

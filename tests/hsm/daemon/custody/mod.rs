@@ -1,7 +1,7 @@
 //! Attested custody with real daemons, software TPMs and the customer's commands.
 
 mod report;
-mod site;
+pub(crate) mod site;
 mod slow;
 
 use casemate_sdk::provider::claims::{Create, Start};

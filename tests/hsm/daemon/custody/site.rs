@@ -19,37 +19,37 @@ use rcgen::{
 };
 use serde_json::Value;
 
-pub(super) const CUSTOMER: &str = "--customer-key ca.key --customer-cert ca.crt";
+pub(crate) const CUSTOMER: &str = "--customer-key ca.key --customer-cert ca.crt";
 
-pub(super) fn new_ca(name: &str) -> CertifiedIssuer<'static, KeyPair> {
+pub(crate) fn new_ca(name: &str) -> CertifiedIssuer<'static, KeyPair> {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, name);
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-pub(super) struct Machine {
-    pub(super) directory: PathBuf,
+pub(crate) struct Machine {
+    pub(crate) directory: PathBuf,
     ip: String,
     pem: [String; 3],
     /// Its tables for an accept list, as of its last boot.
-    pub(super) tables: String,
+    pub(crate) tables: String,
     daemon: Option<Child>,
     tpm: Option<Tpm>,
 }
 
 impl Machine {
-    pub(super) fn address(&self, port: u16) -> String {
+    pub(crate) fn address(&self, port: u16) -> String {
         format!("{}:{port}", self.ip)
     }
 
-    pub(super) fn port(&self) -> Connection {
+    pub(crate) fn port(&self) -> Connection {
         let ([ca, leaf, key], address) = (&self.pem, self.address(2225).parse().unwrap());
         Connection::new(address, "host", ca, leaf, key).unwrap().for_claim("hsm")
     }
 
     /// Cuts the power, and boots an image without starting its daemon.
-    pub(super) fn boot(&mut self, image: u8) {
+    pub(crate) fn boot(&mut self, image: u8) {
         self.power_off();
         let tpm = Tpm::start(&self.directory);
         tpm.boot(image);
@@ -57,7 +57,7 @@ impl Machine {
         self.tpm = Some(tpm);
     }
 
-    pub(super) fn power_off(&mut self) {
+    pub(crate) fn power_off(&mut self) {
         if let Some(mut daemon) = self.daemon.take() {
             drop(daemon.kill());
             drop(daemon.wait());
@@ -66,7 +66,7 @@ impl Machine {
     }
 
     /// Starts the daemon with these further lines of configuration.
-    pub(super) fn start_with(&mut self, lines: &str) {
+    pub(crate) fn start_with(&mut self, lines: &str) {
         let [data, tpm, config, log] =
             ["data", "tpm.sock", "hsmd.toml", "log"].map(|name| self.directory.join(name));
         let [client, peer] = [2223, 2224].map(|port| self.address(port));
@@ -81,7 +81,7 @@ impl Machine {
     }
 
     /// Starts the daemon as an appliance does.
-    pub(super) fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         let ([ca, leaf, key], listen) = (&self.pem, self.address(2225));
         self.start_with(&format!(
             "[standby]\nattested = true\n[provider]\nlisten = '{listen}'\n\
@@ -95,31 +95,31 @@ impl Machine {
     }
 
     /// Waits for the daemon to exit, and returns its log.
-    pub(super) fn failure(&mut self) -> String {
+    pub(crate) fn failure(&mut self) -> String {
         until("the exit", || self.exited());
         self.log()
     }
 
-    pub(super) fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.directory.join("log")).unwrap()
     }
 
-    pub(super) fn reach(&self, stage: Stage) -> Health {
+    pub(crate) fn reach(&self, stage: Stage) -> Health {
         until("the stage", || self.port().health().ok().filter(|it| it.stage() == stage))
     }
 
-    pub(super) fn run(&self, claim: Claim, stage: Stage) -> Health {
+    pub(crate) fn run(&self, claim: Claim, stage: Stage) -> Health {
         self.port().claim(claim).unwrap();
         self.reach(stage)
     }
 
     /// The claim for a host that is to join this one's cluster.
-    pub(super) fn invitation(&self) -> Claim {
+    pub(crate) fn invitation(&self) -> Claim {
         let join = Start::Join(Join { addresses: vec![self.address(2224)] });
         claim(join, self.port().health().unwrap().custody.unwrap())
     }
 
-    pub(super) fn members(&self) -> usize {
+    pub(crate) fn members(&self) -> usize {
         self.port().health().unwrap().status.unwrap().hsms.len()
     }
 }
@@ -130,20 +130,20 @@ impl Drop for Machine {
     }
 }
 
-pub(super) fn claim(start: Start, custody: Custody) -> Claim {
+pub(crate) fn claim(start: Start, custody: Custody) -> Claim {
     let (name, cluster, zone) = ("hsm".into(), "cluster".into(), "a".into());
     Claim { name, cluster, zone, start: Some(start), custody: Some(custody), ..Claim::default() }
 }
 
-pub(super) struct Site {
+pub(crate) struct Site {
     installation: CertifiedIssuer<'static, KeyPair>,
-    pub(super) customer: CertifiedIssuer<'static, KeyPair>,
+    pub(crate) customer: CertifiedIssuer<'static, KeyPair>,
     directory: tempfile::TempDir,
     network: Network,
 }
 
 impl Site {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
         let (installation, customer) = (new_ca("installation"), new_ca("customer"));
         let site = Self { installation, customer, directory, network };
@@ -152,12 +152,12 @@ impl Site {
         site
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
     /// A host that has booted an image, and runs no daemon yet.
-    pub(super) fn idle_machine(&self, number: u8, image: u8) -> Machine {
+    pub(crate) fn idle_machine(&self, number: u8, image: u8) -> Machine {
         let key = KeyPair::generate().unwrap();
         let leaf = CertificateParams::new(["host".to_owned()]).unwrap();
         let leaf = leaf.signed_by(&key, &self.installation).unwrap();
@@ -173,14 +173,14 @@ impl Site {
         machine
     }
 
-    pub(super) fn machine(&self, number: u8, image: u8) -> Machine {
+    pub(crate) fn machine(&self, number: u8, image: u8) -> Machine {
         let mut machine = self.idle_machine(number, image);
         machine.start();
         machine
     }
 
     /// Runs `casemate` in the customer's directory, as the admin. Returns its output or its error message.
-    pub(super) fn try_casemate(&self, arguments: &str) -> Result<String, String> {
+    pub(crate) fn try_casemate(&self, arguments: &str) -> Result<String, String> {
         let output = Command::new(program(Build::Plain, "casemate"))
             .args(arguments.split(' '))
             .current_dir(self.directory.path())
@@ -193,22 +193,22 @@ impl Site {
         if output.status.success() { Ok(text) } else { Err(text) }
     }
 
-    pub(super) fn casemate(&self, arguments: &str) -> String {
+    pub(crate) fn casemate(&self, arguments: &str) -> String {
         self.try_casemate(arguments).unwrap_or_else(|error| panic!("{arguments}: {error}"))
     }
 
-    pub(super) fn expect_failure(&self, arguments: &str, cause: &str) {
+    pub(crate) fn expect_failure(&self, arguments: &str, cause: &str) {
         let error = self.try_casemate(arguments).unwrap_err();
         assert!(error.contains(cause), "{arguments}: {error}");
     }
 
-    pub(super) fn status(&self) -> Value {
+    pub(crate) fn status(&self) -> Value {
         let text = self.casemate("--json cluster status");
         serde_json::from_str::<Value>(&text).unwrap()["data"].take()
     }
 
     /// Signs `list-NUMBER.pem` for these machines as they are now.
-    pub(super) fn sign_list(&self, number: u64, machines: &[&Machine]) -> Custody {
+    pub(crate) fn sign_list(&self, number: u64, machines: &[&Machine]) -> Custody {
         let mut include = Vec::new();
         for machine in machines {
             include.push(format!("{}.toml", machine.ip));
@@ -222,7 +222,7 @@ impl Site {
     }
 
     /// Has the provider create a cluster, and hand over `cluster.csr`.
-    pub(super) fn create(&self, first: &Machine, custody: Custody) {
+    pub(crate) fn create(&self, first: &Machine, custody: Custody) {
         first.run(claim(Start::Create(Create::default()), custody), Stage::Member);
         let authority = Authority::from_pkcs8(self.installation.key().serialized_der()).unwrap();
         let escrow_key = RecoveryKey::generate().unwrap().recipient("").key;
@@ -232,7 +232,7 @@ impl Site {
     }
 
     /// Signs `cluster.csr`, and configures clients for these machines.
-    pub(super) fn certify(&self, machines: &[&Machine]) -> String {
+    pub(crate) fn certify(&self, machines: &[&Machine]) -> String {
         let request = fs::read_to_string(self.path("cluster.csr")).unwrap();
         let mut request = CertificateSigningRequestParams::from_pem(&request).unwrap();
         request.params.serial_number = Some(1_u64.into());
@@ -248,7 +248,7 @@ impl Site {
     }
 
     /// Activates the cluster, with the recipient `recovery` and the crypto user `app`.
-    pub(super) fn activate(&self) {
+    pub(crate) fn activate(&self) {
         self.casemate("cluster backup-key generate --output recovery");
         let activate = format!("cluster activate --password {ADMIN_PASSWORD} {CUSTOMER}");
         let activate = format!("{activate} --recipient recovery.pub");
@@ -259,7 +259,7 @@ impl Site {
     }
 
     /// Goes from the first list, which has all these machines, to an active cluster on the first.
-    pub(super) fn found(&self, machines: &[&Machine]) {
+    pub(crate) fn found(&self, machines: &[&Machine]) {
         let first = machines[0];
         self.create(first, self.sign_list(1, machines));
         self.casemate(&verify_hsm(first, "list-1.pem"));
@@ -268,11 +268,11 @@ impl Site {
     }
 
     /// Sends the customer's clients to this machine.
-    pub(super) fn use_machine(&self, machine: &Machine) {
+    pub(crate) fn use_machine(&self, machine: &Machine) {
         self.certify(&[machine]);
     }
 
-    pub(super) fn user(&self, machine: &Machine) -> Client {
+    pub(crate) fn user(&self, machine: &Machine) -> Client {
         let config = Config::load(&self.path("casemate.toml")).unwrap().only(machine.address(2223));
         until("a login", || {
             let client = Client::new(config.clone());
@@ -281,7 +281,7 @@ impl Site {
     }
 }
 
-pub(super) fn verify_hsm(machine: &Machine, list: &str) -> String {
+pub(crate) fn verify_hsm(machine: &Machine, list: &str) -> String {
     let address = machine.address(2223);
     format!(
         "cluster verify-hsm --address {address} --csr cluster.csr --accept-list {list} --trust-anchor ca.crt"

@@ -11,7 +11,7 @@ use casemate_protocol::identity::{ClusterId, HsmId};
 use casemate_tests::{Build, until};
 
 use super::{Running, cluster_key_sha256, create, initialize};
-use crate::site::{Machine, Site, verify_hsm};
+use crate::daemon::custody::site::{Machine, Site, verify_hsm};
 
 const DOMAIN: &str = "casemate/module-secrets/v1";
 const OWN_CLUSTER: ClusterId = ClusterId::from_bytes([1; 10]);

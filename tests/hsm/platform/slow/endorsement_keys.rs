@@ -7,8 +7,8 @@ use casemate_evidence::{Challenge, ChallengeSecret, Offer};
 use casemate_tests::{Build, Tpm};
 
 use super::{Running, create};
-use crate::site::{CUSTOMER, Site};
-use crate::{booted, open, tool};
+use crate::daemon::custody::site::{CUSTOMER, Site};
+use crate::platform::{booted, open, tool};
 
 const MAKER: &str = "[[tpm_maker]]\nname = 'swtpm'\ncertificates = ['maker/swtpm-localca-rootca-cert.pem', 'maker/issuercert.pem']\n";
 

@@ -16,7 +16,7 @@ use casemate_sdk::admin::Admin;
 use casemate_tests::{Build, program, until};
 use rcgen::{CertificateSigningRequestParams, PublicKeyData as _};
 
-use crate::site::{Machine, Site, verify_hsm};
+use crate::daemon::custody::site::{Machine, Site, verify_hsm};
 
 /// A daemon. Dropping it ends it at once.
 struct Running(Child, PathBuf);

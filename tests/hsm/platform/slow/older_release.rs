@@ -5,7 +5,7 @@ use std::process::Command;
 use casemate_tests::{Build, program};
 
 use super::{Running, create};
-use crate::site::{CUSTOMER, Site};
+use crate::daemon::custody::site::{CUSTOMER, Site};
 
 #[test]
 fn its_list_admits_a_new_member_and_its_disks_still_open() {

@@ -6,7 +6,7 @@ use casemate_evidence::testing::SimulatedGuest;
 use casemate_tests::Build;
 
 use super::{Running, create};
-use crate::site::{CUSTOMER, Machine, Site};
+use crate::daemon::custody::site::{CUSTOMER, Machine, Site};
 
 fn launch(machine: &Machine, guest: &SimulatedGuest, settings: &str) -> Running {
     let device = machine.directory.join("guest.simulated-snp");

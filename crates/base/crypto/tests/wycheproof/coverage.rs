@@ -1,6 +1,6 @@
 //! Every file of Wycheproof is run by a test beside this one, or is listed with the reason why not.
 
-use crate::files::{FORMS, SKIPPED, all};
+use crate::wycheproof::files::{FORMS, SKIPPED, all};
 
 /// Files that a test runs; the tests of the families in [`WALKED`] print themselves what they leave out.
 const RUN: &[&str] = &[

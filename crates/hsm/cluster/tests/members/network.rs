@@ -7,7 +7,7 @@ use std::time::Duration;
 use casemate_cluster::runtime::Scheduler as _;
 use casemate_cluster::{BoxFuture, Cluster, Member, Transport, TransportError};
 
-use crate::time::simulation;
+use crate::members::time::simulation;
 
 #[derive(Default)]
 pub(crate) struct Wires {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use casemate_cluster::runtime::{self, Entered, Scheduler as _};
 
+use crate::members::scheduler::{Simulation, WORLD};
 use crate::random::Random;
-use crate::scheduler::{Simulation, WORLD};
 
 /// The deadline of every wait.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);

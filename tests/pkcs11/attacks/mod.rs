@@ -13,10 +13,10 @@ mod published;
 mod search;
 
 /// Runs `work` in a child process that has loaded the module and logged in.
-fn as_application(test: &str, work: impl FnOnce(Module)) {
+fn as_application(work: impl FnOnce(Module)) {
     if !is_application() {
         let cluster = Cluster::start(Build::Plain).unwrap();
-        let status = cluster.application(test).unwrap().status().unwrap();
+        let status = cluster.application().unwrap().status().unwrap();
         assert!(status.success(), "{status}");
         return;
     }

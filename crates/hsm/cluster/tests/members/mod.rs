@@ -17,13 +17,7 @@ mod constrained_links;
 mod elections;
 mod full_disk;
 mod leases;
-#[path = "../names/mod.rs"]
-#[expect(dead_code, reason = "other tests use the rest")]
-mod names;
 mod network;
-#[path = "../../../../../simulation/src/random.rs"]
-#[expect(dead_code, unreachable_pub, reason = "shared with the simulation")]
-mod random;
 #[path = "../../../../../simulation/src/scheduler.rs"]
 #[expect(dead_code, unreachable_pub, reason = "shared with the simulation")]
 mod scheduler;
@@ -33,7 +27,8 @@ mod time;
 mod witness;
 
 use changes::{wanted, without};
-use names::Names;
+
+use crate::names::Names;
 use network::Network;
 use time::{Instant, Process, TIMEOUT, receive, simulation, sleep};
 

@@ -5,9 +5,6 @@ mod daemon;
 mod evidence;
 mod measure;
 mod sealing_key;
-#[path = "../daemon/custody/site.rs"]
-#[expect(dead_code, reason = "the tests of custody use the rest of it")]
-mod site;
 mod slow;
 
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! The pages of `docs/reference` are generated from the code's own tables. A page that differs fails its test.
 //!
-//! `UPDATE=1 make test-file FILE=tests/repository/reference/main.rs` writes them.
+//! `UPDATE=1 make test-file FILE=tests/repository/reference/mod.rs` writes them.
 #![forbid(unsafe_code)]
 #![expect(clippy::expect_used, clippy::unwrap_used, reason = "a test fails by a panic")]
 
@@ -39,6 +39,6 @@ fn check_file(name: &str, generated: &str) {
     let line = differs.unwrap_or_else(|| page.lines().count().min(generated.lines().count())) + 1;
     assert!(
         page == generated,
-        "{name} differs from line {line} on: run `UPDATE=1 make test-file FILE=tests/repository/reference/main.rs`"
+        "{name} differs from line {line} on: run `UPDATE=1 make test-file FILE=tests/repository/reference/mod.rs`"
     );
 }

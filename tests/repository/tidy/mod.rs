@@ -16,6 +16,8 @@ mod names;
 mod reach;
 mod size;
 mod slow_tests;
+mod test_targets;
 mod tree;
 mod unsafe_code;
 mod vocabulary;
+mod wings;

@@ -34,7 +34,7 @@ fn wycheproof_through_the_c_abi() {
         return run_all();
     }
     let cluster = Cluster::start(Build::Plain).unwrap();
-    let status = cluster.application("wycheproof_through_the_c_abi").unwrap().status().unwrap();
+    let status = cluster.application().unwrap().status().unwrap();
     assert!(status.success(), "{status}");
 }
 

@@ -7,7 +7,7 @@ use casemate_tests::{Build, Cluster};
 mod approved_tls;
 mod client_certificates;
 mod containers;
-mod custody;
+pub(crate) mod custody;
 mod passwords;
 mod provider;
 mod sandbox;

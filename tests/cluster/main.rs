@@ -1,0 +1,4 @@
+//! Tests of several daemons in one cluster.
+
+mod monitoring;
+mod scenarios;

@@ -1,0 +1,7 @@
+//! Tests of one daemon.
+
+mod daemon;
+mod faults;
+mod leaks;
+mod platform;
+mod robustness;
