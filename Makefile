@@ -1,16 +1,16 @@
-# `make up` starts a local cluster and signs something; `make test` is what CI runs.
-.PHONY: linux up cloud java windows release tools dist image appliance draft-release docs check test test-file test-all test-release test-windows simulate bench faults faults-cluster faults-cloud fuzz fix install
+# `make up` starts a local cluster and signs something; `make test lint` is what CI runs.
+.PHONY: linux up cloud java windows release tools dist image appliance draft-release docs check lint test test-file test-all test-release test-windows simulate bench faults faults-cluster faults-cloud fuzz fix install
 
 up:
 	@tests/support/up
 
-up cloud java release dist image appliance check test test-file test-all test-release test-windows simulate bench faults-cluster faults-cloud fuzz: linux
+up cloud java release dist image appliance check lint test test-file test-all test-release test-windows simulate bench faults-cluster faults-cloud fuzz: linux
 linux:
 	@$(if $(filter Linux,$(shell uname -s)),:,$(error Casemate needs Linux: use a virtual machine or a container))
 
 # Starts a local cloud that serves the cloudhsmv2 and KMS APIs. CASEMATE_BIN names programs that are already built.
 cloud:
-	$(if $(CASEMATE_BIN),,@tests/support/build-trial)
+	$(if $(CASEMATE_BIN),,@tests/support/build-trial casemate-cloud)
 	$(or $(CASEMATE_BIN),$(or $(CARGO_TARGET_DIR),target)/debug)/casemate-cloud dev up
 
 # Writes the JCE provider's jars to java/target.
@@ -59,6 +59,10 @@ docs:
 # Format, lints and unit tests.
 check:
 	tests/support/stages check
+
+# rustfmt, clippy, shellcheck, ruff and mypy.
+lint:
+	tests/support/stages lint
 
 test:
 	tests/support/stages test

@@ -20,7 +20,7 @@ jobs:
           # Earlier releases are built from their commits.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: make test
+      - run: .ci/run
       - run: make tools
       - run: make appliance
       - run: make image MACHINE=aarch64

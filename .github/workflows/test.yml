@@ -24,4 +24,4 @@ jobs:
           # Earlier releases are built from their commits.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: make test
+      - run: .ci/run

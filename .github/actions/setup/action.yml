@@ -12,4 +12,4 @@ runs:
     - uses: actions/cache@v4
       with:
         path: ~/.cache/casemate
-        key: tools-${{ github.job }}-${{ strategy.job-index }}-${{ hashFiles('tests/support/cargo', 'tests/support/stages', 'tests/repository/semver') }}
+        key: tools-${{ github.job }}-${{ strategy.job-index }}-${{ hashFiles('tests/support/stages', 'tests/repository/semver') }}

@@ -33,9 +33,9 @@ def test_the_build_starts_without_apt(goal, tmp_path):
     assert "compiling" in make(goal, tmp_path, TOOLS)
 
 
-def test_the_trials_share_one_build_and_an_installation_is_optimized(tmp_path_factory):
+def test_the_cloud_extends_the_build_of_up_and_an_installation_is_optimized(tmp_path_factory):
     up, cloud, install = (re.findall("compiling.*", make(goal, tmp_path_factory.mktemp(goal), TOOLS))[0] for goal in ("up", "cloud", "install"))
-    assert up == cloud and "--release" not in up and "--no-default-features" in up
+    assert cloud == f"{up} --bin=casemate-cloud" and "--release" not in up and "--no-default-features" in up
     assert "--release" in install and "--no-default-features" not in install
 
 

@@ -1,0 +1,4 @@
+//! A package needs a target. `tests/support/cargo` selects this package only for the features in its manifest.
+#![forbid(unsafe_code)]
+
+fn main() {}
