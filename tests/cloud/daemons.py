@@ -8,7 +8,7 @@ import signal
 from pathlib import Path
 
 from moving_files import read_files
-from processes import wait_for
+from processes import BIN, run, wait_for
 from tenant import USER
 
 
@@ -94,6 +94,24 @@ def restart(cloud, **hsms):
 
 def generate_key(cluster, label):
     cluster.casemate("key", "generate-symmetric", "aes", "--label", label, "--key-length-bytes", 32, env=USER)
+
+
+def add_data(cluster, size):
+    """Adds data objects of that many bytes."""
+    # pkcs11-tool reads at most 5,000 bytes of a value, so the size is in another attribute.
+    (data := cluster.directory / "data").write_text("value")
+    for done in range(0, size, 62_500):
+        pkcs11_tool(cluster, "--write-object", data, "--type", "data", "--private", "--application-label", "a" * min(size - done, 62_500))
+
+
+def data_size(cluster):
+    """The bytes that `add_data` has added."""
+    return sum(map(len, re.findall(r"application: +'(a+)'", pkcs11_tool(cluster, "--list-objects", "--type", "data"))))
+
+
+def pkcs11_tool(cluster, *arguments):
+    tool = ["pkcs11-tool", "--module", BIN / "libcasemate_pkcs11.so", "--login", "--pin", USER["CASEMATE_PIN"]]
+    return run(*tool, *arguments, env={"CASEMATE_CONFIG": str(cluster.config)}).stdout
 
 
 def has_key(cluster, label):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import conftest  # noqa: F401 (clears the AWS clients' environment)
 from backup_store import directory_store, restore, store_directory, wait_until_shipped
-from daemons import generate_key, instances
+from daemons import add_data, generate_key, instances
 from disasters import dump_database, restore_database, stop
 from external_stores import connected_store, external_key
 from faulty_proxy import FIRST, URL, faulty_proxy
@@ -29,7 +29,7 @@ from test_trail import SEGMENTS, change, table, wait_until_signed
 
 FIXTURES = ROOT / "tests/cluster/compatibility/cloud"
 STORES, ATTESTED, ROTATED = FIXTURES / "store", FIXTURES / "attested", FIXTURES / "rotated"
-HISTORIES, SEALED = FIXTURES / "histories", FIXTURES / "sealed"
+HISTORIES, SEALED, MARKS_AND_CONTENTS = FIXTURES / "histories", FIXTURES / "sealed", FIXTURES / "marks-and-contents"
 # Stored data holds addresses, so fixtures have a network that no other test takes.
 NETWORK = 9
 CONTEXT = {"EncryptionContext": {"purpose": "fixture"}}
@@ -37,6 +37,8 @@ MANIFEST = "fixture.json"
 # In the directory of a rotated installation. `delete_state` leaves these.
 NEW_KEY, OWN_STORE, OWN_TRAIL, CUSTOMER = "recovery-2.key", "tmp-store", "tmp-trail", "tmp-customer"
 OWN_TPM = "tmp-tpm"
+# With the rest of its backups, a cluster of this size just reaches the 512 KiB from which they go to `contents`.
+DATA_BYTES = 515_000
 
 
 def encode(data):
@@ -83,7 +85,7 @@ def write_principals(account, key):
 def archive(directory, folder):
     version = run(BIN / "casemate-cloud", "--version").stdout.split()[1]
     folder.mkdir(exist_ok=True)
-    shutil.make_archive(str(folder / version), "xztar", directory, owner="root", group="root")
+    run("tar", "--create", "--sort=name", "--owner=0", "--group=0", "-I", "xz -9e", "--file", folder / f"{version}.tar.xz", "-C", directory, ".")
 
 
 def write_cluster(account, manifest):
@@ -228,6 +230,45 @@ def write_histories():
         archive(cloud.directory, HISTORIES)
 
 
+def write_marks_and_contents():
+    """Only a store. Its `contents` have the only copy of a tenant's backup, and its `marks` the only record of a discard."""
+    with directory_store() as backup, Cloud(network=NETWORK, backup=backup) as cloud:
+        account = cloud.create_account()
+        manifest = {"account": account.id, "root": account.credentials, "key": create(account.kms)}
+        wait_until_shipped(cloud)
+        dump = dump_database(cloud)
+        account.kms.disable_key(KeyId=manifest["key"])
+        wait_until_shipped(cloud)
+        stop(cloud)
+        restore_database(cloud, dump)
+
+        # The store is not in use meanwhile, so that neither the cluster's stream nor an increment has these bytes too.
+        del cloud.settings["backup"]
+        cloud.front_end.start()
+        cluster = account.create_cluster().bring_up()
+        generate_key(cluster, "tenant-key")
+        add_data(cluster, DATA_BYTES)
+        manifest |= {"subnets": account.subnets, "ca": cluster.ca.read_text(), "data_bytes": DATA_BYTES}
+        cluster.delete()
+        manifest["backup"] = max(cluster.backups(), key=lambda it: it["CreateTimestamp"])["BackupId"]
+        account.hsm.modify_backup_attributes(BackupId=manifest["backup"], NeverExpires=True)
+        stop(cloud)
+
+        cloud.settings["backup"] = backup
+        cloud.front_end.start()
+        wait_for(lambda: cloud.front_end.metrics().get("database_lost_writes") == 1)
+        wait_until_shipped(cloud)
+        # No front end runs to ship the database's copy of the mark.
+        stop(cloud)
+        cloud.command("restore", "accept-loss")
+        cloud.command("stop-hsms")
+        with tempfile.TemporaryDirectory() as fixture:
+            shutil.copytree(store_directory(cloud), Path(fixture, OWN_STORE))
+            shutil.copy(cloud.recovery_key, fixture)
+            Path(fixture, MANIFEST).write_text(json.dumps(manifest, indent=1))
+            archive(fixture, MARKS_AND_CONTENTS)
+
+
 def write_sealed():
     """Its credentials are sealed by an emulated TPM, whose state is in its directory."""
     with tempfile.TemporaryDirectory() as tpm_state, tpm(tpm_state), self_contained_cloud() as cloud:
@@ -287,5 +328,6 @@ if __name__ == "__main__":
     write_installation()
     write_rotated()
     write_histories()
+    write_marks_and_contents()
     write_sealed()
     write_attested()

@@ -6,13 +6,12 @@ import re
 
 import pytest
 from backup_store import delete_state, directory_store, kill_everything, restore, s3_store, store_directory, wait_until_shipped
-from daemons import delete_hsms, generate_key, has_key, restart, revive
+from daemons import add_data, delete_hsms, generate_key, has_key, restart, revive
 from disasters import deletions, dump_database, query, restore_database, stop
 from installation import Cloud
 from postgres import Postgres
-from processes import BIN, run, wait_for
+from processes import wait_for
 from records import editor, postgres_insert
-from tenant import USER
 
 pytestmark = pytest.mark.slow
 MB, DAY = 1_000_000, 86_400
@@ -28,11 +27,7 @@ def new_cluster(cloud, size=0):
     """A cluster with the key "first", and with data objects of that many bytes."""
     cluster = cloud.create_account().create_cluster().bring_up()
     generate_key(cluster, "first")
-    # pkcs11-tool reads at most 5,000 bytes of a value, so the size is in another attribute.
-    (data := cluster.directory / "data").write_text("value")
-    tool = ["pkcs11-tool", "--module", BIN / "libcasemate_pkcs11.so", "--login", "--pin", USER["CASEMATE_PIN"], "--write-object", data]
-    for _ in range(size // 62_500):
-        run(*tool, "--type", "data", "--private", "--application-label", "a" * 62_500, env={"CASEMATE_CONFIG": str(cluster.config)})
+    add_data(cluster, size)
     return cluster
 
 

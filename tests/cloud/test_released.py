@@ -13,7 +13,7 @@ import pytest
 from backup_store import delete_state, directory_store, drill, kill_everything, restore, store_directory, wait_until_shipped
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from daemons import generate_key, has_key, instances
+from daemons import data_size, generate_key, has_key, instances, revive
 from disasters import start_with_clock
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, state
@@ -25,6 +25,7 @@ from released import (
     CUSTOMER,
     FIXTURES,
     HISTORIES,
+    MARKS_AND_CONTENTS,
     NETWORK,
     NEW_KEY,
     OWN_TPM,
@@ -38,6 +39,7 @@ from released import (
     unpack,
 )
 from tenant import ADMIN, Account, Cluster, refused
+from test_histories import verdicts
 from test_sealed_credentials import assert_no_plaintext, tpm
 from test_trail import change, faults, wait_until_signed
 
@@ -73,6 +75,14 @@ def rotated(request):
 def histories(request):
     with self_contained_cloud() as cloud:
         yield cloud, unpack(request.param, cloud)
+
+
+@fixture_for_each(MARKS_AND_CONTENTS)
+def marks_and_contents(request):
+    with self_contained_cloud() as cloud:
+        written = unpack(request.param, cloud)
+        delete_state(cloud)
+        yield cloud, written
 
 
 @fixture_for_each(SEALED)
@@ -191,6 +201,38 @@ def test_a_tenants_backup_of_a_release_becomes_a_cluster(histories, source):
     shutil.copy(cloud.directory / CUSTOMER / "ca.crt", clone.ca)
     clone.configure()
     assert has_key(clone, "tenant-key")
+
+
+@pytest.mark.slow
+def test_a_restore_takes_a_discard_from_the_marks_and_a_backup_from_the_contents_of_a_release(marks_and_contents):
+    cloud, written = marks_and_contents
+    restore(cloud)
+    assert verdicts(cloud)[0] == "discarded"
+    cloud.front_end.start()
+    wait_until_shipped(cloud)
+    assert cloud.front_end.metrics()["database_lost_writes"] == 0
+    root = Account(cloud, written["account"], written["root"])
+    assert state(root.kms, written["key"]) == "Enabled"
+    root.subnets = written["subnets"]
+    clone = root.create_cluster(SourceBackupId=written["backup"])
+    clone.ca.write_text(written["ca"])
+    clone.wait("ACTIVE", 0)
+    revive(clone)
+    assert has_key(clone, "tenant-key") and data_size(clone) == written["data_bytes"]
+
+
+@pytest.mark.slow
+def test_the_store_of_a_release_is_incomplete_without_its_marks_or_its_contents(marks_and_contents):
+    cloud, _ = marks_and_contents
+    (contents,) = store_directory(cloud).glob("backups/*/contents")
+    away = contents.rename(cloud.directory / "tmp-away")
+    failed = restore(cloud, check=False)
+    assert failed.returncode == 1 and "/contents/" in failed.stderr, failed.stdout + failed.stderr
+    away.rename(contents)
+    delete_state(cloud)
+    shutil.rmtree(store_directory(cloud) / "marks")
+    restore(cloud, check=False)
+    assert verdicts(cloud)[0] == "open"
 
 
 @pytest.mark.slow
