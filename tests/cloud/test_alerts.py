@@ -10,7 +10,8 @@ from botocore.exceptions import ClientError
 from daemons import frozen, instances
 from installation import Cloud
 from postgres import Postgres
-from processes import ROOT, run, wait_for
+from previous_release import previous_text
+from processes import run, wait_for
 from prometheus import DASHBOARD, RULES, Prometheus
 
 RELEASED = """
@@ -19,8 +20,10 @@ DatabaseLostWrites ClusterLostWrites KeyMaterialMissing KeysDiffer CheckOverdue 
 MaintenanceStuck MaintenanceFails MaintenanceBlocked ZoneExposed ClockAlarm DeletionsSuspended UnknownHsms HostUnusable NetworkFault NoSpareHost
 NoBackupStore BackupBehind CustomerBackupBehind ClusterWithoutBackup ClusterRestored SecondWriter DiskLow EventLogFails EventsDropped EventsNotShipped
 TrailBehind CertificateExpires HsmCertificateExpires RotationUnfinished
+CredentialsUnreadable ListenerFails CredentialsUnsealed NoFailover MachineFault StandbyMissing RecordsUnverified MergeIncomplete GroupsNotEnforced
+ClustersFull ClustersFilling KeyStoreFails KeyStoreDown PendingDeletionCalled KeyMaterialExpires TenantBackupsDamaged BackupsErased StoreBesideHsms
+StoreUnsupported DrillNeeded QueueBehind TrustIgnored EvidenceMissing
 """
-PREVIOUS_RELEASE = "6ceb3766"
 # A metric, its label, the label's values, and a value that shows a fault.
 LABELLED_FAULTS = [
     ("service_cluster_majority", "cluster", "service-1 service-2", 0),
@@ -74,13 +77,18 @@ def test_each_alert_is_raised_by_its_fault_alone(tmp_path):
 @pytest.mark.slow
 def test_every_released_alert_keeps_its_labels(tmp_path):
     """The previous release's rules run beside these, while every labelled series shows a fault."""
-    released = run("git", "show", f"{PREVIOUS_RELEASE}:{RULES.relative_to(ROOT)}", cwd=ROOT).stdout
+    released = previous_text(RULES)
+    names = set(re.findall(r"alert: CasemateCloud(\w+)", released))
+    assert names <= set(RELEASED.split())
     (tmp_path / "released.yml").write_text(released.replace("labels: {", "labels: {rules: released, ").replace("name: casemate-cloud", "name: released"))
     faults = {f'{name}{{{label}="{it}"}}': value for name, label, values, value in LABELLED_FAULTS for it in values.split()}
     faults |= {f'finding{{id="{name}"}}': 1 for _, name in FINDINGS}
-    old, same = 'ALERTS{rules="released"}', "ignoring (rules, id, severity, alertstate)"
+    old, same = 'ALERTS{rules="released"}', "ignoring (rules, severity, alertstate)"
+    labels = sorted({label for _, label, *_ in LABELLED_FAULTS})
     checks = [
-        {"expr": f"count(count by (alertname) ({old}))", "eval_time": "2m", "exp_samples": [{"labels": "{}", "value": 17}]},
+        # Down and Unavailable follow no finding, and have only the target's labels.
+        {"expr": f"count(count by (alertname) ({old}))", "eval_time": "2m", "exp_samples": [{"labels": "{}", "value": len(names) - 2}]},
+        *({"expr": f'absent(ALERTS{{rules="released", {label}!=""}})', "eval_time": "2m", "exp_samples": []} for label in labels),
         {"expr": f'{old} unless {same} ALERTS{{rules=""}}', "eval_time": "2m", "exp_samples": []},
     ]
     series = [{"series": f"casemate_cloud_{name}", "values": f"{value}x3"} for name, value in faults.items()]

@@ -3,7 +3,6 @@
 import datetime
 import os
 import time
-from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -12,7 +11,8 @@ from daemons import running
 from disasters import DAY_MS, cut_power, deletions, query, service_events, start_with_clock, stop, wrong_clock
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, import_material, make_due, state
-from processes import BIN, ROOT, run, wait_for
+from previous_release import previous_programs
+from processes import BIN, run, wait_for
 from tenant import refused
 
 
@@ -111,11 +111,7 @@ def test_a_slow_front_end_shortens_no_waiting_period():
 @pytest.mark.slow
 @pytest.mark.parametrize("launcher", ["this release", "the previous release"])
 def test_hsms_that_a_fast_front_end_launched_heal_and_backups_go_by_log_index(launcher):
-    programs = BIN
-    if launcher == "the previous release":
-        programs = Path(os.environ.get("CASEMATE_PREVIOUS_BIN", BIN / "previous"))
-        if not (programs / "casemate-cloud").exists():
-            run(ROOT / "tests/support/build-previous-release", timeout=3600)
+    programs = previous_programs() if launcher == "the previous release" else BIN
     cloud = Cloud(hsms={"service_hsms": 3})
     with mock.patch("installation.BIN", programs), cloud:
         kms = cloud.create_account().kms

@@ -4,7 +4,6 @@ import os
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -14,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from daemons import revive
 from installation import Cloud
 from kms_keys import assert_decrypts, connect, create, create_store, encrypt
+from previous_release import previous_programs
 from processes import BIN, wait_for
 from remedies import finding, follow_status, wait_for_finding
 from signers import Signer, error_of
@@ -77,7 +77,7 @@ def test_no_operation_uses_another_accounts_key():
 
 @pytest.mark.slow
 def test_records_that_collided_under_the_previous_release_are_safe_also_on_its_hsms():
-    programs = Path(os.environ.get("CASEMATE_PREVIOUS_BIN", BIN / "previous"))
+    programs = previous_programs()
     with directory_store() as store:
         with mock.patch("installation.BIN", programs):
             cloud = Cloud(backup=store, hsms={"program": str(programs / "casemate-hsmd")}).__enter__()

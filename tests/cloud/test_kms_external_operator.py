@@ -1,8 +1,6 @@
 """External key stores in the operator's tasks, on two front ends, and beside the previous release."""
 
 import contextlib
-import os
-from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -13,7 +11,8 @@ from faulty_proxy import FIRST, SECOND, URL, faulty_proxy
 from installation import Cloud
 from kms_keys import assert_decrypts, encrypt, state
 from postgres import Postgres
-from processes import BIN, ROOT, run, wait_for
+from previous_release import previous_programs
+from processes import wait_for
 from tenant import refused
 from test_accounts import edit_account, operate
 from test_merge import fails, merge
@@ -126,9 +125,7 @@ def test_another_front_end_follows_a_new_credential_and_a_disconnection(proxy):
 
 
 def test_the_previous_release_uses_such_a_key_and_does_not_damage_it(proxy):
-    programs = Path(os.environ.get("CASEMATE_PREVIOUS_BIN", BIN / "previous"))
-    if not (programs / "casemate-cloud").exists():
-        run(ROOT / "tests/support/build-previous-release", timeout=3600)
+    programs = previous_programs()
     with contextlib.ExitStack() as stack:
         with mock.patch("installation.BIN", programs):
             cloud = stack.enter_context(Cloud(front_ends=2, xks_endpoints=[proxy.endpoint()]))

@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import os
 import re
 import shutil
 import threading
@@ -15,7 +14,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from postgres import USER, LossyProxy, PgBouncer, Postgres
-from processes import BIN, ROOT, loopback_network, run, wait_for
+from previous_release import previous_programs
+from processes import ROOT, loopback_network, run, wait_for
 
 PAGE = (ROOT / "docs/operate/postgresql.md").read_text()
 RESUME_SECONDS = 15
@@ -228,9 +228,7 @@ def test_writes_resume_after_the_packets_of_all_connections_are_lost(address):
 @pytest.mark.slow
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 def test_a_front_end_of_the_previous_release_shares_the_database(engine):
-    programs = Path(os.environ.get("CASEMATE_PREVIOUS_BIN", BIN / "previous"))
-    if not (programs / "casemate-cloud").exists():
-        run(ROOT / "tests/support/build-previous-release", timeout=3600)
+    programs = previous_programs()
     with contextlib.ExitStack() as stack:
         settings = {"database": stack.enter_context(Postgres()).url} if engine == "postgres" else {}
         with mock.patch("installation.BIN", programs):
