@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use casemate_pkcs11_loader::{Code, LoadError};
+
 /// What stopped a measurement, and what to do about it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -10,27 +12,11 @@ pub(crate) enum Error {
     #[error("AWS-LC refused {0}: the library or this benchmark is broken")]
     Raw(&'static str),
     /// The module could not be loaded.
-    #[error("cannot load the PKCS#11 module {path}: {cause}")]
-    Load {
-        /// The file that was asked for.
-        path: PathBuf,
-        /// What the loader said.
-        cause: String,
-    },
-    /// A PKCS#11 function failed.
-    #[error("{function} answered CKR 0x{code:08X}")]
-    Pkcs11 {
-        /// Name of the C function.
-        function: &'static str,
-        /// The `CK_RV` it returned.
-        code: cryptoki_sys::CK_RV,
-    },
-    /// The module has no entry for a function in its list.
-    #[error("the module does not offer {0}")]
-    NoFunction(&'static str),
-    /// The module shows no initialised token.
-    #[error("the module shows no initialised token: check its configuration")]
-    NoToken,
+    #[error("cannot load the PKCS#11 module {0}: {1}")]
+    Load(PathBuf, LoadError),
+    /// A PKCS#11 operation failed.
+    #[error("the module answered {1} to {0}")]
+    Pkcs11(&'static str, Code),
     /// A search for one object found another number of them.
     #[error("the search for one object found {0}")]
     Found(usize),
@@ -89,6 +75,11 @@ pub(crate) enum Error {
 }
 
 impl Error {
+    /// Wraps a module's return code with the operation that got it.
+    pub(crate) fn pkcs11(operation: &'static str) -> impl FnOnce(Code) -> Self {
+        move |code| Self::Pkcs11(operation, code)
+    }
+
     /// Wraps a system error with what was being done.
     pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();

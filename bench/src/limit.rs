@@ -1,7 +1,7 @@
 //! The raw limit: AWS-LC in this process, with no PKCS#11, no TLS and no other process.
 
+use crate::aws_lc::{EcKey, GcmKey, RsaKey};
 use crate::error::Error;
-use crate::ffi::aws_lc::{EcKey, GcmKey, RsaKey};
 use crate::load::{Lane, Target};
 use crate::operation::{DIGEST, MESSAGE, Operation};
 

@@ -2,17 +2,17 @@
 //!
 //! One driver for any PKCS#11 module. It measures raw AWS-LC in process, Casemate over TLS,
 //! SoftHSM2 in process and SoftHSM2 behind p11-kit's remoting, in one run on the same cores, and
-//! prints one table with the goals and whether each was met. See `README.md` for how to read it. Only `ffi` has
-//! `unsafe` code: the C libraries that it measures.
+//! prints one table with the goals and whether each was met. See `README.md` for how to read it. Only `aws_lc` has
+//! `unsafe` code.
 #![deny(unsafe_code)]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "printing is its purpose")]
 
+#[expect(unsafe_code, reason = "calls AWS-LC directly, as an application would")]
+mod aws_lc;
 mod changes;
 mod document;
 mod echo;
 mod error;
-#[expect(unsafe_code, reason = "calls C libraries, as the applications do that it stands for")]
-mod ffi;
 mod goals;
 mod limit;
 mod load;

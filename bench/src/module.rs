@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::thread;
 
-use cryptoki_sys as ck;
+use casemate_pkcs11_loader::{Attribute, Code, Handle, Mechanism, Module, Parameter, Session, ck};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::ffi::pkcs11::{Attribute, Module, ObjectHandle, Session};
 use crate::load::{Lane, Target};
 use crate::operation::{DIGEST, DIGEST_INFO, MESSAGE, Operation};
 
@@ -46,12 +45,16 @@ impl KeyKind {
 /// Threads that make the keys of the searches.
 const FILLERS: usize = 32;
 
+const SIGNATURE_BYTES_MAX: usize = 512;
+/// A module may ask for more room than the tag takes.
+const GCM_OVERHEAD_BYTES_MAX: usize = 1024;
+
 /// A loaded module, logged in, with the keys of the load.
 pub(crate) struct ModuleTarget {
     module: Module,
     /// Keeps the log-in alive: a module logs out when an application's last session closes.
     session: Session,
-    keys: BTreeMap<&'static str, ObjectHandle>,
+    keys: BTreeMap<&'static str, Handle>,
     among: u32,
     kind: KeyKind,
 }
@@ -62,18 +65,21 @@ impl ModuleTarget {
     /// # Errors
     /// What the loader or the module answered.
     pub(crate) fn new(path: &Path, pin: &str, among: u32, kind: KeyKind) -> Result<Self, Error> {
-        let module = Module::load(path)?;
-        let mut session = module.open()?;
-        session.log_in(pin)?;
+        let module = Module::load_2_40(path).map_err(|cause| Error::Load(path.into(), cause))?;
+        let mut session = open(module)?;
+        match session.log_in(pin) {
+            Ok(()) | Err(Code(ck::CKR_USER_ALREADY_LOGGED_IN)) => {}
+            Err(code) => return Err(Error::Pkcs11("a login", code)),
+        }
         Ok(Self { module, session, keys: BTreeMap::new(), among, kind })
     }
 
-    fn key(&self, operation: Operation) -> Result<ObjectHandle, Error> {
+    fn key(&self, operation: Operation) -> Result<Handle, Error> {
         label_of(operation).and_then(|label| self.keys.get(label)).copied().ok_or(Error::Found(0))
     }
 
     /// Finds the key of an operation, or makes it.
-    fn key_for(&mut self, operation: Operation) -> Result<Option<ObjectHandle>, Error> {
+    fn key_for(&mut self, operation: Operation) -> Result<Option<Handle>, Error> {
         let Some(label) = label_of(operation) else { return Ok(None) };
         let class = match operation {
             Operation::Gcm16K | Operation::Gcm16KSession => ck::CKO_SECRET_KEY,
@@ -83,7 +89,7 @@ impl ModuleTarget {
             Attribute::Number(ck::CKA_CLASS, class),
             Attribute::Bytes(ck::CKA_LABEL, label.as_bytes()),
         ];
-        if let Ok(key) = self.session.find_one(&wanted) {
+        if let Ok(key) = find_one(&mut self.session, &wanted) {
             return Ok(Some(key));
         }
         let (session, token) = (&mut self.session, operation.uses_token_key());
@@ -111,7 +117,7 @@ impl ModuleTarget {
     /// What the module answered.
     fn fill(&mut self) -> Result<(), Error> {
         let Some(last) = self.among.checked_sub(1) else { return Ok(()) };
-        if self.session.find_one(&[label_attribute(&find_label(last))]).is_ok() {
+        if find_one(&mut self.session, &[label_attribute(&find_label(last))]).is_ok() {
             return Ok(());
         }
         let copied =
@@ -120,7 +126,7 @@ impl ModuleTarget {
         thread::scope(|scope| {
             let fill_share = |first: u32| {
                 move || {
-                    let mut session = module.open()?;
+                    let mut session = open(module)?;
                     let mut share = (first..among).step_by(FILLERS);
                     share.try_for_each(|number| make_numbered(&mut session, number, copied))
                 }
@@ -146,9 +152,10 @@ impl Target for ModuleTarget {
     }
 
     fn lane(&self, operation: Operation, thread: usize) -> Result<Box<dyn Lane + '_>, Error> {
-        let session = self.module.open()?;
+        let session = open(self.module)?;
         let sign = |session, mechanism, data| -> Result<Box<dyn Lane>, Error> {
-            Ok(Box::new(Sign { session, key: self.key(operation)?, mechanism, data }))
+            let (key, signature) = (self.key(operation)?, [0; SIGNATURE_BYTES_MAX]);
+            Ok(Box::new(Sign { session, key, mechanism, data, signature }))
         };
         let start = u32::try_from(thread).unwrap_or(0).wrapping_mul(7919);
         match operation {
@@ -165,6 +172,7 @@ impl Target for ModuleTarget {
                 iv: [u8::try_from(thread).unwrap_or(u8::MAX); 12],
                 count: 0,
                 message: vec![7; MESSAGE],
+                ciphertext: vec![0; MESSAGE + GCM_OVERHEAD_BYTES_MAX],
             })),
             Operation::Create => Ok(Box::new(Create { session, thread, made: Vec::new() })),
             Operation::FindLabel | Operation::FindId => {
@@ -172,6 +180,18 @@ impl Target for ModuleTarget {
                 Ok(Box::new(Find { session, by_label, next: start, among: self.among.max(1) }))
             }
         }
+    }
+}
+
+fn open(module: Module) -> Result<Session, Error> {
+    module.open().map_err(Error::pkcs11("opening a session"))
+}
+
+/// Fails unless exactly one object matches.
+fn find_one(session: &mut Session, template: &[Attribute<'_>]) -> Result<Handle, Error> {
+    match session.find_into(template, &mut [0; 2]).map_err(Error::pkcs11("a search"))? {
+        [only] => Ok(*only),
+        other => Err(Error::Found(other.len())),
     }
 }
 
@@ -198,7 +218,7 @@ fn make_pair(
     label: &str,
     token: bool,
     kind: &PairKind,
-) -> Result<ObjectHandle, Error> {
+) -> Result<Handle, Error> {
     let mut public = vec![
         Attribute::Flag(ck::CKA_TOKEN, token),
         Attribute::Flag(ck::CKA_VERIFY, true),
@@ -222,15 +242,11 @@ fn make_pair(
         Attribute::Flag(ck::CKA_SIGN, true),
         label_attribute(label),
     ];
-    session.generate_pair(mechanism, &public, &private)
+    let pair = session.generate_pair(Mechanism(mechanism, Parameter::None), &public, &private);
+    pair.map(|(_, private)| private).map_err(Error::pkcs11("generating a key pair"))
 }
 
-fn make_aes(
-    session: &mut Session,
-    label: &str,
-    token: bool,
-    id: &[u8],
-) -> Result<ObjectHandle, Error> {
+fn make_aes(session: &mut Session, label: &str, token: bool, id: &[u8]) -> Result<Handle, Error> {
     let template = [
         Attribute::Flag(ck::CKA_TOKEN, token),
         Attribute::Flag(ck::CKA_PRIVATE, true),
@@ -241,23 +257,21 @@ fn make_aes(
         Attribute::Bytes(ck::CKA_ID, id),
         label_attribute(label),
     ];
-    session.generate_key(ck::CKM_AES_KEY_GEN, &template)
+    let key = session.generate(Mechanism(ck::CKM_AES_KEY_GEN, Parameter::None), &template);
+    key.map_err(Error::pkcs11("generating a key"))
 }
 
 /// Makes the key with this number, for the searches: a copy, or a new AES key.
 ///
 /// # Errors
 /// What the module answered.
-fn make_numbered(
-    session: &mut Session,
-    number: u32,
-    copied: Option<ObjectHandle>,
-) -> Result<(), Error> {
+fn make_numbered(session: &mut Session, number: u32, copied: Option<Handle>) -> Result<(), Error> {
     let (label, id) = (find_label(number), number.to_be_bytes());
     match copied {
         None => make_aes(session, &label, true, &id).map(drop),
         Some(key) => {
-            session.copy(key, &[Attribute::Bytes(ck::CKA_ID, &id), label_attribute(&label)])
+            let template = [Attribute::Bytes(ck::CKA_ID, &id), label_attribute(&label)];
+            session.copy(key, &template).map(drop).map_err(Error::pkcs11("copying a key"))
         }
     }
 }
@@ -276,43 +290,50 @@ struct RandomByte(Session);
 
 impl Lane for RandomByte {
     fn step(&mut self) -> Result<(), Error> {
-        self.0.random_byte()
+        self.0.random(&mut [0]).map_err(Error::pkcs11("generating a random byte"))
     }
 }
 
 struct Sign {
     session: Session,
-    key: ObjectHandle,
+    key: Handle,
     mechanism: ck::CK_MECHANISM_TYPE,
     data: &'static [u8],
+    signature: [u8; SIGNATURE_BYTES_MAX],
 }
 
 impl Lane for Sign {
     fn step(&mut self) -> Result<(), Error> {
-        self.session.sign(self.mechanism, self.key, self.data)
+        let mechanism = Mechanism(self.mechanism, Parameter::None);
+        let signed = self.session.sign_into(mechanism, self.key, self.data, &mut self.signature);
+        signed.map(drop).map_err(Error::pkcs11("signing"))
     }
 }
 
 struct Gcm {
     session: Session,
-    key: ObjectHandle,
+    key: Handle,
     iv: [u8; 12],
     count: u64,
     message: Vec<u8>,
+    ciphertext: Vec<u8>,
 }
 
 impl Lane for Gcm {
     fn step(&mut self) -> Result<(), Error> {
         self.count += 1;
         self.iv[4..].copy_from_slice(&self.count.to_be_bytes());
-        self.session.encrypt(&self.iv, self.key, &self.message)
+        let gcm = Parameter::Gcm { iv: &self.iv, aad: &[], tag_bits: 128 };
+        let (mechanism, output) = (Mechanism(ck::CKM_AES_GCM, gcm), &mut self.ciphertext);
+        let encrypted = self.session.encrypt_into(mechanism, self.key, &self.message, output);
+        encrypted.map(drop).map_err(Error::pkcs11("encrypting"))
     }
 }
 
 struct Create {
     session: Session,
     thread: usize,
-    made: Vec<ObjectHandle>,
+    made: Vec<Handle>,
 }
 
 impl Lane for Create {
@@ -323,7 +344,8 @@ impl Lane for Create {
     }
 
     fn clean(&mut self) -> Result<(), Error> {
-        self.made.drain(..).try_for_each(|key| self.session.destroy(key))
+        let destroyed = self.made.drain(..).try_for_each(|key| self.session.destroy(key));
+        destroyed.map_err(Error::pkcs11("destroying a key"))
     }
 }
 
@@ -340,10 +362,10 @@ impl Lane for Find {
         self.next = self.next.wrapping_add(104_729) % self.among;
         if self.by_label {
             let label = find_label(self.next);
-            self.session.find_one(&[label_attribute(&label)]).map(drop)
+            find_one(&mut self.session, &[label_attribute(&label)]).map(drop)
         } else {
             let id = self.next.to_be_bytes();
-            self.session.find_one(&[Attribute::Bytes(ck::CKA_ID, &id)]).map(drop)
+            find_one(&mut self.session, &[Attribute::Bytes(ck::CKA_ID, &id)]).map(drop)
         }
     }
 }

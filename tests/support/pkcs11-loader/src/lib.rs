@@ -1,4 +1,4 @@
-//! Loads a PKCS#11 module as an application does, for the vector, attack and fault tests. It uses `unsafe` to call C.
+//! Loads a PKCS#11 module as an application does, for the tests and the benchmark. It uses `unsafe` to call C.
 //!
 //! It uses only the standard's structures and none of Casemate's types, so that a bug in Casemate's encoding cannot cancel
 //! itself out. A module is loaded once per process and never unloaded.

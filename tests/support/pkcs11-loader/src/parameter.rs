@@ -81,6 +81,7 @@ pub enum Parameter<'a> {
 impl Mechanism<'_> {
     #[expect(clippy::too_many_lines, reason = "one match arm per parameter structure")]
     /// Builds the C structures, which are valid while `call` runs. The module only reads the bytes that they point to.
+    #[inline]
     pub(crate) fn with<T>(&self, call: impl FnOnce(*mut ck::CK_MECHANISM) -> T) -> T {
         match self.1 {
             Parameter::None => self.with_pointer(ptr::null(), 0, call),
@@ -197,6 +198,7 @@ impl Mechanism<'_> {
 }
 
 /// Pointer and length. The cast is needed because the C structures do not use `const`.
+#[inline]
 fn raw_parts(bytes: &[u8]) -> (*mut ck::CK_BYTE, ck::CK_ULONG) {
     (bytes.as_ptr().cast_mut(), ulong(bytes.len()))
 }

@@ -1,8 +1,8 @@
-//! A session and its operations.
+//! A session and its operations. Those that write into the caller's buffer are for loops that are timed.
 
 use cryptoki_sys as ck;
 
-use crate::call::{check, function, output, ulong};
+use crate::call::{allocated, check, fill, function, output, ulong};
 use crate::code::Code;
 use crate::parameter::Mechanism;
 use crate::template::{Attribute, entries};
@@ -13,7 +13,8 @@ pub type Handle = ck::CK_OBJECT_HANDLE;
 /// A session; one thread uses it at a time, which `&mut self` enforces. It is closed when dropped.
 #[derive(Debug)]
 pub struct Session {
-    list: &'static ck::CK_FUNCTION_LIST_3_2,
+    list: &'static ck::CK_FUNCTION_LIST,
+    list_3_2: Option<&'static ck::CK_FUNCTION_LIST_3_2>,
     handle: ck::CK_SESSION_HANDLE,
 }
 
@@ -26,10 +27,15 @@ macro_rules! bytes {
 
 impl Session {
     pub(crate) const fn new(
-        list: &'static ck::CK_FUNCTION_LIST_3_2,
+        list: &'static ck::CK_FUNCTION_LIST,
+        list_3_2: Option<&'static ck::CK_FUNCTION_LIST_3_2>,
         handle: ck::CK_SESSION_HANDLE,
     ) -> Self {
-        Self { list, handle }
+        Self { list, list_3_2, handle }
+    }
+
+    fn list_3_2(&self) -> Result<&'static ck::CK_FUNCTION_LIST_3_2, Code> {
+        self.list_3_2.ok_or(Code(ck::CKR_FUNCTION_NOT_SUPPORTED))
     }
 
     /// `C_Login` as the user.
@@ -41,6 +47,17 @@ impl Session {
         let (pin, length) = bytes!(pin.as_bytes());
         // SAFETY: the PIN is readable for its length.
         check(unsafe { log_in(self.handle, ck::CKU_USER, pin, length) })
+    }
+
+    /// `C_GenerateRandom`
+    ///
+    /// # Errors
+    /// The module's return code.
+    #[inline]
+    pub fn random(&mut self, buffer: &mut [u8]) -> Result<(), Code> {
+        let generate = function!(self.list, C_GenerateRandom);
+        // SAFETY: the buffer is writable for its length.
+        check(unsafe { generate(self.handle, buffer.as_mut_ptr(), ulong(buffer.len())) })
     }
 
     /// `C_CreateObject`
@@ -84,28 +101,54 @@ impl Session {
     /// # Errors
     /// The module's return code.
     pub fn find(&mut self, template: &[Attribute<'_>]) -> Result<Vec<Handle>, Code> {
+        self.search(template, |session| {
+            let (mut found, mut batch) = (Vec::new(), [0; 64]);
+            loop {
+                match session.next_objects(&mut batch)? {
+                    [] => return Ok(found),
+                    next => found.extend_from_slice(next),
+                }
+            }
+        })
+    }
+
+    /// Like [`Self::find`], but with one `C_FindObjects`. Returns the part of `buffer` that it filled.
+    ///
+    /// # Errors
+    /// The module's return code.
+    #[inline]
+    pub fn find_into<'a>(
+        &mut self,
+        template: &[Attribute<'_>],
+        buffer: &'a mut [Handle],
+    ) -> Result<&'a [Handle], Code> {
+        self.search(template, move |session| session.next_objects(buffer))
+    }
+
+    #[inline]
+    fn search<T>(
+        &self,
+        template: &[Attribute<'_>],
+        read: impl FnOnce(&Self) -> Result<T, Code>,
+    ) -> Result<T, Code> {
         let init = function!(self.list, C_FindObjectsInit);
-        let next = function!(self.list, C_FindObjects);
         let finalize = function!(self.list, C_FindObjectsFinal);
         let mut entries = entries(template);
         let count = ulong(entries.len());
         // SAFETY: the template outlives the call.
         check(unsafe { init(self.handle, entries.as_mut_ptr(), count) })?;
-        let mut found = Vec::new();
-        let outcome = loop {
-            let (mut batch, mut count) = ([0; 64], 0);
-            // SAFETY: the buffer holds the 64 handles requested.
-            let code = unsafe { next(self.handle, batch.as_mut_ptr(), 64, &raw mut count) };
-            let count = usize::try_from(count).unwrap_or(0);
-            match (check(code), batch.get(..count)) {
-                (Ok(()), Some([])) => break Ok(found),
-                (Ok(()), Some(batch)) => found.extend_from_slice(batch),
-                (Ok(()), None) => break Err(Code(ck::CKR_GENERAL_ERROR)),
-                (Err(code), _) => break Err(code),
-            }
-        };
+        let outcome = read(self);
         // SAFETY: no pointers are passed.
         check(unsafe { finalize(self.handle) }).and(outcome)
+    }
+
+    #[inline]
+    fn next_objects<'a>(&self, buffer: &'a mut [Handle]) -> Result<&'a [Handle], Code> {
+        let next = function!(self.list, C_FindObjects);
+        let (capacity, mut count) = (ulong(buffer.len()), 0);
+        // SAFETY: the buffer holds the handles requested.
+        check(unsafe { next(self.handle, buffer.as_mut_ptr(), capacity, &raw mut count) })?;
+        buffer.get(..usize::try_from(count).unwrap_or(0)).ok_or(Code(ck::CKR_GENERAL_ERROR))
     }
 
     /// `C_GetAttributeValue` of one attribute, which may have up to 64 KiB.
@@ -199,12 +242,27 @@ impl Session {
         key: Handle,
         data: &[u8],
     ) -> Result<Vec<u8>, Code> {
+        allocated(0, |buffer| self.sign_into(mechanism, key, data, buffer))
+    }
+
+    /// Like [`Self::sign`], but returns the length of the signature in `buffer`.
+    ///
+    /// # Errors
+    /// The module's return code.
+    #[inline]
+    pub fn sign_into(
+        &mut self,
+        mechanism: Mechanism<'_>,
+        key: Handle,
+        data: &[u8],
+        buffer: &mut [u8],
+    ) -> Result<usize, Code> {
         let (init, sign) = (function!(self.list, C_SignInit), function!(self.list, C_Sign));
         // SAFETY: the mechanism outlives the call.
         check(mechanism.with(|it| unsafe { init(self.handle, it, key) }))?;
         let (data, length) = bytes!(data);
         // SAFETY: the input and output buffers are valid for their lengths.
-        output(0, |out, out_length| unsafe { sign(self.handle, data, length, out, out_length) })
+        fill(buffer, |out, out_length| unsafe { sign(self.handle, data, length, out, out_length) })
     }
 
     /// `C_SignInit`, `C_SignUpdate` for each part, and `C_SignFinal`
@@ -260,13 +318,28 @@ impl Session {
         key: Handle,
         data: &[u8],
     ) -> Result<Vec<u8>, Code> {
+        allocated(data.len(), |buffer| self.encrypt_into(mechanism, key, data, buffer))
+    }
+
+    /// Like [`Self::encrypt`], but returns the length of the ciphertext in `buffer`.
+    ///
+    /// # Errors
+    /// The module's return code.
+    #[inline]
+    pub fn encrypt_into(
+        &mut self,
+        mechanism: Mechanism<'_>,
+        key: Handle,
+        data: &[u8],
+        buffer: &mut [u8],
+    ) -> Result<usize, Code> {
         let init = function!(self.list, C_EncryptInit);
         let encrypt = function!(self.list, C_Encrypt);
         // SAFETY: the mechanism outlives the call.
         check(mechanism.with(|it| unsafe { init(self.handle, it, key) }))?;
         let (input, length) = bytes!(data);
         // SAFETY: the input and output buffers are valid for their lengths.
-        output(data.len(), |out, out_length| unsafe {
+        fill(buffer, |out, out_length| unsafe {
             encrypt(self.handle, input, length, out, out_length)
         })
     }
@@ -392,7 +465,7 @@ impl Session {
         public: Handle,
         template: &[Attribute<'_>],
     ) -> Result<(Vec<u8>, Handle), Code> {
-        let encapsulate = function!(self.list, C_EncapsulateKey);
+        let encapsulate = function!(self.list_3_2()?, C_EncapsulateKey);
         let (mut entries, mut key) = (entries(template), 0);
         let (template, count) = (entries.as_mut_ptr(), ulong(entries.len()));
         let ciphertext = mechanism.with(|it| {
@@ -415,7 +488,7 @@ impl Session {
         ciphertext: &[u8],
         template: &[Attribute<'_>],
     ) -> Result<Handle, Code> {
-        let decapsulate = function!(self.list, C_DecapsulateKey);
+        let decapsulate = function!(self.list_3_2()?, C_DecapsulateKey);
         let (mut entries, mut key) = (entries(template), 0);
         let (template, count) = (entries.as_mut_ptr(), ulong(entries.len()));
         let (input, length) = bytes!(ciphertext);
