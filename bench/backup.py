@@ -1,4 +1,4 @@
-"""Measures continuous backup to a directory, and a restore from it. Run it through bench/backup."""
+"""Measures continuous backup to a directory, and a restore from it."""
 
 import argparse
 import contextlib
@@ -108,7 +108,7 @@ def measure(cloud: Cloud, key_count: int, rounds: int) -> list[tuple[str, str, b
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/backup", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run backup", description=__doc__)
     parser.add_argument("--keys", type=int, default=100_000, help="the number of keys to create")
     parser.add_argument("--hsms", type=int, default=3, help="the size of the service cluster")
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")

@@ -1,4 +1,4 @@
-"""Measures what the key check and the read-back of the backup cost. Run it through bench/checks."""
+"""Measures what the key check and the read-back of the backup cost."""
 
 import argparse
 import contextlib
@@ -41,7 +41,7 @@ def next_key_check(cloud: Cloud, completed: int, pause: float) -> float:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/checks", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run checks", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="100 keys instead of 100,000, which is not judged")
     is_quick = parser.parse_args().quick
     keys = 100 if is_quick else 100_000

@@ -1,7 +1,5 @@
 """Measures the control plane: cluster creation, replacement, DescribeClusters and idle memory.
 
-    CASEMATE_BIN=target/release target/venv/bin/python bench/cloud.py
-
 Exits with 1 if a target is missed.
 """
 
@@ -13,10 +11,6 @@ import statistics
 import sys
 import time
 from pathlib import Path
-
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/cloud"))
-os.environ["CASEMATE_BIN"] = os.path.abspath(os.environ.get("CASEMATE_BIN", "target/release"))
 
 import conftest  # noqa: F401  (keeps AWS clients away from real credentials)
 from application import application
@@ -63,7 +57,7 @@ def measure(cloud: Cloud, clusters: int, calls: int) -> list[tuple[str, float, i
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser("bench/run cloud", description=__doc__)
     parser.add_argument("--clusters", type=int, default=30, help="the first has three HSMs, the others one")
     parser.add_argument("--calls", type=int, default=1000)
     options = parser.parse_args()

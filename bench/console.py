@@ -1,4 +1,4 @@
-"""Measures the console's pages in an account with many KMS keys. Run it through bench/console."""
+"""Measures the console's pages in an account with many KMS keys."""
 
 import argparse
 import contextlib
@@ -96,7 +96,7 @@ def measure(visitor: Visitor, browser: Browser, path: str, expected: str) -> tup
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/console", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run console", description=__doc__)
     parser.add_argument("--keys", type=int, default=100_000, help="the number of keys, at least 300")
     parser.add_argument("--created", type=int, help="create only this many through the API, at least 300; SQL copies the rest")
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")

@@ -1,13 +1,10 @@
 """Measures the time from the start of `casemate-cloud dev run` to the first Encrypt with a seeded key.
 
-    CASEMATE_BIN=target/release target/venv/bin/python bench/dev_run.py
-
 Exits with 1 if the median misses the target.
 """
 
 import argparse
 import contextlib
-import os
 import statistics
 import subprocess
 import sys
@@ -15,10 +12,6 @@ import tempfile
 import time
 import types
 from pathlib import Path
-
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/cloud"))
-os.environ["CASEMATE_BIN"] = os.path.abspath(os.environ.get("CASEMATE_BIN", "target/release"))
 
 import conftest  # noqa: F401  (keeps AWS clients away from real credentials)
 from botocore.exceptions import EndpointConnectionError
@@ -48,7 +41,7 @@ def first_encrypt(directory: Path, network: int) -> float:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/dev_run.py", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run dev-run", description=__doc__)
     parser.add_argument("--rounds", type=int, default=9)
     times = []
     for _ in range(parser.parse_args().rounds):

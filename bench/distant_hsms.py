@@ -1,4 +1,4 @@
-"""Compares a cluster of one near and two distant HSMs with one of a single near HSM. Run it through bench/zones."""
+"""Compares a cluster of one near and two distant HSMs with one of a single near HSM."""
 
 import argparse
 import contextlib
@@ -112,7 +112,7 @@ def measure(rounds: int, seconds: int) -> bool:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser("bench/zones", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run zones", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="run once, without judging")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()

@@ -1,4 +1,4 @@
-"""Measures Encrypt with a key in an external key store, behind casemate-gateway, and with an ordinary key. Run it through bench/external-keys."""
+"""Measures Encrypt with a key in an external key store, behind casemate-gateway, and with an ordinary key."""
 
 import argparse
 import contextlib
@@ -42,7 +42,7 @@ def report(loads: dict[str, Load]) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/external-keys", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run external-keys", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one round, which is not judged")
     options = parser.parse_args()
     quotas = {"requests_per_second": 10_000_000, "writes_per_second": 0}

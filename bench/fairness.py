@@ -1,4 +1,4 @@
-"""Measures what one tenant can cost the others. Run it through bench/fairness."""
+"""Measures what one tenant can cost the others."""
 
 import argparse
 import contextlib
@@ -159,7 +159,7 @@ def report_isolation(costs: list[Cost], p99: dict[str, float]) -> list[tuple[str
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/fairness", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run fairness", description=__doc__)
     parser.add_argument("--sqlite", action="store_true", help="measure isolation on SQLite, whose work counts as the front end's")
     parser.add_argument("--only", choices=["isolation", "writes"])
     parser.add_argument("--quick", action="store_true", help="a short run at a fiftieth of the quotas, which is not judged")

@@ -1,20 +1,11 @@
-"""Measures what a KMS key and an idle cluster cost an installation on PostgreSQL, for docs/scaling.md.
-
-    CASEMATE_BIN=target/release target/venv/bin/python bench/footprint.py
-"""
+"""Measures what a KMS key and an idle cluster cost an installation on PostgreSQL, for docs/scaling.md."""
 
 import argparse
 import contextlib
 import io
-import os
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/cloud"))
-os.environ["CASEMATE_BIN"] = os.path.abspath(os.environ.get("CASEMATE_BIN", "target/release"))
 
 import conftest  # noqa: F401  (keeps AWS clients away from real credentials)
 from daemons import instances, pid
@@ -82,7 +73,7 @@ def per_cluster(cloud: Cloud, count: int) -> Figures:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("bench/run footprint", description=__doc__)
     parser.add_argument("--keys", type=int, default=4000)
     parser.add_argument("--clusters", type=int, default=4)
     options = parser.parse_args()

@@ -1,4 +1,4 @@
-"""Measures KMS Encrypt on one front end and on two, with equal CPU quotas and PostgreSQL. Run it through bench/front-ends."""
+"""Measures KMS Encrypt on one front end and on two, with equal CPU quotas and PostgreSQL."""
 
 import argparse
 import contextlib
@@ -21,7 +21,7 @@ def total_rate(loads: list[Load], seconds: int) -> float:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/front-ends", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run front-ends", description=__doc__)
     parser.add_argument("--percent", type=int, default=30, help="each front end's share of one core; the rest must suffice for wrk and the HSMs")
     parser.add_argument("--quick", action="store_true", help="one short round, which is not judged")
     options = parser.parse_args()

@@ -1,4 +1,4 @@
-"""Measures what a grant for each volume costs the calls on a key. Run it through bench/grants."""
+"""Measures what a grant for each volume costs the calls on a key."""
 
 import argparse
 import contextlib
@@ -48,7 +48,7 @@ def cpu_per_call(cloud: Cloud, caller: Account, operation: str, inputs: list[dic
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/grants", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run grants", description=__doc__)
     parser.add_argument("--grants", type=int, default=50_000, help="the number of grants on the large key")
     parser.add_argument("--quick", action="store_true", help="one round with 1,200 grants, which is not judged")
     options = parser.parse_args()

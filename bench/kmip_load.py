@@ -1,4 +1,4 @@
-"""Measures KMIP Get beside PyKMIP's server, and Locate among many objects beside few. Run it through bench/kmip."""
+"""Measures KMIP Get beside PyKMIP's server, and Locate among many objects beside few."""
 
 import argparse
 import contextlib
@@ -110,7 +110,7 @@ def pykmip(beside: Gateway) -> Iterator[Server]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/kmip", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run kmip", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one short round among 500 objects, which is not judged")
     options = parser.parse_args()
     many, rounds, seconds = (500, 1, 1) if options.quick else (100_000, 5, 3)

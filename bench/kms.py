@@ -1,4 +1,4 @@
-"""Measures KMS with wrk, over TLS with keep-alive. Run it through bench/kms."""
+"""Measures KMS with wrk, over TLS with keep-alive."""
 
 import argparse
 import base64
@@ -201,7 +201,7 @@ def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) 
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/kms", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run kms", description=__doc__)
     parser.add_argument("--keys", type=int, default=100_000, help="the number of keys to create")
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")
     parser.add_argument("--trail", action="store_true", help="measure only what the trail costs Encrypt")

@@ -1,4 +1,4 @@
-"""Measures KMS with a million keys used at random, on PostgreSQL and two service clusters. Run it through bench/million."""
+"""Measures KMS with a million keys used at random, on PostgreSQL and two service clusters."""
 
 import argparse
 import contextlib
@@ -60,7 +60,7 @@ def mac_cost(cloud: Cloud, many: Load, keys: int, rounds: int) -> float:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/million", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run million", description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000, help="the number of keys")
     parser.add_argument("--created", type=int, default=100_000, help="how many are created through the API; SQL copies them")
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")

@@ -1,4 +1,4 @@
-"""Counts the instructions of three operations under callgrind, and compares them with regression.json. Run it through bench/regression."""
+"""Counts the instructions of three operations under callgrind, and compares them with regression.json."""
 
 import argparse
 import bisect
@@ -189,19 +189,19 @@ def report(counts: Counts, recorded: Counts) -> bool:
         changes.append(now / recorded[operation] - 1)
         print(f"| {operation} | {now:,} | {recorded[operation]:,} | {changes[-1]:+.1%} |")
     if max(changes) >= TOLERANCE:
-        print(f"\nA count has grown by {TOLERANCE:.0%} or more. If that is intended, run `bench/regression --update` and say why in the commit.")
+        print(f"\nA count has grown by {TOLERANCE:.0%} or more. If that is intended, run `bench/run regression --update` and say why in the commit.")
     elif min(changes) <= -TOLERANCE:
-        print("\nA count has fallen. Run `bench/regression --update` to keep the gain.")
+        print("\nA count has fallen. Run `bench/run regression --update` to keep the gain.")
     return max(changes) < TOLERANCE
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/regression", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run regression", description=__doc__)
     parser.add_argument("--update", action="store_true", help="record the counts as the figures for this architecture")
     options, machine = parser.parse_args(), platform.machine()
     figures = json.loads(FIGURES.read_text())
     if not options.update and machine not in figures:
-        sys.exit(f"{FIGURES} has no figures for {machine}. Record them with `bench/regression --update`.")
+        sys.exit(f"{FIGURES} has no figures for {machine}. Record them with `bench/run regression --update`.")
     with contextlib.redirect_stdout(sys.stderr):
         counts = measure()
     if options.update:

@@ -1,4 +1,4 @@
-"""Compares P-256 signing through a relay with a direct connection, and times a rule's effect. Run it through bench/relay."""
+"""Compares P-256 signing through a relay with a direct connection, and times a rule's effect."""
 
 import argparse
 import contextlib
@@ -51,7 +51,7 @@ def measure(rounds: int, milliseconds: int) -> bool:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("bench/run relay", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="run once, without judging")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()

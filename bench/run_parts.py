@@ -1,5 +1,6 @@
 """Runs benchmarks. Without a PART, it completes the recorded run, and generates the manual's figures from it.
 
+Other options go to each PART, and `bench/run PART --help` lists them. If CASEMATE_BIN is set, a PART uses those programs.
 Exits with 1 if a part fails or misses a target, and with 2 if it refuses to record.
 """
 
@@ -23,36 +24,69 @@ PARTS = {
     "hsms": "casemate-bench --no-cells --scenarios quotas",
     "cluster": "casemate-bench --no-cells --scenarios log-in,connections,many-keys,durable",
     "java": "bench/java",
-    "vault": "bench/vault",
-    "kms": "bench/kms",
-    "front-ends": "bench/front-ends",
-    "kmip": "bench/kmip",
-    "fairness": "bench/fairness --only isolation",
-    "backup": "bench/backup",
-    "regression": "bench/regression",
+    "vault": "python bench/versus_vault.py",
+    "kms": "python bench/kms.py",
+    "front-ends": "python bench/front_ends.py",
+    "kmip": "python bench/kmip_load.py",
+    "fairness": "python bench/fairness.py --only isolation",
+    "backup": "python bench/backup.py",
+    "regression": "python bench/regression.py",
     "core": "casemate-bench",
     "nginx": "bench/nginx",
     "cloud": "python bench/cloud.py",
     "dev-run": "python bench/dev_run.py",
-    "zones": "bench/zones",
-    "million": "bench/million",
-    "xks": "bench/xks",
-    "external-keys": "bench/external-keys",
-    "concurrent-writes": "bench/fairness --only writes",
-    "checks": "bench/checks",
-    "relay": "bench/relay",
-    "console": "bench/console",
-    "tenants": "bench/tenants",
-    "grants": "bench/grants",
-    "writers": "bench/writers",
+    "zones": "python bench/distant_hsms.py",
+    "million": "python bench/million.py",
+    "xks": "python bench/xks.py",
+    "external-keys": "python bench/external_keys.py",
+    "concurrent-writes": "python bench/fairness.py --only writes",
+    "checks": "python bench/checks.py",
+    "relay": "python bench/relayed_signing.py",
+    "console": "python bench/console.py",
+    "tenants": "python bench/tenants.py",
+    "grants": "python bench/grants.py",
+    "writers": "python bench/writers.py",
+    "footprint": "python bench/footprint.py",
 }
+# The lists of Debian packages that a part needs beyond those of the tests.
+PACKAGES = {"console": "tests/cloud/packages.txt", "regression": "bench/packages.txt"}
+# The parts in Python use the tests' modules. Their clients must find no proxy, no real credentials and no metadata service.
+PYTHON_ENVIRONMENT = {
+    "PYTHONPATH": f"{ROOT}/tests/cloud:{ROOT}/tests/gateway",
+    "NO_PROXY": "*",
+    "no_proxy": "*",
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "AWS_CONFIG_FILE": os.devnull,
+    "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+    "CHECKPOINT_DISABLE": "1",
+}
+
+
+def prepare(parts: list[str], quick: bool) -> Path:
+    """Installs and builds what the parts need, and returns the programs' directory. A recorded run always builds its own."""
+    target, named = Path(os.environ["CARGO_TARGET_DIR"]), os.environ.get("CASEMATE_BIN")
+    if quick:
+        return Path(named or target / "debug")
+    for part in PACKAGES.keys() & parts:
+        subprocess.run(["tests/support/setup/install", PACKAGES[part]], check=True)
+    if named and parts:
+        return Path(named)
+    subprocess.run(["make", "release", "ALSO=jni bench"], check=True)
+    return target / "release"
+
+
+def environment(part: str) -> dict[str, str]:
+    path = [os.environ["CASEMATE_BIN"], os.environ["PATH"], "/usr/sbin"]
+    if part == "vault":
+        path.append(subprocess.check_output(["tests/support/setup/conda", "vault", "vault=2.0.1"], text=True).strip() + "/bin")
+    return os.environ | {"PATH": ":".join(path)} | (PYTHON_ENVIRONMENT if PARTS[part].startswith("python ") else {})
 
 
 def measure(part: str, arguments: list[str]) -> tuple[str, bool]:
     """Returns the part's output, and whether it passed."""
     print(f"== {part}", flush=True)
     start = time.monotonic()
-    done = subprocess.run([*PARTS[part].split(), *arguments], stdout=subprocess.PIPE, text=True, check=False)
+    done = subprocess.run([*PARTS[part].split(), *arguments], env=environment(part), stdout=subprocess.PIPE, text=True, check=False)
     print(f"{done.stdout}== {part} took {time.monotonic() - start:.0f} s", flush=True)
     return done.stdout, done.returncode == 0
 
@@ -107,20 +141,29 @@ def passes(part: str, arguments: list[str]) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/run", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run", description=__doc__, add_help=False, allow_abbrev=False)
+    parser.add_argument("-h", "--help", action="store_true", help="show this help, or that of each PART")
     parser.add_argument("--quick", action="store_true", help="short measurements, which are neither judged nor published")
     parser.add_argument("--again", nargs="+", default=[], choices=figures.TABLES, metavar="PART", help="replace these parts of the recorded run")
     parser.add_argument("--arguments", type=shlex.split, default=[], help="passed to each PART, or else to `core`")
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"run without recording: all, {', '.join(PARTS)}")
-    options = parser.parse_args()
+    options, others = parser.parse_known_args()
     parts = list(PARTS) if options.parts == ["all"] else options.parts or (["core"] if options.arguments else [])
     if not set(parts) <= set(PARTS):
         parser.error(f"the parts are: {', '.join(PARTS)}")
+    if others and not parts:
+        parser.error(f"name the PART that takes {others[0]}")
+    if options.help and not parts:
+        parser.print_help()
+        return 0
+    programs = prepare(parts, options.quick or options.help).resolve()
+    os.environ["CASEMATE_BIN"] = str(programs)
     if parts:
-        failed = [it for it in parts if not passes(it, options.arguments + (["--quick"] if options.quick else []))]
+        arguments = options.arguments + others + ["--quick"] * options.quick + ["--help"] * options.help
+        failed = [it for it in parts if not passes(it, arguments)]
     else:
         try:
-            failed = complete_run(Path(os.environ["CASEMATE_BIN"]), options.quick, options.again)
+            failed = complete_run(programs, options.quick, options.again)
         except Refused as error:
             parser.exit(2, f"{error}\n")
     if failed:

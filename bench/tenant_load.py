@@ -1,4 +1,4 @@
-"""The accounts of bench/tenants, and their requests."""
+"""The accounts of `bench/run tenants`, and their requests."""
 
 import contextlib
 import http.client
@@ -42,7 +42,7 @@ class Call:
 
 @dataclass
 class Tenant:
-    # By an IAM user, as in bench/kms.
+    # By an IAM user, as in `bench/run kms`.
     encrypt: Call
     reads: list[Call]
     writes: list[Call]

@@ -1,4 +1,4 @@
-"""Measures many active accounts on PostgreSQL, with backup and the trail on a store that takes 30 ms. Run it through bench/tenants."""
+"""Measures many active accounts on PostgreSQL, with backup and the trail on a store that takes 30 ms."""
 
 import argparse
 import contextlib
@@ -190,7 +190,7 @@ def measure(site: Site, accounts: int, seconds: int) -> tuple[list[str], list[Ta
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/tenants", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run tenants", description=__doc__)
     parser.add_argument("--accounts", type=int, default=1000)
     parser.add_argument("--seconds", type=int, default=300, choices=range(5, 401), metavar="5..400", help="the length of the mixed load")
     parser.add_argument("--quick", action="store_true", help="five accounts for five seconds, which is not judged")

@@ -1,4 +1,4 @@
-"""Compares KMS with Vault's transit engine, with and without Vault's audit log, for 1 and 64 callers. Run it through bench/vault."""
+"""Compares KMS with Vault's transit engine, with and without Vault's audit log, for 1 and 64 callers."""
 
 import argparse
 import contextlib
@@ -86,7 +86,7 @@ def report(loads: Loads) -> bool:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser("bench/vault", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run vault", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="run once, without judging")
     is_quick = parser.parse_args().quick
     with contextlib.redirect_stdout(sys.stderr):

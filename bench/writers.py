@@ -1,4 +1,4 @@
-"""Measures more writers than the database can serve, and a role with many sessions. Run it through bench/writers."""
+"""Measures more writers than the database can serve, and a role with many sessions."""
 
 import argparse
 import asyncio
@@ -209,7 +209,7 @@ def measure(engine: str, options: argparse.Namespace) -> Rows:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/writers", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run writers", description=__doc__)
     parser.add_argument("--accounts", type=int, default=1000, help="the number of writers, each with an account")
     parser.add_argument("--seconds", type=int, default=60, help="how long they write, up to 240")
     parser.add_argument("--engine", choices=ENGINES, action="append", help="only this database")

@@ -1,4 +1,4 @@
-"""Measures the XKS proxy beside KMS with wrk, and its longest answer while an HSM is killed. Run it through bench/xks."""
+"""Measures the XKS proxy beside KMS with wrk, and its longest answer while an HSM is killed."""
 
 import argparse
 import contextlib
@@ -75,7 +75,7 @@ def report(loads: dict[str, Load], durations: list[float]) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser("bench/xks", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run xks", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one round, which is not judged")
     options = parser.parse_args()
     rounds = 1 if options.quick else 3

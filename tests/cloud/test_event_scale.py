@@ -1,4 +1,4 @@
-"""The trail, the history and the counts of requests, with many accounts and many events. bench/tenants measures the rates."""
+"""The trail, the history and the counts of requests, with many accounts and many events. `bench/run tenants` measures the rates."""
 
 import collections
 import contextlib

@@ -1,4 +1,4 @@
-"""A program that assumes a role for each job. bench/writers measures the cost."""
+"""A program that assumes a role for each job. `bench/run writers` measures the cost."""
 
 import json
 import time

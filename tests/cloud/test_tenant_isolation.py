@@ -1,4 +1,4 @@
-"""One account's writes and size do not reach another. bench/fairness measures the costs."""
+"""One account's writes and size do not reach another. `bench/run fairness` measures the costs."""
 
 import contextlib
 import hashlib
