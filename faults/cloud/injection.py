@@ -180,7 +180,7 @@ def stall_store(it: Occasion) -> str:
 
 
 def throttle_store(it: Occasion) -> str:
-    it.bed.store.hang_next_upload()
+    it.bed.store.hang_next_upload(seconds=60)
     for _ in range(round(it.duration / 4)):
         it.bed.store.slow_down(1)
         it.bed.pause(4)

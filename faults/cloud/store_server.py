@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from backup_store import s3_store
-from store_proxy import BUCKET
+from recorded_store import BUCKET
 
 STARTS_MAX, IDLE_SECONDS, IDLE_SHARE_MAX = 5, 3, 0.15
 

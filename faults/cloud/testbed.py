@@ -18,8 +18,8 @@ from typing import Any
 from history import METADATA, SERVICE, Command, Daemon, DiskLost, HostDown, HostUp, Merged, Recorder, Recovery
 from pool import Host, Pool
 from processes import loopback_network
+from recorded_store import RecordedStore
 from replicated_database import ReplicatedDatabase
-from store_proxy import StoreProxy
 from trail_store import TrailStore
 
 ZONES = "abc"
@@ -78,7 +78,7 @@ class Testbed(contextlib.ExitStack):
 
     def start(self, s3: Any, backup: dict[str, Any], prefix: str, has_trail: bool) -> None:
         network = self.enter_context(loopback_network())
-        self.store = self.enter_context(StoreProxy(f"127.{network}.1.1", s3, prefix, self.recorder))
+        self.store = self.enter_context(RecordedStore(f"127.{network}.1.1", s3, prefix, self.recorder))
         self.database = self.enter_context(ReplicatedDatabase(f"127.{network}.2.1", f"127.{network}.2.2"))
         hosts, hsms = [Host(zone) for zone in ZONES * HOSTS_PER_ZONE], {"service_hsms": 3, "grace_seconds": GRACE_SECONDS}
         self.trail, self.has_trail = TrailStore(Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-trail-")))), has_trail

@@ -1,7 +1,8 @@
-"""A loopback proxy in front of an S3 server that can answer `SlowDown`, leave an upload hanging, or mishandle `If-None-Match`."""
+"""A loopback proxy in front of an S3 server that can stall, answer `SlowDown`, leave an upload hanging, or mishandle `If-None-Match`."""
 
 import contextlib
 import http.client
+import sys
 import threading
 import time
 import urllib.parse
@@ -11,57 +12,110 @@ SLOW_DOWN = b"<Error><Code>SlowDown</Code><Message>Please reduce your request ra
 NOT_IMPLEMENTED = b"<Error><Code>NotImplemented</Code><Message>This header is not supported.</Message></Error>"
 
 
+def bucket_and_key(path):
+    return urllib.parse.unquote(urllib.parse.urlsplit(path).path).removeprefix("/").split("/", 1)
+
+
+def refusal(status, body):
+    return status, [("Content-Length", len(body))], body
+
+
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def forward(self):
-        proxy, body = self.server, self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        proxy, length = self.server, int(self.headers.get("Content-Length", 0))
+        content = self.rfile.read(length)
+        if len(content) < length:
+            raise ConnectionResetError
+        proxy.is_open.wait()
         if proxy.is_throttled():
-            return self.answer(503, [("Content-Length", len(SLOW_DOWN))], SLOW_DOWN)
-        if self.command == "PUT" and proxy.takes_hang(self.path):
-            proxy.closing.wait()
+            return self.answer(*refusal(503, SLOW_DOWN))
+        if self.command != "PUT":
+            return self.answer(*self.ask(content))
+        if proxy.hold(self.path):
+            self.close_connection = True
             return None
-        if self.command == "PUT" and "If-None-Match" in self.headers and proxy.condition_status:
+        if "If-None-Match" in self.headers and proxy.condition_status:
             if proxy.condition_status != 200:
-                return self.answer(proxy.condition_status, [("Content-Length", len(NOT_IMPLEMENTED))], NOT_IMPLEMENTED)
+                return self.answer(*refusal(proxy.condition_status, NOT_IMPLEMENTED))
             # The header is signed, so it cannot be removed. Without the object, the server accepts the upload.
-            bucket, key = urllib.parse.unquote(self.path).removeprefix("/").split("/", 1)
+            bucket, key = bucket_and_key(self.path)
             proxy.s3.delete_object(Bucket=bucket, Key=key)
-        with contextlib.closing(http.client.HTTPConnection(proxy.target, timeout=60)) as connection:
-            connection.request(self.command, self.path, body, dict(self.headers))
-            response = connection.getresponse()
-            content = response.read()
-        headers = [it for it in response.getheaders() if it[0].lower() not in ("transfer-encoding", "content-length")]
-        return self.answer(response.status, [*headers, ("Content-Length", response.getheader("Content-Length", len(content)))], content)
+        return self.answer(*proxy.upload(self.path, content, self.ask))
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = forward
 
-    def answer(self, status, headers, content):
-        with contextlib.suppress(ConnectionError):
-            self.send_response_only(status)
-            for name, value in headers:
-                self.send_header(name, value)
-            self.end_headers()
-            self.wfile.write(b"" if self.command == "HEAD" else content)
+    def ask(self, content):
+        """Returns the server's status, headers and body. The `Host` header goes along, because it is signed."""
+        with contextlib.closing(http.client.HTTPConnection(self.server.target, timeout=60)) as connection:
+            connection.request(self.command, self.path, content or None, dict(self.headers))
+            response = connection.getresponse()
+            body = response.read()
+        headers = [it for it in response.getheaders() if it[0].lower() not in ("transfer-encoding", "content-length")]
+        return response.status, [*headers, ("Content-Length", response.getheader("Content-Length", len(body)))], body
+
+    def answer(self, status, headers, body):
+        self.send_response_only(status)
+        for name, value in headers:
+            self.send_header(name, value)
+        self.end_headers()
+        if self.command != "HEAD":
+            self.wfile.write(body)
 
     def log_message(self, *_):
         pass
 
 
 class FaultyS3(ThreadingHTTPServer):
-    def __init__(self, endpoint, s3=None, condition_status=None):
-        """`condition_status` is the answer to every upload with `If-None-Match`. For 200, `s3` must be a client of the server."""
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.target, self.endpoint = endpoint.removeprefix("http://"), f"http://127.0.0.1:{self.server_port}"
+    """A context manager. `s3` is a client of the server itself, and `condition_status` the answer to every upload with `If-None-Match`."""
+
+    request_queue_size = 128
+
+    def __init__(self, s3, condition_status=None, address=("127.0.0.1", 0)):
+        super().__init__(address, Handler)
+        self.target, self.endpoint = urllib.parse.urlsplit(s3.meta.endpoint_url).netloc, f"http://{address[0]}:{self.server_port}"
         self.s3, self.condition_status = s3, condition_status
-        self.lock, self.closing = threading.Lock(), threading.Event()
+        self.lock, self.is_open, self.is_closed = threading.Lock(), threading.Event(), threading.Event()
+        self.is_open.set()
         self.throttle_seconds, self.throttled_until, self.refusals = 0, 0, 0
-        # The next upload whose path contains `hang` gets no answer. `hung` lists the attempts at it.
-        self.hang, self.hung = None, []
+        # `hung` lists every attempt at an upload that was left hanging.
+        self.hangs, self.hung = [], []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
+    def __exit__(self, *_):
+        self.is_closed.set()
+        self.shutdown()
+        self.server_close()
+
+    def handle_error(self, request, client_address):
+        # Clients give up and are killed all the time.
+        if not isinstance(sys.exc_info()[1], OSError):
+            super().handle_error(request, client_address)
+
+    @contextlib.contextmanager
+    def stalled(self):
+        """Requests get no answer meanwhile, and take effect afterwards."""
+        self.is_open.clear()
+        try:
+            yield
+        finally:
+            self.is_open.set()
+
+    def slow_down(self, seconds):
+        """The time counts from the next request."""
+        self.throttle_seconds = seconds
+
+    def hang_next_upload(self, containing="", seconds=None):
+        """The next upload with that text in its path gets no answer. Its connection ends after `seconds`, or with the proxy."""
+        self.hangs.append((containing, seconds))
+
+    def upload(self, _path, content, ask):
+        """Passes an upload on. A subclass can record it."""
+        return ask(content)
+
     def is_throttled(self):
-        """The throttling starts with the next request."""
         with self.lock:
             if self.throttle_seconds:
                 self.throttled_until, self.throttle_seconds = time.monotonic() + self.throttle_seconds, 0
@@ -69,15 +123,14 @@ class FaultyS3(ThreadingHTTPServer):
             self.refusals += throttled
             return throttled
 
-    def takes_hang(self, path):
+    def hold(self, path):
+        """Blocks if the upload is to hang, and returns whether it did."""
         with self.lock:
-            hangs = self.hang is not None and self.hang in path
-            if hangs or path in self.hung:
-                self.hang = None
+            hang = next((it for it in self.hangs if it[0] in path), None)
+            if hang or path in self.hung:
                 self.hung.append(path)
-            return hangs
-
-    def __exit__(self, *_):
-        self.closing.set()
-        self.shutdown()
-        self.server_close()
+            if not hang:
+                return False
+            self.hangs.remove(hang)
+        self.is_closed.wait(hang[1])
+        return True

@@ -1,4 +1,4 @@
-"""An operator who knows only what `status` says."""
+"""What `status` prints, and an operator who pastes its lines."""
 
 import contextlib
 import json
@@ -11,6 +11,7 @@ import time
 from backup_store import drill, logs, wait_until_shipped
 from installation import Cloud
 from processes import BIN, run, wait_for
+from status_operator import Operator, Reading
 
 CLEAN = "Keys served: yes. Keys safe: yes. Nothing to do."
 
@@ -90,20 +91,6 @@ def wait_for_lines(cloud, words, label="Run"):
     return wait_for(lines, lambda: cloud.command("status", check=False).stdout)
 
 
-def carry_out(cloud, steps, customer):
-    output = ""
-    for label, text in steps:
-        if label in ("Run", "Choice"):
-            output += paste(cloud, text + " --yes" * (" accept-loss" in text)).stdout
-            if " restore conflicts" in text:
-                cloud.command("restore", "resolve", "--all", "--keep")
-        elif text == "stop the front ends":
-            cloud.front_end.kill()
-        elif label == "The owner runs":
-            customer(shlex.split(text))
-    return output
-
-
 def is_current(state, since):
     """Whether the checks and every stream's backup have run after that time."""
     streams = state["backup"]["streams"].values() if state["backup"] else []
@@ -112,26 +99,64 @@ def is_current(state, since):
     return checked and all(lag is not None and lag < time.time() - since for lag in lags)
 
 
+def remedy_of(printed):
+    """Leaves out advice that the tests have no use for."""
+    steps = []
+    for label, line in printed:
+        if label in ("Run", "Choice"):
+            steps.append({"do": "run", "command": shlex.split(line), "line": line})
+        elif label == "The owner runs":
+            steps.append({"do": "ask_customer", "command": shlex.split(line)})
+        elif line == "stop the front ends":
+            steps.append({"do": "stop_front_ends"})
+    return steps
+
+
+class PastingOperator(Operator):
+    """Runs each line in a shell, exactly as `status` prints it. `customer` is called with the owner's commands."""
+
+    patience_seconds, repeat_seconds, settle_seconds, clean_seconds = 2, 15, 3, 6
+
+    def __init__(self, cloud, customer):
+        self.cloud, self.customer, self.began, self.output = cloud, customer, time.time(), ""
+
+    def read(self):
+        if self.cloud.front_end.process.poll() is not None:
+            self.cloud.front_end.start(wait=False)
+        time.sleep(1)
+        asked, report = time.time(), status(self.cloud)
+        findings = open_findings(report)
+        # No clone runs here, so a choice is right if nothing else is offered.
+        offered = [steps for head, steps in printed_steps(self.cloud).items() if "drill" not in head] if findings else []
+        chosen = [[step for step in it if step[0] != "Choice"] or it[:1] for it in offered]
+        remedies = [remedy_of(it) for it in chosen if any(label != "Do" for label, _ in it)]
+        if remedies:
+            print([it["summary"] for it in findings])
+        return Reading(asked, not findings and is_current(report["state"], self.began), remedies)
+
+    def run(self, step):
+        if line := step.get("line"):
+            self.output += paste(self.cloud, line + " --yes" * (" accept-loss" in line)).stdout
+        else:
+            self.cloud.command(*step["command"][1:])
+
+    def ask_customer(self, command):
+        self.customer(command)
+        return True
+
+    @contextlib.contextmanager
+    def front_ends_down(self):
+        """The next reading starts it again."""
+        self.cloud.front_end.kill()
+        yield
+
+
+def carry_out(cloud, printed, customer):
+    PastingOperator(cloud, customer).carry_out(remedy_of(printed))
+
+
 def follow_status(cloud, customer=None, timeout=300):
     """Starts the front end, and pastes what `status` prints until there is no finding. Returns their output."""
-    began, output, named, clean = time.time(), "", {}, None
-    while clean is None or time.time() < clean + 5:
-        if cloud.front_end.process.poll() is not None:
-            cloud.front_end.start(wait=False)
-        time.sleep(1)
-        done = cloud.command("status", "--json", check=False)
-        assert time.time() < began + timeout, cloud.command("status", check=False).stdout + done.stderr + logs(cloud)[-3000:]
-        report = json.loads(done.stdout)
-        findings = open_findings(report)
-        clean = (clean or time.time()) if not findings and is_current(report["state"], began) else None
-        # No clone runs here, so a choice is right if nothing else is offered.
-        offered = [steps for head, steps in printed_steps(cloud).items() if "drill" not in head] if findings else []
-        remedies = [[step for step in it if step[0] != "Choice"] or it[:1] for it in offered]
-        remedies = [json.dumps(it) for it in remedies if any(label != "Do" for label, _ in it)]
-        # A finding can outlast its remedy by a poll.
-        named = {it: named.get(it, time.time() + 2) for it in remedies}
-        if due := next((it for it in remedies if named[it] < time.time()), None):
-            print([it["summary"] for it in findings])
-            output += carry_out(cloud, json.loads(due), customer)
-            named = {due: time.time() + 15}
-    return output
+    operator = PastingOperator(cloud, customer)
+    assert operator.follow(timeout), (last := cloud.command("status", check=False)).stdout + last.stderr + logs(cloud)[-3000:]
+    return operator.output

@@ -254,14 +254,14 @@ def test_recover_on_exactly_three_hosts_names_the_host_to_release():
 
 
 def test_a_hanging_upload_is_repeated_early_and_a_restore_outlasts_slow_down():
-    with s3_store() as (backup, _), FaultyS3(backup["endpoint"]) as proxy, Cloud(backup=backup | {"endpoint": proxy.endpoint}) as cloud:
+    with s3_store() as (backup, s3), FaultyS3(s3) as proxy, Cloud(backup=backup | {"endpoint": proxy.endpoint}) as cloud:
         kms = cloud.create_account().kms
         wait_until_shipped(cloud)
-        proxy.hang = "/service-1/"
+        proxy.hang_next_upload("/service-1/")
         blob = ship_key(cloud, kms)
         assert len(proxy.hung) > 1 and "backup store:" not in logs(cloud), "the first attempt did not time out"
         lose_everything(cloud)
-        proxy.throttle_seconds = 3
+        proxy.slow_down(3)
         restore(cloud)
         assert proxy.refusals > 3
         cloud.front_end.start()

@@ -77,7 +77,7 @@ def test_object_lock_saves_the_backups_and_the_trail_from_an_intruder_with_the_b
 @pytest.mark.parametrize(("status", "verb"), [(200, "ignores"), (400, "rejects"), (403, "rejects"), (501, "rejects")])
 def test_status_names_a_store_that_mishandles_if_none_match(server, status: int, verb: str) -> None:
     access, s3 = server
-    with FaultyS3(access["endpoint"], s3, status) as proxy:
+    with FaultyS3(s3, status) as proxy:
         tables = {name: access | {"url": f"s3://backups/{status}/{name}", "endpoint": proxy.endpoint} for name in ("backup", "trail")}
         with Cloud(**tables) as cloud:
 
