@@ -210,10 +210,10 @@ fn carry<'a>(
         Value::Array(elements) => {
             let mut left = Vec::from_iter(old.into_iter().flat_map(Part::elements));
             let mut take = |element: &Value| {
-                let id = identity(element);
-                let equal = left.iter().position(|it| it.known == element);
-                let at =
-                    equal.or_else(|| id.and(left.iter().position(|it| identity(it.known) == id)));
+                let at = left.iter().position(|it| it.known == element).or_else(|| {
+                    let id = identity(element)?;
+                    left.iter().position(|it| identity(it.known) == Some(id))
+                });
                 at.map(|at| left.remove(at))
             };
             let same = Vec::from_iter(elements.iter().map(&mut take));
