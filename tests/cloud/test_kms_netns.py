@@ -3,7 +3,6 @@
 import os
 import shutil
 import signal
-import sys
 import tempfile
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from kms_keys import connect, create, create_store, encrypt
 from processes import BIN, run, wait_for
 from tenant import ADMIN
 from test_netns import Instance
+from zones import isolate
 
 # The driver rewrites hsmd.toml at every start, so the daemon prefers a copy that the test controls.
 DAEMON = """#!/bin/sh
@@ -29,11 +29,7 @@ exec "${0%/*}/casemate-hsmd" "$@"
 
 @pytest.mark.slow
 def test_a_custom_key_store_has_its_own_interface_and_certificate():
-    unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-    if run(*unshare, "true", check=False).returncode != 0:
-        pytest.skip("creating namespaces needs root")
-    script = 'mount -t tmpfs tmpfs /run; ip link set lo up; "$@"; exit'
-    run(*unshare, "sh", "-ec", script, "sh", sys.executable, __file__, timeout=600)
+    isolate(main)
 
 
 def active_cluster(cloud, account):
@@ -114,7 +110,3 @@ def main():
         with Cloud(front_ends=2, driver="netns", hsms={"network": "198.19.0.0/16", "program": str(daemon)}) as cloud:
             scenario(cloud)
     assert run("ip", "netns").stdout == ""
-
-
-if __name__ == "__main__":
-    main()

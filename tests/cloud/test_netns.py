@@ -9,10 +9,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-import pytest
 from installation import Cloud
 from processes import BIN, run, wait_for
 from tenant import ADMIN, refused
+from zones import isolate
 
 CONNECT = """
 import concurrent.futures, json, socket, sys
@@ -25,19 +25,7 @@ print(json.dumps(list(concurrent.futures.ThreadPoolExecutor(9).map(connects, jso
 
 
 def test_tenants_and_the_provider_are_isolated():
-    unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-    if run(*unshare, "true", check=False).returncode != 0:
-        pytest.skip("creating namespaces needs root")
-    run(
-        *unshare,
-        "sh",
-        "-ec",
-        'mount -t tmpfs tmpfs /run; ip link set lo up; "$@"; exit',
-        "sh",
-        sys.executable,
-        __file__,
-        timeout=600,
-    )
+    isolate(main)
 
 
 def connect(*targets):
@@ -141,7 +129,3 @@ def main():
         with Cloud(driver="netns", hsms=hsms) as cloud:
             scenario(cloud)
     assert run("ip", "netns").stdout == run("ip", "link", "show", "type", "bridge").stdout == ""
-
-
-if __name__ == "__main__":
-    main()

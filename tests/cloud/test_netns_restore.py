@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import sys
 import tempfile
 
 import pytest
@@ -11,15 +10,12 @@ from installation import Cloud
 from kms_keys import connect, create, create_store, encrypt
 from processes import BIN, run, wait_for
 from test_kms_netns import active_cluster, succeeds
+from zones import isolate
 
 
 @pytest.mark.slow
 def test_restore_and_check_keys_remove_their_interfaces_before_they_exit():
-    unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-    if run(*unshare, "true", check=False).returncode != 0:
-        pytest.skip("creating namespaces needs root")
-    script = 'mount -t tmpfs tmpfs /run; ip link set lo up; "$@"; exit'
-    run(*unshare, "sh", "-ec", script, "sh", sys.executable, __file__, timeout=900)
+    isolate(main)
 
 
 def scenario(cloud):
@@ -48,7 +44,3 @@ def main():
         hsms = {"network": "198.19.0.0/16", "program": shutil.copy(BIN / "casemate-hsmd", programs)}
         with Cloud(driver="netns", backup=backup, hsms=hsms) as cloud:
             scenario(cloud)
-
-
-if __name__ == "__main__":
-    main()
