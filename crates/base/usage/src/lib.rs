@@ -4,6 +4,7 @@
 //! the name of ours, because it may differ in meaning, such as a length in bits for one in bytes.
 #![forbid(unsafe_code)]
 
+pub mod secrets;
 mod spelling;
 mod system;
 mod tips;

@@ -3,17 +3,13 @@
 use std::path::Path;
 
 use casemate_keyfile::{Passphrase, Reader};
+use casemate_usage::secrets;
 use zeroize::Zeroizing;
 
 use super::script;
 use crate::error::{Result, failed, usage};
 
 type Password = Zeroizing<String>;
-
-/// Invalid UTF-8 arrives as U+FFFD, so that different inputs collide.
-pub(crate) fn is_lossy(typed: &str) -> bool {
-    typed.contains(char::REPLACEMENT_CHARACTER)
-}
 
 /// Asks for an existing secret. `option` is the alternative to typing it.
 pub(crate) fn secret(prompt: &str, option: &str) -> Result<Password> {
@@ -22,25 +18,11 @@ pub(crate) fn secret(prompt: &str, option: &str) -> Result<Password> {
         return script::next_line()?.ok_or_else(ended);
     }
     let typed = rpassword::prompt_password(format!("{prompt}: "));
-    typed.map(Password::new).map_err(|cause| {
-        usage(format!("pass {option}, because there is no terminal to prompt at: {cause}"))
-    })
+    typed.map(Password::new).map_err(|cause| usage(secrets::no_terminal(option, &cause)))
 }
 
 fn new_secret(prompt: &str, kind: &str, option: &str) -> Result<Password> {
-    let first = secret(prompt, option)?;
-    if is_lossy(&first) {
-        return Err(failed(format!(
-            "the {kind} is not valid UTF-8: check the terminal's encoding"
-        )));
-    }
-    if first.is_empty() {
-        return Err(failed(format!("the {kind} is empty")));
-    }
-    if secret(&format!("Confirm {kind}"), option)? != first {
-        return Err(failed(format!("the two {kind}s differ")));
-    }
-    Ok(first)
+    secrets::confirmed(prompt, kind, |prompt| secret(prompt, option), failed)
 }
 
 pub(crate) fn password(given: Option<String>) -> Result<Password> {
@@ -73,7 +55,7 @@ pub(crate) fn new_passphrase(prompt: &str, option: &str) -> Result<Passphrase> {
 }
 
 pub(crate) fn passphrase_for(path: &Path) -> Result<Password> {
-    secret(&format!("Passphrase for {}", path.display()), "--passphrase-file")
+    secret(&secrets::file_prompt(path), "--passphrase-file")
 }
 
 /// A reader that decrypts files with the passphrase in `passphrase_file`, or else prompts.

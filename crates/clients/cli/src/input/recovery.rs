@@ -91,7 +91,7 @@ pub(crate) fn read_share(
             return Ok(Passphrase::read(file)?);
         }
         let typed = prompt::passphrase_for(path)?;
-        lossy = prompt::is_lossy(&typed);
+        lossy = casemate_usage::secrets::is_lossy(&typed);
         Ok(Passphrase::new(typed.as_bytes()))
     })?;
     lossy |= share.has_lossy_passphrase();

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use casemate_keyfile::Passphrase;
 use casemate_sdk::admin::backup::RecoveryKey;
+use casemate_usage::secrets::{SHARES_MAX, check_shares, share_prompt};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -36,10 +37,10 @@ pub(crate) struct Generate {
     #[arg(long, value_name = "NAME", default_value = "recovery")]
     output: PathBuf,
     /// Split the key into this many shares: NAME-1.key and so on
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=32))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=i64::from(SHARES_MAX)))]
     shares: u8,
     /// Number of shares needed to decrypt a backup
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=32))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=i64::from(SHARES_MAX)))]
     threshold: u8,
     /// Prompt for a passphrase to encrypt each file with
     #[arg(long)]
@@ -52,17 +53,10 @@ pub(crate) struct Generate {
 impl Generate {
     fn run(self, output: &Output) -> Result {
         let Self { threshold, shares, .. } = self;
-        if threshold > shares || (threshold == 1 && shares > 1) {
-            return Err(usage("--threshold must be at least 2 and at most --shares"));
-        }
-        if ![0, 1, shares.into()].contains(&self.passphrase_file.len()) {
-            return Err(usage("pass --passphrase-file once, or once for each share"));
-        }
+        check_shares(shares, threshold, self.passphrase_file.len()).map_err(usage)?;
         let passphrases: Result<Vec<_>> = if self.passphrase && self.passphrase_file.is_empty() {
             (1..=shares)
-                .map(|number| {
-                    new_passphrase(&format!("Passphrase for share {number}"), "--passphrase-file")
-                })
+                .map(|number| new_passphrase(&share_prompt(number), "--passphrase-file"))
                 .collect()
         } else {
             self.passphrase_file.iter().map(|file| Ok(Passphrase::read(file)?)).collect()

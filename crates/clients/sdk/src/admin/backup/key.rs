@@ -9,7 +9,7 @@ use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use casemate_crypto::{Hash, Secret, Wiped, aes, digest, hybrid, kdf, random};
-use casemate_keyfile::{Passphrase, read_block, to_pem};
+use casemate_keyfile::{Passphrase, decode_text, read_block, to_pem};
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::messages;
 
@@ -157,6 +157,69 @@ impl RecoveryKey {
     }
 }
 
+/// A `NAME.key` file, as far as it can be read without its passphrase.
+pub struct StoredShare {
+    path: PathBuf,
+    header: Header,
+    kdf: Option<Pbkdf2>,
+    content: Secret,
+}
+
+impl StoredShare {
+    /// Reads the file.
+    ///
+    /// # Errors
+    /// If it is corrupt.
+    pub fn read(path: &Path) -> Result<Self, AdminError> {
+        let (header, kdf, content) = Header::decode(read_block(path, PRIVATE)?.expose())
+            .map_err(|_error| AdminError::invalid_file(path, "the key is corrupt or mistyped"))?;
+        Ok(Self { path: path.to_owned(), header, kdf, content })
+    }
+
+    /// SHA-256 of the public half of the key to which it belongs.
+    #[must_use]
+    pub const fn key_fingerprint(&self) -> [u8; 32] {
+        self.header.key
+    }
+
+    /// How many different shares make up that key.
+    #[must_use]
+    pub const fn threshold(&self) -> u8 {
+        self.header.threshold
+    }
+
+    /// Its number among that key's shares, from 1.
+    #[must_use]
+    pub const fn number(&self) -> u8 {
+        self.header.number
+    }
+
+    /// Decrypts it. `passphrase` is called only if the file is encrypted.
+    ///
+    /// # Errors
+    /// If the passphrase is wrong.
+    pub fn unlock<E: From<AdminError>>(
+        self,
+        passphrase: impl FnOnce() -> Result<Passphrase, E>,
+    ) -> Result<KeyShare, E> {
+        let Self { path, header, kdf, content } = self;
+        let share = |secret, lossy| KeyShare { path: path.clone(), header, secret, lossy };
+        let Some(kdf) = kdf else { return Ok(share(content, false)) };
+        let decrypt = |passphrase: &[u8]| {
+            aes::open_gcm_once(
+                kdf.derive(passphrase).ok()?.expose(),
+                &header.writer().finish(),
+                content.expose(),
+            )
+            .ok()
+        };
+        let passphrase = passphrase()?;
+        let exact = decrypt(passphrase.expose()).map(|secret| share(secret, false));
+        let found = exact.or_else(|| Some(share(decrypt(passphrase.lossy()?.expose())?, true)));
+        Ok(found.ok_or_else(|| AdminError::invalid_file(&path, "the passphrase is wrong"))?)
+    }
+}
+
 /// The decrypted content of a `NAME.key` file. A key that is not split has a single share.
 pub struct KeyShare {
     path: PathBuf,
@@ -174,23 +237,7 @@ impl KeyShare {
         path: &Path,
         passphrase: impl FnOnce() -> Result<Passphrase, E>,
     ) -> Result<Self, E> {
-        let whole = read_block(path, PRIVATE).map_err(AdminError::from)?;
-        let (header, kdf, secret) = Header::decode(whole.expose())
-            .map_err(|_error| AdminError::invalid_file(path, "the key is corrupt or mistyped"))?;
-        let share = |secret, lossy| Self { path: path.to_owned(), header, secret, lossy };
-        let Some(kdf) = kdf else { return Ok(share(secret, false)) };
-        let decrypt = |passphrase: &[u8]| {
-            aes::open_gcm_once(
-                kdf.derive(passphrase).ok()?.expose(),
-                &header.writer().finish(),
-                secret.expose(),
-            )
-            .ok()
-        };
-        let passphrase = passphrase()?;
-        let exact = decrypt(passphrase.expose()).map(|secret| share(secret, false));
-        let found = exact.or_else(|| Some(share(decrypt(passphrase.lossy()?.expose())?, true)));
-        Ok(found.ok_or_else(|| AdminError::invalid_file(path, "the passphrase is wrong"))?)
+        StoredShare::read(path)?.unlock(passphrase)
     }
 
     /// Whether the file is encrypted under a [lossy form](Passphrase::lossy) of its passphrase, and should be [rewritten](Self::rewrite).
@@ -199,13 +246,27 @@ impl KeyShare {
         self.lossy
     }
 
-    /// Atomically replaces the file with one that is encrypted under `passphrase`.
+    /// Atomically replaces the file with one that is encrypted under `passphrase`. It keeps the text
+    /// around the key, where a cloud names the signer of its backups.
     ///
     /// # Errors
     /// If the file cannot be written.
     pub fn rewrite(&self, passphrase: &Passphrase) -> Result<(), AdminError> {
-        files::replace(&self.path, self.header.encode(&self.secret, Some(passphrase))?.expose())
+        let old = Secret::from_vec(std::fs::read(&self.path).map_err(AdminError::io(&self.path))?);
+        let (old, new) =
+            (decode_text(old.expose()), self.header.encode(&self.secret, Some(passphrase))?);
+        let (before, after) = around_key(old.expose()).unwrap_or_default();
+        files::replace(&self.path, &[before, new.expose(), after].concat())
     }
+}
+
+/// The text before and after a file's private key.
+fn around_key(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let [begin, end] = ["BEGIN", "END"].map(|it| format!("-----{it} {PRIVATE}"));
+    let first = text.windows(begin.len()).position(|it| it == begin.as_bytes())?;
+    let last = text.windows(end.len()).rposition(|it| it == end.as_bytes())?;
+    let rest = &text[last + end.len()..];
+    Some((&text[..first], rest.strip_prefix(b"-----").unwrap_or(rest).trim_ascii_start()))
 }
 
 /// The public part of a share, which is also the associated data of its encryption.

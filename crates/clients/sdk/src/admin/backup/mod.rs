@@ -15,7 +15,7 @@ mod target;
 pub use create::{Authorization, Created, Destination, create};
 pub use file::{Backup, Until, list};
 pub use follower::{BackupFollower, Step};
-pub use key::{KeyShare, Recipient, RecoveryKey};
+pub use key::{KeyShare, Recipient, RecoveryKey, StoredShare};
 pub use not_before::NotBefore;
 pub use offered::OfferedBackup;
 pub use restore::{RestoreReport, UnlockedBackup};
