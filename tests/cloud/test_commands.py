@@ -177,3 +177,6 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         assert_decrypts(kms, blob)
         assert as_root(f"casemate-cloud rotate recovery-key --new-key {public}/last.key").returncode == 0
         assert_only_root_reads(public / "last.key")
+        split = f"--new-key {public}/split.key --shares 2 --threshold 2 --passphrase-file {victim}"
+        assert as_root(f"casemate-cloud rotate recovery-key {split}").returncode == 0
+        assert_only_root_reads(public / "split-2.key")

@@ -80,11 +80,12 @@ impl Progress {
     }
 
     /// Lets `print` write whole lines.
-    pub(crate) fn above(&self, print: impl FnOnce()) {
+    pub(crate) fn above<T>(&self, print: impl FnOnce() -> T) -> T {
         let line = self.0.as_deref().map(lock);
         line.iter().for_each(|line| line.erase());
-        print();
+        let result = print();
         line.iter().for_each(|line| line.draw());
+        result
     }
 }
 

@@ -45,5 +45,5 @@ pub use reconciler::{
     copies,
 };
 pub use settings::{ApiSettings, Quotas};
-pub use site::credentials::RotationStage;
+pub use site::credentials::{KeyForm, RotationStage};
 pub use site::error::HostingError;

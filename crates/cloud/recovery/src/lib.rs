@@ -11,6 +11,7 @@ pub mod merge;
 mod outcome;
 pub mod restore;
 pub mod rotation;
+pub mod shares;
 
 pub use credentials::CredentialsVersion;
 pub use fact::{Difference, Excuse, Fact};

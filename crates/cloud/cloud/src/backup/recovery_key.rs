@@ -1,4 +1,12 @@
-//! The recovery key's file, which also names the signer of the installation's backups.
+//! The recovery key's files, which also name the signer of the installation's backups.
+//!
+//! ```text
+//! NAME.key, or NAME-1.key and so on   the key or its shares, each followed by the signer
+//! NAME.pub                            the public key
+//! NAME.signer                         only the signer, for a key that was made elsewhere
+//! ```
+//!
+//! `NAME.key` stands for all of them.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -6,15 +14,18 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use casemate_backup::{Identity, Signer};
-use casemate_control_plane::{BackupKeys, HostingConfig, Installation};
-use casemate_sdk::admin::backup::{KeyShare, RecoveryKey};
+use casemate_control_plane::{BackupKeys, HostingConfig, Installation, KeyForm};
+use casemate_crypto::digest::sha256;
+use casemate_recovery::shares::{Anchor, Share};
+use casemate_sdk::admin::backup::StoredShare;
+use casemate_usage::secrets::SHARES_MAX;
 
-use crate::error::{Context as _, Error, Result};
-use crate::service_user::{with_operators_files, with_roots_files};
+use crate::error::{Context as _, Result};
+use crate::service_user::with_operators_files;
 
+pub(crate) const SIGNER_EXTENSION: &str = "signer";
 /// Readers of PEM ignore text outside a block.
 const SIGNER_LINE: &str = "Backup signer:";
-/// How often the credentials had been rotated. It tells which of several signers is the newest.
 const ROTATIONS_LINE: &str = "Rotations of the credentials:";
 
 pub(crate) fn identity(config: &HostingConfig) -> Result<Identity> {
@@ -26,29 +37,46 @@ pub(crate) fn identity_of(keys: &BackupKeys) -> Identity {
         .replacing(&keys.retired_seeds, keys.is_rotating)
 }
 
-/// Creates an installation's credentials and its recovery key.
-pub(crate) fn init(config: &HostingConfig, file: &Path, fips_mode: bool) -> Result<()> {
-    if file.extension().is_none_or(|extension| extension != "key") {
-        return Err("the recovery key's file name must end in .key".into());
+fn share_file(file: &Path, number: u8) -> PathBuf {
+    let mut path = file.with_extension("").into_os_string();
+    path.push(format!("-{number}.key"));
+    path.into()
+}
+
+/// The files that the operator must keep of a key in this form.
+pub(super) fn kept_files(file: &Path, form: KeyForm) -> Vec<PathBuf> {
+    match form {
+        KeyForm::External => vec![file.with_extension(SIGNER_EXTENSION)],
+        KeyForm::Files { shares: 1, .. } => vec![file.with_extension("key")],
+        KeyForm::Files { shares, .. } => (1..=shares).map(|it| share_file(file, it)).collect(),
     }
-    let key = RecoveryKey::generate()?;
-    let commit = with_operators_files(|| Ok(Installation::init(config, &key, fips_mode)?))?;
-    create(&key, file)?;
-    with_operators_files(|| Ok(commit()?))?;
-    add_signer(file, &Installation::backup_keys(config)?)
 }
 
-/// Writes a new key to `file`, whose name ends in `.key`, and its public key beside it.
-pub(crate) fn write(key: &RecoveryKey, file: &Path, keys: &BackupKeys) -> Result<()> {
-    create(key, file)?;
-    add_signer(file, keys)
+/// The files of a key in any form, the public key first.
+pub(crate) fn possible_files(file: &Path) -> Vec<PathBuf> {
+    let single = ["pub", SIGNER_EXTENSION, "key"].map(|it| file.with_extension(it));
+    single.into_iter().chain((1..=SHARES_MAX).map(|it| share_file(file, it))).collect()
 }
 
-fn create(key: &RecoveryKey, file: &Path) -> Result<()> {
-    with_roots_files(|| Ok(key.write(&file.with_extension(""), 1, 1, &[]).map(drop)?))
+/// Tells the operator what was written. `key` is the message's name for the key.
+pub(crate) fn describe(key: &str, file: &Path, form: KeyForm) -> String {
+    let names = Vec::from_iter(kept_files(file, form).iter().map(|it| it.display().to_string()));
+    match names.as_slice() {
+        [first, .., last] => {
+            format!(
+                "Wrote {key} to {first} through {last}, as {form}. Give each share to another person."
+            )
+        }
+        only if form == KeyForm::External => format!(
+            "Took {key} from its public half, and wrote the backup's signer to {}. Append that file \
+             to each file of the private key, or pass it beside them.",
+            only.concat()
+        ),
+        only => format!("Wrote {key} to {}.", only.concat()),
+    }
 }
 
-fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
+pub(super) fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
     let mut options = File::options();
     options.append(true).custom_flags(nix::libc::O_NOFOLLOW);
     let mut opened = with_operators_files(|| options.open(file).context(file.display()))?;
@@ -62,25 +90,25 @@ fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
         .context(file.display())
 }
 
-pub(crate) fn read(file: &Path) -> Result<RecoveryKey> {
-    let encrypted = || Err(Error::from(format!("{} is encrypted", file.display())));
-    let share = with_operators_files(|| KeyShare::read(file, encrypted))?;
-    Ok(RecoveryKey::combine(vec![share])?)
+pub(crate) fn read_signer(file: &Path) -> Result<Option<Anchor<Signer>>> {
+    let text = with_operators_files(|| Ok(casemate_keyfile::read_text(file)?))?;
+    let text = zeroize::Zeroizing::new(text);
+    let value = |name| text.split(['\n', '\r']).find_map(|line| line.trim().strip_prefix(name));
+    let Some(signer) = value(SIGNER_LINE) else { return Ok(None) };
+    let rotations = value(ROTATIONS_LINE).map_or(Ok(0), |it| it.trim().parse());
+    let rotations = rotations.context(format!("{}: {ROTATIONS_LINE}", file.display()))?;
+    Ok(Some(Anchor { signer: signer.parse().context(file.display())?, rotations }))
 }
 
-/// The newest signer that any of these files names. A retired one must not be trusted by itself.
-pub(crate) fn newest_signer(files: &[PathBuf]) -> Result<Option<Signer>> {
-    let mut newest: Option<(u32, Signer)> = None;
-    for file in files {
-        let text = with_operators_files(|| Ok(casemate_keyfile::read_text(file)?))?;
-        let text = zeroize::Zeroizing::new(text);
-        let value = |name| text.split(['\n', '\r']).find_map(|line| line.trim().strip_prefix(name));
-        let Some(signer) = value(SIGNER_LINE) else { continue };
-        let rotations = value(ROTATIONS_LINE).map_or(Ok(0), |it| it.trim().parse());
-        let rotations = rotations.context(format!("{}: {ROTATIONS_LINE}", file.display()))?;
-        if newest.is_none_or(|(most, _)| rotations > most) {
-            newest = Some((rotations, signer.parse().context(file.display())?));
-        }
-    }
-    Ok(newest.map(|(_, signer)| signer))
+pub(crate) fn read(file: &Path) -> Result<(Share, StoredShare)> {
+    let stored = with_operators_files(|| Ok(StoredShare::read(file)?))?;
+    let (key, threshold, number) = (stored.key_fingerprint(), stored.threshold(), stored.number());
+    Ok((Share { key, threshold, number }, stored))
+}
+
+/// The intact shares of this key among the files that `file` stands for. It needs no passphrase.
+pub(crate) fn shares_at(file: &Path, public_key: &[u8]) -> Vec<Share> {
+    let (key, files) = (sha256(&[public_key]), possible_files(file));
+    let files = files.iter().map(PathBuf::as_path).chain([file]);
+    files.filter_map(|it| Some(read(it).ok()?.0)).filter(|it| it.key == key).collect()
 }

@@ -120,7 +120,7 @@ impl Configured<Action> {
 
 impl Restore {
     fn run(mut self, config: &Path, scope: Scope) -> Result<()> {
-        self.source.origin.keys.ask_if_absent()?;
+        self.source.origin.keys.unlock()?;
         let (source, is_behind) = (&self.source, self.catch_up);
         outcome::run(config, Operation::Restore, |report| {
             restore::Request { config, source, scope, is_behind, report }.run()
@@ -130,7 +130,7 @@ impl Restore {
 
 impl Merge {
     fn run(mut self, config: &Path) -> Result<()> {
-        self.origin.keys.ask_if_absent()?;
+        self.origin.keys.unlock()?;
         let (source, is_behind, is_dry_run) =
             (&Source::newest(self.origin), self.catch_up, self.dry_run);
         let operation = if is_dry_run { Operation::Plan } else { Operation::Merge };

@@ -1,50 +1,137 @@
 //! The recovery keys of a command. They are kept offline, so no message can know their paths: a
 //! command that was pasted asks for them.
 
+use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use casemate_backup::Signer;
-use casemate_sdk::admin::backup::RecoveryKey;
+use casemate_recovery::shares::{self, Share};
+use casemate_sdk::admin::backup::{KeyShare, RecoveryKey, StoredShare};
 
-use crate::backup::recovery_key;
+use crate::backup::{passphrases, recovery_key};
 use crate::error::{Exit, Result};
 
 #[derive(clap::Args)]
 pub(crate) struct KeyFiles {
-    /// The recovery key; may be repeated after a rotation [default: ask on the terminal]
+    /// The recovery key; repeat for each share, earlier key or NAME.signer [default: ask on the terminal]
     #[arg(long = "recovery-key", value_name = "FILE")]
     recovery_keys: Vec<PathBuf>,
+    /// Passphrase file for each encrypted key, in the same order; prompted for if omitted
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Vec<PathBuf>,
+    /// Each file, and its share unless it names only a signer.
+    #[arg(skip)]
+    given: Vec<(PathBuf, Option<Share>)>,
+    #[arg(skip)]
+    keys: Vec<RecoveryKey>,
 }
 
+/// The shares that are not decrypted yet.
+type Locked = Vec<(PathBuf, Share, StoredShare)>;
+
 impl KeyFiles {
-    pub(crate) fn ask_if_absent(&mut self) -> Result<()> {
+    /// Reads the keys, and asks for what the options lack. A command calls it before it changes anything.
+    pub(crate) fn unlock(&mut self) -> Result<()> {
+        let mut locked = Locked::new();
+        for file in self.recovery_keys.clone() {
+            self.add(file, &mut locked)?;
+        }
         if self.recovery_keys.is_empty() && stdin().is_terminal() {
-            let mut question = "Path of the recovery key";
-            while let Some(file) = ask(question)? {
-                match recovery_key::read(&file) {
-                    Ok(_) => {
-                        self.recovery_keys.push(file);
-                        question = "Path of a further recovery key, or Enter if there is none";
-                    }
-                    Err(error) => writeln!(stderr(), "{error}")?,
+            while let Some(file) = ask(&question(&locked))? {
+                if let Err(error) = self.add(file, &mut locked) {
+                    writeln!(stderr(), "{error}")?;
                 }
             }
         }
-        if self.recovery_keys.is_empty() {
+        if locked.is_empty() {
             return Err(
                 Exit::Configuration.because("name the recovery key's file with --recovery-key")
             );
         }
+        if let Some(shortfall) = shortfall(&locked) {
+            return Err(Exit::Configuration.because(format!(
+                "{shortfall}: repeat --recovery-key for each; nothing was changed"
+            )));
+        }
+        let mut passphrase_files = self.passphrase_file.iter();
+        let mut by_key = BTreeMap::<_, Vec<KeyShare>>::new();
+        for (file, share, stored) in locked {
+            let unlocked = stored.unlock(|| match passphrase_files.next() {
+                Some(named) => passphrases::read(named),
+                None => passphrases::ask_existing(&file),
+            })?;
+            if unlocked.has_lossy_passphrase() {
+                tracing::warn!(file = %file.display(), "other passphrases may open it too: run `casemate cluster backup-key re-encrypt`");
+            }
+            // The keys keep the order in which they were given.
+            let first = self.given.iter().position(|it| it.1.is_some_and(|it| it.key == share.key));
+            by_key.entry((first, share.threshold)).or_default().push(unlocked);
+        }
+        let keys = by_key.into_values().map(|shares| Ok(RecoveryKey::combine(shares)?));
+        self.keys = keys.collect::<Result<_>>()?;
         Ok(())
     }
 
+    fn add(&mut self, file: PathBuf, locked: &mut Locked) -> Result<()> {
+        if file.extension().is_some_and(|it| it == recovery_key::SIGNER_EXTENSION) {
+            recovery_key::read_signer(&file)?
+                .ok_or_else(|| format!("{} names no signer", file.display()))?;
+            self.given.push((file, None));
+        } else {
+            let (share, stored) = recovery_key::read(&file)?;
+            self.given.push((file.clone(), Some(share)));
+            locked.push((file, share, stored));
+        }
+        Ok(())
+    }
+
+    /// Copies of the keys that [`Self::unlock`] has read.
     pub(crate) fn read(&self) -> Result<Vec<RecoveryKey>> {
-        self.recovery_keys.iter().map(|file| recovery_key::read(file)).collect()
+        self.keys
+            .iter()
+            .map(|key| Ok(RecoveryKey::from_bytes(key.to_bytes()?.expose())?))
+            .collect()
     }
 
     pub(super) fn newest_signer(&self) -> Result<Option<Signer>> {
-        recovery_key::newest_signer(&self.recovery_keys)
+        let read = |(file, share): &(PathBuf, _)| Ok((*share, recovery_key::read_signer(file)?));
+        let files = self.given.iter().map(read).collect::<Result<Vec<_>>>()?;
+        shares::newest_signer(&files).map_err(|index| {
+            format!(
+                "too few of the other shares name the same signer as {}: one was altered, so use \
+                 other shares, or pass --signer",
+                self.given[index].0.display()
+            )
+            .into()
+        })
+    }
+}
+
+/// How many shares each incomplete key lacks, if there is one.
+fn shortfall(locked: &Locked) -> Option<String> {
+    let mut incomplete = BTreeMap::<_, (usize, &Path)>::new();
+    for (file, share, _) in locked {
+        let missing = shares::missing(*share, locked.iter().map(|it| it.1));
+        if missing > 0 {
+            incomplete.entry((share.key, share.threshold)).or_insert((missing, file));
+        }
+    }
+    let lines = incomplete.into_iter().map(|((_, threshold), (missing, file))| {
+        let verb = if missing == 1 { "is" } else { "are" };
+        format!(
+            "{missing} of the {threshold} shares that the key of {} needs {verb} missing",
+            file.display()
+        )
+    });
+    Some(Vec::from_iter(lines).join(", and ")).filter(|it| !it.is_empty())
+}
+
+fn question(locked: &Locked) -> String {
+    match shortfall(locked) {
+        Some(shortfall) => format!("{shortfall}. Path of another share"),
+        None if locked.is_empty() => "Path of the recovery key".into(),
+        None => "Path of a further recovery key, or Enter if there is none".into(),
     }
 }
 

@@ -70,8 +70,9 @@ impl Source {
         let named = || self.origin.keys.newest_signer().transpose();
         let signer = self.origin.signer.map(Ok).or_else(named);
         signer.ok_or(
-            "the recovery key names no signer: pass --signer with the fingerprint that \
-             `casemate-cloud backup signer` printed on the installation",
+            "the recovery key names no signer: add its NAME.signer file as a further recovery key, or \
+             pass --signer with the fingerprint that `casemate-cloud backup signer` printed on the \
+             installation",
         )?
     }
 

@@ -13,7 +13,7 @@ use crate::deployment::observation::View;
 use crate::deployment::plan::ClusterKind;
 use crate::deployment::record::{Deployment, Phase};
 use crate::model::Custody;
-use crate::site::credentials::Credentials;
+use crate::site::credentials::{Credentials, KeyForm};
 use crate::site::error::{Result, invalid};
 
 /// A service cluster or a customer's cluster.
@@ -52,6 +52,8 @@ pub struct BackupKeys {
     pub is_rotating: bool,
     /// The public half of the current recovery key.
     pub recovery_public_key: Vec<u8>,
+    /// How its private half is held.
+    pub recovery_key_form: KeyForm,
 }
 
 impl BackupKeys {
@@ -63,6 +65,7 @@ impl BackupKeys {
             retired_seeds: seeds.collect(),
             is_rotating: credentials.stage().is_some(),
             recovery_public_key: credentials.recovery_key()?,
+            recovery_key_form: credentials.recovery_key_form,
         })
     }
 }

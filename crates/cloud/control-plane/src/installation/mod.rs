@@ -27,7 +27,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use casemate_database::{Database, LastKnown, Migration, Schema};
-use casemate_sdk::admin::backup::RecoveryKey;
 use tokio::runtime::Handle;
 
 use crate::config::HostingConfig;
@@ -36,7 +35,7 @@ use crate::driver::Driver;
 use crate::files;
 use crate::reconciler::copies;
 use crate::site::Site;
-use crate::site::credentials::{Credentials, LiveCredentials};
+use crate::site::credentials::{Credentials, KeyForm, LiveCredentials};
 use crate::site::error::{HostingError, Result, invalid};
 
 const SCHEMA: Schema = Schema {
@@ -81,13 +80,14 @@ impl Installation {
         config.credentials_file().exists()
     }
 
-    /// Writes the public roots, and returns the step that writes the credentials. Store the recovery
-    /// key before that step. The first reconciler then creates the service cluster.
+    /// Writes the public roots, and returns the backup's keys and the step that writes the credentials.
+    /// Store the recovery key before that step. The first reconciler then creates the service cluster.
     pub fn init(
         config: &HostingConfig,
-        recovery: &RecoveryKey,
+        recovery_public_key: &[u8],
+        form: KeyForm,
         fips_mode: bool,
-    ) -> Result<impl FnOnce() -> Result<()>> {
+    ) -> Result<(hosted::BackupKeys, impl FnOnce() -> Result<()>)> {
         config.check().map_err(invalid)?;
         if Self::exists(config) {
             return Err(HostingError::AlreadyInitialized);
@@ -99,10 +99,12 @@ impl Installation {
                 config.credentials_file().display()
             )));
         }
-        let mut credentials = Credentials::generate(&recovery.recipient("operator").key)?;
+        let mut credentials = Credentials::generate(recovery_public_key)?;
+        credentials.recovery_key_form = form;
         credentials.fips_mode = fips_mode;
         credentials.publish_roots(&config.directory)?;
-        Ok(move || credentials.write(&config.credentials_file()))
+        let keys = hosted::BackupKeys::of(&credentials)?;
+        Ok((keys, move || credentials.write(&config.credentials_file())))
     }
 
     /// Adds a new installation CA to the credentials. Restarted front ends roll it out.

@@ -8,15 +8,20 @@ use crate::deployment::plan::{ClusterKind, Recipient};
 use crate::deployment::take_backup;
 use crate::installation::Installation;
 use crate::installation::service_access::FIRST_SERVICE_CLUSTER;
-use crate::site::credentials::Credentials;
+use crate::site::credentials::{Credentials, KeyForm};
 use crate::site::error::{Result, invalid};
 
 impl Installation {
     /// Writes a new public recovery key to the credentials. Restarted front ends make it the
     /// recipient of the service clusters' backups, as does [`Self::roll_out_recipients`].
-    pub fn set_recovery_key(config: &HostingConfig, public_key: &[u8]) -> Result<()> {
+    pub fn set_recovery_key(
+        config: &HostingConfig,
+        public_key: &[u8],
+        form: KeyForm,
+    ) -> Result<()> {
         let mut credentials = Credentials::read(&config.credentials_file())?;
         credentials.replace_recovery_key(public_key)?;
+        credentials.recovery_key_form = form;
         credentials.write(&config.credentials_file())
     }
 

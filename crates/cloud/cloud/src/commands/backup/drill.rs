@@ -26,7 +26,7 @@ pub(crate) struct Drill {
 
 impl Drill {
     pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
-        self.source.origin.keys.ask_if_absent()?;
+        self.source.origin.keys.unlock()?;
         let parent = self.scratch.unwrap_or_else(std::env::temp_dir);
         outcome::run(config_file, Operation::Drill, |report| {
             drill::run(config_file, &self.source, (&parent, self.network.trunc()), report)

@@ -69,7 +69,7 @@ impl Configured<Action> {
 
 impl Extract {
     fn run(mut self, config_file: &Path, part: Part) -> Result<()> {
-        self.source.origin.keys.ask_if_absent()?;
+        self.source.origin.keys.unlock()?;
         outcome::run(config_file, Operation::Extract, |report| {
             extract::run(config_file, &self.source, (part, &self.directory), report)
         })

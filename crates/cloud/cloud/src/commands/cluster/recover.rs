@@ -49,7 +49,7 @@ impl Recover {
     }
 
     pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
-        self.keys.ask_if_absent()?;
+        self.keys.unlock()?;
         outcome::run(config_file, Operation::Recover, |report| self.recover(config_file, report))
     }
 

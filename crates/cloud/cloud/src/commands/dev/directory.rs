@@ -15,7 +15,7 @@ use casemate_local::{default_network, ensure_no_leftovers};
 use super::environment::{self, AccessKey};
 use super::{ACCOUNT, REGION};
 use crate::backend::Backend;
-use crate::backup::recovery_key;
+use crate::backup::new_key::KeyOptions;
 use crate::config::Config;
 use crate::error::{Context as _, Exit, Result};
 use crate::files;
@@ -137,7 +137,7 @@ impl Directory {
         }
         let config = Config::load(&self.config_file)?;
         if !Installation::exists(&config.hsms) {
-            recovery_key::init(&config.hsms, &self.path.join("recovery.key"), false)?;
+            KeyOptions::default().init(&config.hsms, &self.path.join("recovery.key"), false)?;
         }
         tls::generate_if_names_are_missing(&config)?;
         Ok(config)

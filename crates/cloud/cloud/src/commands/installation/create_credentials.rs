@@ -4,7 +4,7 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use crate::backup::recovery_key;
+use crate::backup::new_key::KeyOptions;
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
@@ -16,8 +16,10 @@ pub(crate) struct CreateCredentials {
     #[arg(long, value_name = "DIRECTORY")]
     output: PathBuf,
     /// Where to write the recovery key, outside that directory
-    #[arg(long, value_name = "FILE", default_value = "recovery.key")]
+    #[arg(long, value_name = "FILE", default_value = "recovery.key", conflicts_with = "recipient")]
     recovery_key: PathBuf,
+    #[command(flatten)]
+    key: KeyOptions,
     /// Create KMS's clusters in FIPS mode, which cannot be changed later
     #[arg(long)]
     fips: bool,
@@ -28,23 +30,25 @@ pub(crate) struct CreateCredentials {
 
 impl CreateCredentials {
     pub(super) fn run(self) -> Result<()> {
-        let (output, recovery_key) = (self.output.display(), self.recovery_key.display());
-        if self.recovery_key.exists() {
-            return Err(format!("{recovery_key} exists").into());
+        let output = self.output.display();
+        if self.key.is_generated() && self.recovery_key.exists() {
+            return Err(format!("{} exists", self.recovery_key.display()).into());
         }
         if std::path::absolute(&self.recovery_key)?.starts_with(std::path::absolute(&self.output)?)
         {
             return Err(format!("the recovery key must stay outside {output}").into());
         }
         DirBuilder::new().mode(0o700).create(&self.output).context(&output)?;
-        let config = self.write().inspect_err(|_| drop(fs::remove_dir_all(&self.output)))?;
+        let (config, written) =
+            self.write().inspect_err(|_| drop(fs::remove_dir_all(&self.output)))?;
         println!("Wrote the credentials to {output}. Keep a secret copy of them.");
-        println!("Wrote the recovery key to {recovery_key}. Move it offline.");
+        println!("{written}");
         println!("Clients must trust {}.", tls::generated_ca(&config).display());
         Ok(())
     }
 
-    fn write(&self) -> Result<Config> {
+    /// Also returns what to say of the recovery key.
+    fn write(&self) -> Result<(Config, String)> {
         let names = serde_json::to_string(&self.tls_names)?;
         let text = format!(
             "# For rotating the CA and the credentials.\nlisten = \"127.0.0.1:8443\"\ntls.names = {names}\n\
@@ -54,7 +58,7 @@ impl CreateCredentials {
         files::write(&file, files::PUBLIC, &text)?;
         let config = Config::load(&file)?;
         tls::acceptor(&config).context("cannot create the API's certificate")?;
-        recovery_key::init(&config.hsms, &self.recovery_key, self.fips)?;
-        Ok(config)
+        let written = self.key.init(&config.hsms, &self.recovery_key, self.fips)?;
+        Ok((config, written))
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::backend::{Backend, START_TIMEOUT};
-use crate::backup::recovery_key;
+use crate::backup::new_key::KeyOptions;
 use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Result};
 use crate::server::listener::Listener;
@@ -13,8 +13,10 @@ use crate::shell::Shell;
 #[derive(clap::Args)]
 pub(crate) struct Init {
     /// Where to write the recovery key
-    #[arg(long, value_name = "FILE", default_value = "recovery.key")]
+    #[arg(long, value_name = "FILE", default_value = "recovery.key", conflicts_with = "recipient")]
     recovery_key: PathBuf,
+    #[command(flatten)]
+    key: KeyOptions,
     /// Create KMS's clusters in FIPS mode, which cannot be changed later
     #[arg(long)]
     fips: bool,
@@ -23,8 +25,7 @@ pub(crate) struct Init {
 impl Init {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let config = Config::load(config_file)?;
-        recovery_key::init(&config.hsms, &self.recovery_key, self.fips)?;
-        println!("Wrote the recovery key to {}. Move it offline.", self.recovery_key.display());
+        println!("{}", self.key.init(&config.hsms, &self.recovery_key, self.fips)?);
         if config.driver == DriverKind::Pool {
             tls::acceptor(&config).context("cannot set up the API's certificate")?;
             let shell = Shell::of(config_file);

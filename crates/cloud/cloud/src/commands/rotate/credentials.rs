@@ -6,17 +6,20 @@ use std::time::Duration;
 use casemate_recovery::Operation;
 
 use crate::backend::Backend;
+use crate::backup::new_key::KeyOptions;
 use crate::commands::outcome;
 use crate::config::Config;
 use crate::error::Result;
 use crate::files::hold_pid_file;
-use crate::recovery::rotation::{self, Steps, catch_up};
+use crate::recovery::rotation::{self, NextKey, Steps, catch_up};
 
 #[derive(clap::Args)]
 pub(crate) struct RotateCredentials {
     /// Where to write the new recovery key, or where it is by now [default: recovery-NUMBER.key]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "recipient")]
     new_key: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyOptions,
     /// Finish the last rotation, and do not begin another
     #[arg(long, group = "part")]
     resume: bool,
@@ -30,13 +33,13 @@ pub(crate) struct RotateCredentials {
     #[arg(long, value_name = "STATE", group = "part")]
     advance: Option<String>,
     /// Only move a database or service cluster from before a rotation to the current credentials
-    #[arg(long, group = "part", conflicts_with = "new_key")]
+    #[arg(long, group = "part", conflicts_with_all = ["new_key", "KeyOptions"])]
     catch_up: bool,
 }
 
 impl RotateCredentials {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
-        let new_key = self.new_key.as_deref();
+        let new_key = NextKey { file: self.new_key.as_deref(), options: &self.key };
         if let Some(state) = &self.advance {
             let hsms = Config::load(config_file)?.hsms;
             return outcome::run(config_file, Operation::RotatePart, |report| {

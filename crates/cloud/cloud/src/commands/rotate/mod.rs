@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 
 use casemate_control_plane::Installation;
 use casemate_recovery::Operation;
-use casemate_sdk::admin::backup::RecoveryKey;
 
 use super::arguments::Configured;
 use super::outcome;
 use crate::backend::Backend;
-use crate::backup::recovery_key;
+use crate::backup::new_key::KeyOptions;
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::progress::Progress;
@@ -55,22 +54,28 @@ impl Configured<Action> {
 #[derive(clap::Args)]
 pub(crate) struct RotateRecoveryKey {
     /// Where to write the new recovery key
-    #[arg(long, value_name = "FILE")]
-    new_key: PathBuf,
+    #[arg(
+        long,
+        value_name = "FILE",
+        required_unless_present = "recipient",
+        conflicts_with = "recipient"
+    )]
+    new_key: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyOptions,
 }
 
 impl RotateRecoveryKey {
     fn run(self, config_file: &Path) -> Result<()> {
-        let (hsms, file) = (Backend::load_config(config_file)?.hsms, &self.new_key);
-        if file.extension().is_none_or(|extension| extension != "key") {
-            return Err("the recovery key's file name must end in .key".into());
-        }
-        let (keys, key) = (Installation::backup_keys(&hsms)?, RecoveryKey::generate()?);
-        recovery_key::write(&key, file, &keys)?;
-        let public_key = key.recipient("operator").key;
-        with_operators_files(|| Ok(Installation::set_recovery_key(&hsms, &public_key)?))
-            .context(format!("{} is not in use", file.display()))?;
-        println!("Wrote the new recovery key to {}. Move it offline.", file.display());
+        let hsms = Backend::load_config(config_file)?.hsms;
+        let keys = Installation::backup_keys(&hsms)?;
+        let key = self.key.prepare(&self.new_key.unwrap_or_default(), Some(&keys))?;
+        key.write_as(&key.file, &keys)?;
+        with_operators_files(|| {
+            Ok(Installation::set_recovery_key(&hsms, &key.public_key, key.form)?)
+        })
+        .context("the new key is not in use")?;
+        println!("{}", key.describe("the new recovery key"));
         println!("Give every front end the new credentials and restart it.");
         println!("Keep the old key as long as backups from before that remain.");
         Ok(())

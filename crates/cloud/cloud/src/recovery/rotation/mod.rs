@@ -5,24 +5,24 @@ mod files;
 mod steps;
 mod store;
 
-use std::path::Path;
-
-use casemate_control_plane::{HostingConfig, RotationStage};
+use casemate_control_plane::{HostingConfig, Installation, RotationStage};
 use casemate_recovery::Fact;
 use casemate_recovery::rotation::{self, Stage, Step};
 
+pub(crate) use self::files::NextKey;
 pub(crate) use self::steps::{Steps, replace_secrets_key};
 use super::report::Report;
 use crate::backend::Backend;
 use crate::error::{Context as _, Result};
 
 /// It begins no rotation if one is under way, or with `resume`.
-pub(crate) fn run(steps: &Steps<'_>, resume: bool, new_key: Option<&Path>) -> Result<()> {
+pub(crate) fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> {
     let (Backend { config, installation, .. }, report) = (steps.backend, steps.report);
     if resume && installation.backup_keys_in_use()?.retired_seeds.is_empty() {
         return Err("no rotation has begun in these credentials".into());
     }
     if resume || installation.rotation_stage().is_some() {
+        new_key.options.check_fulfilled(&Installation::backup_keys(&config.hsms)?)?;
         report.note("Continuing an earlier rotation. For a leak since then, run another.");
         files::name_key(&config.hsms, report)?;
     } else {
@@ -41,7 +41,7 @@ pub(crate) fn run(steps: &Steps<'_>, resume: bool, new_key: Option<&Path>) -> Re
     steps.list_not_replaced()
 }
 
-fn roll(steps: &Steps<'_>, new_key: Option<&Path>) -> Result<()> {
+fn roll(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     let mut previous = None;
     while previous != Some(Stage::Finished) {
         steps.await_front_ends()?;
@@ -67,12 +67,14 @@ fn roll(steps: &Steps<'_>, new_key: Option<&Path>) -> Result<()> {
 }
 
 /// Writes the next stage, or asks the operator to do that where the original is.
-fn advance(steps: &Steps<'_>, new_key: Option<&Path>) -> Result<()> {
+fn advance(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     let Backend { config, installation, .. } = steps.backend;
     let state = installation.credentials_fingerprint();
     if !files::can_advance(&config.hsms)? {
+        let begins = installation.rotation_stage().is_none();
+        let options = if begins { new_key.options.words() } else { String::new() };
         let what = &format!(
-            "run `casemate-cloud rotate credentials --advance {state}` on the original, in its \
+            "run `casemate-cloud rotate credentials --advance {state}{options}` on the original, in its \
              directory, and give the changed file to every front end"
         );
         steps.report.add(Fact::Leftover { name: "credentials", what });
@@ -86,7 +88,7 @@ fn advance(steps: &Steps<'_>, new_key: Option<&Path>) -> Result<()> {
 pub(crate) fn advance_file(
     hsms: &HostingConfig,
     state: &str,
-    new_key: Option<&Path>,
+    new_key: NextKey<'_>,
     report: &Report,
 ) -> Result<()> {
     files::advance(hsms, state, new_key, report)?;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::config::HostingConfig;
 use crate::installation::hosted::BackupKeys;
-use crate::site::credentials::Credentials;
+use crate::site::credentials::{Credentials, KeyForm};
 use crate::site::error::Result;
 
 /// The content of the credentials file. Changes take effect with [`Self::write`].
@@ -34,8 +34,13 @@ impl CredentialsFile {
     }
 
     /// Adds new secrets and a new public recovery key.
-    pub fn begin_rotation(&mut self, recovery_key: &[u8], key_file: &Path) -> Result<()> {
-        self.0.begin_rotation(recovery_key, key_file)
+    pub fn begin_rotation(
+        &mut self,
+        recovery_key: &[u8],
+        form: KeyForm,
+        key_file: &Path,
+    ) -> Result<()> {
+        self.0.begin_rotation(recovery_key, form, key_file)
     }
 
     /// Enters the next stage. Every front end must have reached the present one.

@@ -1,6 +1,7 @@
 //! The front end's credentials, which are kept outside the database.
 
 mod generations;
+mod key_form;
 mod live;
 mod rotation;
 
@@ -15,6 +16,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use self::generations::Generation;
 pub(crate) use self::generations::{Logins, current_passphrase};
+pub use self::key_form::KeyForm;
 pub(crate) use self::live::LiveCredentials;
 use self::rotation::Rotation;
 pub use self::rotation::RotationStage;
@@ -46,7 +48,9 @@ pub(crate) struct Credentials {
     service_secret: String,
     /// The public half of the operator's recovery key, in hexadecimal.
     recovery_key: String,
-    /// Its predecessors.
+    #[serde(default, skip_serializing_if = "KeyForm::is_plain")]
+    pub(crate) recovery_key_form: KeyForm,
+    /// The earlier recovery keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     retired_recovery_keys: Vec<String>,
     /// Whether every record of the database has a MAC, so that one without is refused.
@@ -86,6 +90,7 @@ impl Credentials {
             service_admin_password: hex::encode(Secret::random(16).expose()),
             service_secret: hex::encode(Secret::random(32).expose()),
             recovery_key: hex::encode(recovery_key),
+            recovery_key_form: KeyForm::PLAIN,
             retired_recovery_keys: Vec::new(),
             records_authenticated: true,
             security_groups: true,
@@ -197,6 +202,9 @@ impl Credentials {
     pub(crate) fn catch_up(&mut self, later: &mut Self) -> Result<()> {
         for key in later.retired_recovery_keys()?.iter().chain([&later.recovery_key()?]) {
             self.advance_recovery_key(key)?;
+        }
+        if self.recovery_key == later.recovery_key {
+            self.recovery_key_form = later.recovery_key_form;
         }
         let mut pairs = self.authorities.iter().zip(&later.authorities);
         if pairs.all(|(ours, theirs)| ours.certificate == theirs.certificate) {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::Credentials;
 use super::generations::Generation;
+use super::{Credentials, KeyForm};
 use crate::site::error::{Result, invalid};
 use crate::site::pki::Ca;
 
@@ -66,11 +66,17 @@ impl Credentials {
     }
 
     /// The recovery key changes at once, so that the old one never opens the new secrets.
-    pub(crate) fn begin_rotation(&mut self, recovery_key: &[u8], key_file: &Path) -> Result<()> {
+    pub(crate) fn begin_rotation(
+        &mut self,
+        recovery_key: &[u8],
+        form: KeyForm,
+        key_file: &Path,
+    ) -> Result<()> {
         if self.rotation.is_some() {
             return Err(invalid("a rotation of the credentials is under way"));
         }
         self.replace_recovery_key(recovery_key)?;
+        self.recovery_key_form = form;
         self.rotation = Some(Rotation {
             stage: RotationStage::Announced,
             next: Some(Generation::generate(self.retired_generations.len() + 1)?),
@@ -124,6 +130,7 @@ impl Credentials {
         swap(self, later);
         swap(&mut self.authorities, &mut later.authorities);
         swap(&mut self.recovery_key, &mut later.recovery_key);
+        swap(&mut self.recovery_key_form, &mut later.recovery_key_form);
         swap(&mut self.retired_recovery_keys, &mut later.retired_recovery_keys);
     }
 }
@@ -148,7 +155,9 @@ mod tests {
         let mut credentials = Credentials::generate(&recovery_key()).unwrap();
         credentials.records_authenticated = false;
         let mut all = vec![copy(&credentials)];
-        credentials.begin_rotation(&recovery_key(), Path::new("new.key")).unwrap();
+        credentials
+            .begin_rotation(&recovery_key(), KeyForm::External, Path::new("new.key"))
+            .unwrap();
         while credentials.stage().is_some() {
             all.push(copy(&credentials));
             credentials.advance_rotation().unwrap();
