@@ -2,6 +2,8 @@
 
 import contextlib
 import re
+import shutil
+import signal
 import sqlite3
 
 import pytest
@@ -129,6 +131,37 @@ def test_a_witness_takes_a_host_and_is_replaced():
         cloud.wait_for_state(cloud.host(first), "free")
         cloud.host(address_of(cluster)).kill()
         generate_key(cluster, "with one HSM and the new witness")
+
+
+@pytest.mark.slow
+def test_a_witness_on_an_older_disk_is_replaced(tmp_path):
+    # The default grace period, which is longer than any pause between two starts.
+    with Pool([Host(zone) for zone in "aabc"]) as cloud:
+        cluster = cloud.create_account().create_cluster().bring_up("ab")
+        host = cloud.hosts[3]
+        witness = cloud.report()[host.address]["daemon"]
+        assert "witness" in witness
+
+        def has_three_votes():
+            return len(re.findall(r'"votes": ?true', cluster.casemate("cluster", "status", "--json", check=False).stdout)) == 3
+
+        wait_for(has_three_votes)
+        host.supervisor.process.send_signal(signal.SIGSTOP)
+        shutil.copytree(host.directory / "data", tmp_path / "older")
+        host.supervisor.process.send_signal(signal.SIGCONT)
+        for number in range(5):
+            generate_key(cluster, f"later {number}")
+        host.kill()
+        host.wipe()
+        shutil.copytree(tmp_path / "older", host.directory / "data")
+        host.start()
+        wait_for(lambda: "this member is fenced" in (host.directory / "log").read_text())
+        wait_for(lambda: (witness, "destroy") in steps(cloud), lambda: steps(cloud), timeout=100)
+        wait_for(lambda: sum(step == "admit" and "witness" in name for name, step in steps(cloud)) == 2, cloud.report)
+        wait_for(has_three_votes)
+        cloud.host(address_of(cluster)).kill()
+        generate_key(cluster, "with one HSM and the new witness")
+        assert has_key(cluster, "later 4")
 
 
 @pytest.mark.slow

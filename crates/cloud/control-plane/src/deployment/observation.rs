@@ -311,7 +311,7 @@ impl Observation {
                 && self.unsettled_for(instance, limit)
     }
 
-    fn keeps_exiting(&self, instance: &Instance) -> bool {
+    pub(super) fn keeps_exiting(&self, instance: &Instance) -> bool {
         let backoff = self.timers.starts.get(&instance.name);
         !self.reading(instance).may_run() && backoff.is_some_and(|it| it.delay == RESTART_DELAY_MAX)
     }
@@ -397,12 +397,14 @@ impl ConditionTimers {
         for instance in &record.instances {
             if !seen.is_healthy(instance) {
                 holding.push(Condition::Unhealthy(instance.name.clone()));
-            } else if let Some(backoff) = self.starts.get_mut(&instance.name) {
+            }
+            // A daemon's own account is not enough: a fenced witness calls itself a member until it exits.
+            let is_accepted = majority.and_then(|it| it.member(instance)).is_some_and(is_serving);
+            let is_back = seen.is_healthy(instance) && (is_accepted || majority.is_none());
+            if let Some(backoff) = self.starts.get_mut(&instance.name).filter(|_| is_back) {
                 backoff.delay = Duration::ZERO;
             }
-            let is_accepted = majority.and_then(|it| it.member(instance)).is_some_and(is_serving);
-            let is_settled =
-                instance.phase == Phase::Member && is_accepted && seen.is_healthy(instance);
+            let is_settled = instance.phase == Phase::Member && is_accepted && is_back;
             if !is_settled && !lacks_majority {
                 holding.push(Condition::Unsettled(instance.name.clone(), instance.phase));
             }
@@ -424,7 +426,7 @@ impl ConditionTimers {
         Observation { timers: self.clone(), ..seen }
     }
 
-    /// Doubles the backoff of a daemon that has not been healthy since its last start.
+    /// Doubles the backoff of a daemon that has not come back since its last start.
     pub(super) fn note_start(&mut self, name: &str, now: Duration) {
         let backoff = self.starts.entry(name.to_owned()).or_default();
         backoff.delay = (backoff.delay * 2).clamp(RESTART_DELAY_MIN, RESTART_DELAY_MAX);

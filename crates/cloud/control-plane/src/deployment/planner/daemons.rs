@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use casemate_sdk::provider::Stage;
 
-use super::{Decision, Situation};
+use super::{Decision, Situation, membership};
 use crate::deployment::reason::Reason;
 use crate::deployment::record::{Instance, Phase};
 use crate::deployment::step::{Action, Step};
@@ -103,6 +103,15 @@ fn is_stuck(situation: &Situation<'_>, instance: &Instance, peers: &[Ipv4Addr]) 
         || is_untrusted && situation.find(is_busy).is_none()
 }
 
+/// Whether a daemon that keeps exiting can be replaced now. If it runs for longer than its backoff,
+/// a start is due whenever it is down, and would always come first.
+fn is_beyond_restarts(situation: &Situation<'_>, instance: &Instance) -> bool {
+    let retires_it =
+        |step: &Step| step.label.as_ref().is_some_and(|(_, name)| *name == instance.name);
+    situation.seen.keeps_exiting(instance)
+        && matches!(membership::retire(situation), Decision::Step(step) if retires_it(&step))
+}
+
 /// Starts a daemon that is new, has crashed, is stuck, or was stopped for an upgrade.
 pub(super) fn start(situation: &Situation<'_>) -> Decision {
     let (instances, setting) = (&situation.record.instances, situation.setting);
@@ -136,7 +145,7 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
             obstacle = Some(situation.adoption_of(daemon));
             continue;
         }
-        if !situation.seen.may_start(instance) {
+        if !situation.seen.may_start(instance) || is_beyond_restarts(situation, instance) {
             continue;
         }
         let is_upgrade = instance.phase == Phase::Member && instance.release != setting.release;

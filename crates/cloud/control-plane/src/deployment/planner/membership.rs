@@ -2,10 +2,11 @@
 
 use std::net::Ipv4Addr;
 
+use casemate_sdk::admin::MemberHealth;
 use casemate_sdk::provider::HsmStatus;
 
 use super::{Decision, Situation};
-use crate::deployment::observation::{member_id, peer_ip};
+use crate::deployment::observation::{member_health, member_id, peer_ip};
 use crate::deployment::reason::Reason;
 use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::deployment::step::{Action, Step};
@@ -170,12 +171,13 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
             && has_survivor(situation, it)
     };
     let grace = situation.setting.grace;
-    // A failed upgrade replaces no HSM that is still a member. A witness has no keys, and may have
+    // A failed upgrade replaces no HSM that could still come back. A witness has no keys, and may have
     // lost its disk unnoticed. If the release is at fault, its successor halts the upgrade too.
     let halts_upgrade = |it: &Instance| {
-        let was_removed =
-            it.member_id.is_some() && situation.view.is_some_and(|view| view.member(it).is_none());
-        it.upgrading && !was_removed && !it.slot.witness
+        let is_fenced = |member| member_health(member) == MemberHealth::Fenced;
+        let is_out = it.member_id.is_some()
+            && situation.view.is_some_and(|view| view.member(it).is_none_or(is_fenced));
+        it.upgrading && !is_out && !it.slot.witness
     };
     let dead = |it: &Instance| match it.phase {
         Phase::Joining if situation.setting.on_hosts && seen.silent_for(it, grace) => true,

@@ -54,6 +54,8 @@ pub(super) struct Daemon {
     pub(super) disk: Option<Position>,
     /// Lost with its disk.
     pub(super) id: Option<u64>,
+    /// Set if its peers refuse it: for how many milliseconds it answers after a start, until it exits.
+    pub(super) fenced: Option<i64>,
     /// The issuer's clock. As in release 0.3.0, the certificate is valid from a day before.
     certified: i64,
 }
@@ -195,10 +197,11 @@ impl Hsms {
         if self.on_hosts && self.daemons.iter().any(holds_host) {
             return;
         }
-        let (disk, id) =
-            self.daemons.get(&instance.name).map_or((None, None), |it| (it.disk, it.id));
+        let before = self.daemons.get(&instance.name);
+        let (disk, id, fenced) =
+            before.map_or((None, None, None), |it| (it.disk, it.id, it.fenced));
         let is_new = matches!(instance.phase, Phase::Creating | Phase::Restoring | Phase::Joining);
-        let running = !is_taken && (disk.is_some() || is_new);
+        let running = !is_taken && fenced.is_none() && (disk.is_some() || is_new);
         self.next_id += 1;
         let id = id.or_else(|| running.then_some(self.next_id));
         let daemon = Daemon {
@@ -207,6 +210,7 @@ impl Hsms {
             reachable: true,
             disk,
             id,
+            fenced,
             certified: clock,
         };
         self.daemons.insert(instance.name.clone(), daemon);
@@ -271,6 +275,19 @@ impl Hsms {
             return Reading::default();
         }
         let daemon = self.daemons.get(name);
+        if let Some(doomed) =
+            daemon.filter(|it| it.fenced.is_some_and(|ms| now - it.certified < ms))
+        {
+            let starting = Health { stage: Stage::Starting.into(), ..Health::default() };
+            let health =
+                if now - doomed.certified <= 1_000 { starting } else { self.health(doomed) };
+            let presence = Presence { running: true, ..self.presence(name) };
+            return Reading {
+                health: Some(health),
+                presence: Some(presence),
+                ..Reading::default()
+            };
+        }
         let is_trusted = |it: &Daemon| (-DAY..730 * DAY).contains(&(clock - it.certified));
         let listening = daemon.filter(|it| it.running && it.reachable);
         let answering = listening.filter(|it| is_trusted(it));
@@ -300,15 +317,17 @@ impl Hsms {
         let voters = state.voters();
         let status = |member: &Member| {
             let Member { id, instance, .. } = member;
-            let is_up = self.daemon_of(member).is_some_and(|it| it.running);
+            let health = match self.daemon_of(member) {
+                Some(it) if it.fenced.is_some() => MemberHealth::Fenced,
+                Some(it) if it.running => MemberHealth::Healthy,
+                _ => MemberHealth::Unreachable,
+            };
             let client = (!instance.slot.witness).then(|| format!("{}:2223", instance.client_ip()));
             HsmStatus {
                 hsm: id_bytes(*id),
                 address: client.unwrap_or_default(),
                 peer_address: format!("{}:2224", instance.provider_ip),
-                health: if is_up { MemberHealth::Healthy } else { MemberHealth::Unreachable }
-                    .code()
-                    .into(),
+                health: health.code().into(),
                 this: Some(*id) == daemon.id,
                 votes: voters.iter().any(|it| it.id == *id),
                 witness: instance.slot.witness,

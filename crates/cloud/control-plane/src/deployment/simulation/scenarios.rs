@@ -9,6 +9,7 @@ use casemate_sdk::provider::{Health, Stage};
 use super::Run;
 use super::world::FrontEnd;
 use crate::deployment::observation::ConditionTimers;
+use crate::deployment::record::Phase;
 
 const BY_ITSELF: [&str; 0] = [];
 
@@ -38,6 +39,22 @@ impl Run {
         let name = self.daemon(index);
         self.strike(fault, &name);
         name
+    }
+
+    /// From now on the daemon exits after each start.
+    fn fence(&mut self, index: usize, moment: &str, lifetime_ms: i64) {
+        let (name, peer) = (self.hit("crash", index), self.daemon(1));
+        self.world.hsms.daemons.get_mut(&name).unwrap().fenced = Some(lifetime_ms);
+        let mut instances = self.world.database.record.instances.iter_mut();
+        let instance = instances.find(|it| it.name == name).unwrap();
+        match moment {
+            "while joining" => instance.phase = Phase::Joining,
+            "in an upgrade" => instance.upgrading = true,
+            "after its removal" => {
+                assert!(self.world.hsms.remove(&peer, instance.member_id.as_ref().unwrap()));
+            }
+            _ => {}
+        }
     }
 
     fn delete(&mut self, index: usize) {
@@ -110,6 +127,49 @@ fn a_daemon_that_exits_after_each_start_is_dead_and_one_that_starts_slowly_is_no
         })
     };
     assert_eq!([3, 1000].map(second_of_death), [Some(60), None]);
+}
+
+#[test]
+fn a_fenced_member_is_replaced_whatever_its_kind_and_whenever_it_is_fenced() {
+    let (hsm, witness, mut kept) = (0, 2, Vec::new());
+    for (hosts, member) in [("", hsm), ("", witness), ("abc", hsm), ("abc", witness)] {
+        for moment in ["at rest", "while joining", "in an upgrade", "after its removal"] {
+            for (grace_seconds, lifetime_ms) in [(3, 0), (60, 3_000)] {
+                let mut run = Run::with("ab", hosts);
+                run.world.grace = Some(Duration::from_secs(grace_seconds));
+                run.fence(member, moment, lifetime_ms);
+                let name = run.daemon(member);
+                if run.converges() && !run.world.hsms.daemons.contains_key(&name) {
+                    run.assert_has_all_keys();
+                } else {
+                    kept.push((hosts, member, moment, grace_seconds, lifetime_ms));
+                }
+            }
+        }
+    }
+    assert_eq!(kept, []);
+}
+
+#[test]
+fn a_fenced_hsm_that_outlasts_the_longest_pause_between_starts_is_replaced_too() {
+    let mut run = Run::with("ab", "");
+    run.fence(0, "at rest", 40_000);
+    run.world.grace = Some(Duration::from_secs(60));
+    let name = run.daemon(0);
+    assert!((0..2).any(|_| run.converges()) && run.daemon(0) != name);
+    run.assert_has_all_keys();
+}
+
+#[test]
+fn fenced_members_keep_their_data_while_there_is_no_majority() {
+    let mut run = Run::with("ab", "abc");
+    let before = [0, 1, 2].map(|it| run.daemon(it));
+    for member in [0, 2] {
+        run.fence(member, "at rest", 3_000);
+    }
+    assert!(!run.converges());
+    assert!(before.iter().all(|it| run.world.hsms.daemons[it].disk.is_some()));
+    assert!(!run.took("retire"));
 }
 
 #[test]

@@ -59,6 +59,8 @@ pub(super) struct World {
     pub(super) hsms: Hsms,
     pub(super) database: Database,
     pub(super) elapsed: Duration,
+    /// Replaces [`GRACE`].
+    pub(super) grace: Option<Duration>,
     /// Counts lost disks and databases. No plan can foresee one that comes after its observation.
     pub(super) losses: usize,
     pub(super) hosts: Hosts,
@@ -209,7 +211,7 @@ impl World {
             network: "10.0.0.0/16".parse().unwrap(),
             on_hosts: self.hsms.on_hosts,
             pool: self.pool(false),
-            grace: GRACE,
+            grace: self.grace.unwrap_or(GRACE),
             now: clock,
             agreed_time: (clock == now).then_some(now),
             suffix: self.unique().to_string(),
