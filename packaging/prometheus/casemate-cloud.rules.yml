@@ -42,6 +42,11 @@ groups:
         for: 5m
         labels: {severity: page, id: writes_fail}
         annotations: {summary: "More than 5% of writes fail through faults of the service.", description: "Search the front end's log for the error, with `journalctl -u casemate-cloud`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudFrontEndMissing
+        expr: casemate_cloud_finding{id="front_end_missing"} > 0
+        for: 5m
+        labels: {severity: ticket, id: front_end_missing}
+        annotations: {summary: "The front end on another machine hangs, was killed, or cannot reach the database.", description: "Restart it, or start another in its place. If you have removed it for good, run `casemate-cloud installation forget-standbys`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudSettingsDiffer
         expr: casemate_cloud_finding{id="settings_differ"} > 0
         for: 30m
@@ -467,6 +472,11 @@ groups:
         for: 15m
         labels: {severity: ticket, id: queue_behind}
         annotations: {summary: "Scheduled changes of keys are behind.", description: "Search the front ends' logs for \"KMS maintenance failed\". `casemate-cloud status` has the details."}
+      - alert: CasemateCloudCertificateExpires
+        expr: casemate_cloud_finding{id="playbook_certificates_expired"} > 0
+        for: 1m
+        labels: {severity: ticket, id: playbook_certificates_expired}
+        annotations: {summary: "The certificates that the playbook issued have expired.", description: "Run `ansible-playbook -i inventory.yml ansible/install.yml` on the operator's machine, which renews the playbook's certificates. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCertificateExpires
         expr: casemate_cloud_certificate_expiry_timestamp_seconds{certificate="api"} and on (job, instance) (casemate_cloud_finding{id="api_certificate_invalid"} > 0) or on (job, instance) (casemate_cloud_finding{id="api_certificate_invalid"} > 0)
         for: 1m

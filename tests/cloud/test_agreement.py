@@ -1,14 +1,19 @@
-"""docs/operate/front-ends.md: front ends whose settings, hosts or certificates differ."""
+"""docs/operate/front-ends.md: front ends that are missing, or whose settings, hosts or certificates differ."""
 
 import json
 import shutil
 import signal
+import time
+from unittest import mock
 
 import pytest
 from daemons import generate_key, has_key
-from installation import Cloud
+from installation import Cloud, FrontEnd
 from pool import Host, Pool
-from processes import wait_for
+from postgres import Postgres
+from previous_release import previous_programs
+from processes import BIN, wait_for
+from remedies import paste, wait_for_causes, wait_for_lines
 
 pytestmark = pytest.mark.slow
 
@@ -99,3 +104,51 @@ def test_status_reports_a_missing_name_and_differing_authorities():
         first.process.send_signal(signal.SIGHUP)
         wait_for_status(cloud, "different CAs", present=False)
         assert first.is_healthy() and "is not valid for" not in status(cloud)
+
+
+@pytest.mark.parametrize("release", ["this", "previous"])
+def test_a_front_end_that_hangs_or_is_killed_is_named_until_it_is_back_replaced_or_forgotten(release):
+    programs = BIN if release == "this" else previous_programs()
+    with Postgres() as postgres, Cloud(database=postgres.url) as cloud:
+        own = cloud.front_end
+
+        def start(front_end):
+            with mock.patch("installation.BIN", programs):
+                front_end.start()
+            wait_for_status(cloud, f"{front_end.address}, version")
+            return front_end
+
+        def add():
+            cloud.front_ends.append(FrontEnd(cloud, len(cloud.front_ends)))
+            return start(cloud.front_ends[-1])
+
+        def wait_until_named(front_end):
+            wait_for_status(cloud, f"{front_end.address} hangs, was killed, or cannot reach the database.")
+
+        def assert_quiet(seconds=0):
+            wait_for_causes(cloud, "no_backup_store")
+            time.sleep(seconds)
+            assert "hangs" not in status(cloud)
+
+        other = add()
+        other.process.send_signal(signal.SIGSTOP)
+        wait_until_named(other)
+        assert own.metrics()['finding{id="front_end_missing",severity="warning"}'] == 1
+        # A front end that is known takes nobody's place.
+        stop(own)
+        own.start()
+        wait_until_named(other)
+        other.process.send_signal(signal.SIGCONT)
+        assert_quiet()
+
+        other.kill()
+        wait_until_named(other)
+        successor = add()
+        stop(successor)
+        # Longer than a lease and a poll.
+        assert_quiet(14)
+
+        start(successor).kill()
+        wait_until_named(successor)
+        assert paste(cloud, *wait_for_lines(cloud, "hangs", "Choice")).returncode == 0
+        assert_quiet(4)

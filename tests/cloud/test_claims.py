@@ -2,12 +2,14 @@
 
 import contextlib
 import fcntl
+import json
 import os
 import re
 import shutil
 import signal
 import time
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from backup_store import drill, store_directory, wait_until_shipped
@@ -15,13 +17,13 @@ from botocore.exceptions import ClientError, SSLError
 from disasters import query, start_with_clock
 from external_stores import connected_store, external_key
 from faulty_proxy import FIRST, URL, faulty_proxy
-from installation import Cloud
+from installation import Cloud, toml
 from issuer import Server
 from kms_keys import assert_decrypts, connect, create, create_store, encrypt
 from pki import Pki
 from pool import Host, Pool
 from postgres import USER, Postgres, program
-from processes import BIN, loopback_network, run, wait_for
+from processes import BIN, ROOT, loopback_network, run, wait_for
 from remedies import (
     CLEAN,
     finding,
@@ -232,6 +234,39 @@ def test_the_certificate_of_each_database_server_is_watched(tmp_path):
             wait_for_text(cloud, "WARNING: The certificate of database.host.1 expires in 5 hours.")
             wait_for_text(cloud, "WARNING: The certificate of database.host.2 expires in 2 hours.")
             assert cloud.front_end.metrics()['certificate_expiry_timestamp_seconds{certificate="database.sslrootcert"}'] > time.time()
+
+
+@slow
+def test_the_playbooks_certificates_name_the_playbook_before_and_after_they_expire(tmp_path):
+    mark = (ROOT / "packaging/ansible/roles/casemate/templates/cloud.toml.j2").read_text().splitlines()[0]
+    with Cloud() as cloud:
+        front_end, pki, report = cloud.front_end, Pki(tmp_path / "pki"), tmp_path / "machines.json"
+        address = front_end.address.split(":")[0]
+
+        def restart(days, **settings):
+            front_end.kill()
+            certificate, key = pki.issue("api", hosts=[address], days=days)
+            settings |= {"listen": front_end.address, "tls": {"certificate": str(certificate), "key": str(key)}}
+            front_end.config.write_text(f"{mark}\n{toml(cloud.settings | settings)}")
+            with mock.patch.object(front_end, "configure"):
+                front_end.start(wait=False)
+
+        def status_without_etcd():
+            machines = [{"name": name, "etcd": "silent", "server": "silent", "is_candidate": False, "is_held": False} for name in "abc"]
+            report.write_text(json.dumps({"time": int(time.time()), "is_paused": False, "machines": machines}))
+            return text(cloud)
+
+        restart(0.25)
+        assert "install.yml" in wait_for(lambda: finding(cloud, "api certificate expires"))["action"]
+
+        # A front end that starts after the expiry never opens the database.
+        certificate, key = pki.issue("casemate", days=-1)
+        url = f"postgres://casemate@{address}/casemate?sslmode=verify-full&sslrootcert={pki.ca}&sslcert={certificate}&sslkey={key}"
+        cloud.callback(front_end.configure)
+        restart(-1, database=url, database_machines_file=str(report))
+        shown = wait_for(lambda: "Effect: Too few machines" in (shown := status_without_etcd()) and shown, status_without_etcd)
+        assert "install.yml" in shown.splitlines()[0], shown
+        assert not any(it in shown for it in ("recover.yml", "their etcd", "Replace `tls", "replace a file")), shown
 
 
 @slow

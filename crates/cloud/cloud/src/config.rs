@@ -26,6 +26,7 @@ pub(crate) const VARIABLE: &str = "CASEMATE_CLOUD_CONFIG";
 pub(crate) const INSTALLED: &str = "/etc/casemate/cloud.toml";
 const SQLITE_FILE: &str = "metadata.sqlite";
 const LOCAL: &str = "cloud.toml";
+const PLAYBOOK_MARK: &str = "# Written by Casemate's playbook";
 
 /// The file that a command uses if nothing names one.
 pub(crate) fn default_file() -> &'static str {
@@ -80,6 +81,9 @@ pub(crate) struct Config {
     /// Whether `restore copy` made this installation.
     #[serde(skip)]
     pub(crate) is_copy: bool,
+    /// Whether the file begins with [`PLAYBOOK_MARK`]. Only the advice of `status` depends on it.
+    #[serde(skip)]
+    pub(crate) is_from_playbook: bool,
     /// See [`shared_settings::digests`].
     #[serde(skip)]
     pub(crate) shared: BTreeMap<String, String>,
@@ -152,6 +156,7 @@ impl Config {
     fn read(path: &Path) -> Result<Self> {
         let mut config: Self = parse(path)?;
         config.shared = shared_settings::digests(&config, &parse(path)?);
+        config.is_from_playbook = casemate_keyfile::read_text(path)?.starts_with(PLAYBOOK_MARK);
         let base = std::path::absolute(path)?.with_file_name("");
         let Self { database_file, database_machines_file, events, tls, hsms, kubernetes, .. } =
             &mut config;

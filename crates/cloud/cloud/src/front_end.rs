@@ -20,7 +20,7 @@ use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
 use crate::front_ends::Presence;
 use crate::health::monitor::Monitor;
-use crate::health::{listener, machines, polls, serving, socket};
+use crate::health::{certificates, listener, machines, polls, serving, socket};
 use crate::server::listener::Listener;
 use crate::server::router::Router;
 use crate::server::tls::Certificate;
@@ -65,6 +65,7 @@ pub(crate) fn run(
     let mut front_end = FrontEnd::listen(&config, transport, &runtime)?;
     machines::follow(Arc::clone(&front_end.monitor), config.database_machines_file.clone())?;
     let url = config.prepare_database_url().exit(Exit::Configuration)?;
+    certificates::read_files(&front_end.monitor, &config, &url);
     signals::notify("READY=1\nSTATUS=Waiting for the database");
     let Some(database) = runtime.block_on(front_end.wait_for_database(&url))? else {
         return Ok(());

@@ -16,6 +16,8 @@ pub(crate) enum Subject {
     Host(Ipv4Addr),
     Machine(String),
     SpareHosts,
+    /// The certificates that the playbook issues.
+    Playbook,
 }
 
 /// One fault: how bad it is, and what the operator should do.

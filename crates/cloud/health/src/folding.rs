@@ -14,7 +14,7 @@ fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> boo
     let Some(host) = find(address).filter(|_| !effect.has_command()) else { return false };
     let mut daemons = seen.stranded.iter().filter(|it| it.address == address);
     match &effect.subject {
-        None | Some(Subject::Machine(_)) => false,
+        None | Some(Subject::Machine(_) | Subject::Playbook) => false,
         // The hosts of one machine fail together, and the first stands for all.
         Some(Subject::Host(other)) => find(*other).is_some_and(|it| {
             address < *other && it.machine.is_some() && it.machine == host.machine
@@ -35,6 +35,7 @@ fn explains(seen: &Observation, cause: &Finding, effect: &Finding) -> bool {
             let mut hosts = seen.hosts.iter().flatten().filter(|it| is_down(it) || is_fenced(it));
             hosts.any(|it| it.address == *address && it.machine.as_ref() == Some(name))
         }
+        (Some(Subject::Playbook), own) => effect.id != "certificate_expires" || own.is_some(),
         (Some(own), Some(other)) => own == other,
         _ => true,
     }

@@ -20,6 +20,7 @@ mod machines;
 pub mod observation;
 mod redundancy;
 mod report;
+mod roster;
 mod row;
 mod table;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub use claims::Verdict;
 pub use finding::Finding;
 pub use machines::DatabaseMachines;
 pub use report::Report;
+pub use roster::Roster;
 pub use row::{Alert, Answer, Claim, Row, Severity, Step};
 pub use table::rows;
 pub use text::{Prompt, text};

@@ -33,9 +33,13 @@ pub struct Observation {
     pub front_end: String,
     /// All that run, by that name.
     pub front_ends: BTreeMap<String, Announcement>,
+    /// For how many seconds each has been silent that neither stopped cleanly nor was replaced.
+    pub missing_front_ends: BTreeMap<String, i64>,
     /// The configured names that the API's certificate lacks.
     pub missing_names: Vec<String>,
     pub is_copy: bool,
+    /// Whether the playbook has written the configuration.
+    pub is_from_playbook: bool,
     pub phase: Phase,
     pub started: i64,
     pub isolation: String,

@@ -234,6 +234,43 @@ fn a_certificates_notice_suits_its_lifetime() {
     assert!(!warns(3650 * 24, 31 * 24) && warns(3650 * 24, 30 * 24));
 }
 
+#[test]
+fn the_playbooks_certificates_name_the_playbook_before_and_after_they_expire() {
+    let ending = |end: i64, is_from_playbook: bool| {
+        let validity = json!({ "start": 0, "end": end });
+        json!({ "is_from_playbook": is_from_playbook, "certificates": { "api": end },
+            "other_certificates": { "database.sslcert": validity, "database.host.2": validity } })
+    };
+    let advised = |patch: &Value| text(patch).matches("Action: Run `ansible-playbook").count();
+    assert_eq!([true, false].map(|it| advised(&ending(11_000, it))), [3, 0]);
+    let mut own_database = ending(9_999, true);
+    own_database["database_machines"] = Value::Null;
+    assert_eq!(advised(&own_database), 1);
+
+    for database in [json!({}), json!({ "failure": "" }), json!({ "too_stale": true })] {
+        let mut patch = ending(9_999, true);
+        patch["database"] = database;
+        patch["database_machines"] = machines(["silent silent"; 3]);
+        assert_eq!(causes(&report(&patch)), ["playbook_certificates_expired"]);
+        let text = text(&patch);
+        assert!(text.lines().next().unwrap().contains("install.yml"), "{text}");
+        assert!(!text.contains("recover.yml") && !text.contains("start etcd"), "{text}");
+        patch["other_certificates"]["backup.ca_file"] = json!({ "start": 0, "end": 9_999 });
+        assert_eq!(causes(&report(&patch)).len(), 2);
+    }
+}
+
+#[test]
+fn a_missing_front_end_is_named_unless_the_fault_may_be_ours_or_kubernetes_has_dropped_it() {
+    let is_named = |seconds: i64, patch: Value| {
+        let seen = observation(&[&json!({ "missing_front_ends": { "c/1": seconds } }), &patch]);
+        Report::of(&seen).count("front_end_missing") == 1
+    };
+    let kubernetes = || json!({ "layout": "kubernetes" });
+    assert!(is_named(9_000_000, json!({})) && is_named(900, kubernetes()));
+    assert!(!is_named(901, kubernetes()) && !is_named(11, json!({ "front_end": "d/1" })));
+}
+
 fn remedies(patch: &Value) -> Vec<String> {
     report(patch).findings.iter().flat_map(|it| &it.remedy).map(ToString::to_string).collect()
 }

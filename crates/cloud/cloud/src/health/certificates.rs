@@ -72,6 +72,18 @@ fn files(config: &Config, database_url: &str) -> Vec<(String, Kind, PathBuf)> {
     files
 }
 
+fn read(monitor: &Monitor, files: &[(String, Kind, PathBuf)]) {
+    for (name, kind, file) in files {
+        let certificates = casemate_keyfile::read_certificates(file).unwrap_or_default();
+        enter(monitor, name, *kind, &certificates);
+    }
+}
+
+/// It needs no database, so it can explain why there is none.
+pub(crate) fn read_files(monitor: &Monitor, config: &Config, database_url: &str) {
+    read(monitor, &files(config, database_url));
+}
+
 /// A server whose certificate this front end verifies, by host and port.
 enum Server {
     Postgres(String),
@@ -129,10 +141,7 @@ pub(super) fn follow(monitor: Arc<Monitor>, backend: &Backend) -> Result<()> {
     let files = files(config, &url);
     std::thread::Builder::new().name("health".into()).spawn(move || {
         loop {
-            for (name, kind, file) in &files {
-                let certificates = casemate_keyfile::read_certificates(file).unwrap_or_default();
-                enter(&monitor, name, *kind, &certificates);
-            }
+            read(&monitor, &files);
             std::thread::sleep(PAUSE);
         }
     })?;

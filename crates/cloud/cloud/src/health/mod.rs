@@ -7,7 +7,7 @@
 //! Background threads do everything that can wait, so the endpoints answer from memory.
 
 pub(crate) mod calls;
-mod certificates;
+pub(crate) mod certificates;
 pub(crate) mod drills;
 pub(crate) mod gauges;
 mod handshake;
@@ -15,6 +15,7 @@ pub(crate) mod listener;
 pub(crate) mod machines;
 pub(crate) mod monitor;
 pub(crate) mod offline;
+pub(crate) mod peers;
 pub(crate) mod polls;
 pub(crate) mod restorable;
 pub(crate) mod serving;

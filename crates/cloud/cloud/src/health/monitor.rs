@@ -56,6 +56,7 @@ impl Monitor {
                     .pool()
                     .is_ok_and(|it| it.security_groups == Some(false)),
                 is_copy: config.is_copy,
+                is_from_playbook: config.is_from_playbook,
                 layout: Some(match config.driver {
                     DriverKind::Process | DriverKind::Netns => Layout::OneMachine,
                     DriverKind::Pool => Layout::Pool,

@@ -21,8 +21,7 @@ use serde_json::{Value, json};
 
 use super::monitor::{Monitor, lock};
 use super::sources::Sources;
-use super::{certificates, drills, restorable, standbys, stores};
-use crate::announcement;
+use super::{certificates, drills, peers, restorable, standbys, stores};
 use crate::backend::Backend;
 use crate::config::DriverKind;
 use crate::error::Result;
@@ -40,7 +39,7 @@ const POLLS: &[(Poll, u64, Option<Evidence>)] = &[
     (reconciler, 3, Some(evidence::HISTORIES)),
     (records, 3, None),
     (checks, 3, Some(evidence::CHECKS)),
-    (front_ends, 3, Some(evidence::FRONT_ENDS)),
+    (peers::poll, 3, Some(evidence::FRONT_ENDS)),
     (credentials, 3, Some(evidence::CREDENTIALS)),
     (disks, 3, Some(evidence::STORE_DISK)),
     (hosts, 3, Some(evidence::HOSTS)),
@@ -208,12 +207,6 @@ fn daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
         reconciler.unknown_daemons = unknown.into_iter().map(|it| it.name).collect();
         reconciler.unknown_remedy = remedy;
     });
-    Ok(())
-}
-
-fn front_ends(monitor: &Monitor, sources: &Sources) -> Result<()> {
-    let front_ends = sources.runtime.block_on(announcement::read(&sources.database))?;
-    monitor.update(|seen| seen.front_ends = front_ends);
     Ok(())
 }
 

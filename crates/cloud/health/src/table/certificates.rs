@@ -1,6 +1,7 @@
 //! The certificates that the installation presents, trusts or meets.
 
-use crate::finding::Findings;
+use super::machines::NO_DATABASE;
+use crate::finding::{Findings, Subject};
 use crate::observation::{Observation, Validity};
 use crate::row::Alert::{Page, Ticket};
 use crate::row::Answer::{No, Unknown};
@@ -13,9 +14,20 @@ const HSM_NOTICE_SECONDS: i64 = 3 * 86_400;
 const REPLACE: &str = "Replace `tls.certificate`, and run `systemctl reload casemate-cloud`. For a \
     generated one, see \"Front ends\" in the manual.";
 const RENEWAL_FAILS: &str = "Automatic renewal fails; see the log of its HSMs.";
+const RUN_PLAYBOOK: &str = "Run `ansible-playbook -i inventory.yml ansible/install.yml` on the \
+    operator's machine, which renews the playbook's certificates.";
+const OWN_IDENTITY: &str = "If you have set `casemate_api_identity`, renew that file beforehand.";
 
 section! {
     "Certificates",
+    // A machine's certificates for etcd and Patroni are issued with those for PostgreSQL.
+    PLAYBOOK_EXPIRED("playbook_certificates_expired", Warning, Ticket("CertificateExpires", "1m")) {
+        summary: "The certificates that the playbook issued have expired.",
+        action: RUN_PLAYBOOK,
+        explains: &[NO_DATABASE, &["machines_lost", "no_primary", "etcd_no_majority", "machine_fault",
+            "api_certificate_invalid", "api_certificate_expires", "certificate_expires"]],
+    } example { "is_from_playbook": true,
+        "other_certificates": { "database.sslcert": { "start": 0, "end": 9_999 } } }
     API_INVALID("api_certificate_invalid", Critical, Page("CertificateExpires", "1m")) {
         summary: "The api certificate {is not valid now}.",
         action: REPLACE,
@@ -53,24 +65,52 @@ fn expiry(left: i64) -> String {
     if left > 0 { format!("expires in {}", duration(left)) } else { "has expired".into() }
 }
 
+/// With a database of the operator's own, the playbook issues only the API's certificate.
+fn is_of_playbooks_database(seen: &Observation, name: &str) -> bool {
+    let is_issued = name == "database.sslcert" || name.starts_with("database.host.");
+    is_issued && seen.is_from_playbook && seen.database_machines.is_some()
+}
+
+fn judge_api(seen: &Observation, validity: Validity, found: &mut Findings) {
+    let left = validity.end - seen.time;
+    let finding = if left <= 0 {
+        found.add(&API_INVALID, &[&expiry(left)])
+    } else if validity.start > seen.time {
+        found.add(&API_INVALID, &[&"is not valid yet"])
+    } else if validity.is_due(seen.time) {
+        found.add(&API_EXPIRES, &[&expiry(left)])
+    } else {
+        return;
+    };
+    if seen.is_from_playbook {
+        finding.advise(format!("{RUN_PLAYBOOK} {OWN_IDENTITY}"));
+    }
+}
+
+fn judge_others(seen: &Observation, found: &mut Findings) {
+    let mut has_expired = false;
+    for (name, validity) in seen.other_certificates.iter().filter(|(_, it)| it.is_due(seen.time)) {
+        let finding = found.add(&OTHER_EXPIRES, &[name, &expiry(validity.end - seen.time)]);
+        if is_of_playbooks_database(seen, name) {
+            finding.advise(RUN_PLAYBOOK).about(Subject::Playbook);
+            has_expired |= validity.end <= seen.time;
+        }
+    }
+    if has_expired {
+        found.add(&PLAYBOOK_EXPIRED, &[]).about(Subject::Playbook);
+    }
+}
+
 fn judge(seen: &Observation, found: &mut Findings) {
     for (name, &end) in &seen.certificates {
-        let (left, start) = (end - seen.time, seen.api_certificate_start);
-        match name.as_str() {
-            "api" if left <= 0 => found.add(&API_INVALID, &[&expiry(left)]),
-            "api" if start > seen.time => found.add(&API_INVALID, &[&"is not valid yet"]),
-            "api" if (Validity { start, end }).is_due(seen.time) => {
-                found.add(&API_EXPIRES, &[&expiry(left)])
-            }
-            "api" => continue,
-            _ if left <= 0 => found.add(&HSM_EXPIRED, &[name, &expiry(left)]),
-            _ if left < HSM_NOTICE_SECONDS => found.add(&HSM_EXPIRES, &[name, &expiry(left)]),
-            _ => continue,
-        };
+        let left = end - seen.time;
+        if name == "api" {
+            judge_api(seen, Validity { start: seen.api_certificate_start, end }, found);
+        } else if left < HSM_NOTICE_SECONDS {
+            found.add(if left <= 0 { &HSM_EXPIRED } else { &HSM_EXPIRES }, &[name, &expiry(left)]);
+        }
     }
-    for (name, validity) in seen.other_certificates.iter().filter(|(_, it)| it.is_due(seen.time)) {
-        found.add(&OTHER_EXPIRES, &[name, &expiry(validity.end - seen.time)]);
-    }
+    judge_others(seen, found);
     if !seen.missing_names.is_empty() {
         found.add(&API_LACKS_NAME, &[&seen.missing_names.join(", ")]);
     }

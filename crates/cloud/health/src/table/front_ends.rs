@@ -3,15 +3,18 @@
 use casemate_control_plane::sealed_credentials::Sealing;
 
 use super::STALLED_BACKUP;
+use crate::evidence;
 use crate::finding::Findings;
-use crate::observation::{Observation, Phase};
+use crate::observation::{Layout, Observation, Phase};
 use crate::row::Alert::{Down, Page, Ticket, Unhealthy};
 use crate::row::Answer::{No, NotAll, ReadOnly};
 use crate::row::Claim::Served;
 use crate::row::Step::{Run, Start};
 use crate::row::section;
-use crate::units::size;
+use crate::units::{duration, size};
 
+/// Kubernetes restarts or replaces a pod well within this time, unless it no longer wants one.
+const POD_ABSENCE_SECONDS_MAX: i64 = 15 * 60;
 const SEARCH_LOG: &str =
     "Search the front end's log for the error, with `journalctl -u casemate-cloud`.";
 
@@ -55,6 +58,12 @@ section! {
         action: SEARCH_LOG,
         denies: &[(Served, ReadOnly, "writes end in server errors")],
     } example { "calls": { "writes": { "succeeded": 8, "failed": 24 } } }
+    FRONT_END_MISSING("front_end_missing", Warning, Ticket("FrontEndMissing", "5m")) {
+        summary: "The front end {on another machine} hangs, was killed, or cannot reach the database.",
+        action: "Restart it, or start another in its place. If you have removed it for good, run \
+            `casemate-cloud installation forget-standbys`.",
+        choices: &[Run("installation forget-standbys")],
+    } example { "missing_front_ends": { "c/1": 11 } }
     SETTINGS_DIFFER("settings_differ", Warning, Ticket("SettingsDiffer", "30m")) {
         summary: "The front ends differ in {a shared setting}.",
         action: "Set the same value in each cloud.toml, and restart those front ends.",
@@ -103,6 +112,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
     found.add_failure(&LISTENER_FAILS, seen.listener_failure.as_ref());
     found.add_failure(&CALLS_FAIL, seen.calls.reads.excess().as_ref());
     found.add_failure(&WRITES_FAIL, seen.calls.writes.excess().as_ref());
+    judge_peers(seen, found);
     for (key, groups) in seen.differing_settings() {
         let groups = Vec::from_iter(groups.values().map(|names| names.join(", ")));
         let cause = format!("one value on {}", groups.join("; another on "));
@@ -117,5 +127,19 @@ fn judge(seen: &Observation, found: &mut Findings) {
     }
     for (name, disk) in seen.disks.iter().filter(|(_, disk)| disk.free < disk.size / 10) {
         found.add(&DISK_LOW, &[name, &size(disk.free)]);
+    }
+}
+
+fn judge_peers(seen: &Observation, found: &mut Findings) {
+    // If this front end cannot renew its own lease, the fault may be the database's.
+    if !evidence::FRONT_ENDS.is_recent(seen) || !seen.front_ends.contains_key(&seen.front_end) {
+        return;
+    }
+    for (name, &seconds) in &seen.missing_front_ends {
+        let is_gone = seen.layout == Some(Layout::Kubernetes) && seconds > POD_ABSENCE_SECONDS_MAX;
+        if !is_gone && !seen.front_ends.contains_key(name) {
+            let cause = format!("it has not renewed its lease for {}", duration(seconds));
+            found.add(&FRONT_END_MISSING, &[name]).because(Some(cause));
+        }
     }
 }

@@ -13,7 +13,7 @@ use crate::row::section;
 #[cfg(test)]
 use crate::tests::machines;
 
-const NO_DATABASE: &[&str] =
+pub(super) const NO_DATABASE: &[&str] =
     &["database_unreachable", "database_read_only", "opening_database", "standby_missing"];
 
 section! {
@@ -44,7 +44,7 @@ section! {
     MACHINE_FAULT("machine_fault", Warning, Ticket("MachineFault", "5m")) {
         summary: "The machine {of a database server} has a fault.",
         action: "Start, rebuild or replace it.",
-        explains: &[&["standby_missing", "host_fault"]],
+        explains: &[&["standby_missing", "host_fault", "front_end_missing"]],
     } example { "database_machines": machines(["healthy primary", "healthy replicating", "silent detached"]) }
     FAILOVER_PAUSED("failover_paused", Warning, Ticket("NoFailover", "30m")) {
         summary: "Patroni is paused, and would promote no standby.",

@@ -10,7 +10,7 @@ mod stop_hsms;
 use super::arguments::Configured;
 use crate::backend::Backend;
 use crate::error::Result;
-use crate::health::standbys;
+use crate::health::{peers, standbys};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -26,7 +26,7 @@ pub(crate) enum Action {
     HandOver(hand_over::HandOver),
     /// Stop all HSMs and keep their data; stop the front ends first
     StopHsms,
-    /// Stop expecting the database's standbys that no longer replicate
+    /// Stop expecting the database's standbys and the front ends that are missing
     ForgetStandbys,
 }
 
@@ -43,7 +43,9 @@ impl Configured<Action> {
             Action::ForgetStandbys => {
                 let backend = Backend::open(config_file)?;
                 backend.runtime.block_on(standbys::forget(&backend.database))?;
+                backend.runtime.block_on(peers::forget(&backend.database))?;
                 println!("Only the standbys that replicate now are expected.");
+                println!("Only the front ends that run now are expected.");
                 Ok(())
             }
         }
