@@ -157,7 +157,10 @@ impl Connection {
         let (cluster, incarnation) = self.cluster_with_rotation()?;
         let statement = statements::recipient_rotation(cluster, incarnation, &current, key);
         let request = RotateRecipient { key: key.to_vec(), signature: authority.sign(&statement)? };
-        self.write(Change::RotateRecipient(request)).map(drop)
+        let written = self.write(Change::RotateRecipient(request)).map(drop);
+        // If another caller made the same change first, the signature no longer fits the current key.
+        let is_done = written.is_err() && self.health().is_ok_and(|it| it.recipient_key == key);
+        if is_done { Ok(()) } else { written }
     }
 
     /// Has a service cluster generate its escrow key number `generation`, unless it already has.
