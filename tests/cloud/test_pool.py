@@ -155,7 +155,7 @@ def test_a_witness_on_an_older_disk_is_replaced(tmp_path):
         host.wipe()
         shutil.copytree(tmp_path / "older", host.directory / "data")
         host.start()
-        wait_for(lambda: "this member is fenced" in (host.directory / "log").read_text())
+        wait_for(lambda: "fenced by a peer" in (host.directory / "log").read_text())
         wait_for(lambda: (witness, "destroy") in steps(cloud), lambda: steps(cloud), timeout=100)
         wait_for(lambda: sum(step == "admit" and "witness" in name for name, step in steps(cloud)) == 2, cloud.report)
         wait_for(has_three_votes)
