@@ -31,9 +31,14 @@ COMBINED = {
 }
 
 
+# In this one, the merge starts the waiting period of a primary key whose last replica is gone.
+FIXED_SEEDS = [1666670747]
+
+
 @pytest.fixture
 def seed(request):
-    return int(os.environ.get("SEED", 8 * random.getrandbits(28))) + getattr(request, "param", 0)
+    offset = getattr(request, "param", 0)
+    return offset if offset in FIXED_SEEDS else int(os.environ.get("SEED", 8 * random.getrandbits(28))) + offset
 
 
 @pytest.fixture
@@ -104,7 +109,7 @@ def assert_no_material_is_lost(caller, conflicts):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "6"))), indirect=True)
+@pytest.mark.parametrize("seed", [*range(int(os.environ.get("SEEDS", "6"))), *FIXED_SEEDS], indirect=True)
 def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed):
     print(f"SEED={seed} SEEDS=1")
     caller, bystander = (Caller(cloud.create_account(), f"{seed}{it}") for it in "ab")

@@ -38,6 +38,9 @@ pub enum Error {
         /// The member's name.
         member: String,
     },
+    /// A merge's planner asked for other records in each run. It has the name of the unit.
+    #[error("database: the merge finds no plan for {0}, which is a fault of this program")]
+    EndlessPlan(String),
     /// A stored record is not authentic.
     #[error("database: refused the record {0}")]
     Refused(Box<Refusal>),

@@ -119,7 +119,7 @@ pub(crate) async fn save_shared(tx: &mut Transaction, key: &mut Key) -> Result<(
 
 async fn synchronize(tx: &mut Transaction, key: &Key) -> Result<()> {
     for mut other in related(tx, key).await? {
-        for withdrawn in &mut other.follow(key, key.regions.clone()) {
+        for withdrawn in &mut other.follow(key, key.regions.clone(), now_millis()) {
             discard(tx, withdrawn).await?;
         }
         save(tx, &mut other).await?;

@@ -1,5 +1,6 @@
 //! The plan for records that belong together. It does no I/O: a planner that asks for a record
-//! which has not been observed gets none, and runs again once it has been.
+//! which has not been observed gets none, and runs again once it has been. So a planner must not
+//! read a clock or generate an id, or each run could ask for other records.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -31,6 +31,8 @@ use crate::unknown::Type;
 use crate::{Database, Encrypted, Error, Ledger, Position, Record, Result, Secrets, Transaction};
 
 const PROGRESS: &str = "progress";
+/// How often a planner may run for one unit. Each run reads all that the last one asked for.
+const RUNS_MAX: usize = 256;
 
 /// The last unit that a merge has written. A repeated merge continues after it, so that it does
 /// not undo what the owners have done with the returned records.
@@ -249,7 +251,7 @@ impl Merge {
         earlier: &Rows,
     ) -> Result<Plan> {
         let mut observed = Observed::default();
-        loop {
+        for _ in 0..RUNS_MAX {
             let mut draft = Draft::new(&self.changes, &unit.names, &observed);
             let planned = (unit.planner)(&mut draft);
             let Draft { unobserved, plan, .. } = draft;
@@ -277,6 +279,7 @@ impl Merge {
                 observed.queries.insert((table, query));
             }
         }
+        Err(Error::EndlessPlan(unit.key.1.clone()))
     }
 
     /// Plans a unit as if the writes of `preview` had been made, and adds its own.

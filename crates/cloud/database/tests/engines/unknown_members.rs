@@ -147,6 +147,28 @@ async fn a_merge_treats_them_like_known_members() {
     assert_eq!(stored(&database).await, expected);
 }
 
+/// A write reads the record that it replaces, for its unknown members.
+#[tokio::test]
+async fn a_planner_that_writes_another_record_in_each_run_fails_instead_of_hanging() {
+    let directory = tempfile::tempdir().unwrap();
+    let database = open(&format!("sqlite:{}/db?mode=rwc", directory.path().display())).await;
+    let (table, body) = (Item::TABLE.into(), later("a", 0, 0).to_string());
+    let mut comparison = Comparison::new(Fork::default());
+    comparison.add_lost(Entry::Record { table, id: "a".into(), scope: "all".into(), body });
+    let end = json!({ "incarnation": "", "number": 1, "time": 1, "bound": 1, "digest": "" });
+    let end = serde_json::from_value(end).unwrap();
+    let merge = Merge::new(&database, comparison, Base::Exact, (0, &end)).await.unwrap();
+
+    let runs = std::sync::atomic::AtomicU32::new(0);
+    let rules = [Rules::new(&[(Item::TABLE, &["id"])], move |draft| {
+        let run = runs.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        draft.put(&item(&run.to_string(), 0))
+    })];
+    let units = merge.units(&rules).await.unwrap();
+    let planned = merge.write(&units[0], &mut database.begin().await.unwrap()).await;
+    assert!(matches!(planned, Err(Error::EndlessPlan(_))));
+}
+
 #[test]
 fn the_mistakes_in_a_declaration_are_found() {
     let rules = Rules::new(&[(Item::TABLE, &["owner"]), ("others", &["id"])], |draft| {

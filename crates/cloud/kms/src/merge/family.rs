@@ -91,7 +91,7 @@ fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) 
 }
 
 /// Gives all regions of a multi-Region key the replicas and the rotations of both histories.
-fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>]) -> Result<()> {
+fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>], now: i64) -> Result<()> {
     // A region that both histories know has the material of both.
     let shared = keys
         .iter()
@@ -119,7 +119,8 @@ fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>]) -> Result<()> {
             deletion.at = None;
         }
         // Material that a region has alone stays in the HSMs, because the merge destroys nothing.
-        key.follow(model, Some(Regions { primary: primary.clone(), replicas: replicas.clone() }));
+        let regions = Regions { primary: primary.clone(), replicas: replicas.clone() };
+        key.follow(model, Some(regions), now);
         save(draft, key)?;
     }
     Ok(())
@@ -174,10 +175,10 @@ fn plan_grant(
     })
 }
 
-pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
+pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls, now: i64) -> Result<()> {
     let mut keys = draft.merge::<Key>(&KEY)?;
     keys.iter_mut().try_for_each(|it| plan_key(draft, it, calls))?;
-    unite_regions(draft, &keys)?;
+    unite_regions(draft, &keys, now)?;
     draft.merge(&ALIAS)?.into_iter().try_for_each(|it| plan_alias(draft, it))?;
     draft
         .merge(&Shape::PLAIN)?

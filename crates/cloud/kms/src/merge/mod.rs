@@ -59,6 +59,7 @@ pub async fn prepare_merge(
 /// The rules for keys, grants and key stores.
 #[must_use]
 pub fn merge_rules(shared: BTreeSet<String>, calls: Arc<InterimCalls>) -> Vec<Rules> {
+    let now = casemate_aws_wire::now_millis();
     vec![
         Rules::new(
             &[(Store::TABLE, &["account"]), (ExternalStore::TABLE, &["account"])],
@@ -67,7 +68,7 @@ pub fn merge_rules(shared: BTreeSet<String>, calls: Arc<InterimCalls>) -> Vec<Ru
         Rules::appended(&[OuterKey::TABLE]),
         Rules::new(
             &[(Key::TABLE, &["id"]), (Alias::TABLE, &["key_id"]), (Grant::TABLE, &["key_id"])],
-            move |it| family::plan(it, &calls),
+            move |it| family::plan(it, &calls, now),
         ),
         Rules::new(&[(Disposal::TABLE, &["id"])], move |it| plan_disposals(it, &shared)),
         Rules::quiet(&[LastUse::TABLE]),

@@ -250,7 +250,12 @@ impl Key {
 
     /// Takes the material and the rotation of the same multi-Region key in another region, and
     /// returns its own material that `shared` lacks.
-    pub(crate) fn follow(&mut self, shared: &Self, regions: Option<Regions>) -> Vec<Material> {
+    pub(crate) fn follow(
+        &mut self,
+        shared: &Self,
+        regions: Option<Regions>,
+        now: i64,
+    ) -> Vec<Material> {
         let mut own = std::mem::take(&mut self.materials);
         own.extend(self.pending_material.take());
         // Regions share generated material, but each imports its own copy.
@@ -262,15 +267,15 @@ impl Key {
         self.materials = shared.materials.iter().map(&mut localize).collect();
         self.pending_material = shared.pending_material.as_ref().map(localize);
         (self.regions, self.rotation) = (regions, shared.rotation);
-        self.start_deletion_window();
+        self.start_deletion_window(now);
         own
     }
 
     /// Starts the waiting period of a scheduled deletion, unless replicas remain.
-    pub(crate) fn start_deletion_window(&mut self) {
+    pub(crate) fn start_deletion_window(&mut self, now: i64) {
         let ready = self.is_replica() || self.regions.iter().all(|it| it.replicas.is_empty());
         if let Some(deletion) = self.deletion.as_mut().filter(|it| ready && it.at.is_none()) {
-            deletion.at = Some(now_millis() + deletion.window_days * DAY);
+            deletion.at = Some(now + deletion.window_days * DAY);
         }
     }
 }
