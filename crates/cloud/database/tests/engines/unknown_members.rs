@@ -162,7 +162,7 @@ async fn a_planner_that_writes_another_record_in_each_run_fails_instead_of_hangi
     let runs = std::sync::atomic::AtomicU32::new(0);
     let rules = [Rules::new(&[(Item::TABLE, &["id"])], move |draft| {
         let run = runs.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        draft.put(&item(&run.to_string(), 0))
+        draft.put(&item(run.to_string(), 0))
     })];
     let units = merge.units(&rules).await.unwrap();
     let planned = merge.write(&units[0], &mut database.begin().await.unwrap()).await;
