@@ -184,7 +184,7 @@ impl Daemon {
     pub(crate) fn stop(&mut self) {
         self.signal(Signal::SIGTERM);
         let status = self.wait_for_exit();
-        assert_eq!(status.code(), Some(0), "{}", self.log());
+        assert_eq!(status.code(), Some(0), "{status}: {}", self.log());
     }
 }
 
