@@ -61,7 +61,7 @@ groups:
         expr: casemate_cloud_finding{id="credentials_unsealed"} > 0
         for: 1h
         labels: {severity: ticket, id: credentials_unsealed}
-        annotations: {summary: "The credentials are in plaintext, although this host has a sealing key.", description: "Run `casemate-cloud installation seal-credentials` as root. `casemate-cloud status` has the details."}
+        annotations: {summary: "The credentials are in plaintext, although this host has a sealing key.", description: "Run `casemate-cloud installation seal` as root. `casemate-cloud status` has the details."}
       - alert: CasemateCloudRotationUnfinished
         expr: casemate_cloud_finding{id="restart_needed"} > 0
         for: 1h
@@ -77,6 +77,11 @@ groups:
         for: 10m
         labels: {severity: ticket, id: disk_low}
         annotations: {summary: "The front end's or an HSM's disk has only a tenth free.", description: "Free or enlarge it. With a full disk, HSMs and SQLite reject writes. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDiskFault
+        expr: casemate_cloud_finding{id="disk_fault"} > 0
+        for: 1m
+        labels: {severity: page, id: disk_fault}
+        annotations: {summary: "The disk of a machine has a fault.", description: "Free or repair the disk, and reboot that machine. If that fails, replace the machine, and run `ansible-playbook -i inventory.yml ansible/install.yml` on the operator's machine. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDatabaseDown
         expr: casemate_cloud_finding{id="machines_lost"} > 0
         for: 1m
@@ -417,6 +422,11 @@ groups:
         for: 1h
         labels: {severity: ticket, id: store_unsupported}
         annotations: {summary: "The backup or trail store does not support If-None-Match.", description: "Use an S3 server with conditional writes, or a directory. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudRotationUnfinished
+        expr: casemate_cloud_finding{id="recovery_key_changing"} > 0
+        for: 1h
+        labels: {severity: ticket, id: recovery_key_changing}
+        annotations: {summary: "The newest backup still needs the former recovery key.", description: "Keep that key, and wait. If this lasts, give every front end the current credentials, and restart it. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDrillNeeded
         expr: casemate_cloud_finding{id="drill_failed"} > 0
         for: 1h
@@ -517,6 +527,36 @@ groups:
         for: 15m
         labels: {severity: ticket, id: trust_ignored}
         annotations: {summary: "Some trust statements for a shared issuer do not name their customer, and admit nobody.", description: "Have the roles' owners correct them, or set `allow_customer_patterns` for the issuer. They are counted every ten minutes. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBindingFails
+        expr: casemate_cloud_finding{id="binding_fails"} > 0
+        for: 15m
+        labels: {severity: ticket, id: binding_fails}
+        annotations: {summary: "The machine key of a front end is not released by one of its bindings.", description: "Repair the TPM, or the Tang server and the network to it, before that machine boots again. Then run `casemate-cloud installation seal --check` on that machine. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPlaintextSecrets
+        expr: casemate_cloud_finding{id="credentials_plaintext"} > 0
+        for: 1d
+        labels: {severity: ticket, id: credentials_plaintext}
+        annotations: {summary: "The credentials are in plaintext on the disk of a front end.", description: "Run `casemate-cloud installation seal` on that machine as root, with --tpm, --tang or --passphrase. If the machine's disks are encrypted, set `disk_encrypted = true` in cloud.toml instead, and restart the front end. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPlaintextSecrets
+        expr: casemate_cloud_finding{id="secrets_plaintext"} > 0
+        for: 1d
+        labels: {severity: ticket, id: secrets_plaintext}
+        annotations: {summary: "Secret files are in plaintext on the disk of a front end.", description: "Run `casemate-cloud installation seal` on that machine as root, and replace those secrets. First move a `database` URL with a password into a `database_file`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPlaintextSecrets
+        expr: casemate_cloud_finding{id="swap_unencrypted"} > 0
+        for: 1d
+        labels: {severity: ticket, id: swap_unencrypted}
+        annotations: {summary: "The swap of a front end is not encrypted, so secrets in memory can reach a disk.", description: "Turn it off with `swapoff`, overwrite it and remove it from /etc/fstab, or encrypt it with a random key in /etc/crypttab. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPlaintextSecrets
+        expr: casemate_cloud_finding{id="disk_held_plaintext"} > 0
+        for: 1d
+        labels: {severity: ticket, id: disk_held_plaintext}
+        annotations: {summary: "The disk of a front end held plaintext secrets, which its free blocks may keep.", description: "Move to a new disk that is sealed from the start. See \"Move a cloud\" in the manual, and seal the new host before you restore. Then destroy the old disk, and run `casemate-cloud rotate credentials`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudClientsAddressFails
+        expr: casemate_cloud_finding{id="clients_address_fails"} > 0
+        for: 1m
+        labels: {severity: page, id: clients_address_fails}
+        annotations: {summary: "No keys are served at the clients' address.", description: "Check the balancer, or the machine that holds the address. If that machine does not give it up, power it off. `casemate-cloud status` has the details."}
       - alert: CasemateCloudEvidenceMissing
         expr: casemate_cloud_finding{id="evidence_missing"} > 0
         for: 10m

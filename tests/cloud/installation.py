@@ -50,6 +50,9 @@ class FrontEnd:
 
     def configure(self):
         self.config.write_text(toml(self.cloud.settings | {"listen": self.address}))
+        # As `dev` does. Unlike `disk_encrypted`, it is no error for the programs of earlier releases.
+        if self.cloud.is_disposable:
+            (self.cloud.directory / "created-by-dev-up").touch()
 
     def rename_host(self, name):
         """Gives its next process a host name of its own, as on another machine."""
@@ -99,6 +102,9 @@ class FrontEnd:
 
 class Cloud(contextlib.ExitStack):
     """A context manager. Keyword arguments are keys and tables of cloud.toml."""
+
+    # Whether `status` should say nothing of its secrets in plaintext.
+    is_disposable = True
 
     def __init__(self, front_ends=1, hsms=None, network=None, **settings):
         super().__init__()

@@ -391,3 +391,71 @@ def test_digests_that_another_front_end_never_signs_have_an_age(tmp_path):
         wait_for(lambda: age() >= 8)
         query(cloud, "DELETE FROM leases WHERE holder = 'stuck'")
         wait_for(lambda: age() == 0)
+
+
+@slow
+def test_keys_are_served_only_while_the_clients_address_serves_them():
+    with Postgres() as postgres:
+        cloud = Cloud(front_ends=2, database=postgres.url)
+        own, holder = cloud.front_ends
+        cloud.settings["clients_address"] = holder.address
+        with cloud:
+            wait_for_text(cloud, "Keys served: yes. ")
+            # A move of the address.
+            holder.process.send_signal(signal.SIGSTOP)
+            time.sleep(2)
+            holder.process.send_signal(signal.SIGCONT)
+            assert not any(finding(cloud, "clients' address") or time.sleep(1) for _ in range(6))
+
+            holder.process.send_signal(signal.SIGSTOP)
+            wait_for_text(cloud, "Keys served: no, the clients' address fails. ")
+            assert "no answer" in finding(cloud, "clients' address")["cause"]
+            assert own.health() == (200, "ok") and cloud.command("status", check=False).returncode == 1
+
+            holder.kill()
+            with mock.patch.dict(cloud.settings, database=f"postgres://casemate@127.{cloud.network}.1.1:1/none"):
+                holder.start(wait=False)
+            wait_for_text(cloud, f"Cause: {holder.address}: /healthz answers with status 503")
+            holder.kill()
+            holder.start()
+            wait_for_text(cloud, "Keys served: yes. ")
+
+
+@slow
+def test_a_failed_disk_is_named_first_while_the_database_is_unreachable(tmp_path):
+    with Cloud() as cloud:
+        report = tmp_path / "machines.json"
+        machines = [{"name": name, "etcd": "healthy", "server": "detached", "is_candidate": True, "is_held": False} for name in "abc"]
+        machines[1]["disk_fault"] = "a write fails: Input/output error"
+
+        def shown():
+            report.write_text(json.dumps({"time": int(time.time()), "is_paused": False, "machines": machines}))
+            return text(cloud)
+
+        cloud.front_end.kill()
+        cloud.callback(cloud.front_end.configure)
+        with mock.patch.dict(cloud.settings, database=f"postgres://casemate@127.{cloud.network}.1.1:1/none", database_machines_file=str(report)):
+            cloud.front_end.start(wait=False)
+        parts = ["First: The disk of b has a fault.", "Cause: a write fails: Input/output error", "Effect: The service cannot reach its database."]
+        wait_for(lambda: all(map(shown().__contains__, parts)), shown)
+        assert status(cloud)["findings"][0]["id"] == "disk_fault"
+
+
+@slow
+def test_a_new_recovery_key_is_reported_until_it_alone_opens_the_backup(tmp_path):
+    with production() as cloud:
+        cloud.command("rotate", "recovery-key", "--new-key", tmp_path / "new.key")
+        cloud.front_end.kill()
+        # While another holds this lease, the shipper has the new key and the cluster keeps the former one.
+        query(cloud, "UPDATE leases SET holder = 'another', expires = expires + 3600000 WHERE name = 'reconciler'")
+        cloud.front_end.start()
+        wait_until_shipped(cloud)
+        wait_for_text(cloud, "Cause: the current key does not open service-1\n")
+        assert "Keys safe: unknown, the backup needs the former recovery key." in text(cloud)
+        wait_for_causes(cloud, "recovery_key_changing")
+
+        query(cloud, "DELETE FROM leases WHERE name = 'reconciler'")
+        wait_for_causes(cloud, "drill_missing")
+        with loopback_network() as network:
+            cloud.command("backup", "drill", "--recovery-key", tmp_path / "new.key", "--network", f"127.{network}.128.0/17")
+        wait_for_text(cloud, CLEAN)

@@ -11,6 +11,7 @@ from backup_store import delete_state, directory_store, kill_everything, wait_un
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from processes import BIN, ROOT, loopback_network, run
+from remedies import wait_for_causes
 
 SPLIT = ["--shares", 3, "--threshold", 2]
 # Another test keeps this page equal to the program's help.
@@ -249,9 +250,8 @@ def test_an_existing_installation_moves_to_shares_and_an_older_point_does_not_mo
         cloud.command("rotate", "recovery-key", "--new-key", tmp_path / "officers.key", *SPLIT)
         cloud.front_end.kill()
         cloud.front_end.start()
-        # It returns once every cluster has the new key, which the front end gives them only in the background.
-        cloud.command("rotate", "escrow-key")
         wait_until_shipped(cloud)
+        wait_for_causes(cloud, "drill_missing", "store_beside_hsms")
         shares = keys(tmp_path / "officers-2.key", tmp_path / "officers-3.key")
         assert "The drill passed" in cloud.drill(*shares).stdout
         cloud.lose_everything()

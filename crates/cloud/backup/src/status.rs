@@ -7,6 +7,7 @@ use casemate_database::Database;
 use serde::{Deserialize, Serialize};
 
 use crate::layout::{METADATA, Place};
+use crate::object::fingerprint;
 use crate::{Error, Result};
 
 const NOTE: &str = "backup/status";
@@ -51,6 +52,15 @@ pub struct StreamStatus {
     pub lag_seconds: f64,
     /// Why the last attempt failed.
     pub error: Option<String>,
+    recipient: Option<String>,
+}
+
+impl StreamStatus {
+    /// Whether its newest backup is known to need another recovery key than the one with this public half.
+    #[must_use]
+    pub fn needs_other_key(&self, public_key: &[u8]) -> bool {
+        self.recipient.as_ref().is_some_and(|it| *it != fingerprint(public_key))
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -69,6 +79,9 @@ pub(crate) struct PublishedStream {
     /// The generation and place of the newest restore point, for the next front end to look for.
     #[serde(default)]
     pub(crate) stored: Option<(u64, Place)>,
+    /// The fingerprint of a recovery key that this point needs. Release 0.7.0 does not publish it.
+    #[serde(default)]
+    pub(crate) recipient: Option<String>,
     pub(crate) error: Option<String>,
 }
 
@@ -121,6 +134,7 @@ impl Status {
             name,
             lag_seconds: stream.confirmed.map_or(f64::INFINITY, |it| now.abs_diff(it) as f64 / 1e3),
             error: stream.error,
+            recipient: stream.recipient,
         });
         Ok(Some(Self { streams: streams.collect(), second_writer, error, read_back }))
     }
@@ -139,7 +153,12 @@ mod tests {
     #[test]
     fn a_stream_that_is_absent_behind_unread_or_contested_is_an_obstacle() {
         let mut status = Status {
-            streams: vec![StreamStatus { name: "a".into(), lag_seconds: 2.0, error: None }],
+            streams: vec![StreamStatus {
+                name: "a".into(),
+                lag_seconds: 2.0,
+                error: None,
+                recipient: None,
+            }],
             second_writer: None,
             error: None,
             read_back: ReadBack { completed: Some(10), ..ReadBack::default() },

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use casemate_control_plane::pool::FRONT_END_LEASES;
 use casemate_database::Database;
@@ -11,21 +11,37 @@ use serde_json::json;
 
 use crate::backend::Backend;
 use crate::error::Result;
+use crate::health::monitor::Monitor;
 use crate::server::tls::Certificate;
 
 const PREFIX: &str = "front-end-settings/";
+const PAUSE: Duration = Duration::from_secs(1);
 const RENEWAL: Duration = Duration::from_secs(10);
 const TERM: Duration = Duration::from_secs(60);
 
 /// Keeps announcing this front end.
-pub(crate) fn start(backend: &Backend, certificate: Arc<Certificate>) -> Result<()> {
+pub(crate) fn start(
+    backend: &Backend,
+    certificate: Arc<Certificate>,
+    monitor: Arc<Monitor>,
+) -> Result<()> {
     let (database, name) = (backend.database.clone(), backend.lease_holder()?);
     let (settings, pool) = (backend.config.shared.clone(), backend.config.pool().ok());
-    let mut own =
-        Announcement { version: Some(env!("CARGO_PKG_VERSION").into()), authority: None, settings };
+    let mut own = Announcement {
+        version: Some(env!("CARGO_PKG_VERSION").into()),
+        settings,
+        ..Announcement::default()
+    };
     backend.runtime.spawn(async move {
+        let mut announced = None::<Instant>;
         loop {
-            own.authority = Some(certificate.authority());
+            let secrets = monitor.secrets();
+            // The others' findings about this machine end soon after their cause.
+            if secrets == own.secrets && announced.is_some_and(|at| at.elapsed() < RENEWAL) {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            (own.authority, own.secrets) = (Some(certificate.authority()), secrets);
             let announce = async {
                 if let Some(pool) = &pool {
                     pool.announce(&database, &name).await?;
@@ -35,7 +51,7 @@ pub(crate) fn start(backend: &Backend, certificate: Arc<Certificate>) -> Result<
             if let Err(error) = announce.await {
                 tracing::debug!(%error, "cannot announce this front end's settings");
             }
-            tokio::time::sleep(RENEWAL).await;
+            announced = Some(Instant::now());
         }
     });
     Ok(())

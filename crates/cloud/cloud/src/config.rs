@@ -12,6 +12,7 @@ use casemate_control_plane::{ApiSettings, HostingConfig, Quotas};
 pub(crate) use casemate_service::files::parse;
 use ipnet::IpNet;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rustls::pki_types::ServerName;
 use serde::Deserialize;
 
 use crate::error::{Context as _, Exit, Result};
@@ -19,6 +20,8 @@ use crate::{files, shared_settings};
 
 /// In `hsms.directory`, so that the original's `cloud.toml` cannot connect a copy again.
 const COPY_MARKER: &str = "staging-copy";
+/// Beside the configuration of a local cloud.
+pub(crate) const DEV_MARKER: &str = "created-by-dev-up";
 
 /// Names the file in place of `--config`.
 pub(crate) const VARIABLE: &str = "CASEMATE_CLOUD_CONFIG";
@@ -39,10 +42,37 @@ pub(crate) fn is_unavailable_default(path: &Path) -> bool {
         || path == Path::new(INSTALLED) && path.exists() && std::fs::File::open(path).is_err()
 }
 
-#[derive(Deserialize)]
+/// Whether the playbook has written this file.
+pub(crate) fn is_from_playbook(path: &Path) -> bool {
+    casemate_keyfile::read_text(path).is_ok_and(|text| text.starts_with(PLAYBOOK_MARK))
+}
+
+/// The host of `HOST:PORT`.
+pub(crate) fn host_of(address: &str) -> Option<&str> {
+    let (host, port) = address.rsplit_once(':')?;
+    let is_name = !host.contains(':') && ServerName::try_from(host).is_ok();
+    let is_host = is_name || address.parse::<SocketAddr>().is_ok();
+    (is_host && port.parse::<NonZeroU16>().is_ok()).then_some(host)
+}
+
+fn has_password(url: &str) -> bool {
+    let Some((_, rest)) = url.split_once("://") else { return false };
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let login = rest.rsplit_once('@').and_then(|(login, _)| login.split_once(':'));
+    let parameters = query.split('&').filter_map(|it| it.strip_prefix("password="));
+    login.map(|(_, password)| password).into_iter().chain(parameters).any(|it| !it.is_empty())
+}
+
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub(crate) struct Config {
     pub(crate) listen: SocketAddr,
+    /// `HOST:PORT` of a balancer, or of an address that moves among the front ends.
+    pub(crate) clients_address: Option<String>,
+    /// The operator's word that all disks of this machine are encrypted, with the swap.
+    #[serde(default)]
+    pub(crate) disk_encrypted: bool,
     /// The balancers whose connections to `listen` begin with a PROXY protocol header.
     #[serde(default)]
     pub(crate) proxy_protocol_from: Vec<IpNet>,
@@ -51,7 +81,7 @@ pub(crate) struct Config {
     /// A PostgreSQL URL. The default is an SQLite file in `hsms.directory`.
     database: Option<String>,
     /// A file that holds that URL, and so keeps its password out of the configuration.
-    database_file: Option<PathBuf>,
+    pub(crate) database_file: Option<PathBuf>,
     /// The report on Patroni and etcd that the playbook's service writes.
     pub(crate) database_machines_file: Option<PathBuf>,
     events: Option<PathBuf>,
@@ -81,6 +111,12 @@ pub(crate) struct Config {
     /// Whether `restore copy` made this installation.
     #[serde(skip)]
     pub(crate) is_copy: bool,
+    /// Whether `dev` made this installation.
+    #[serde(skip)]
+    pub(crate) is_dev: bool,
+    /// Where this was read from.
+    #[serde(skip)]
+    pub(crate) file: PathBuf,
     /// Whether the file begins with [`PLAYBOOK_MARK`]. Only the advice of `status` depends on it.
     #[serde(skip)]
     pub(crate) is_from_playbook: bool,
@@ -99,7 +135,7 @@ pub(crate) enum DriverKind {
     Pool,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Tls {
     pub(crate) certificate: Option<PathBuf>,
@@ -108,7 +144,7 @@ pub(crate) struct Tls {
     pub(crate) names: Vec<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Limits {
     /// Per account and service. Zero means no limit.
@@ -156,8 +192,10 @@ impl Config {
     fn read(path: &Path) -> Result<Self> {
         let mut config: Self = parse(path)?;
         config.shared = shared_settings::digests(&config, &parse(path)?);
-        config.is_from_playbook = casemate_keyfile::read_text(path)?.starts_with(PLAYBOOK_MARK);
-        let base = std::path::absolute(path)?.with_file_name("");
+        config.is_from_playbook = is_from_playbook(path);
+        config.file = std::path::absolute(path)?;
+        let base = config.file.with_file_name("");
+        config.is_dev = base.join(DEV_MARKER).exists();
         let Self { database_file, database_machines_file, events, tls, hsms, kubernetes, .. } =
             &mut config;
         let kubeconfig = kubernetes.as_mut().map(|table| &mut table.kubeconfig);
@@ -214,6 +252,7 @@ impl Config {
 
     fn isolate(&mut self) -> Result<()> {
         (self.is_copy, self.backup, self.trail) = (true, None, None);
+        self.clients_address = None;
         self.xks_endpoints.clear();
         self.check_copy()
     }
@@ -228,6 +267,10 @@ impl Config {
         require(
             self.http_listen.is_none_or(|address| address.ip().is_loopback()),
             "`http_listen` must be a loopback address",
+        )?;
+        require(
+            self.clients_address.as_deref().is_none_or(|it| host_of(it).is_some()),
+            "`clients_address` must be a host and a port, such as kms.example.com:8443",
         )?;
         require(
             self.proxy_protocol_from.iter().all(|block| block.prefix_len() > 0),
@@ -277,6 +320,11 @@ impl Config {
         is_default.then(|| self.hsms.directory.join(SQLITE_FILE))
     }
 
+    /// Whether the file itself holds the database's password.
+    pub(crate) fn has_database_password(&self) -> bool {
+        self.database.as_deref().is_some_and(has_password)
+    }
+
     /// Creates the default SQLite file, which SQLite itself would leave readable by everyone.
     pub(crate) fn prepare_database_url(&self) -> Result<String> {
         if let Some(url) = &self.database {
@@ -313,6 +361,34 @@ impl Config {
             private_networks: self.driver == DriverKind::Netns,
             network_policies: self.kubernetes.as_ref().is_some_and(|it| it.security_groups),
             attested_hosts: self.pool.iter().flat_map(|it| &it.hosts).any(|it| it.attested),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{has_password, host_of};
+
+    #[test]
+    fn a_password_is_found_in_the_login_and_in_the_parameters() {
+        assert!(
+            ["postgres://a:b@c/d", "postgres://c/d?x=y&password=b"].into_iter().all(has_password)
+        );
+        let others = [
+            "postgres://a@c:5432/d",
+            "postgres://a:@c/d",
+            "postgres://c:1/d?user=a@b",
+            "sqlite:a:b@c",
+        ];
+        assert!(!others.into_iter().any(has_password));
+    }
+
+    #[test]
+    fn an_address_is_a_host_and_a_port() {
+        let hosts = ["kms.example:1", "192.0.2.1:8443", "[::1]:1"].map(host_of);
+        assert_eq!(hosts, ["kms.example", "192.0.2.1", "[::1]"].map(Some));
+        for address in ["kms.example", "kms.example:0", ":1", "::1:1", "https://a:1", "a\r\nb:1"] {
+            assert_eq!(host_of(address), None, "{address}");
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
 use crate::front_ends::Presence;
 use crate::health::monitor::Monitor;
-use crate::health::{certificates, listener, machines, polls, serving, socket};
+use crate::health::{certificates, clients, listener, machines, polls, serving, socket};
 use crate::server::listener::Listener;
 use crate::server::router::Router;
 use crate::server::tls::Certificate;
@@ -83,7 +83,11 @@ pub(crate) fn run(
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
     polls::follow(&front_end.monitor, &backend, &events)?;
-    announcement::start(&backend, Arc::clone(&front_end.certificate))?;
+    announcement::start(
+        &backend,
+        Arc::clone(&front_end.certificate),
+        Arc::clone(&front_end.monitor),
+    )?;
     let presence = Presence::start(&backend)?;
     let shipper = shipping::start(&backend)?;
     let reconciler = backend.start_reconciler()?;
@@ -137,6 +141,10 @@ impl FrontEnd {
             balancers: config.proxy_protocol_from.clone(),
         };
         runtime.spawn(own.keep_probing(Arc::clone(&monitor)));
+        if let Some(address) = config.clients_address.clone() {
+            let has_tls = transport == Transport::Tls;
+            runtime.spawn(clients::keep_probing(address, has_tls, Arc::clone(&monitor)));
+        }
         Ok(Self { monitor, certificate, router, open, stopping })
     }
 

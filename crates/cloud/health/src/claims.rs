@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::finding::Finding;
 use crate::observation::{Observation, Phase};
 use crate::row::{Answer, Claim};
-use crate::{evidence, redundancy};
+use crate::{evidence, redundancy, secrets};
 
 /// The answer to a claim.
 #[derive(Debug, Serialize)]
@@ -29,6 +29,7 @@ fn by_design(seen: &Observation, claim: Claim) -> Option<(Answer, String)> {
     match claim {
         Claim::Safe if seen.is_copy => Some((Answer::No, "a staging copy has no backup".into())),
         Claim::Survives => redundancy::objection(seen),
+        Claim::SurvivesTheft => secrets::objection(seen),
         Claim::Served | Claim::Safe => None,
     }
 }

@@ -2,7 +2,7 @@
 //! that no row foresees still removes the "yes".
 
 use crate::observation::Observation;
-use crate::row::Claim::{self, Safe, Served, Survives};
+use crate::row::Claim::{self, Safe, Served, Survives, SurvivesTheft};
 
 /// The result of a probe that a front end repeats.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,8 +36,8 @@ evidence! {
     HISTORIES("histories", [Safe], 30, "search for lost writes");
     RECORDS("records", [Safe], 30, "reading of the refused records");
     STORE_DISK("store_disk", [Safe], 30, "check of the backup store's disk");
-    CREDENTIALS("credentials", [Safe], 30, "reading of the credentials");
-    FRONT_ENDS("front_ends", [Survives], 30, "list of the front ends");
+    CREDENTIALS("credentials", [Safe, SurvivesTheft], 30, "reading of the credentials");
+    FRONT_ENDS("front_ends", [Survives, SurvivesTheft], 30, "list of the front ends");
     HOSTS("hosts", [Survives], 30, "list of the pool's hosts");
     STANDBYS("standbys", [Survives], 30, "list of the database's standbys");
     MACHINES("database_machines", [Survives], 30, "report on Patroni and etcd");

@@ -15,7 +15,11 @@ pub(crate) enum Subject {
     Daemon(String),
     Host(Ipv4Addr),
     Machine(String),
+    /// The relay of this zone.
+    Relay(char),
     SpareHosts,
+    /// A binding of a machine key that no other fault accounts for.
+    Binding,
     /// The certificates that the playbook issues.
     Playbook,
 }

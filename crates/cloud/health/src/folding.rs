@@ -14,7 +14,10 @@ fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> boo
     let Some(host) = find(address).filter(|_| !effect.has_command()) else { return false };
     let mut daemons = seen.stranded.iter().filter(|it| it.address == address);
     match &effect.subject {
-        None | Some(Subject::Machine(_) | Subject::Playbook) => false,
+        None
+        | Some(Subject::Machine(_) | Subject::Relay(_) | Subject::Binding | Subject::Playbook) => {
+            false
+        }
         // The hosts of one machine fail together, and the first stands for all.
         Some(Subject::Host(other)) => find(*other).is_some_and(|it| {
             address < *other && it.machine.is_some() && it.machine == host.machine
@@ -28,8 +31,30 @@ fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> boo
     }
 }
 
+fn disk_explains(seen: &Observation, machine: &str, effect: &Finding) -> bool {
+    let mut hosts = seen.hosts.iter().flatten().filter(|it| it.machine.as_deref() == Some(machine));
+    match &effect.subject {
+        None | Some(Subject::SpareHosts) => true,
+        Some(Subject::Binding | Subject::Playbook) => false,
+        Some(Subject::Machine(name)) => name == machine,
+        Some(Subject::Host(address)) => hosts.any(|it| it.address == *address),
+        Some(Subject::Relay(zone)) => hosts.any(|it| it.zone == *zone),
+        Some(Subject::Daemon(name)) => hosts.any(|it| it.daemon.as_ref() == Some(name)),
+        Some(Subject::Cluster(id)) => {
+            let members = seen.service_clusters.get(id).and_then(|it| it.members.as_ref());
+            let failed = members.into_iter().flat_map(|it| &it.voters).filter(|it| !it.is_healthy);
+            let failed = Vec::from_iter(failed.map(|it| it.address));
+            hosts.any(|it| failed.contains(&it.address))
+        }
+    }
+}
+
 fn explains(seen: &Observation, cause: &Finding, effect: &Finding) -> bool {
     match (&cause.subject, &effect.subject) {
+        (_, Some(Subject::Binding)) => false,
+        (Some(Subject::Machine(name)), _) if cause.id == "disk_fault" => {
+            disk_explains(seen, name, effect)
+        }
         (Some(Subject::Host(address)), _) => host_explains(seen, *address, effect),
         (Some(Subject::Machine(name)), Some(Subject::Host(address))) => {
             let mut hosts = seen.hosts.iter().flatten().filter(|it| is_down(it) || is_fenced(it));

@@ -22,6 +22,7 @@ mod redundancy;
 mod report;
 mod roster;
 mod row;
+pub mod secrets;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,8 @@
 //! A front end has no certificate for either, so the playbook's `casemate-database` service asks
 //! them, and writes these types as JSON.
 
+use std::net::IpAddr;
+
 use casemate_control_plane::driver::HostReport;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +25,12 @@ pub struct DatabaseMachines {
 pub(crate) struct Machine {
     /// As in the inventory and in `pool.hosts`.
     pub(crate) name: String,
+    /// Where its peers reach it, also its Tang server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<IpAddr>,
+    /// Why its disk takes no writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) disk_fault: Option<String>,
     pub(crate) etcd: Etcd,
     pub(crate) server: Server,
     /// The timeline and the position in the WAL.
@@ -49,6 +57,12 @@ pub(crate) enum Server {
     /// Patroni answers, but its PostgreSQL is stopped, starts, or lacks the primary's recent writes.
     Detached,
     Silent,
+}
+
+impl Machine {
+    pub(crate) fn is_silent(&self) -> bool {
+        (self.etcd, self.server) == (Etcd::Silent, Server::Silent)
+    }
 }
 
 impl DatabaseMachines {

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::RecentCalls;
 use crate::machines::DatabaseMachines;
+use crate::secrets::Secrets;
 
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
 /// Within this time of its start, a front end has run every check once.
@@ -38,6 +39,8 @@ pub struct Observation {
     /// The configured names that the API's certificate lacks.
     pub missing_names: Vec<String>,
     pub is_copy: bool,
+    /// Whether `dev` has created the installation.
+    pub is_dev: bool,
     /// Whether the playbook has written the configuration.
     pub is_from_playbook: bool,
     pub phase: Phase,
@@ -79,6 +82,8 @@ pub struct Observation {
     pub credentials_beside_hsms: bool,
     /// Absent on Kubernetes.
     pub credentials_sealing: Option<casemate_control_plane::sealed_credentials::Sealing>,
+    /// Absent until this front end has examined its disk.
+    pub secrets: Option<Secrets>,
     pub store_beside_hsms: bool,
     /// What the `backup` or `trail` store does wrong with `If-None-Match`.
     pub unsupported_stores: BTreeMap<String, String>,
@@ -96,6 +101,8 @@ pub struct Observation {
     /// Why a running front end cannot read its credentials file.
     pub credentials_failure: Option<String>,
     pub listener_failure: Option<String>,
+    /// Why `clients_address` has served no keys for longer than it takes to move.
+    pub clients_address_failure: Option<String>,
     pub api_certificate_start: i64,
     /// Those of CAs and of other servers, by a name that reveals no tenant.
     pub other_certificates: BTreeMap<String, Validity>,
@@ -145,6 +152,7 @@ pub struct OpenFailure {
 #[serde(rename_all = "snake_case")]
 pub enum OpenFault {
     FrontEndSilent,
+    Locked,
     NotInstalled,
     InstallationLost,
     CredentialsLost,
@@ -232,6 +240,7 @@ pub struct Announcement {
     pub authority: Option<String>,
     /// A digest of each setting that all front ends must share.
     pub settings: BTreeMap<String, String>,
+    pub secrets: Option<Secrets>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -384,6 +393,8 @@ pub struct Backup {
 pub struct Stream {
     /// The store holds every older write. Absent until a shipment is confirmed.
     pub lag_seconds: Option<f64>,
+    /// Whether the current recovery key does not open its newest backup.
+    pub needs_other_key: bool,
     pub failure: Option<String>,
 }
 
@@ -433,6 +444,10 @@ impl Observation {
 
     pub(crate) fn has_settled(&self) -> bool {
         self.phase == Phase::Serving && self.age(self.started) > START_SECONDS
+    }
+
+    pub(crate) fn has_pods(&self) -> bool {
+        self.layout == Some(Layout::Kubernetes)
     }
 
     pub(crate) fn has_recent_key_check(&self) -> bool {

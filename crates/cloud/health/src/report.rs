@@ -18,7 +18,7 @@ const READY_GRACE_SECONDS: i64 = 30;
 pub struct Report {
     /// It has every claim.
     pub claims: BTreeMap<Claim, Verdict>,
-    /// The most severe come first.
+    /// A failed disk comes first, and then the most severe.
     pub findings: Vec<Finding>,
 }
 
@@ -27,12 +27,12 @@ impl Report {
     #[must_use]
     pub fn of(seen: &Observation) -> Self {
         let mut findings = table::findings(seen);
-        if let Some(index) = findings.iter().position(|it| it.row.is_exclusive) {
-            findings = vec![findings.swap_remove(index)];
+        if let Some(id) = findings.iter().find(|it| it.row.is_exclusive).map(|it| it.id) {
+            findings.retain(|it| it.id == id || it.row.is_first);
         }
-        findings.sort_by_key(|finding| finding.severity);
+        findings.sort_by_key(|finding| (!finding.row.is_first, finding.severity));
         folding::fold(seen, &mut findings);
-        let claims = [Claim::Served, Claim::Safe, Claim::Survives];
+        let claims = [Claim::Served, Claim::Safe, Claim::Survives, Claim::SurvivesTheft];
         Self {
             claims: claims.map(|it| (it, claims::verdict(seen, &findings, it))).into(),
             findings,

@@ -48,6 +48,8 @@ named! {
         Safe = "safe",
         /// Key use and writes would continue after the loss of any one machine.
         Survives = "survives",
+        /// No front end's disk gives its thief a key or another secret.
+        SurvivesTheft = "survives_theft",
     }
 }
 
@@ -142,6 +144,8 @@ pub struct Row {
     pub explains: &'static [&'static [&'static str]],
     /// Whether all other findings are meaningless beside it.
     pub is_exclusive: bool,
+    /// Whether it comes before all other findings, even more severe and exclusive ones.
+    pub is_first: bool,
     /// The steps of `action` that a program can follow.
     pub remedy: &'static [Step],
     /// The commands among which a person must choose.
@@ -166,6 +170,7 @@ impl Row {
             denies: &[],
             explains: &[],
             is_exclusive: false,
+            is_first: false,
             remedy: &[],
             choices: &[],
         }

@@ -43,7 +43,9 @@ pub(crate) fn machines<const N: usize>(states: [&str; N]) -> Value {
         let words = Vec::from_iter(state.split(' '));
         json!({ "name": format!("m{number}"), "etcd": words[0], "server": words[1],
             "position": (words[1] != "silent").then_some([1, number]),
-            "is_candidate": number < 3, "is_held": words.contains(&"held") })
+            "is_candidate": number < 3, "is_held": words.contains(&"held"),
+            "address": format!("10.0.1.{number}"),
+            "disk_fault": words.contains(&"full").then_some("only 0 MiB are free") })
     };
     json!({ "time": 0, "is_paused": false, "machines": Vec::from_iter((1..).zip(states).map(machine)) })
 }
@@ -52,11 +54,14 @@ pub(crate) fn machines<const N: usize>(states: [&str; N]) -> Value {
 fn observation(patches: &[&Value]) -> Observation {
     let fresh =
         BTreeMap::from_iter(evidence::ALL.iter().map(|it| (it.id, json!({ "age_seconds": 1 }))));
-    let announcement = json!({ "authority": "CA", "settings": { "kms": "1" } });
+    let secrets = json!({ "credentials": "sealed", "unencrypted_swap": [],
+        "seal": { "provider": "tang", "had_plaintext": false, "failures": {} } });
+    let announcement = json!({ "authority": "CA", "settings": { "kms": "1" }, "secrets": secrets });
     let (stream, voters) = (json!({ "lag_seconds": 2 }), voters(&[true; 3]));
     let mut json = json!({
         "time": 10_000, "phase": "serving", "layout": "pool", "evidence": fresh,
-        "front_end": "a/1", "front_ends": { "a/1": announcement, "b/1": announcement, "old/1": {} },
+        "front_end": "a/1", "front_ends": { "a/1": announcement, "b/1": announcement, "d/1": { "secrets": secrets } },
+        "secrets": secrets,
         "database": { "open": true },
         "standbys": { "streaming": ["b", "c"], "expected": ["b", "c"], "synchronous": 1 },
         "service_clusters": { "service-1": { "serving": true, "members":
@@ -95,7 +100,8 @@ fn examples() -> impl Iterator<Item = (&'static Row, Value)> {
 #[test]
 fn a_healthy_installation_has_every_claim_and_nothing_to_do() {
     let start = "Keys served: yes. Keys safe: yes. Nothing to do.\n\
-                 Survives the loss of any one machine: yes.\n\n";
+                 Survives the loss of any one machine: yes.\n\
+                 Survives a stolen disk: yes.\n\n";
     assert!(text(&json!({})).starts_with(start), "{}", text(&json!({})));
 }
 
@@ -268,7 +274,7 @@ fn a_missing_front_end_is_named_unless_the_fault_may_be_ours_or_kubernetes_has_d
     };
     let kubernetes = || json!({ "layout": "kubernetes" });
     assert!(is_named(9_000_000, json!({})) && is_named(900, kubernetes()));
-    assert!(!is_named(901, kubernetes()) && !is_named(11, json!({ "front_end": "d/1" })));
+    assert!(!is_named(901, kubernetes()) && !is_named(11, json!({ "front_end": "e/1" })));
 }
 
 fn remedies(patch: &Value) -> Vec<String> {
@@ -406,4 +412,125 @@ fn the_last_machine_advises_no_command_that_needs_the_database() {
         "service_clusters": { "service-1": { "members": { "has_majority": false } } },
     }));
     assert!(text.contains("recover.yml") && !text.contains("cluster recover"), "{text}");
+}
+
+#[test]
+fn a_stolen_disk_is_judged_from_every_front_end() {
+    let peer = |secrets: Value| json!({ "front_ends": { "b/1": { "secrets": secrets } } });
+    let plaintext =
+        json!({ "credentials": "plaintext", "plaintext_files": ["api.key"], "seal": null });
+    let declared = json!({ "credentials": "plaintext", "plaintext_files": ["api.key"],
+        "unencrypted_swap": ["sda2"], "seal": { "had_plaintext": true }, "is_disk_encrypted": true });
+    let in_memory = |is_declared| json!({ "credentials": "elsewhere", "seal": null, "is_disk_encrypted": is_declared });
+    let (primary, standby) = ("healthy primary", "healthy replicating");
+    for (patch, answer, ids) in [
+        (peer(plaintext.clone()), Answer::No, &["credentials_plaintext"][..]),
+        (peer(json!({ "plaintext_files": ["api.key"] })), Answer::No, &["secrets_plaintext"]),
+        (peer(json!({ "seal": { "had_plaintext": true } })), Answer::No, &["disk_held_plaintext"]),
+        (peer(declared), Answer::Yes, &[]),
+        (peer(in_memory(true)), Answer::Yes, &[]),
+        (peer(in_memory(false)), Answer::Unknown, &[]),
+        (peer(json!({ "credentials": "of a later release" })), Answer::Unknown, &[]),
+        (peer(json!({ "unencrypted_swap": null })), Answer::Unknown, &[]),
+        (peer(json!({ "seal": null })), Answer::Unknown, &[]),
+        (peer(Value::Null), Answer::Unknown, &[]),
+        (json!({ "secrets": null }), Answer::Unknown, &[]),
+        (json!({ "missing_front_ends": { "c/1": 11 } }), Answer::Unknown, &["front_end_missing"]),
+        (
+            json!({ "database_machines": machines([primary, standby, standby, standby]) }),
+            Answer::Unknown,
+            &[],
+        ),
+        (json!({ "secrets": plaintext, "is_dev": true }), Answer::No, &[]),
+        (json!({ "secrets": plaintext, "is_copy": true }), Answer::No, &["credentials_plaintext"]),
+        (
+            json!({ "secrets": plaintext, "credentials_sealing": "bypassed" }),
+            Answer::No,
+            &["credentials_unsealed"],
+        ),
+    ] {
+        let report = report(&patch);
+        let judged = (report.claims[&Claim::SurvivesTheft].answer, causes(&report));
+        assert_eq!(judged, (answer, ids.to_vec()), "{patch}");
+    }
+}
+
+#[test]
+fn the_advice_on_sealing_suits_the_way_of_installation() {
+    let held = json!({ "secrets": { "seal": { "had_plaintext": true } } });
+    for (mut patch, by_hand, by_playbook) in [
+        (
+            json!({ "secrets": { "credentials": "plaintext" } }),
+            "installation seal --tpm",
+            "casemate_seal: peers",
+        ),
+        (json!({ "open_failure": { "fault": "locked" } }), "installation unseal", "recover.yml"),
+        (
+            json!({ "front_ends": { "b/1": held, "d/1": held } }),
+            "rotate credentials",
+            "playbook's CA",
+        ),
+    ] {
+        assert!(text(&patch).contains(by_hand) && !text(&patch).contains(by_playbook));
+        patch["is_from_playbook"] = true.into();
+        assert!(text(&patch).contains(by_playbook) && !text(&patch).contains(by_hand));
+    }
+    assert!(
+        text(&json!({ "front_ends": { "b/1": held, "d/1": held } })).contains("of b/1, d/1 held")
+    );
+}
+
+#[test]
+fn a_failing_binding_follows_only_from_a_peer_that_is_down() {
+    let (primary, standby) = ("healthy primary", "healthy replicating");
+    let judged = |all: Value| {
+        let seal = json!({ "failures": { "http://10.0.1.3:7500": "connection refused" } });
+        report(
+            &json!({ "database_machines": all, "front_ends": { "b/1": { "secrets": { "seal": seal } } } }),
+        )
+    };
+    assert_eq!(causes(&judged(machines([primary, standby, "silent silent"]))), ["machine_fault"]);
+    for all in [[primary, standby, "healthy silent"], [primary, "silent silent", standby]] {
+        assert_eq!(causes(&judged(machines(all))), ["machine_fault", "binding_fails"]);
+    }
+    let survives = |report: Report| report.claims[&Claim::Survives].answer;
+    assert_eq!(survives(judged(machines([primary, standby, standby]))), Answer::No);
+    assert_eq!(survives(judged(machines([primary, standby, standby, standby]))), Answer::Yes);
+    let unchecked = report(&json!({ "secrets": { "seal": { "report_failure": "it is old" } } }));
+    assert_eq!(causes(&unchecked), ["binding_fails"]);
+    assert_eq!(survives(unchecked), Answer::Unknown);
+}
+
+#[test]
+fn a_failed_disk_comes_first_and_explains_only_its_own_machines_faults() {
+    let host = |number: u8, zone| {
+        json!({ "address": format!("10.0.0.{number}"), "zone": zone, "machine": format!("m{number}"),
+            "attested": false, "state": "unusable", "fault": "it does not answer" })
+    };
+    let relay = json!({ "interfaces": 1, "links": { "eth1": "down" } });
+    let mut patch = json!({
+        "database": { "too_stale": true },
+        "database_machines": machines(["silent silent full", "healthy detached", "healthy detached"]),
+        "standbys": { "streaming": [] },
+        "hosts": [host(1, "a")],
+        "network": { "relays": { "a": relay } },
+    });
+    assert_eq!(causes(&report(&patch)), ["disk_fault"]);
+    patch["hosts"] = json!([host(1, "a"), host(2, "b")]);
+    patch["network"]["relays"]["b"] = relay;
+    assert_eq!(causes(&report(&patch)), ["disk_fault", "relay_fault", "host_fault"]);
+
+    let disk = json!({ "database_machines": patch["database_machines"] });
+    for (row, example) in examples().filter(|(_, it)| it["database_machines"].is_null()) {
+        let seen = observation(&[&example, &disk]);
+        let text = crate::text(&seen, &Report::of(&seen), &Sudo);
+        assert!(text.contains("First: The disk of m1 has a fault. Free"), "{}: {text}", row.id);
+    }
+}
+
+#[test]
+fn a_failing_clients_address_does_not_make_a_front_end_unfit_to_hold_it() {
+    let report = report(&json!({ "clients_address_failure": "timed out" }));
+    assert!(report.findings.iter().all(|it| it.severity == Severity::Critical));
+    assert_eq!(report.claims[&Claim::Served].answer, Answer::No);
 }

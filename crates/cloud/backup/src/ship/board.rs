@@ -35,6 +35,8 @@ struct Progress {
     place: Option<Place>,
     /// The store has every write before this moment.
     confirmed: Option<Instant>,
+    /// As [`crate::status::PublishedStream::recipient`].
+    recipient: Option<String>,
     error: Option<String>,
     inactive: bool,
 }
@@ -131,6 +133,10 @@ impl Board {
 
     pub(super) fn resumed(&self, stream: &str, place: Option<Place>) {
         self.change(stream, |progress| progress.place = place);
+    }
+
+    pub(super) fn note_recipient(&self, stream: &str, recipient: String) {
+        self.change(stream, |progress| progress.recipient = Some(recipient));
     }
 
     /// Without a place, the source is inactive.
@@ -259,6 +265,7 @@ impl Board {
                     let stored = progress.place.map(|place| (state.generation, place));
                     stream.stored = stored.or(stream.stored);
                 }
+                stream.recipient = progress.recipient.clone().or_else(|| stream.recipient.take());
                 stream.error.clone_from(&progress.error);
             }
         }

@@ -41,6 +41,12 @@ pub(crate) trait Source: Send {
         Ok(None)
     }
 
+    /// The fingerprint of the recovery key for which the source itself has encrypted what it last
+    /// wrote, if that is not the writer's.
+    fn other_recipient(&self) -> Option<String> {
+        None
+    }
+
     /// Another reader of the same source.
     fn duplicate(&self) -> Box<dyn Source>;
 }
@@ -124,6 +130,11 @@ impl Follower {
 
     pub(crate) fn place(&self) -> Option<Place> {
         self.chain.place()
+    }
+
+    /// The fingerprint of a recovery key that the last shipment needs: the writer's only if that suffices.
+    pub(crate) fn recipient(&self) -> String {
+        self.source.other_recipient().unwrap_or_else(|| self.writer.identity.recipient())
     }
 
     #[cfg(test)]

@@ -220,11 +220,29 @@ pub(super) struct ClusterSource {
     id: String,
     connection: Option<Connection>,
     last_full: Option<Instant>,
+    /// As [`Source::other_recipient`].
+    other_recipient: Option<String>,
 }
 
 impl ClusterSource {
     pub(super) fn new(term: &Arc<Term>, id: &str) -> Self {
-        Self { term: Arc::clone(term), id: id.into(), connection: None, last_full: None }
+        Self {
+            term: Arc::clone(term),
+            id: id.into(),
+            connection: None,
+            last_full: None,
+            other_recipient: None,
+        }
+    }
+
+    /// A service cluster gets a new recovery key only some time after the shipper has it.
+    fn ask_for_recipient(&mut self, hsm: &mut Connection) -> Result<()> {
+        if service_clusters(&self.term)?.contains(&self.id) {
+            let key = hsm.health().map_err(Error::other)?.recipient_key;
+            let is_other = !key.is_empty() && key != self.term.writer.identity.recovery_key();
+            self.other_recipient = is_other.then(|| fingerprint(&key));
+        }
+        Ok(())
     }
 
     fn write(&self, mut download: Download<'_>, out: &mut dyn Write) -> Result<Outcome> {
@@ -277,6 +295,7 @@ impl ClusterSource {
 
 impl Source for ClusterSource {
     fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
+        let must_ask = self.connection.is_none() || self.other_recipient.is_some();
         let mut hsm = match self.connection.take() {
             Some(hsm) => hsm,
             None => match self.term.settings.host.connect(&self.id)? {
@@ -284,10 +303,17 @@ impl Source for ClusterSource {
                 None => return Ok(Outcome::Inactive),
             },
         };
+        if must_ask {
+            self.ask_for_recipient(&mut hsm)?;
+        }
         // After a failure, the next attempt chooses an HSM again.
         let outcome = self.read_from(&mut hsm, cursor, out)?;
         self.connection = Some(hsm);
         Ok(outcome)
+    }
+
+    fn other_recipient(&self) -> Option<String> {
+        self.other_recipient.clone()
     }
 
     fn supersede(&self, tip: &Tip, cursor: &str) -> Result<()> {

@@ -327,6 +327,7 @@ impl Term {
     ) -> Result<()> {
         let (name, began, [watch, audit]) = (stream.name.as_str(), Instant::now(), timers);
         let place = follower.ship()?;
+        self.board.note_recipient(name, follower.recipient());
         self.board.succeeded(name, began, place);
         if place.is_none() || !watch.is_due(WATCH_INTERVAL) {
             return Ok(());

@@ -2,15 +2,17 @@
 
 use std::process::ExitCode;
 
+use casemate_control_plane::sealed_credentials::has_host_seal;
 use casemate_health::observation::{Observation, OpenFault};
 use casemate_health::{Report, Severity};
 use serde_json::{Value, json};
 
 use super::arguments::ConfigFile;
 use super::spelling;
-use crate::config::Config;
-use crate::error::{Error, Result};
+use crate::config::{Config, is_from_playbook};
+use crate::error::{Error, Exit, Result};
 use crate::health::{offline, socket};
+use crate::seal;
 use crate::shell::Shell;
 
 #[derive(clap::Args)]
@@ -27,6 +29,11 @@ impl Status {
     /// code is that of any other command.
     pub(super) fn run(self) -> Result<ExitCode> {
         let file = &self.config.path;
+        if (seal::covers(file) || has_host_seal()) && seal::is_locked() {
+            let locked = offline::failure(OpenFault::Locked, &seal::awaited());
+            self.print(&Observation { is_from_playbook: is_from_playbook(file), ..locked });
+            return Ok((Exit::Configuration as u8).into());
+        }
         let config = Config::load(file).inspect_err(|error| self.print_failure(error))?;
         let (mut seen, exit) = match socket::ask(&config) {
             Ok(Some(seen)) => (seen, None),

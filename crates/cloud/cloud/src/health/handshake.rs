@@ -1,5 +1,4 @@
-//! A TLS handshake that only fetches a server's certificates. Nothing is sent over the connection,
-//! so the server is not authenticated.
+//! TLS connections for probes. They send no secret, so the server is not authenticated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -61,18 +61,25 @@ pub(super) async fn in_time<T>(
     tokio::time::timeout(TIMEOUT, work).await.unwrap_or_else(late)
 }
 
-/// Returns the server's chain in DER.
-pub(super) async fn certificates(
+pub(super) async fn connect(
     stream: TcpStream,
     host: &str,
-) -> crate::error::Result<Vec<Vec<u8>>> {
+) -> crate::error::Result<TlsStream<TcpStream>> {
     let verifier = Arc::new(AnyIssuer(provider().signature_verification_algorithms));
     let builder =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let config =
         builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
-    let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
+    Ok(TlsConnector::from(Arc::new(config)).connect(name, stream).await?)
+}
+
+/// Returns the server's chain in DER.
+pub(super) async fn certificates(
+    stream: TcpStream,
+    host: &str,
+) -> crate::error::Result<Vec<Vec<u8>>> {
+    let mut stream = connect(stream, host).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let chain = chain.iter().map(|it| it.to_vec()).collect();
     drop(stream.shutdown().await);

@@ -1,13 +1,14 @@
 //! Collects the evidence that `casemate-health` judges.
 //!
 //! ```text
-//! polls, serving, listener, stores ─▶ monitor ─▶ observation ─▶ /healthz, /readyz, gauges, socket
+//! polls, serving, listener, clients, stores ─▶ monitor ─▶ observation ─▶ /healthz, /readyz, gauges, socket
 //! ```
 //!
 //! Background threads do everything that can wait, so the endpoints answer from memory.
 
 pub(crate) mod calls;
 pub(crate) mod certificates;
+pub(crate) mod clients;
 pub(crate) mod drills;
 pub(crate) mod gauges;
 mod handshake;
@@ -18,6 +19,7 @@ pub(crate) mod offline;
 pub(crate) mod peers;
 pub(crate) mod polls;
 pub(crate) mod restorable;
+mod secrets;
 pub(crate) mod serving;
 pub(crate) mod socket;
 mod sources;

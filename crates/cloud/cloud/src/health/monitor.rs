@@ -8,6 +8,7 @@ use casemate_aws_wire::Timestamp;
 use casemate_database::Preloader;
 use casemate_health::evidence::{self, Evidence};
 use casemate_health::observation::{self, Backup, Layout, Observation, Phase, Stream};
+use casemate_health::secrets::Secrets;
 use casemate_kms::Kms;
 
 use super::calls::CallCounter;
@@ -19,6 +20,7 @@ use crate::events::Events;
 
 /// A service cluster counts as down when no probe has succeeded for this long.
 const KEY_USE_AGE_MAX: Duration = Duration::from_secs(6);
+const SECRETS_AGE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -56,6 +58,7 @@ impl Monitor {
                     .pool()
                     .is_ok_and(|it| it.security_groups == Some(false)),
                 is_copy: config.is_copy,
+                is_dev: config.is_dev,
                 is_from_playbook: config.is_from_playbook,
                 layout: Some(match config.driver {
                     DriverKind::Process | DriverKind::Netns => Layout::OneMachine,
@@ -115,6 +118,13 @@ impl Monitor {
         seen.failing_proxies = self.kms.get().map(|it| it.failing_proxies()).unwrap_or_default();
         seen.events = self.events.get().map(|events| events.observe());
         seen
+    }
+
+    /// What this front end announces of its disk. `None` unless that is recent.
+    pub(crate) fn secrets(&self) -> Option<Secrets> {
+        let examined = lock(&self.renewed).get(evidence::CREDENTIALS.id).copied();
+        let is_recent = examined.is_some_and(|at| at.elapsed() < SECRETS_AGE_MAX);
+        lock(&self.polled).secrets.clone().filter(|_| is_recent)
     }
 
     /// `change` must not wait.

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::monitor::{Monitor, lock};
 use super::sources::Sources;
-use super::{certificates, drills, peers, restorable, standbys, stores};
+use super::{certificates, drills, peers, restorable, secrets, standbys, stores};
 use crate::backend::Backend;
 use crate::config::DriverKind;
 use crate::error::Result;
@@ -266,9 +266,11 @@ fn checks(
 
 fn credentials(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let sealing = sealing(&sources.credentials).ok();
+    let secrets = secrets::examine(&sources.config, sealing);
     let need_restart = sources.installation.credentials_need_restart();
     monitor.update(|seen| {
         seen.credentials_sealing = sealing.filter(|_| sources.driver != DriverKind::Kubernetes);
+        seen.secrets = Some(secrets);
         seen.credentials_failure = need_restart.as_ref().err().map(ToString::to_string);
         seen.credentials_need_restart = matches!(need_restart, Ok(true));
     });
@@ -348,9 +350,11 @@ fn backup(monitor: &Monitor, sources: &Sources) -> Result<()> {
         return Ok(());
     };
     let is_retired = status.is_retired();
+    let recovery_key = sources.installation.backup_keys_in_use()?.recovery_public_key;
     let streams = status.streams.into_iter().map(|stream| {
+        let needs_other_key = stream.needs_other_key(&recovery_key);
         let lag_seconds = Some(stream.lag_seconds).filter(|lag| lag.is_finite());
-        (stream.name, Stream { lag_seconds, failure: stream.error })
+        (stream.name, Stream { lag_seconds, needs_other_key, failure: stream.error })
     });
     let mut streams: BTreeMap<_, _> = streams.collect();
     streams.entry("metadata".into()).or_default();

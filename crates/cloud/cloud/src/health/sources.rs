@@ -13,10 +13,11 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::backend::Backend;
-use crate::config::DriverKind;
+use crate::config::{Config, DriverKind};
 use crate::error::Result;
 
 pub(super) struct Sources {
+    pub(super) config: Config,
     pub(super) database: Database,
     pub(super) installation: Arc<Installation>,
     pub(super) runtime: Handle,
@@ -39,6 +40,7 @@ impl Sources {
         let mut cluster_changes = database.watch(&[Cluster::TABLE]);
         cluster_changes.mark_changed();
         Self {
+            config: config.clone(),
             database: database.clone(),
             installation: Arc::clone(installation),
             runtime: runtime.handle().clone(),

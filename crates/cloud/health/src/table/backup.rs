@@ -93,6 +93,13 @@ section! {
         summary: "The {backup or trail} store does not support If-None-Match.",
         action: "Use an S3 server with conditional writes, or a directory.",
     } example { "unsupported_stores": { "backup": "ignored" } }
+    RECOVERY_KEY_CHANGING("recovery_key_changing", Warning, Ticket("RotationUnfinished", "1h")) {
+        summary: "The newest backup still needs the former recovery key.",
+        action: "Keep that key, and wait. If this lasts, give every front end the current \
+            credentials, and restart it.",
+        denies: &[(Safe, Unknown, "the backup needs the former recovery key")],
+        explains: &[&["drill_missing"]],
+    } example { "backup": { "streams": { "service-1": { "needs_other_key": true } } } }
     DRILL_FAILED("drill_failed", Warning, Ticket("DrillNeeded", "1h")) {
         summary: "The last drill failed.",
         action: "Fix the cause, and repeat `casemate-cloud backup drill`. If the recovery key is \
@@ -165,6 +172,12 @@ fn proofs(seen: &Observation, backup: &Backup, found: &mut Findings) {
         let (from, until) = (format_time(from), format_time(until));
         let cause = format!("no time from {from} to {until} can be restored any more");
         found.add_failure(&BACKUPS_ERASED, Some(&cause));
+    }
+    // A stream that lags has its own finding.
+    let waiting = backup.streams.iter().filter(|(_, it)| it.needs_other_key && it.is_current());
+    if let Some(names) = waiting.map(|it| it.0.clone()).reduce(|all, it| format!("{all}, {it}")) {
+        let cause = format!("the current key does not open {names}");
+        found.add(&RECOVERY_KEY_CHANGING, &[]).because(Some(cause));
     }
     if seen.store_beside_hsms {
         found.add(&STORE_BESIDE_HSMS, &[]);

@@ -5,10 +5,10 @@ use casemate_control_plane::sealed_credentials::Sealing;
 use super::STALLED_BACKUP;
 use crate::evidence;
 use crate::finding::Findings;
-use crate::observation::{Layout, Observation, Phase};
+use crate::observation::{Observation, Phase};
 use crate::row::Alert::{Down, Page, Ticket, Unhealthy};
 use crate::row::Answer::{No, NotAll, ReadOnly};
-use crate::row::Claim::Served;
+use crate::row::Claim::{Served, SurvivesTheft};
 use crate::row::Step::{Run, Start};
 use crate::row::section;
 use crate::units::{duration, size};
@@ -74,19 +74,20 @@ section! {
     } example { "caches": { "keys": { "overflows": true } } }
     CREDENTIALS_UNSEALED("credentials_unsealed", Warning, Ticket("CredentialsUnsealed", "1h")) {
         summary: "The credentials are in plaintext, although this host has a sealing key.",
-        action: "Run `casemate-cloud installation seal-credentials` as root.",
-        remedy: &[Run("installation seal-credentials")],
+        action: "Run `casemate-cloud installation seal` as root.",
+        denies: &[(SurvivesTheft, No, "the credentials are in plaintext")],
+        remedy: &[Run("installation seal")],
     } example { "credentials_sealing": "bypassed" }
     RESTART_NEEDED("restart_needed", Warning, Ticket("RotationUnfinished", "1h")) {
         summary: "The credentials file has a new CA or recovery key, but this front end uses the former one.",
         action: "Give the file to every front end, and restart each, for example with \
             `systemctl restart casemate-cloud`.",
-        explains: &[&["drill_missing"]],
+        explains: &[&["drill_missing", "recovery_key_changing"]],
     } example { "credentials_need_restart": true }
     ROTATION_UNFINISHED("rotation_unfinished", Warning, Ticket("RotationUnfinished", "1h")) {
         summary: "A rotation of the credentials is unfinished, so the old ones may still work.",
         action: "Unless it is running, run `casemate-cloud rotate credentials --resume`.",
-        explains: &[&["drill_missing"]],
+        explains: &[&["drill_missing", "recovery_key_changing"]],
         remedy: &[Run("rotate credentials --resume")],
     } example { "rotating_credentials": true }
     DISK_LOW("disk_low", Warning, Ticket("DiskLow", "10m")) {
@@ -136,7 +137,7 @@ fn judge_peers(seen: &Observation, found: &mut Findings) {
         return;
     }
     for (name, &seconds) in &seen.missing_front_ends {
-        let is_gone = seen.layout == Some(Layout::Kubernetes) && seconds > POD_ABSENCE_SECONDS_MAX;
+        let is_gone = seen.has_pods() && seconds > POD_ABSENCE_SECONDS_MAX;
         if !is_gone && !seen.front_ends.contains_key(name) {
             let cause = format!("it has not renewed its lease for {}", duration(seconds));
             found.add(&FRONT_END_MISSING, &[name]).because(Some(cause));

@@ -18,13 +18,26 @@ pub(super) const NO_DATABASE: &[&str] =
 
 section! {
     "The playbook's machines",
+    DISK_FAULT("disk_fault", Critical, Page("DiskFault", "1m")) {
+        summary: "The disk of {a machine} has a fault.",
+        action: "Free or repair the disk, and reboot that machine. If that fails, replace the \
+            machine, and run `ansible-playbook -i inventory.yml ansible/install.yml` on the \
+            operator's machine.",
+        denies: &[(Survives, No, "a machine's disk has a fault")],
+        explains: &[NO_DATABASE, &["database_full", "no_primary", "machine_fault", "front_end_missing",
+            "host_fault", "no_spare_host", "hsm_down", "hsms_failed", "maintenance_fails",
+            "rules_unconfirmed", "relay_fault", "idle_relay_fault", "binding_fails",
+            "clients_address_fails"]],
+        is_first: true,
+    } example { "database_machines": machines(["healthy primary", "healthy replicating", "healthy replicating full"]) }
     MACHINES_LOST("machines_lost", Critical, Page("DatabaseDown", "1m")) {
         summary: "Too few machines answer to elect the database's primary.",
         action: "Start the other machines and their etcd, or repair the network to them. If they \
             are lost for good, list new ones in the inventory, and run \
             `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine.",
         denies: &[(Survives, No, "etcd has no majority")],
-        explains: &[NO_DATABASE, &["cluster_down", "no_majority", "service_blocked", "host_fault"]],
+        explains: &[NO_DATABASE, &["cluster_down", "no_majority", "service_blocked", "host_fault",
+            "binding_fails"]],
     } example { "database": { "too_stale": true },
         "database_machines": machines(["unhealthy detached", "silent silent", "silent silent"]) }
     NO_PRIMARY("no_primary", Critical, Page("DatabaseDown", "1m")) {
@@ -44,7 +57,7 @@ section! {
     MACHINE_FAULT("machine_fault", Warning, Ticket("MachineFault", "5m")) {
         summary: "The machine {of a database server} has a fault.",
         action: "Start, rebuild or replace it.",
-        explains: &[&["standby_missing", "host_fault", "front_end_missing"]],
+        explains: &[&["standby_missing", "host_fault", "front_end_missing", "binding_fails"]],
     } example { "database_machines": machines(["healthy primary", "healthy replicating", "silent detached"]) }
     FAILOVER_PAUSED("failover_paused", Warning, Ticket("NoFailover", "30m")) {
         summary: "Patroni is paused, and would promote no standby.",
@@ -61,6 +74,11 @@ section! {
 fn judge(seen: &Observation, found: &mut Findings) {
     let recent = seen.database_machines.as_ref().filter(|_| evidence::MACHINES.is_recent(seen));
     let Some(all) = recent else { return };
+    for Machine { name, disk_fault, .. } in all.machines.iter().filter(|it| it.disk_fault.is_some())
+    {
+        let finding = found.add(&DISK_FAULT, &[name]).because(disk_fault.as_ref());
+        finding.about(Subject::Machine(name.clone()));
+    }
     // A primary can outlive its Patroni.
     let has_primary =
         seen.database.works() || all.machines.iter().any(|it| it.server == Server::Primary);
@@ -115,8 +133,8 @@ fn judge_machine(seen: &Observation, machine: &Machine, found: &mut Findings) {
     if faults.is_empty() {
         return;
     }
-    let first = if (*etcd, *server) == (Etcd::Silent, Server::Silent) {
-        "Start it, or replace it if it is lost."
+    let first = if machine.is_silent() {
+        "Start it, or replace it if it is lost. If it runs, its own `status` says whether it is locked."
     } else {
         "If this lasts, see `journalctl -u etcd -u patroni -u casemate-database` on that machine."
     };

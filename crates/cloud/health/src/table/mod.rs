@@ -15,6 +15,7 @@ mod opening;
 mod policies;
 mod pool;
 mod probes;
+mod sealing;
 
 use crate::finding::{Finding, Findings};
 use crate::observation::Observation;
@@ -45,6 +46,7 @@ pub(crate) const SECTIONS: &[Section] = &[
     events::SECTION,
     certificates::SECTION,
     policies::SECTION,
+    sealing::SECTION,
     probes::SECTION,
 ];
 

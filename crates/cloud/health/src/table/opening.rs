@@ -15,6 +15,12 @@ const RESTORE_CREDENTIALS: &str = "Put the file back from another front end, or 
     `casemate-cloud restore merge`, which takes it from the backup store.";
 const RESTORE_DATABASE: &str = "Set it aside, and run `casemate-cloud restore database`. \
     PostgreSQL needs an empty database for that.";
+const UNLOCK_MACHINE: &str = "Start another machine, or bring back the Tang servers or the TPM. \
+    Until then the front end, Patroni and etcd do not run here, and then they start by themselves. \
+    If the other machines serve and this one stays locked, run \
+    `ansible-playbook -i inventory.yml ansible/rebuild.yml -e casemate_machine=NAME` on the \
+    operator's machine. If they are lost for good, `ansible/recover.yml` unlocks this one with the \
+    recovery key.";
 
 section! {
     "Opening the installation",
@@ -30,6 +36,14 @@ section! {
         denies: &[(Served, Unknown, "nothing was checked"), (Safe, Unknown, "nothing was checked")],
         is_exclusive: true,
     } example { "open_failure": { "fault": "front_end_silent" } }
+    LOCKED("locked", Unavailable, Down) {
+        summary: "This machine is locked, because its machine key has not been released since it booted.",
+        action: "Enter its passphrase with `casemate-cloud installation unseal`, or bring back its \
+            Tang servers or its TPM. The front end then starts by itself. If the seal is lost, run \
+            `casemate-cloud installation unseal --recovery-key FILE`.",
+        denies: &[(Served, No, "this machine is locked"), (Safe, Unknown, "nothing was checked")],
+        is_exclusive: true,
+    } example { "open_failure": { "fault": "locked" } }
     NOT_INSTALLED("not_installed", Unavailable, Down) {
         summary: "There is no installation yet.",
         action: "Run `casemate-cloud installation init`. To bring a lost one back instead, name its \
@@ -111,6 +125,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
         let row = match failure.fault {
             OpenFault::Other => &CANNOT_OPEN,
             OpenFault::FrontEndSilent => &FRONT_END_SILENT,
+            OpenFault::Locked => &LOCKED,
             OpenFault::NotInstalled => &NOT_INSTALLED,
             OpenFault::InstallationLost => &INSTALLATION_LOST,
             OpenFault::CredentialsLost => &CREDENTIALS_LOST,
@@ -118,6 +133,8 @@ fn judge(seen: &Observation, found: &mut Findings) {
         let finding = found.add(row, &[]).because(failure.cause.as_ref());
         if failure.fault == OpenFault::CredentialsLost {
             replace(seen, finding, failure.damaged_file.as_slice(), RunWithKey("restore merge"));
+        } else if failure.fault == OpenFault::Locked && seen.is_from_playbook {
+            finding.advise(UNLOCK_MACHINE);
         }
     }
     found.add_failure(&CREDENTIALS_UNREADABLE, seen.credentials_failure.as_ref());

@@ -101,12 +101,20 @@ fn judge_network(seen: &Observation, network: &NetworkReport, found: &mut Findin
                 "Check `systemctl status casemate-relay` on {machine}, or list another relay in `pool.relays`."
             );
             let name = format!("The relay of zone {zone}");
-            found.add(row, &[&name]).because(fault.as_ref()).advise(action);
+            found
+                .add(row, &[&name])
+                .because(fault.as_ref())
+                .advise(action)
+                .about(Subject::Relay(*zone));
         }
         for (link, cause) in links {
             let action = format!("Make sure that {link} is up on {machine}, and has no address.");
             let name = format!("The link {link} in zone {zone}");
-            found.add(row, &[&name]).because(Some(cause)).advise(action);
+            found
+                .add(row, &[&name])
+                .because(Some(cause))
+                .advise(action)
+                .about(Subject::Relay(*zone));
         }
     }
 }

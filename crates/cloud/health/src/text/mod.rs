@@ -68,7 +68,7 @@ impl Fault<'_> {
     }
 }
 
-/// The most severe come first, and among those the ones with effects.
+/// After a failed disk come the most severe, and among those first the ones with effects.
 fn faults(findings: &[Finding]) -> Vec<Fault<'_>> {
     let own = findings.iter().filter(|it| it.follows_from.is_none());
     let mut faults = Vec::from_iter(own.map(|finding| {
@@ -78,14 +78,19 @@ fn faults(findings: &[Finding]) -> Vec<Fault<'_>> {
     // What stops calls stays in the order in which it must be repaired.
     faults.sort_by_key(|it| {
         let severity = it.severity();
-        (severity, severity != Severity::Unavailable && it.effects.is_empty())
+        (
+            !it.finding.row.is_first,
+            severity,
+            severity != Severity::Unavailable && it.effects.is_empty(),
+        )
     });
     faults
 }
 
 fn headline(report: &Report, first: Option<&Finding>) -> String {
-    let [served, safe, survives] =
-        [Claim::Served, Claim::Safe, Claim::Survives].map(|claim| &report.claims[&claim]);
+    let [served, safe, survives, theft] =
+        [Claim::Served, Claim::Safe, Claim::Survives, Claim::SurvivesTheft]
+            .map(|claim| &report.claims[&claim]);
     let advice = match first {
         Some(Finding { summary, action, .. }) => {
             let sentence = action.split_inclusive(". ").next().unwrap_or_default();
@@ -98,7 +103,8 @@ fn headline(report: &Report, first: Option<&Finding>) -> String {
     };
     format!(
         "Keys served: {served}. Keys safe: {safe}. {advice}\n\
-         Survives the loss of any one machine: {survives}.\n\n"
+         Survives the loss of any one machine: {survives}.\n\
+         Survives a stolen disk: {theft}.\n\n"
     )
 }
 

@@ -75,10 +75,15 @@ fn check_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
     );
 }
 
-/// This is no finding, because the encryption of a disk cannot always be seen from here.
 fn credentials(seen: &Observation) -> Option<&'static str> {
+    let seal = seen.secrets.as_ref().and_then(|it| it.seal.as_ref());
     Some(match seen.credentials_sealing? {
-        Sealing::Sealed => "sealed by the TPM",
+        Sealing::Sealed => match seal.map_or(Some("tpm"), |it| it.provider.as_deref()) {
+            Some("tpm") => "sealed by the TPM",
+            Some("tang") => "sealed by Tang servers",
+            Some("passphrase") => "sealed by a passphrase",
+            _ => "sealed",
+        },
         _ if seen.credentials_beside_hsms => {
             "on the HSMs' disk and not sealed, so its theft reveals keys unless encrypted"
         }

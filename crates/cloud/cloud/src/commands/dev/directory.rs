@@ -16,14 +16,13 @@ use super::environment::{self, AccessKey};
 use super::{ACCOUNT, REGION};
 use crate::backend::Backend;
 use crate::backup::new_key::KeyOptions;
-use crate::config::Config;
+use crate::config::{Config, DEV_MARKER};
 use crate::error::{Context as _, Exit, Result};
 use crate::files;
 use crate::front_end::Transport;
 use crate::server::tls;
 
 /// Marks a directory that `dev` created, so that `dev wipe` deletes no other.
-const MARKER: &str = "created-by-dev-up";
 
 #[derive(clap::Args)]
 pub(super) struct Options {
@@ -86,11 +85,11 @@ impl Directory {
     }
 
     pub(super) fn exists(&self) -> bool {
-        self.path.join(MARKER).exists()
+        self.path.join(DEV_MARKER).exists()
     }
 
     pub(super) fn mark(&self) -> Result<()> {
-        files::append(&self.path.join(MARKER), files::PUBLIC).map(drop)
+        files::append(&self.path.join(DEV_MARKER), files::PUBLIC).map(drop)
     }
 
     pub(super) fn remove(&self) -> Result<()> {

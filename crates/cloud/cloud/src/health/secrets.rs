@@ -1,0 +1,59 @@
+//! Examines how this machine keeps its secrets.
+
+use std::path::Path;
+
+use casemate_aws_wire::Timestamp;
+use casemate_control_plane::sealed_credentials::{Sealing, has_host_seal};
+use casemate_health::secrets::{Seal, Secrets, Storage};
+use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
+
+use crate::config::{Config, DriverKind};
+use crate::seal::{self, Report};
+
+const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
+/// Three of the unit's intervals.
+const REPORT_AGE_SECONDS_MAX: u64 = 15 * 60;
+
+fn is_in_memory(file: &Path) -> bool {
+    statfs(file).is_ok_and(|it| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&it.filesystem_type()))
+}
+
+fn read_seal() -> Seal {
+    match Report::read() {
+        Ok(Report { time, provider, had_plaintext, failures, .. }) => {
+            let is_old = Timestamp::now().seconds().abs_diff(time) > REPORT_AGE_SECONDS_MAX;
+            let old = || "casemate-unseal has not reported for more than 15 minutes".into();
+            Seal {
+                provider: Some(provider),
+                had_plaintext: Some(had_plaintext),
+                failures,
+                report_failure: is_old.then(old),
+            }
+        }
+        Err(error) => Seal { report_failure: Some(error.to_string()), ..Seal::default() },
+    }
+}
+
+/// `sealing` is that of the credentials, if they can be read.
+pub(super) fn examine(config: &Config, sealing: Option<Sealing>) -> Secrets {
+    let declared = Secrets { is_disk_encrypted: config.disk_encrypted, ..Secrets::default() };
+    // A pod sees neither where its Secrets are stored nor its node's disks.
+    if config.driver == DriverKind::Kubernetes {
+        return declared;
+    }
+    let mut files = seal::plaintext_secrets(config);
+    if config.has_database_password() && !is_in_memory(&config.file) {
+        files.push(config.file.clone());
+    }
+    Secrets {
+        credentials: match sealing {
+            Some(Sealing::Sealed) => Storage::Sealed,
+            Some(_) if !is_in_memory(&config.hsms.credentials_file()) => Storage::Plaintext,
+            _ => Storage::Elsewhere,
+        },
+        plaintext_files: files.iter().map(|it| it.display().to_string()).collect(),
+        unencrypted_swap: seal::unencrypted_swap().ok(),
+        seal: has_host_seal().then(read_seal),
+        ..declared
+    }
+}
