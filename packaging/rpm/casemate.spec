@@ -110,11 +110,12 @@ systemd-sysusers casemate-cloud.conf
 [ "$1" = 1 ] || %{if_systemd} systemctl try-restart --no-block casemate-cloud.service || :
 
 %preun cloud
-[ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-cloud.service casemate-relay.service || :
+[ "$1" != 0 ] || %{if_systemd} systemctl disable --now casemate-cloud.service casemate-relay.service casemate-unseal.service || :
 
 %files cloud
 %{units}/casemate-cloud.service
 %{units}/casemate-relay.service
+%{units}/casemate-unseal.service
 /usr/bin/casemate-cloud
 /usr/lib/sysusers.d/casemate-cloud.conf
 /usr/share/casemate-cloud

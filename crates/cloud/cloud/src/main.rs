@@ -22,7 +22,7 @@ mod local_events;
 mod progress;
 mod recovery;
 mod scratch_directories;
-mod sealing_key;
+mod seal;
 mod server;
 mod service_user;
 mod services;

@@ -153,6 +153,10 @@ fn set_capabilities(effective: u32, permitted: u32) -> nix::Result<()> {
     Errno::result(result).map(drop)
 }
 
+pub(crate) fn check_root() -> Result<()> {
+    if Uid::current().is_root() { Ok(()) } else { Err("run this command as root".into()) }
+}
+
 /// Makes root act as the service's user, except inside [`as_root`].
 pub(crate) fn act_as_owner(config_file: &Path, config: &Config) -> Result<()> {
     Ok(owner(config_file, config)?.map_or(Ok(()), act_as)?)

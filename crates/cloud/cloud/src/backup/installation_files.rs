@@ -1,6 +1,5 @@
 //! The files that a restore needs besides `cloud.toml`, and where the configuration puts them.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -8,13 +7,14 @@ use casemate_backup::Files;
 use casemate_control_plane::sealed_credentials;
 
 use crate::config::Config;
-use crate::error::{Context as _, Result};
+use crate::error::Result;
 use crate::files;
 
 pub(crate) const CREDENTIALS: &str = "credentials.json";
+const API_IDENTITY: &str = "api.pem";
 /// The files in `hsms.directory`.
 const GENERATED: [&str; 6] = [
-    "api.pem",
+    API_IDENTITY,
     "api-ca.crt",
     "provider-root.crt",
     "manufacturer-root.crt",
@@ -47,12 +47,11 @@ impl Locations {
     pub(crate) fn read(&self) -> Result<Files> {
         let mut found = Files::default();
         for (name, path) in &self.0 {
-            let content = match *name {
-                CREDENTIALS => sealed_credentials::read(path)?,
-                _ => match fs::read(path) {
-                    Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                    content => content.context(path.display())?.into(),
-                },
+            let content = match sealed_credentials::read(path) {
+                Err(error) if error.kind() == ErrorKind::NotFound && *name != CREDENTIALS => {
+                    continue;
+                }
+                content => content?,
             };
             found.0.insert((*name).into(), content);
         }
@@ -82,6 +81,7 @@ impl Locations {
             let mode = if name.ends_with(".crt") { files::PUBLIC } else { files::PRIVATE };
             match *name {
                 CREDENTIALS => sealed_credentials::write(path, content)?,
+                API_IDENTITY => sealed_credentials::write_secret(path, content)?,
                 _ => files::write(path, mode, content)?,
             }
         }
@@ -92,6 +92,6 @@ impl Locations {
 /// Leaves out what would let a copy pass for the original's API.
 pub(crate) fn remove_api_identity(backup: &mut Files) {
     backup.0.retain(|name, _| {
-        !["api.pem", "api-ca.crt", TLS_KEY, TLS_CERTIFICATE].contains(&name.as_str())
+        ![API_IDENTITY, "api-ca.crt", TLS_KEY, TLS_CERTIFICATE].contains(&name.as_str())
     });
 }

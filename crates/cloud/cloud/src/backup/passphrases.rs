@@ -1,4 +1,4 @@
-//! The passphrases of a recovery key's files, from files or from the terminal.
+//! The passphrases of a recovery key's files and of a machine, from files or from the terminal.
 
 use std::path::Path;
 
@@ -21,10 +21,18 @@ pub(crate) fn read(file: &Path) -> Result<Passphrase> {
 }
 
 pub(crate) fn ask_existing(key_file: &Path) -> Result<Passphrase> {
-    Ok(Passphrase::new(ask(&secrets::file_prompt(key_file))?.as_bytes()))
+    ask_once(&secrets::file_prompt(key_file))
+}
+
+pub(crate) fn ask_once(prompt: &str) -> Result<Passphrase> {
+    Ok(Passphrase::new(ask(prompt)?.as_bytes()))
 }
 
 pub(super) fn ask_new(share: u8) -> Result<Passphrase> {
-    let typed = secrets::confirmed(&secrets::share_prompt(share), "passphrase", ask, Error::from)?;
+    ask_twice(&secrets::share_prompt(share))
+}
+
+pub(crate) fn ask_twice(prompt: &str) -> Result<Passphrase> {
+    let typed = secrets::confirmed(prompt, "passphrase", ask, Error::from)?;
     Ok(Passphrase::new(typed.as_bytes()))
 }

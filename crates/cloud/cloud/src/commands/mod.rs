@@ -29,9 +29,12 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use casemate_control_plane::sealed_credentials;
+
 use self::arguments::Configured;
 use crate::config::Config;
 use crate::error::{self, Context as _, Exit, Result};
+use crate::seal;
 use crate::service_user::{self, Access};
 use crate::shell::Shell;
 
@@ -109,14 +112,18 @@ impl Command {
 
     /// False for the commands that ignore `--config`.
     const fn has_installation(&self) -> bool {
-        !matches!(
-            self,
+        match self {
+            Self::Installation(Configured { action: installation::Action::Unseal(it), .. }) => {
+                !it.watch
+            }
             Self::Installation(Configured {
                 action: installation::Action::CreateCredentials(_),
                 ..
-            }) | Self::Pool(Configured { action: pool::Group::Relay(_), .. })
-                | Self::Backup(Configured { action: backup::Action::RemoveDrill(_), .. })
-        )
+            })
+            | Self::Pool(Configured { action: pool::Group::Relay(_), .. })
+            | Self::Backup(Configured { action: backup::Action::RemoveDrill(_), .. }) => false,
+            _ => true,
+        }
     }
 
     pub(crate) fn run(self) -> Result<ExitCode> {
@@ -151,18 +158,27 @@ impl Command {
 
     /// Loads the host's sealing key, and then turns root into the service's user.
     fn take_identity(&self, file: &Path, config: &Config) -> Result<()> {
+        // The extracted file is for any host.
+        if let Self::Backup(Configured { action: backup::Action::ExtractCredentials(_), .. }) = self
+        {
+            return service_user::assume(file, config, Access::OperatorsFiles);
+        }
+        seal::follow(file, config);
+        let is_locked = sealed_credentials::has_host_seal() && seal::is_locked();
         let is_sealed = match self {
             Self::Installation(Configured {
-                action: installation::Action::SealCredentials(_),
+                action:
+                    installation::Action::Seal(_)
+                    | installation::Action::Unseal(_)
+                    | installation::Action::SealCredentials(_),
                 ..
             }) => {
                 return service_user::act_as_owner(file, config);
             }
-            // The extracted file is for any host.
-            Self::Backup(Configured { action: backup::Action::ExtractCredentials(_), .. }) => false,
             // A running front end answers without the key.
-            Self::Status(_) if !nix::unistd::geteuid().is_root() => false,
-            _ => crate::sealing_key::load(&config.hsms)?,
+            Self::Status(_) if is_locked || !nix::unistd::geteuid().is_root() => false,
+            _ if is_locked => return seal::check_unlocked(),
+            _ => seal::credentials_key::load(&config.hsms)? || sealed_credentials::has_host_seal(),
         };
         match self {
             // The user of a server is its supervisor's choice.

@@ -17,7 +17,7 @@ pub(crate) struct KeyFiles {
     /// The recovery key; repeat for each share, earlier key or NAME.signer [default: ask on the terminal]
     #[arg(long = "recovery-key", value_name = "FILE")]
     recovery_keys: Vec<PathBuf>,
-    /// Passphrase file for each encrypted key, in the same order; prompted for if omitted
+    /// Passphrase file for each encrypted key; prompted for if omitted
     #[arg(long, value_name = "FILE")]
     passphrase_file: Vec<PathBuf>,
     /// Each file, and its share unless it names only a signer.
@@ -31,6 +31,14 @@ pub(crate) struct KeyFiles {
 type Locked = Vec<(PathBuf, Share, StoredShare)>;
 
 impl KeyFiles {
+    pub(crate) const fn names_a_key(&self) -> bool {
+        !self.recovery_keys.is_empty()
+    }
+
+    pub(crate) fn first_passphrase_file(&self) -> Option<&PathBuf> {
+        self.passphrase_file.first()
+    }
+
     /// Reads the keys, and asks for what the options lack. A command calls it before it changes anything.
     pub(crate) fn unlock(&mut self) -> Result<()> {
         let mut locked = Locked::new();
@@ -54,13 +62,10 @@ impl KeyFiles {
                 "{shortfall}: repeat --recovery-key for each; nothing was changed"
             )));
         }
-        let mut passphrase_files = self.passphrase_file.iter();
+        let mut encrypted = 0;
         let mut by_key = BTreeMap::<_, Vec<KeyShare>>::new();
         for (file, share, stored) in locked {
-            let unlocked = stored.unlock(|| match passphrase_files.next() {
-                Some(named) => passphrases::read(named),
-                None => passphrases::ask_existing(&file),
-            })?;
+            let unlocked = self.decrypt(&file, stored, &mut encrypted)?;
             if unlocked.has_lossy_passphrase() {
                 tracing::warn!(file = %file.display(), "other passphrases may open it too: run `casemate cluster backup-key re-encrypt`");
             }
@@ -71,6 +76,29 @@ impl KeyFiles {
         let keys = by_key.into_values().map(|shares| Ok(RecoveryKey::combine(shares)?));
         self.keys = keys.collect::<Result<_>>()?;
         Ok(())
+    }
+
+    /// Tries every passphrase file, the one in the share's own place first. `encrypted` counts the places.
+    fn decrypt(&self, file: &Path, stored: StoredShare, encrypted: &mut usize) -> Result<KeyShare> {
+        let own = self.passphrase_file.get(*encrypted);
+        let attempt = |stored: StoredShare, named: Option<&PathBuf>, is_needed: &mut bool| {
+            stored.unlock(|| {
+                *is_needed = true;
+                named.map_or_else(|| passphrases::ask_existing(file), |it| passphrases::read(it))
+            })
+        };
+        let mut is_needed = false;
+        let first = attempt(stored, own.or_else(|| self.passphrase_file.first()), &mut is_needed);
+        *encrypted += usize::from(is_needed);
+        let mut again = |named| attempt(recovery_key::read(file)?.1, named, &mut is_needed);
+        first.or_else(|error| {
+            let others = self.passphrase_file.iter().filter(|it| Some(*it) != own);
+            match others.map(|it| again(Some(it))).find(Result::is_ok) {
+                Some(unlocked) => unlocked,
+                None if own.is_none() && !self.passphrase_file.is_empty() => again(None),
+                None => Err(error),
+            }
+        })
     }
 
     fn add(&mut self, file: PathBuf, locked: &mut Locked) -> Result<()> {

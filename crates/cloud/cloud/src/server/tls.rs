@@ -1,10 +1,16 @@
 //! The listener's certificate: the operator's, or one under a generated private CA.
 
+use std::fs::File;
+use std::io::Write as _;
 use std::ops::Range;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use casemate_control_plane::sealed_credentials;
+use casemate_keyfile::{Identity, Reader};
 use casemate_service::tls::{self, PrivateCa};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -12,7 +18,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::Config;
-use crate::error::Result;
+use crate::error::{Context as _, Result};
 use crate::files;
 
 /// The certificate that clients trust if the listener's was generated.
@@ -107,8 +113,19 @@ impl Certificate {
     }
 }
 
+fn identity(key_file: &Path, chain_file: &Path) -> Result<Identity> {
+    if !sealed_credentials::is_under_host_seal(key_file) {
+        return Ok(Reader::default().identity(key_file, chain_file)?);
+    }
+    // Only the generated file is sealed in place, and it also has the certificate.
+    let mut opened = File::from(memfd_create(c"api.pem", MFdFlags::MFD_CLOEXEC)?);
+    opened.write_all(&sealed_credentials::read(key_file)?)?;
+    let path = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
+    Reader::default().identity(&path, &path).context(key_file.display())
+}
+
 fn read(key_file: &Path, chain_file: &Path) -> Result<Loaded> {
-    let identity = casemate_keyfile::Reader::default().identity(key_file, chain_file)?;
+    let identity = identity(key_file, chain_file)?;
     let periods = identity.chain.iter().map(|it| tls::period(it)).collect::<Result<Vec<_>>>()?;
     let validity = periods.into_iter().min_by_key(|it| it.end).unwrap_or_default();
     let authority = tls::authority(&identity)?;
@@ -135,7 +152,7 @@ pub(crate) fn generate_if_names_are_missing(config: &Config) -> Result<()> {
     }
 }
 
-fn generated_identity(config: &Config) -> PathBuf {
+pub(crate) fn generated_identity(config: &Config) -> PathBuf {
     config.hsms.directory.join("api.pem")
 }
 
@@ -149,5 +166,5 @@ fn generate(config: &Config, identity: &Path) -> Result<()> {
     let ca = PrivateCa::generate("Casemate cloud API CA")?;
     files::write(&generated_ca(config), files::PUBLIC, ca.certificate())?;
     let (certificate, key) = ca.issue("Casemate cloud API", names(config), ServerAuth)?;
-    files::write(identity, files::PRIVATE, &(certificate + &key))
+    Ok(sealed_credentials::write_secret(identity, (certificate + &key).as_bytes())?)
 }

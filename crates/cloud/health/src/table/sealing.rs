@@ -103,7 +103,11 @@ fn judge_plaintext(seen: &Observation, found: &mut Findings) {
         let finding = found.add(&SECRETS_PLAINTEXT, &[&name]);
         finding.because(Some(plaintext_files.join(", ")));
         if seen.is_from_playbook {
-            finding.advise(format!("Run {INSTALL}, and replace those secrets. {OR_DECLARE}"));
+            let first = match seal {
+                Some(_) => "Run",
+                None => "Set `casemate_seal` to `peers` or `tpm` in the inventory, run",
+            };
+            finding.advise(format!("{first} {INSTALL}, and replace those secrets. {OR_DECLARE}"));
         } else if seal.is_none() {
             finding.action += " The command needs --tpm, --tang or --passphrase there.";
         }

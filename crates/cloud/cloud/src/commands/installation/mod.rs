@@ -4,8 +4,11 @@ mod create_credentials;
 mod finish_upgrade;
 mod hand_over;
 mod init;
+mod seal;
 mod seal_credentials;
 mod stop_hsms;
+mod transfer;
+mod unseal;
 
 use super::arguments::Configured;
 use crate::backend::Backend;
@@ -18,7 +21,12 @@ pub(crate) enum Action {
     Init(init::Init),
     /// Write the secrets of a new installation on Kubernetes; `serve` then creates the rest
     CreateCredentials(create_credentials::CreateCredentials),
-    /// Seal this host's credentials with its TPM
+    /// Keep this host's secrets off its disk; without an option, seal those that are in plaintext again
+    Seal(seal::SealHost),
+    /// Unlock this host after a boot, with its passphrase or the recovery key
+    Unseal(unseal::Unseal),
+    /// Seal only this host's credentials, with its TPM
+    #[command(hide = true)]
     SealCredentials(seal_credentials::SealCredentials),
     /// Raise the feature level now instead of a day after an upgrade, which rules out a rollback
     FinishUpgrade,
@@ -36,6 +44,8 @@ impl Configured<Action> {
         match self.action {
             Action::Init(init) => init.run(config_file),
             Action::CreateCredentials(create) => create.run(),
+            Action::Seal(seal) => seal.run(config_file),
+            Action::Unseal(unseal) => unseal.run(config_file),
             Action::SealCredentials(seal) => seal.run(config_file),
             Action::FinishUpgrade => finish_upgrade::run(config_file),
             Action::HandOver(hand_over) => hand_over.run(config_file),

@@ -1,25 +1,22 @@
-//! `installation seal-credentials`.
+//! `installation seal-credentials`, which seals only the credentials, and only with the TPM.
 
-use std::io::{Read as _, Write as _};
 use std::path::Path;
 
-use casemate_control_plane::RestoredCredentials;
 use casemate_control_plane::sealed_credentials::{self, Sealing};
-use nix::unistd::Uid;
-use zeroize::Zeroizing;
 
+use super::transfer::{self, Transfer};
 use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Result};
-use crate::service_user::as_root;
+use crate::files;
+use crate::seal::binding::TPM_NAME;
+use crate::seal::credentials_key::{self, DROP_IN};
+use crate::seal::program;
+use crate::service_user::{as_root, check_root};
 use crate::shell::Shell;
-use crate::{files, sealing_key};
 
 const UNIT: &str = "casemate-cloud.service";
-const DROP_IN: &str = "/etc/systemd/system/casemate-cloud.service.d/sealing.conf";
-const INPUT_BYTES_MAX: usize = 1 << 20;
 
 #[derive(clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct SealCredentials {
     /// The PCRs that the TPM checks before it releases a new key
     #[arg(long, default_value = "7")]
@@ -27,12 +24,8 @@ pub(crate) struct SealCredentials {
     /// Neither configure nor restart casemate-cloud.service
     #[arg(long)]
     no_unit: bool,
-    /// Only print the credentials in plaintext, for another host's --import
-    #[arg(long, group = "mode")]
-    export: bool,
-    /// Take the credentials from standard input
-    #[arg(long, group = "mode")]
-    import: bool,
+    #[command(flatten)]
+    transfer: Transfer,
     /// Store the credentials in plaintext again, and delete the key
     #[arg(long, group = "mode")]
     undo: bool,
@@ -41,22 +34,24 @@ pub(crate) struct SealCredentials {
 impl SealCredentials {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let config = Config::load(config_file)?;
-        if !Uid::current().is_root() {
-            return Err("only root can use the TPM".into());
+        check_root()?;
+        let has_seal = sealed_credentials::has_host_seal();
+        if self.transfer.export || self.transfer.import && has_seal {
+            return self.transfer.run(config_file);
+        }
+        if has_seal {
+            return match self.undo {
+                true => super::seal::undo(Some(&config)),
+                false => Err("this host has a seal: use `casemate-cloud installation seal`".into()),
+            };
         }
         let path = config.hsms.credentials_file();
         let key_file = sealed_credentials::key_file(&path);
-        if !self.export && !self.undo {
+        if !self.undo {
             return self.seal(&config, &path, &key_file, &Shell::of(config_file));
         }
-        if key_file.exists() {
-            as_root(|| sealing_key::decrypt(&key_file))?;
-        }
-        let content = sealed_credentials::read(&path)?;
-        if self.export {
-            return Ok(std::io::stdout().write_all(&content)?);
-        }
-        files::write(&path, files::PRIVATE, &content)?;
+        as_root(|| credentials_key::load(&config.hsms))?;
+        files::write(&path, files::PRIVATE, &sealed_credentials::read(&path)?)?;
         self.configure_unit(None)?;
         remove(&key_file)?;
         self.systemctl(&["try-restart", UNIT])?;
@@ -67,43 +62,36 @@ impl SealCredentials {
     /// The service has the key before the file needs it, so an interruption leaves both usable.
     fn seal(&self, config: &Config, path: &Path, key_file: &Path, shell: &Shell) -> Result<()> {
         if config.driver == DriverKind::Kubernetes {
-            return Err(
-                "on Kubernetes the credentials are a Secret, which the cluster must encrypt".into(),
-            );
+            return Err(transfer::ON_KUBERNETES.into());
         }
         if config.backup.is_none() {
             return Err(
                 "configure `[backup]` first: without it, a failed TPM loses every key".into()
             );
         }
-        let imported = self.import.then(read_input).transpose()?;
+        let imported = self.transfer.import.then(transfer::read_credentials).transpose()?;
         let is_new = !key_file.exists();
         if is_new {
-            let key = as_root(|| sealing_key::generate(&self.pcrs))?;
+            let key = as_root(|| credentials_key::generate(&self.pcrs))?;
             files::write(key_file, files::PRIVATE, key.expose())?;
         }
-        as_root(|| sealing_key::decrypt(key_file))?;
+        as_root(|| credentials_key::decrypt(key_file))?;
         let was_plain = sealed_credentials::sealing(path).is_ok_and(|it| it != Sealing::Sealed);
         if self.configure_unit(Some(key_file))? || is_new || was_plain {
             self.systemctl(&["try-restart", UNIT])?;
         }
-        let content = match (imported, sealed_credentials::read(path)) {
-            (Some(imported), Ok(present)) => {
-                RestoredCredentials::parse(&imported)?
-                    .check_replaces(&RestoredCredentials::parse(&present)?)?;
-                imported
+        if let Some(imported) = imported {
+            transfer::import(path, &imported)?;
+        } else if path.exists() {
+            let content = sealed_credentials::read(path)?;
+            if was_plain {
+                sealed_credentials::write(path, &content)?;
             }
-            (Some(imported), Err(_)) => imported,
-            (None, _) if !path.exists() => {
-                println!(
-                    "This host has its key. The credentials will be sealed when they are created or restored."
-                );
-                return Ok(());
-            }
-            (None, present) => present?,
-        };
-        if self.import || was_plain {
-            sealed_credentials::write(path, &content)?;
+        } else {
+            println!(
+                "This host has its key. The credentials will be sealed when they are created or restored."
+            );
+            return Ok(());
         }
         println!("The credentials are sealed. Run casemate-cloud's commands as root on this host.");
         if was_plain {
@@ -131,7 +119,7 @@ impl SealCredentials {
         if self.no_unit {
             return Ok(());
         }
-        as_root(|| sealing_key::run("systemctl", arguments, &[]).map(drop))
+        as_root(|| program::systemctl(arguments))
     }
 }
 
@@ -141,17 +129,8 @@ fn drop_in(key_file: &Path) -> Result<String> {
     let file = file.ok_or("the credentials' path may contain only letters, digits and /._-+@")?;
     // Some versions of systemd decrypt under the unit's own device policy.
     Ok(format!(
-        "[Unit]\nRequiresMountsFor={file}\n\n[Service]\nLoadCredentialEncrypted={}:{file}\nDeviceAllow=/dev/tpmrm0 rw\n",
-        sealing_key::NAME
+        "[Unit]\nRequiresMountsFor={file}\n\n[Service]\nLoadCredentialEncrypted={TPM_NAME}:{file}\nDeviceAllow=/dev/tpmrm0 rw\n"
     ))
-}
-
-fn read_input() -> Result<Zeroizing<Vec<u8>>> {
-    let mut content = Zeroizing::new(Vec::with_capacity(INPUT_BYTES_MAX + 1));
-    std::io::stdin().take(INPUT_BYTES_MAX as u64).read_to_end(&mut content)?;
-    RestoredCredentials::parse(&content)
-        .map_err(|_error| "standard input is not the output of --export")?;
-    Ok(content)
 }
 
 fn remove(path: &Path) -> Result<()> {

@@ -1,0 +1,141 @@
+//! Gets the machine's key after a boot, and then tests that the next boot will get it too.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::Timestamp;
+use casemate_control_plane::sealed_credentials::SEAL_FILE;
+use casemate_crypto::Secret;
+use casemate_service::signals;
+
+use super::binding::Binding;
+use super::memory::{Memory, is_locked};
+use super::report::Report;
+use super::stored::{Secrets, Stored};
+use crate::error::Result;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// After this time, a waiting host reads its seal again.
+const ROUND: Duration = Duration::from_secs(20);
+const CHECK_SECONDS: i64 = 300;
+const RECHECK_PAUSE: Duration = Duration::from_secs(10);
+
+/// Asks all unattended providers at once, so that a silent one delays no other.
+fn ask(stored: &Stored, repeats: bool) -> Receiver<(String, Result<Secret>)> {
+    let (sender, answers) = mpsc::channel();
+    for binding in stored.bindings.iter().filter(|it| it.is_unattended()).cloned() {
+        let sender = sender.clone();
+        thread::spawn(move || {
+            loop {
+                let answer = binding.release(None);
+                let is_final = !repeats || answer.is_ok();
+                if sender.send((Binding::name(&binding).into(), answer)).is_err() || is_final {
+                    break;
+                }
+                thread::sleep(RETRY_PAUSE);
+            }
+        });
+    }
+    answers
+}
+
+/// Has every unattended provider release the key. Returns one that opens the seal, if any does.
+pub(crate) fn test(stored: &Stored) -> (Report, Option<Secret>) {
+    let (mut failures, mut working) = (BTreeMap::new(), None);
+    for (name, answer) in ask(stored, false) {
+        match answer.and_then(|key| stored.open(&key)) {
+            Ok(secrets) => working = Some(secrets.key),
+            Err(error) => drop(failures.insert(name, error.to_string())),
+        }
+    }
+    (Report::new(Some(stored), failures), working)
+}
+
+/// Like [`test`], and tells `status`.
+pub(crate) fn check(memory: &Memory) -> Result<(Report, Option<Secret>)> {
+    let (report, key) = test(&Stored::read()?);
+    report.write(memory).map(|()| (report, key))
+}
+
+pub(crate) fn unlock(memory: &Memory, key: &Secret) -> Result<()> {
+    memory.publish(&Stored::read()?.open(key)?)
+}
+
+/// Unlocks with the key of the credentials. If that does not open the seal, the host gets one with
+/// neither a binding nor a file. Returns whether it has kept its seal.
+pub(crate) fn unlock_credentials(memory: &Memory, key: Secret) -> Result<bool> {
+    if let Ok(secrets) = Stored::read().and_then(|it| it.open(&key)) {
+        return memory.publish(&secrets).map(|()| true);
+    }
+    if Stored::exists() {
+        std::fs::copy(SEAL_FILE, Path::new(SEAL_FILE).with_added_extension("damaged"))?;
+    }
+    let secrets = Secrets::under(key);
+    // Nothing says any more what this disk has held.
+    Stored::new(&secrets, Vec::new(), true)?.write()?;
+    memory.publish(&secrets)?;
+    check(memory).map(|_| false)
+}
+
+/// Runs until the host has no seal. The service is ready once the host is unlocked.
+pub(crate) fn watch() -> Result<()> {
+    let mut said = String::new();
+    while is_locked() {
+        if let Err(error) = await_key(&mut said) {
+            say(&Report::new(None, [("its seal".into(), error.to_string())].into()), &mut said)?;
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+    tracing::info!("this machine is unlocked");
+    signals::notify("READY=1\nSTATUS=Unlocked");
+    let mut is_due = true;
+    while Stored::exists() {
+        if is_due {
+            let memory = Memory::acquire()?;
+            if let Err(error) = check(&memory) {
+                Report::new(None, [("the seal".into(), error.to_string())].into())
+                    .write(&memory)?;
+            }
+        }
+        thread::sleep(RECHECK_PAUSE);
+        let is_recent = |time| (0..CHECK_SECONDS).contains(&(Timestamp::now().seconds() - time));
+        is_due = !Report::read().is_ok_and(|it| it.failures.is_empty() && is_recent(it.time));
+    }
+    Ok(())
+}
+
+/// One round. An operator's command may unlock the host meanwhile.
+fn await_key(said: &mut String) -> Result<()> {
+    let (stored, start) = (Stored::read()?, Instant::now());
+    let answers = ask(&stored, true);
+    let mut failures = Report::read().map(|it| it.failures).unwrap_or_default();
+    failures.retain(|name, _| stored.bindings.iter().any(|it| it.name() == name));
+    while is_locked() && start.elapsed() < ROUND {
+        say(&Report::new(Some(&stored), failures.clone()), said)?;
+        match answers.recv_timeout(RETRY_PAUSE) {
+            Ok((_, Ok(key))) => return unlock(&Memory::acquire()?, &key),
+            Ok((name, Err(error))) => drop(failures.insert(name, error.to_string())),
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+            Err(mpsc::RecvTimeoutError::Disconnected) => thread::sleep(RETRY_PAUSE / 4),
+        }
+    }
+    Ok(())
+}
+
+fn say(report: &Report, said: &mut String) -> Result<()> {
+    let awaited = report.awaited();
+    if awaited == *said {
+        return Ok(());
+    }
+    let memory = Memory::acquire()?;
+    if is_locked() {
+        report.write(&memory)?;
+        tracing::info!("this machine is locked, because {awaited}");
+        signals::notify(&format!("STATUS=Locked, because {awaited}"));
+    }
+    *said = awaited;
+    Ok(())
+}
