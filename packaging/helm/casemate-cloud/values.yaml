@@ -14,7 +14,7 @@ tlsSecret: ""
 
 # The regions served. Empty means any; set it in production, because quotas count per region.
 regions: []
-# Further tables of cloud.toml, such as [quotas], [limits] and [kms].
+# Further keys of cloud.toml, such as `disk_encrypted`, and after them tables such as [quotas], [limits] and [kms].
 extraConfig: ""
 # Where the front ends reach the Kubernetes API.
 apiServer: https://kubernetes.default.svc
@@ -124,5 +124,9 @@ recovery:
   backup: ""
   # The volume's claim. By default, that of the first front end.
   claim: ""
-  # A Secret with the key `recovery.key`.
+  # A Secret with the files below.
   keySecret: casemate-recovery-key
+  # The recovery keys, or enough shares of each, and any .signer file.
+  keyFiles: [recovery.key]
+  # The passphrase of each encrypted file in `keyFiles`, in the same order.
+  passphraseFiles: []

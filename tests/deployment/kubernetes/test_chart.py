@@ -40,6 +40,22 @@ def test_the_front_ends_and_the_recovery_job_get_the_proxy():
     assert "exclude each other" in render("proxy.url=a,proxy.urlSecret=b", check=False).stderr
 
 
+def test_the_recovery_job_takes_shares_and_their_passphrases():
+    def options(settings):
+        (job,) = (it for it in yaml.safe_load_all(render(f"recovery.from=s3://a,{settings}").stdout) if it["kind"] == "Job")
+        return [it.replace("/run/secrets/recovery/", "") for it in job["spec"]["template"]["spec"]["containers"][0]["command"][4:]]
+
+    assert options("recovery.claim=") == options("recovery.keyFiles=null,recovery.passphraseFiles=null") == ["--recovery-key=recovery.key"]
+    shares = options("recovery.keyFiles={a-3.key,a-1.key},recovery.passphraseFiles={third,first}")
+    assert shares == ["--recovery-key=a-3.key", "--recovery-key=a-1.key", "--passphrase-file=third", "--passphrase-file=first"]
+
+
+def test_the_disks_can_be_declared_encrypted():
+    documents = yaml.safe_load_all(render("extraConfig=disk_encrypted = true").stdout)
+    (config,) = (tomllib.loads(it["data"]["cloud.toml"]) for it in documents if it["kind"] == "ConfigMap")
+    assert config["disk_encrypted"] is True
+
+
 def test_issuers_become_tables_of_the_configuration():
     documents = yaml.safe_load_all(render("oidcIssuers[0].url=https://a.test,oidcIssuers[0].console.name=A,oidcIssuers[1].url=https://b.test").stdout)
     (config,) = (tomllib.loads(it["data"]["cloud.toml"]) for it in documents if it["kind"] == "ConfigMap")

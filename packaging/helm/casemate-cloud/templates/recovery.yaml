@@ -35,7 +35,12 @@ spec:
             - recover
             - {{ printf "--backup=/var/lib/casemate/backups/%s" .Values.recovery.backup | quote }}
             {{- end }}
-            - --recovery-key=/run/secrets/recovery/recovery.key
+            {{- range .Values.recovery.keyFiles | default (list "recovery.key") }}
+            - {{ printf "--recovery-key=/run/secrets/recovery/%s" . | quote }}
+            {{- end }}
+            {{- range .Values.recovery.passphraseFiles }}
+            - {{ printf "--passphrase-file=/run/secrets/recovery/%s" . | quote }}
+            {{- end }}
           {{- include "casemate.container" . | nindent 10 }}
             - {name: recovery-key, mountPath: /run/secrets/recovery, readOnly: true}
 {{- end }}
