@@ -22,6 +22,7 @@
       ansible.builtin.import_role:
         name: casemate
         tasks_from: restart
+      when: casemate_is_front_end
 
 - name: Verify the installation
   hosts: casemate

@@ -32,3 +32,4 @@
       ansible.builtin.import_role:
         name: casemate
         tasks_from: recovery_end
+      when: casemate_is_front_end

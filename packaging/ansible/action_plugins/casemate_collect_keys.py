@@ -1,4 +1,7 @@
-"""Moves recovery keys from a machine to the operator's. It deletes a key only once its copy is durable, and overwrites none."""
+"""Moves recovery keys from a machine to the operator's. It deletes a key only once its copy is durable, and overwrites none.
+
+It also deletes the passphrases that the machine has borrowed.
+"""
 
 import base64
 import hashlib
@@ -32,9 +35,10 @@ class ActionModule(ActionBase):
             return result
 
         # A pending key belongs to a rotation that was killed, and gets its name when that continues.
-        found = remote("find", paths=self._task.args["source"], patterns="*.key", excludes="*.pending.key")["files"]
+        found = remote("find", paths=self._task.args["source"], patterns="*.key,*.signer", excludes="*.pending*")["files"]
         for path in (it["path"] for it in found):
             # A formatted string has the plain type that pathlib needs.
             keep(Path(f"{self._task.args['destination']}/{os.path.basename(path)}"), base64.b64decode(remote("slurp", src=path)["content"]))
             remote("file", path=path, state="absent")
+        remote("file", path=f"{self._task.args['source']}/lent", state="absent")
         return {"changed": bool(found)}

@@ -15,8 +15,31 @@ def address(variables: Mapping[str, Any]) -> str:
     return variables.get("casemate_address") or variables.get("ansible_host") or variables["inventory_hostname"]
 
 
-def pool(machines: list[str], hostvars: Mapping[str, Any]) -> list[dict[str, str]]:
-    hosts: dict[ipaddress.IPv4Address, dict[str, str]] = {}
+def front_ends(machines: list[str], hostvars: Mapping[str, Any]) -> list[str]:
+    return [it for it in machines if boolean(hostvars[it].get("casemate_front_end", True))]
+
+
+def appliance_network(appliance: Mapping[str, str]) -> str:
+    return "[network]\n" + toml({key: value for key, value in appliance.items() if key != "zone"})
+
+
+def attested_host(appliance: object) -> dict[str, Any]:
+    fault = "each of casemate_appliances needs an address such as 192.0.2.41/24 and a zone from a to f, and may have a gateway and a mac"
+    if not isinstance(appliance, Mapping) or not set(appliance) <= {"address", "zone", "gateway", "mac"}:
+        raise AnsibleFilterError(fault)
+    if appliance.get("zone") not in list("abcdef") or "/" not in str(appliance.get("address")):
+        raise AnsibleFilterError(fault)
+    try:
+        return {"address": str(ipaddress.IPv4Interface(appliance["address"]).ip), "zone": appliance["zone"], "attested": True}
+    except ValueError:
+        raise AnsibleFilterError(fault) from None
+
+
+def pool(machines: list[str], hostvars: Mapping[str, Any], appliances: list[object]) -> list[dict[str, Any]]:
+    hosts: dict[ipaddress.IPv4Address, dict[str, Any]] = {}
+    for host in map(attested_host, appliances):
+        if hosts.setdefault(ipaddress.IPv4Address(host["address"]), host) is not host:
+            raise AnsibleFilterError(f"{host['address']} is in the inventory twice")
     for machine in machines:
         variables = hostvars[machine]
         zone = variables.get("casemate_zone")
@@ -69,5 +92,5 @@ def toml(table: Mapping[str, Any], prefix: str = "") -> str:
 
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., object]]:
-        functions: list[Callable[..., object]] = [address, pool, relays, network, store, store_files, toml]
+        functions: list[Callable[..., object]] = [address, front_ends, appliance_network, pool, relays, network, store, store_files, toml]
         return {f"casemate_{it.__name__}": it for it in functions}

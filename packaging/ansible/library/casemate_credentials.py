@@ -1,20 +1,23 @@
 """Returns a machine's credentials in Base64, or replaces them with such `content` or with the file `source`."""
 
 import base64
+import json
 from pathlib import Path
 from typing import Any
 
-from ansible.module_utils.casemate_cloud import CREDENTIALS, SEALING_KEY, cloud, credentials
-from ansible.module_utils.casemate_system import serve, write
+from ansible.module_utils.casemate_cloud import CREDENTIALS, cloud, credentials, is_sealed
+from ansible.module_utils.casemate_system import StepError, serve, write
 
 
-def exchange(content: str, source: str) -> dict[str, Any]:
+def exchange(content: str, source: str, is_fips: bool) -> dict[str, Any]:
     present, wanted = credentials(), Path(source).read_bytes() if source else base64.b64decode(content)
     if not wanted:
         return {"content": base64.b64encode(present).decode()}
     if wanted == present:
         return {"changed": False}
-    if SEALING_KEY.exists():
+    if is_fips and not json.loads(wanted).get("fips_mode"):
+        raise StepError("the installation in the store was created without FIPS mode, and that cannot be changed: remove casemate_fips")
+    if is_sealed():
         cloud("installation", "seal-credentials", "--import", stdin=wanted.decode())
     else:
         write(CREDENTIALS, wanted, 0o600, "casemate-cloud", "casemate-cloud")
@@ -22,4 +25,4 @@ def exchange(content: str, source: str) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    serve(exchange, content={"no_log": True, "default": ""}, source={"default": ""})
+    serve(exchange, content={"no_log": True, "default": ""}, source={"default": ""}, is_fips={"type": "bool", "default": False})

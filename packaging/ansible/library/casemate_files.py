@@ -1,8 +1,12 @@
-"""Writes several files in one round trip. Unlike `copy`, it puts no secret into a temporary directory."""
+"""Writes several files in one round trip. Unlike `copy`, it puts no secret into a temporary directory.
+
+On a sealed machine, it seals each file of /etc/casemate that not everyone may read.
+"""
 
 from pathlib import Path
 from typing import Any
 
+from ansible.module_utils.casemate_secrets import SEAL, write_secret
 from ansible.module_utils.casemate_system import serve, write
 
 FILE = {
@@ -18,9 +22,10 @@ FILE = {
 
 def write_one(file: dict[str, Any]) -> bool:
     path = Path(file["path"])
-    if file["only_if_absent"] and path.exists():
-        return False
-    content = Path(file["source"]).read_bytes() if file["source"] else file["content"].encode()
+    source = path if file["only_if_absent"] and path.exists() else file["source"]
+    content = Path(source).read_bytes() if source else file["content"].encode()
+    if path.parent == SEAL.parent and file["mode"] in ("0600", "0640"):
+        return write_secret(path, content, file["group"])
     return write(path, content, int(file["mode"], 8), group=file["group"])
 
 

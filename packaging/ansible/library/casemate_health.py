@@ -3,8 +3,8 @@
 import time
 from typing import Any
 
-from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, describe, redundant, serving
-from ansible.module_utils.casemate_machines import await_peers, check_peers
+from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, describe, own_hosts, redundant, serving
+from ansible.module_utils.casemate_machines import check_peers
 from ansible.module_utils.casemate_system import WAIT_SECONDS, StepError, retry, serve
 
 LOSSES = MERGEABLE | {"restored_with_losses", "merge_conflicts"}
@@ -17,7 +17,7 @@ def settled(since: float) -> dict[str, Any]:
     streams = (state["backup"] or {}).get("streams", {})
     lags = {name: streams.get(name, {}).get("lag_seconds") for name in [*streams, *state["service_clusters"]]}
     faults = [f"The backup of {name} is behind." for name, lag in lags.items() if lag is None or lag > time.monotonic() - since]
-    faults += [f"{it['address']} runs {it['version']}." for it in state["hosts"] if it["state"] == "running" and it["version"] != state["version"]]
+    faults += [f"{it['address']} runs {it['version']}." for it in own_hosts(report) if it["state"] == "running" and it["version"] != state["version"]]
     if faults or any(it["severity"] != "warning" for it in report["findings"]):
         raise StepError(" ".join(faults + [describe(it) for it in report["findings"]]))
     return report
@@ -45,12 +45,9 @@ def compared(since: float) -> dict[str, Any]:
 
 
 def wait(state: str, seconds: int, is_steady: bool) -> dict[str, Any]:
-    if state == "restartable":
-        await_peers()
-        return {}
     start = time.monotonic()
-    attempt = {"serving": serving, "survivable": survivable, "settled": lambda: settled(start), "compared": lambda: compared(start)}[state]
-    report = retry(attempt, STEADY_SECONDS if is_steady or state == "compared" else 0, seconds)
+    attempts = {"serving": serving, "redundant": redundant, "survivable": survivable, "settled": lambda: settled(start), "compared": lambda: compared(start)}
+    report = retry(attempts[state], STEADY_SECONDS if is_steady or state == "compared" else 0, seconds)
     set_aside = [it for it in report["state"].get("hosts", []) if it.get("set_aside")]
     ids = {it["id"] for it in report["findings"]}
     return {
@@ -66,7 +63,7 @@ def wait(state: str, seconds: int, is_steady: bool) -> dict[str, Any]:
 if __name__ == "__main__":
     serve(
         wait,
-        state={"choices": ["serving", "restartable", "survivable", "settled", "compared"], "required": True},
+        state={"choices": ["serving", "redundant", "survivable", "settled", "compared"], "required": True},
         seconds={"type": "int", "default": WAIT_SECONDS},
         is_steady={"type": "bool", "default": False},
     )

@@ -1,11 +1,19 @@
-"""Starts the pool hosts of a machine, renews those with a former CA or program, or frees those that an older disk has occupied."""
+"""Starts the pool hosts of a machine, renews those with a former CA or program, or frees those that an older disk has occupied.
+
+For a host whose machine has no front end, `offered` or `examined` runs on a front end, `supplied` on that machine, and `resumed` on the front end.
+"""
 
 import re
 from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, redundant, serving
-from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve, write
+from ansible.module_utils.casemate_secrets import write_secret
+from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve
+
+
+def needs_config(report: dict[str, Any]) -> bool:
+    return "pool host-config" in (report.get("fault") or "")
 
 
 class Host:
@@ -15,9 +23,12 @@ class Host:
         self.config = Path(f"/etc/casemate/standby-{self.instance}.toml")
         self.unit = Unit(f"casemate-standby@{self.instance}")
 
-    def configure(self) -> None:
+    def issue(self) -> str:
+        return cloud("pool", "host-config", self.address)
+
+    def configure(self, issued: str = "") -> None:
         own = f'data_directory = "/var/lib/casemate-standby-{self.instance}"'
-        write(self.config, re.sub(r"(?m)^data_directory = .*", own, cloud("pool", "host-config", self.address)).encode(), 0o600)
+        write_secret(self.config, re.sub(r"(?m)^data_directory = .*", own, issued or self.issue()).encode())
 
     def start(self) -> bool:
         is_new = not self.config.exists()
@@ -35,12 +46,26 @@ class Host:
         if report["state"] in ("stopped", "unusable") and not report.get("set_aside"):
             raise StepError(f"{self.address} is {report['state']} after its restart: {report['fault']}")
 
-    def renew(self, report: dict[str, Any]) -> bool:
+    def is_outdated(self, has_daemon: bool) -> bool:
         """A new program restarts only an empty host, because the reconciler upgrades the others."""
-        if "pool host-config" in (report["fault"] or ""):
+        return is_newer([str(self.config)] + ([] if has_daemon else ["/usr/bin/casemate-hsmd"]), self.unit.started_at())
+
+    def offer(self, is_configured: bool, report: dict[str, Any]) -> dict[str, Any]:
+        return {"config": "" if is_configured and not needs_config(report) else self.issue(), "has_daemon": bool(report.get("daemon"))}
+
+    def supply(self, config: str, has_daemon: bool, restarts: bool) -> dict[str, Any]:
+        if config:
+            self.configure(config)
+        if self.unit.start():
+            return {"changed": True, "is_outdated": False}
+        if config and restarts:
+            self.unit.control("restart")
+        return {"changed": bool(config), "is_outdated": not restarts and self.is_outdated(has_daemon)}
+
+    def renew(self, report: dict[str, Any]) -> bool:
+        if needs_config(report):
             self.configure()
-        files = [str(self.config)] + ([] if report["daemon"] else ["/usr/bin/casemate-hsmd"])
-        if not is_newer(files, self.unit.started_at()):
+        if not self.is_outdated(bool(report["daemon"])):
             return False
         if retry(pool)[self.address]["daemon"]:
             await_redundancy()
@@ -78,8 +103,15 @@ def free(addresses: list[str]) -> list[str]:
     return freed
 
 
-def converge(state: str, addresses: list[str]) -> dict[str, Any]:
-    if state == "started":
+def converge(state: str, addresses: list[str], is_configured: bool, config: str, has_daemon: bool, restarts: bool) -> dict[str, Any]:
+    if state in ("offered", "examined"):
+        return Host(addresses[0]).offer(is_configured, retry(pool)[addresses[0]] if state == "examined" else {})
+    if state == "supplied":
+        return Host(addresses[0]).supply(config, has_daemon, restarts)
+    if state == "resumed":
+        retry(Host(addresses[0]).check_resumed)
+        changed = []
+    elif state == "started":
         changed = [it for it in addresses if Host(it).start()]
     elif state == "reset":
         changed = addresses
@@ -94,5 +126,13 @@ def converge(state: str, addresses: list[str]) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    states = ["started", "reset", "renewed", "freed"]
-    serve(converge, state={"choices": states, "required": True}, addresses={"type": "list", "elements": "str", "required": True})
+    flag = {"type": "bool", "default": False}
+    serve(
+        converge,
+        state={"choices": ["started", "reset", "renewed", "freed", "offered", "examined", "supplied", "resumed"], "required": True},
+        addresses={"type": "list", "elements": "str", "required": True},
+        is_configured=flag,
+        config={"no_log": True, "default": ""},
+        has_daemon=flag,
+        restarts=flag,
+    )

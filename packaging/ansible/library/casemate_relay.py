@@ -6,7 +6,8 @@ from typing import Any
 
 from ansible.module_utils.casemate_cloud import STEADY_SECONDS, cloud
 from ansible.module_utils.casemate_machines import SETTINGS, await_peers
-from ansible.module_utils.casemate_system import Unit, is_newer, retry, serve, write
+from ansible.module_utils.casemate_secrets import write_secret
+from ansible.module_utils.casemate_system import Unit, is_newer, retry, serve
 
 CONFIG = Path("/etc/casemate/relay.toml")
 
@@ -25,7 +26,7 @@ def converge(address: str, wanted: bool) -> dict[str, Any]:
         return {"changed": bool(current)}
     fresh = retry(lambda: cloud("pool", "relay-config", address))
     if without_key(fresh) != without_key(current):
-        write(CONFIG, fresh.encode(), 0o600)
+        write_secret(CONFIG, fresh.encode())
     if unit.start():
         return {"changed": True}
     if not is_newer([str(CONFIG), "/usr/bin/casemate-cloud"], unit.started_at()):

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from ansible.module_utils.casemate_secrets import SEAL
 from ansible.module_utils.casemate_system import StepError, retry, run
 
 CONFIG = "/etc/casemate/cloud.toml"
@@ -19,11 +20,16 @@ def cloud(*arguments: str, codes: tuple[int, ...] = (0,), config: str = CONFIG, 
     return run("casemate-cloud", *arguments, "--config", config, codes=codes, stdin=stdin)
 
 
+def is_sealed() -> bool:
+    return SEAL.exists() or SEALING_KEY.exists()
+
+
 def credentials() -> bytes:
     """The plaintext, which is empty before the installation."""
     if not CREDENTIALS.exists():
         return b""
-    return cloud("installation", "seal-credentials", "--export").encode() if SEALING_KEY.exists() else CREDENTIALS.read_bytes()
+    # Every release has this spelling.
+    return cloud("installation", "seal-credentials", "--export").encode() if is_sealed() else CREDENTIALS.read_bytes()
 
 
 def pool() -> dict[str, dict[str, Any]]:
@@ -53,19 +59,24 @@ def serving() -> dict[str, Any]:
     return report
 
 
+def own_hosts(report: dict[str, Any]) -> list[dict[str, Any]]:
+    """The playbook neither starts nor upgrades an appliance."""
+    return [it for it in report["state"].get("hosts", []) if not it["attested"]]
+
+
 def redundant() -> dict[str, Any]:
     """Fails unless every cluster has all its members."""
     report = serving()
     state = report["state"]
-    faults = [f"{it['address']} does not answer." for it in state.get("hosts", []) if it["version"] is None]
-    faults += [f"{it['address']} is stopped." for it in state.get("hosts", []) if it["state"] == "stopped" and not it.get("set_aside")]
+    faults = [f"{it['address']} does not answer." for it in own_hosts(report) if it["version"] is None]
+    faults += [f"{it['address']} is stopped." for it in own_hosts(report) if it["state"] == "stopped" and not it.get("set_aside")]
     for name, cluster in state["service_clusters"].items():
         members = cluster["members"]
         if not members or not members["set_up"] or members["healthy"] < members["wanted"]:
             faults.append(f"{name} lacks healthy HSMs.")
     if state["hsms"].get("DEGRADED"):
         faults.append("A tenant's HSM is degraded.")
-    if any(it["action"].startswith("Wait") for it in report["findings"]) or any(it["state"] == "retired" for it in state.get("hosts", [])):
+    if any(it["action"].startswith("Wait") for it in report["findings"]) or any(it["state"] == "retired" for it in own_hosts(report)):
         faults.append("A repair is under way.")
     if faults:
         raise StepError(" ".join(faults + [describe(it) for it in report["findings"]]))

@@ -1,4 +1,4 @@
-"""A tenant of the installation, on the operator's system: tenant.py set-up | replace-hsms | create-keys | load | verify | encrypt | decrypt."""
+"""A tenant of the installation, on the operator's system: tenant.py set-up | take-machine | replace-hsms | create-keys | load | verify | encrypt | decrypt."""
 
 import itertools
 import json
@@ -85,6 +85,17 @@ def set_up() -> None:
     store = kms.create_custom_key_store(CustomKeyStoreName="own", CloudHsmClusterId=name, TrustAnchorCertificate=anchor, KeyStorePassword="userpassword")
     kms.connect_custom_key_store(CustomKeyStoreId=store["CustomKeyStoreId"])
     await_store()
+
+
+def take_machine() -> None:
+    """Creates an HSM on the machine that runs no front end."""
+    api, ec2 = client("cloudhsmv2"), client("ec2")
+    ec2.create_default_vpc()
+    subnets = [it["SubnetId"] for it in ec2.describe_subnets()["Subnets"]]
+    name = api.create_cluster(HsmType="hsm2m.medium", Mode="FIPS", SubnetIds=subnets)["Cluster"]["ClusterId"]
+    await_cluster(0, "UNINITIALIZED")
+    api.create_hsm(ClusterId=name, AvailabilityZone="us-east-1a", IpAddress="192.0.2.15")
+    await_cluster(1, "UNINITIALIZED")
 
 
 def replace_hsms() -> None:
@@ -186,4 +197,4 @@ def decrypt() -> None:
 
 
 if __name__ == "__main__":
-    {it.__name__.replace("_", "-"): it for it in (set_up, replace_hsms, create_keys, load, verify, encrypt, decrypt)}[sys.argv[1]]()
+    {it.__name__.replace("_", "-"): it for it in (set_up, take_machine, replace_hsms, create_keys, load, verify, encrypt, decrypt)}[sys.argv[1]]()

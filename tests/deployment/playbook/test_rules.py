@@ -9,7 +9,8 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "packaging/ansible/roles/casemate/files"))
 from address_rules import WITHDRAWN, Rank, priority, rank
-from database_rules import Records, Server, Survey, is_stalled, may_lead
+from database_rules import Records, Server, Survey, is_stalled, may_lead, must_yield
+from disk_proof import Attempt, fault
 
 POSITIONS = [None, (1, 10), (1, 20), (2, 15)]
 LEADERLESS = Records(last_primary="a", synchronous=frozenset("b"), last_offset=20)
@@ -74,4 +75,22 @@ def test_priorities_order_by_health_then_by_holder_and_are_valid_in_vrrp():
 
 
 def test_a_short_failover_moves_no_address_but_isolation_does():
-    assert rank(Rank.HEALTHY, 0, True) == rank(Rank.READ_ONLY, 20, True) > rank(Rank.READ_ONLY, 40, True) > rank(Rank.HEALTHY, 0, False)
+    assert rank(Rank.HEALTHY, 0, True, True) == rank(Rank.READ_ONLY, 20, True, True) > rank(Rank.READ_ONLY, 40, True, True)
+    assert rank(Rank.READ_ONLY, 40, True, True) > rank(Rank.HEALTHY, 0, False, True) == rank(Rank.HEALTHY, 0, True, False) > Rank.UNAVAILABLE
+
+
+def test_a_proof_expires_whether_its_attempts_fail_or_hang():
+    assert fault(Attempt(0, "it is full"), 10) is fault(Attempt(0), 10) is None
+    assert fault(Attempt(0, "it is full"), 11) == "it is full" and "hung" in fault(Attempt(0), 11)
+
+
+def test_a_leader_yields_only_if_two_others_could_commit_without_it():
+    def survey(state="running", etcd="healthy", is_held=False, **records):
+        servers = {"a": Server("running", is_primary=True), "b": Server("running", is_held=is_held), "c": Server(state)}
+        return Survey(servers, Records(**{"leader": "a", "synchronous": frozenset("b"), **records}), {"a": "silent", "b": "healthy", "c": etcd})
+
+    assert must_yield("a", survey(disk_faults={"a": "full"})) and not must_yield("b", survey())
+    obstacles = {"state": "silent", "etcd": "unhealthy", "is_held": True, "is_paused": True, "synchronous": frozenset(), "disk_faults": {"c": "full"}}
+    for name, value in obstacles.items():
+        assert not must_yield("a", survey(**{name: value})), name
+    assert not must_yield("a", replace(survey(), records=None))

@@ -8,7 +8,11 @@ casemate_virtual_address: ""
 casemate_virtual_router_id: 71
 casemate_balancers: []
 casemate_relay: false
-casemate_seal: false
+casemate_front_end: true
+casemate_appliances: []
+casemate_seal: ""
+casemate_recovery_key: {}
+casemate_fips: false
 casemate_database_url: ""
 casemate_database_ca: ""
 casemate_api_identity: ""
@@ -21,6 +25,7 @@ ansible_python_interpreter: /usr/bin/python3
 # For one run, with --extra-vars.
 casemate_restore: false
 casemate_drill: false
+casemate_unseal: false
 casemate_ca_step: ""
 casemate_credentials_from: ""
 casemate_machine: ""

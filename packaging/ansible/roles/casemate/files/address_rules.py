@@ -16,15 +16,16 @@ RANK_WEIGHT, HOLDER_WEIGHT, INDEX_WEIGHT = 60, 30, 3
 class Rank(IntEnum):
     SILENT = -1
     UNAVAILABLE = 0
+    # It hears no peer, or its disk has a fault.
     ISOLATED = 1
     READ_ONLY = 2
     HEALTHY = 3
 
 
-def rank(answer: Rank, read_only_seconds: float, hears_peer: bool) -> Rank:
+def rank(answer: Rank, read_only_seconds: float, hears_peer: bool, can_write: bool) -> Rank:
     if answer == Rank.READ_ONLY and read_only_seconds < READ_ONLY_SECONDS:
         answer = Rank.HEALTHY
-    return answer if hears_peer else min(answer, Rank.ISOLATED)
+    return answer if hears_peer and can_write else min(answer, Rank.ISOLATED)
 
 
 def priority(own: Rank, index: int, is_holder: bool, has_unheard_rival: bool) -> int:

@@ -10,9 +10,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import disk_proof
 from address_rules import WITHDRAWN, Rank, priority, rank
 
 PRIORITY = Path("/run/casemate-addresses/priority")
+# keepalived's script compares it with the seconds since the boot.
+EXPIRY, VALID_SECONDS = PRIORITY.with_name("expiry"), 12
 PORT = 8443
 PAUSE_SECONDS = 1
 # The probe stays on this machine and sends no secret, so it need not verify the certificate.
@@ -51,6 +54,7 @@ class Candidate:
 
     def __init__(self) -> None:
         self.last_writable, self.state = time.monotonic(), ""
+        self.disk = disk_proof.Proof(lambda: disk_proof.write("/var/lib/casemate-addresses"))
 
     def update(self, settings: dict[str, Any], is_holder: bool) -> None:
         with ThreadPoolExecutor(len(settings["machines"])) as threads:
@@ -59,12 +63,14 @@ class Candidate:
         hears_peer = any(heard)
         if answer != Rank.READ_ONLY:
             self.last_writable = time.monotonic()
-        own = rank(answer, time.monotonic() - self.last_writable, hears_peer)
+        disk_fault = self.disk.fault()
+        own = rank(answer, time.monotonic() - self.last_writable, hears_peer, can_write=not disk_fault)
         arping = ("arping", "-q", "-c1", "-I", settings["interface"], settings["virtual_address"])
         # VRRP cannot tell the last machine from an isolated one. ARP shows whether another has the address.
         has_rival = not hears_peer and run(*arping, "-D").returncode == 1
         self.publish(priority(own, sorted(settings["machines"]).index(settings["address"]), is_holder, has_rival))
         state = f"The front end is {own.name}" + (", and a machine that this one does not hear has the address." if has_rival else ".")
+        state += " Its disk has a fault." if disk_fault else ""
         if state != self.state:
             print(state)
             self.state = state
@@ -74,8 +80,9 @@ class Candidate:
 
     @staticmethod
     def publish(value: int) -> None:
-        PRIORITY.with_suffix(".new").write_text(f"{value}\n")
-        PRIORITY.with_suffix(".new").replace(PRIORITY)
+        for file, number in (PRIORITY, value), (EXPIRY, int(time.clock_gettime(time.CLOCK_BOOTTIME)) + VALID_SECONDS):
+            file.with_suffix(".new").write_text(f"{number}\n")
+            file.with_suffix(".new").replace(file)
 
 
 def addresses(interface: str) -> set[str]:

@@ -12,6 +12,7 @@ from database_rules import Records, Server, Survey
 
 PATRONI, ETCD = 8008, 2379
 PREFIX = "/service/casemate/"
+DISKS = "disks/"
 TIMEOUT_SECONDS = 3
 ANSWER_BYTES_MAX = 1 << 22
 FAILURES = (OSError, http.client.HTTPException, ValueError)
@@ -23,6 +24,10 @@ class RefusedError(Exception):
 
 def member(address: str) -> str:
     return "server_" + address.replace(".", "_")
+
+
+def encoded(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
 
 
 class Cluster:
@@ -62,8 +67,7 @@ class Cluster:
 
     def records(self, name: str) -> Records | None:
         """The read is linearizable, so a member with an older disk gives no outdated answer."""
-        first, end = (base64.b64encode(it.encode()).decode() for it in (PREFIX, PREFIX + "~"))
-        answer = self.ask(name, ETCD, "POST /v3/kv/range", {"key": first, "range_end": end})
+        answer = self.ask(name, ETCD, "POST /v3/kv/range", {"key": encoded(PREFIX), "range_end": encoded(PREFIX + "~")})
         if "header" not in answer:
             return None
         pairs = [[base64.b64decode(it.get(part, "")).decode() for part in ("key", "value")] for it in answer.get("kvs", [])]
@@ -75,7 +79,22 @@ class Cluster:
             synchronous=frozenset((sync.get("sync_standby") or "").split(",")),
             last_offset=status.get("optime"),
             is_paused=bool(config.get("pause")),
+            disk_faults={key.removeprefix(DISKS): value for key, value in values.items() if key.startswith(DISKS)},
         )
+
+    def change(self, request: str, body: object) -> bool:
+        """Asks this machine's member of etcd last, because it has the same disk."""
+        return any("header" in self.ask(it, ETCD, request, body) for it in sorted(self.addresses, key=self.own.__eq__))
+
+    def record_disk(self, fault: str | None) -> bool:
+        key = {"key": encoded(PREFIX + DISKS + self.own)}
+        return self.change("POST /v3/kv/put", {**key, "value": encoded(fault)}) if fault else self.change("POST /v3/kv/deleterange", key)
+
+    def give_up_lead(self) -> None:
+        """If this fails, the lease expires a little later."""
+        key = {"key": encoded(PREFIX + "leader")}
+        is_own = {**key, "target": "VALUE", "result": "EQUAL", "value": encoded(self.own)}
+        self.change("POST /v3/kv/txn", {"compare": [is_own], "success": [{"request_delete_range": key}]})
 
     def survey(self) -> Survey:
         with ThreadPoolExecutor(2 * len(self.addresses)) as threads:

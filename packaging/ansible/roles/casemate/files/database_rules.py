@@ -43,6 +43,8 @@ class Records:
     # A primary records its offset in each of Patroni's cycles.
     last_offset: int | None = None
     is_paused: bool = False
+    # What `casemate-lease` has recorded, by member.
+    disk_faults: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -94,6 +96,15 @@ def is_stalled(name: str, before: Position | None, position: Position | None, no
     return position < now.positions()[primary] or position == now.positions()[primary] and server.state == "starting"
 
 
+def must_yield(name: str, now: Survey) -> bool:
+    """Whether a server that cannot write leads, although others could commit: that takes its synchronous standby, and a standby for that one."""
+    records = now.records
+    if not records or records.leader != name or records.is_paused:
+        return False
+    healthy = {it for it, server in now.servers.items() if server.state == "running" and now.etcd[it] == "healthy"} - {name, *records.disk_faults}
+    return len(healthy) >= 2 and any(not now.servers[it].is_held for it in healthy & records.synchronous)
+
+
 def describe(name: str, earlier: Survey, now: Survey) -> dict[str, Any]:
     """A machine as `casemate-cloud status` reads it."""
     server, records = now.servers[name], now.records or Records()
@@ -104,4 +115,5 @@ def describe(name: str, earlier: Survey, now: Survey) -> dict[str, Any]:
     else:
         state = "replicating" if replicates(name, earlier, now) else "detached"
     is_candidate = name == records.last_primary or name in records.synchronous
-    return {"etcd": now.etcd[name], "server": state, "position": server.position, "is_candidate": is_candidate, "is_held": server.is_held}
+    role = {"is_candidate": is_candidate, "is_held": server.is_held}
+    return {"etcd": now.etcd[name], "server": state, "position": server.position, **role, "disk_fault": records.disk_faults.get(name)}

@@ -1,9 +1,3 @@
-- name: Find the network interface
-  ansible.builtin.command: ip -oneline address show to {{ casemate_own_address }}
-  register: casemate_link
-  changed_when: false
-  failed_when: casemate_link.stdout == ''
-
 - name: Write the front end's files
   casemate_files:
     files:
@@ -18,29 +12,11 @@
         content: "{{ casemate_database_url or casemate_patroni_url }}"
         group: casemate-cloud
         mode: "0640"
-      - path: /etc/systemd/system/casemate-standby@.service.d/addresses.conf
-        content: "{{ lookup('template', 'addresses.conf.j2') }}"
       - path: /etc/casemate/proxy.env
         content: "{{ lookup('template', 'proxy.env.j2') }}"
         mode: "0600"
       - path: /etc/systemd/system/casemate-cloud.service.d/proxy.conf
         content: "[Service]\nEnvironmentFile=/etc/casemate/proxy.env\n"
-      - path: /etc/casemate/machines.json
-        content: "{{ casemate_machine_settings | to_nice_json }}"
-      - path: /usr/local/lib/casemate/address_rules.py
-        content: "{{ lookup('file', 'address_rules.py', rstrip=false) }}"
-      - path: /usr/local/lib/casemate/address_service.py
-        content: "{{ lookup('file', 'address_service.py', rstrip=false) }}"
-      - path: /etc/systemd/system/casemate-addresses.service
-        content: "{{ lookup('file', 'casemate-addresses.service', rstrip=false) }}"
-
-- name: Start the service that keeps the addresses
-  casemate_unit:
-    name: casemate-addresses
-    restart_for:
-      - /usr/local/lib/casemate/address_rules.py
-      - /usr/local/lib/casemate/address_service.py
-      - /etc/systemd/system/casemate-addresses.service
 
 - name: Copy the files that the stores and the database need
   casemate_files:

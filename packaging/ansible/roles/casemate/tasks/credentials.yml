@@ -8,4 +8,4 @@
   casemate_credentials:
     content: "{{ hostvars[casemate_first].casemate_original.content }}"
   register: casemate_distributed
-  when: not casemate_is_first
+  when: casemate_is_front_end and not casemate_is_first

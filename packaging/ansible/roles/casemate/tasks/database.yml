@@ -1,11 +1,3 @@
-# Existing data keeps its version, also after Debian has moved on to a newer one.
-- name: Find PostgreSQL's major version
-  ansible.builtin.shell:
-    cmd: set -o pipefail; cat /var/lib/postgresql/casemate/PG_VERSION || ls -v /usr/lib/postgresql | tail -n 1
-    executable: /bin/bash
-  register: casemate_postgresql
-  changed_when: false
-
 - name: Write the database's files
   casemate_files:
     files:
@@ -33,6 +25,10 @@
         content: "{{ lookup('file', 'database_storage.py', rstrip=false) }}"
       - path: /usr/local/lib/casemate/database_service.py
         content: "{{ lookup('file', 'database_service.py', rstrip=false) }}"
+      - path: /usr/local/lib/casemate/database_lease.py
+        content: "{{ lookup('file', 'database_lease.py', rstrip=false) }}"
+      - path: /etc/systemd/system/casemate-lease.service
+        content: "{{ lookup('file', 'casemate-lease.service', rstrip=false) }}"
       - path: /usr/local/sbin/casemate-database
         content: "#!/bin/sh\nexec /usr/bin/python3 -BEsu /usr/local/lib/casemate/database_service.py \"$@\"\n"
         mode: "0755"
@@ -76,7 +72,7 @@
     - name: Remove the members that have left the inventory or lost their disks
       casemate_etcd:
         state: pruned
-        members: "{{ groups.casemate | map('extract', hostvars) | selectattr('casemate_found.has_etcd') | map('casemate_address') | list }}"
+        members: "{{ casemate_front_ends | map('extract', hostvars) | selectattr('casemate_found.has_etcd') | map('casemate_address') | list }}"
       when: casemate_is_first
 
     - name: Add the new members
@@ -103,6 +99,19 @@
       - /usr/local/lib/casemate/database_service.py
       - /etc/systemd/system/casemate-database.service
 
+- name: Start the service that gives up the lead on a bad disk
+  casemate_unit:
+    name: casemate-lease
+    restart_for:
+      - /usr/local/lib/casemate/database_rules.py
+      - /usr/local/lib/casemate/database_cluster.py
+      - /usr/local/lib/casemate/database_lease.py
+      - /usr/local/lib/casemate/disk_proof.py
+      - /etc/systemd/system/casemate-lease.service
+      - /etc/casemate/machines.json
+      - /etc/casemate/election-ca.crt
+      - /etc/casemate/election.pem
+
 - name: Start Patroni, or have it load new machines and certificates
   casemate_unit:
     name: patroni
@@ -111,7 +120,7 @@
 - name: Choose the first primary of a new etcd cluster
   vars:
     casemate_founders: >-
-      {{ groups.casemate | map('extract', hostvars) | selectattr('casemate_found.has_database') | map('casemate_address') | list
+      {{ casemate_front_ends | map('extract', hostvars) | selectattr('casemate_found.has_database') | map('casemate_address') | list
          or casemate_addresses[:1] }}
   casemate_patroni:
     state: elected

@@ -11,14 +11,11 @@
     mode: "0711"
   when: not casemate_found.credentials
 
-- name: Seal the credentials before they reach the disk
-  ansible.builtin.include_tasks: seal.yml
-  when: casemate_seal | bool and not casemate_found.credentials
-
 - name: Create the credentials
   ansible.builtin.include_tasks: with_keys.yml
   vars:
-    casemate_command: installation init
+    casemate_command: installation init {{ '--fips' if casemate_fips | bool else '' }} {{ casemate_key_form | casemate_new_key_options }}
+    casemate_makes_key: true
   when: casemate_is_first and not casemate_found.credentials and not casemate_restore | bool
 
 - name: Take the credentials from the store
@@ -39,6 +36,16 @@
     state: reset
     addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
   when: inventory_hostname == casemate_rebuilt and casemate_distributed is changed
+
+# In a new installation they start later, so that KMS takes none of them.
+- name: Start the hosts of the machines that run only HSMs
+  ansible.builtin.include_tasks: distant_host.yml
+  vars:
+    casemate_renews: false
+  loop: "{{ casemate_distant_hosts }}"
+  loop_control:
+    loop_var: casemate_host
+  when: casemate_is_first and (casemate_found.credentials != '' or casemate_restore | bool)
 
 - name: Restore the installation
   ansible.builtin.include_tasks: restore.yml

@@ -34,19 +34,31 @@
 - name: Install the packages
   ansible.builtin.import_tasks: packages.yml
 
+- name: Check PostgreSQL's version
+  ansible.builtin.import_tasks: database_version.yml
+  when: casemate_has_patroni and casemate_is_front_end
+
+- name: Seal the machines before a secret reaches them
+  ansible.builtin.import_tasks: seal.yml
+
+- name: Keep the machine's addresses
+  ansible.builtin.import_tasks: addresses.yml
+
 - name: Configure the front end
   ansible.builtin.import_tasks: configuration.yml
+  when: casemate_is_front_end
 
 - name: Stop the survivors' front ends
   ansible.builtin.systemd:
     name: "{{ item }}"
     state: stopped
   loop: "{{ (['keepalived'] if casemate_virtual_address else []) + ['casemate-cloud'] }}"
-  when: casemate_recovers
+  when: casemate_recovers and casemate_is_front_end
 
 - name: Set up the database
   ansible.builtin.include_tasks: database.yml
-  when: casemate_has_patroni
+  when: casemate_has_patroni and casemate_is_front_end
 
 - name: Set up the installation
   ansible.builtin.import_tasks: installation.yml
+  when: casemate_is_front_end

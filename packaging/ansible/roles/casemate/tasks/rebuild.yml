@@ -24,7 +24,17 @@
   casemate_patroni:
     state: spare
     machine: "{{ casemate_machine }}"
-  when: casemate_has_patroni and casemate_is_first
+  when: casemate_has_patroni and casemate_is_first and casemate_machine in casemate_front_ends
+
+- name: Discard the machine's seal if it is locked
+  casemate_seal:
+    state: discarded
+  when: inventory_hostname == casemate_machine
+
+- name: Discard the keys of its Tang, because an older disk revives deleted ones
+  casemate_tang:
+    state: discarded
+  when: inventory_hostname == casemate_machine
 
 - name: Stop the machine's front end and database
   ansible.builtin.systemd:
@@ -37,7 +47,7 @@
   casemate_patroni:
     state: succeeded
     machine: "{{ casemate_machine }}"
-  when: casemate_has_patroni and casemate_is_first
+  when: casemate_has_patroni and casemate_is_first and casemate_machine in casemate_front_ends
 
 - name: Delete the machine's copies of etcd's and PostgreSQL's data
   ansible.builtin.file:

@@ -1,3 +1,7 @@
+- name: Have the survey unlock a survivor whose peers are lost
+  ansible.builtin.set_fact:
+    casemate_unseals: true
+
 - name: Survey the machines
   ansible.builtin.import_tasks: survey.yml
 

@@ -24,10 +24,6 @@
 - name: Let the database recover
   ansible.builtin.meta: flush_handlers
 
-- name: Seal existing credentials, which restarts the front end
-  ansible.builtin.include_tasks: seal.yml
-  when: casemate_seal | bool and not casemate_is_sealed
-
 - name: Restart the front end if it has changed
   casemate_unit:
     name: casemate-cloud
@@ -46,7 +42,7 @@
 - name: Forget the standbys of machines that have left the inventory
   ansible.builtin.command: casemate-cloud installation forget-standbys --config /etc/casemate/cloud.toml
   changed_when: true
-  when: casemate_has_patroni and casemate_serving.expected_standbys >= groups.casemate | length
+  when: casemate_has_patroni and casemate_serving.expected_standbys >= casemate_front_ends | length
 
 - name: Offer the clients' address
   casemate_unit:

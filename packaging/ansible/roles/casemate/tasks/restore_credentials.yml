@@ -15,6 +15,7 @@
     - name: Put the credentials in place
       casemate_credentials:
         source: /dev/shm/casemate-extracted/credentials.json
+        is_fips: "{{ casemate_fips }}"
   always:
     - name: Delete the extracted files
       ansible.builtin.file:

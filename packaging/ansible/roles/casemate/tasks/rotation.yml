@@ -4,7 +4,7 @@
 - name: Check that the machine is installed, and that the new recovery key has a place
   ansible.builtin.assert:
     that:
-      - casemate_found.credentials != ''
+      - casemate_found.credentials != '' or not casemate_is_front_end
       - casemate_secrets is directory
     fail_msg: Run install.yml first, with the same casemate_secrets.
     quiet: true

@@ -4,7 +4,8 @@
   vars:
     casemate_command: >-
       rotate credentials {{ '--resume' if casemate_has_begun | default(false) else '' }}
-      {% for name in casemate_rotation_ignore %} --ignore {{ name | quote }}{% endfor %}
+      {% for name in casemate_rotation_ignore %} --ignore {{ name | quote }}{% endfor %} {{ casemate_key_form | casemate_new_key_options }}
+    casemate_makes_key: true
     casemate_exit_codes: [0, 1]
   when: casemate_is_first
 
@@ -12,6 +13,7 @@
   ansible.builtin.set_fact:
     casemate_stop: "{{ hostvars[casemate_first].casemate_result }}"
     casemate_has_begun: "{{ 'nothing was changed' not in hostvars[casemate_first].casemate_result.stderr }}"
+    casemate_renewed_distant: false
     casemate_rounds: "{{ casemate_rounds | default(0) | int + 1 }}"
 
 - name: Distribute the credentials
@@ -26,9 +28,12 @@
     msg: "{{ casemate_stop.stdout_lines + casemate_stop.stderr_lines + ['Resolve this, and run the playbook again.'] }}"
   vars:
     casemate_steps: >-
-      {{ groups.casemate | map('extract', hostvars, 'casemate_distributed') | list + groups.casemate | map('extract', hostvars, 'casemate_renewed') | list
-         + groups.casemate | map('extract', hostvars, 'casemate_relayed') | list }}
-  when: casemate_is_first and casemate_stop.rc != 0 and (casemate_steps | select('changed') | list == [] or casemate_rounds | int >= 12)
+      {{ casemate_front_ends | map('extract', hostvars, 'casemate_distributed') | list
+         + casemate_front_ends | map('extract', hostvars, 'casemate_renewed') | list
+         + casemate_front_ends | map('extract', hostvars, 'casemate_relayed') | list }}
+  when:
+    - casemate_is_first and casemate_stop.rc != 0
+    - casemate_steps | select('changed') | list == [] and not casemate_renewed_distant or casemate_rounds | int >= 12
 
 - name: Repeat
   ansible.builtin.include_tasks: rotation_round.yml

@@ -3,18 +3,23 @@
 
 - name: Check that the database's service is installed
   ansible.builtin.assert:
-    that: casemate_found.election_authorities != '' or not casemate_has_patroni
+    that: casemate_found.election_authorities != '' or not casemate_has_patroni or not casemate_is_front_end
     fail_msg: Run this release's install.yml first.
     quiet: true
+
+- name: Check that the machine will get its key again
+  casemate_seal:
+    state: proved
 
 - name: Stop the front ends
   ansible.builtin.systemd:
     name: casemate-cloud
     state: stopped
+  when: casemate_is_front_end
 
 # Patroni forgets a synchronous standby that stops before the primary, and then lets only the primary lead again.
 - name: Stop the primary first, without a failover
-  when: casemate_has_patroni
+  when: casemate_has_patroni and casemate_is_front_end
   block:
     - name: Keep the standbys from leading
       casemate_patroni:

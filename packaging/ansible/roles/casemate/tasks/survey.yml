@@ -1,33 +1,60 @@
 - name: Check the inventory
   ansible.builtin.assert:
     that:
-      - 3 <= groups.casemate | length <= 9
-      - ansible_play_hosts_all | length == groups.casemate | length
+      - 3 <= casemate_front_end_names | length <= 9
+      - ansible_play_hosts_all | length == groups.casemate | reject('eq', casemate_revoked) | list | length
       - not ansible_check_mode
       - casemate_name is defined
       - casemate_backup.url is defined
       - casemate_trail.url is defined
       - casemate_ca_step in ['', 'add', 'switch', 'drop']
-      - casemate_credentials_from in [''] + groups.casemate
+      - casemate_credentials_from in [''] + casemate_front_end_names
       - casemate_wal_keep_mb | string is match('[0-9]+$') and casemate_wal_keep_mb | int >= 128
-    fail_msg: The group casemate needs three to nine machines, a name and both stores. --limit and --check are not supported.
+      - casemate_front_end | bool or not casemate_relay | bool
+    fail_msg: >-
+      The group casemate needs three to nine machines with a front end, a name and both stores. A relay needs a front end.
+      --limit and --check are not supported.
     quiet: true
 
 - name: Read the inventory
   ansible.builtin.set_fact:
-    casemate_pool: "{{ groups.casemate | casemate_pool(hostvars) }}"
-    casemate_addresses: "{{ groups.casemate | map('extract', hostvars) | map('casemate_address') | sort }}"
+    casemate_pool: "{{ groups.casemate | casemate_pool(hostvars, casemate_appliances) }}"
+    casemate_present: "{{ groups.casemate | reject('eq', casemate_revoked) | list }}"
+    casemate_front_ends: "{{ casemate_front_end_names }}"
+    casemate_is_front_end: "{{ casemate_front_end | bool }}"
+    casemate_addresses: "{{ casemate_front_end_names | map('extract', hostvars) | map('casemate_address') | sort }}"
     casemate_own_address: "{{ hostvars[inventory_hostname] | casemate_address }}"
+    casemate_wanted_seal: "{{ casemate_seal }}"
+    casemate_key_form: "{{ casemate_recovery_key | casemate_checked }}"
+
+- name: Unlock the machine if it is locked
+  when: casemate_unseal | bool or casemate_unseals
+  block:
+    - name: Look at the seal
+      casemate_survey:
+        pool: []
+      register: casemate_before
+
+    - name: Unlock the machine
+      ansible.builtin.include_tasks: unseal.yml
+      when: casemate_before.is_locked
 
 - name: Survey the machine
   casemate_survey:
     pool: "{{ casemate_pool | map(attribute='address') | list }}"
   register: casemate_found
 
-- name: Choose the machine that runs the installation's commands
+- name: Refuse a locked machine
+  ansible.builtin.fail:
+    msg: >-
+      {{ inventory_hostname }} is locked: {{ casemate_found.awaited }}. Start its peers, or repair the way to port {{ casemate_tang_port }}.
+      If its seal is lost, run rebuild.yml. If every seal is, put the recovery key into {{ casemate_secrets }}, and pass casemate_unseal=true.
+  when: casemate_found.is_locked and inventory_hostname != casemate_rebuilt
+
+- name: Choose the machine that runs the installation's commands, and each machine's seal
   vars:
     # The disk of a machine that is being rebuilt says nothing about the installation.
-    casemate_trusted: "{{ groups.casemate | reject('eq', casemate_rebuilt) | list }}"
+    casemate_trusted: "{{ casemate_front_ends | reject('in', [casemate_rebuilt, casemate_revoked]) | list }}"
     casemate_machines: "{{ casemate_trusted | map('extract', hostvars, 'casemate_found') | list }}"
     casemate_named: "{{ casemate_trusted | zip(casemate_machines) | list }}"
   ansible.builtin.set_fact:
@@ -35,6 +62,8 @@
     casemate_first: >-
       {{ casemate_credentials_from or (casemate_named | selectattr('1.is_rotating') | list + casemate_named | selectattr('1.is_restoring') | list
          + casemate_named | selectattr('1.is_recovering') | list + casemate_named | selectattr('1.credentials') | list + casemate_named)[0][0] }}
+    casemate_choices: "{{ casemate_present | casemate_seal_choices(hostvars) }}"
+    casemate_rotates_tang: "{{ casemate_revoked != '' or casemate_present | casemate_has_lost_disk(hostvars) }}"
 
 - name: Check that the front ends will have different names
   ansible.builtin.assert:
@@ -43,10 +72,12 @@
     quiet: true
   when: casemate_is_first
 
-- name: Refuse to drop a host that still runs
+- name: Refuse to drop a host that still runs, or a front end
   ansible.builtin.assert:
-    that: casemate_found.abandoned == []
-    fail_msg: "Not in the inventory, but still running: {{ casemate_found.abandoned | join(', ') }}. Drain these hosts and switch them off first."
+    that: casemate_found.abandoned == [] and (casemate_is_front_end or not casemate_found.credentials)
+    fail_msg: >-
+      {{ 'Not in the inventory, but still running: ' ~ casemate_found.abandoned | join(', ') ~ '. Drain these hosts and switch them off first.'
+         if casemate_found.abandoned else inventory_hostname ~ ' has a front end, so it cannot run only HSMs. Replace it with an empty machine.' }}
     quiet: true
 
 - name: Refuse to choose between different credentials
@@ -56,4 +87,9 @@
       - casemate_found.is_rotating or casemate_credentials_from != '' or casemate_all | map(attribute='credentials') | select | unique | length == 1
     fail_msg: The machines have different credentials. Name the one with the newest in casemate_credentials_from.
     quiet: true
-  when: casemate_is_first and casemate_all | map(attribute='credentials') is any
+  when: casemate_is_first and casemate_all | map(attribute='credentials') is any and casemate_revoked == ''
+
+- name: Refuse to change the mode of KMS
+  ansible.builtin.fail:
+    msg: This installation was created without FIPS mode, and that cannot be changed. Remove casemate_fips.
+  when: casemate_fips | bool and casemate_is_first and casemate_found.credentials != '' and not casemate_found.is_fips

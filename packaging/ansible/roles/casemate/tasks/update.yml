@@ -2,6 +2,7 @@
   casemate_health:
     state: survivable
     seconds: 45
+  delegate_to: "{{ casemate_nearest }}"
 
 - name: Install Debian's updates without restarting any service
   ansible.builtin.apt:
@@ -16,6 +17,11 @@
   casemate_health:
     state: survivable
     seconds: 45
+  delegate_to: "{{ casemate_nearest }}"
+
+- name: Check that the machine will get its key again
+  casemate_seal:
+    state: proved
 
 - name: Reboot
   ansible.builtin.reboot:
@@ -24,3 +30,4 @@
 - name: Wait until the machine has rejoined
   casemate_health:
     state: survivable
+  delegate_to: "{{ casemate_nearest }}"

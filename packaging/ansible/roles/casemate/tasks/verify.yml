@@ -1,5 +1,5 @@
 - name: Give etcd and Patroni of release 0.6 a CA of their own
-  when: hostvars[casemate_first].casemate_issued.has_one_ca | default(false)
+  when: hostvars[casemate_first].casemate_issued.has_one_ca | default(false) and casemate_is_front_end
   block:
     - name: Replace their certificates
       ansible.builtin.import_tasks: election_identity.yml
@@ -13,13 +13,14 @@
   casemate_hosts:
     state: freed
     addresses: "{{ [casemate_own_address] + casemate_hsm_addresses }}"
+  delegate_to: "{{ casemate_nearest }}"
   when: inventory_hostname == casemate_rebuilt
 
 - name: Renew the pool's hosts
   ansible.builtin.import_tasks: renew_hosts.yml
 
 - name: Check the clients' address
-  when: casemate_virtual_address != ''
+  when: casemate_virtual_address != '' and casemate_is_front_end
   block:
     - name: Look for the address
       ansible.builtin.command: ip -oneline address show to {{ casemate_virtual_address }}
@@ -29,7 +30,7 @@
     - name: Refuse several holders
       ansible.builtin.fail:
         msg: Every machine has {{ casemate_virtual_address }}. Let VRRP, which is IP protocol 112, pass between them.
-      when: casemate_is_first and groups.casemate | map('extract', hostvars, ['casemate_holding', 'stdout']) is all
+      when: casemate_is_first and casemate_front_ends | map('extract', hostvars, ['casemate_holding', 'stdout']) is all
 
 - name: Verify the installation
   when: casemate_is_first
@@ -42,12 +43,17 @@
     - name: Drill the backup
       ansible.builtin.include_tasks: drill.yml
       when: >-
-        casemate_drill | bool or not casemate_status.last_drill or casemate_restored is defined or casemate_rotated is defined
-        or casemate_installed is changed and casemate_keys | length > 0
+        casemate_drill | bool or casemate_restored is defined or casemate_installed | default({}) is changed and casemate_keys | length > 0
+        or (not casemate_status.last_drill or casemate_rotated is defined) and 'recipient' not in casemate_key_form
 
     - name: Report
+      vars:
+        casemate_deferred: "{{ groups.casemate | map('extract', hostvars) | selectattr('casemate_sealed.is_deferred', 'defined') | list }}"
       ansible.builtin.debug:
         msg: >-
           {{ ['The cloud serves at https://' ~ casemate_name ~ ':8443.']
              + ([] if casemate_api_identity else ['Clients must trust ' ~ casemate_secrets ~ '/ca.crt.'])
-             + casemate_keys | map('regex_replace', '^(.+)$', 'Move \1 offline.') | list + casemate_status.findings }}
+             + casemate_keys | map('regex_replace', '^(.+)$', 'Move \1 offline.') | list
+             + casemate_signers | map('regex_replace', '^(.+)$', 'Keep \1 with the recovery key.') | list
+             + (['The front ends now run this release. Run the playbook again to seal the machines.'] if casemate_deferred else [])
+             + casemate_status.findings }}

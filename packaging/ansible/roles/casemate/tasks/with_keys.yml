@@ -14,7 +14,15 @@
           - path: "{{ casemate_lent }}/{{ item | basename }}"
             content: "{{ lookup('file', item, rstrip=false) }}"
             mode: "0600"
-      loop: "{{ casemate_keys }}"
+      loop: "{{ casemate_keys + casemate_signers }}"
+
+    - name: Lend the passphrases, or the next public key
+      casemate_files:
+        files:
+          - path: "{{ casemate_lent }}/{{ item.name }}"
+            content: "{{ lookup('file', item.source, rstrip=false) }}"
+            mode: "0600"
+      loop: "{{ casemate_key_form | casemate_lent_files(casemate_makes_key | default(false)) }}"
 
     - name: Run casemate-cloud {{ casemate_command.split()[:2] | join(' ') }}
       ansible.builtin.command:

@@ -1,30 +1,42 @@
 # Without pipelining, a module's secret arguments pass through the machine's disk.
 ansible_pipelining: true
 
-casemate_is_sealed: "{{ casemate_found.is_sealed or casemate_sealed is defined }}"
+casemate_front_end_names: "{{ groups.casemate | casemate_front_ends(hostvars) }}"
+casemate_distant_hosts: "{{ casemate_pool | selectattr('machine', 'defined') | rejectattr('machine', 'in', casemate_front_ends) | list }}"
+casemate_bindings: "{{ casemate_choices[inventory_hostname] }}"
+casemate_tang_port: 7500
+casemate_serves_tang: "{{ casemate_is_front_end and (['peers'] in casemate_choices.values() or casemate_all | map(attribute='tang') is any) }}"
 casemate_state: /var/lib/casemate-cloud
 # In memory. Recovery keys are here only while a command needs them.
 casemate_lent: /run/casemate-recovery
 casemate_keys: "{{ query('fileglob', casemate_secrets ~ '/recovery*.key') if casemate_secrets is directory else [] }}"
-casemate_key_options: "{% for key in casemate_keys %} --recovery-key {{ key | basename | quote }}{% endfor %}"
+casemate_signers: "{{ query('fileglob', casemate_secrets ~ '/recovery*.signer') if casemate_secrets is directory else [] }}"
+casemate_key_options: >-
+  {% for key in casemate_keys + casemate_signers %} --recovery-key {{ key | basename | quote }}{% endfor %}
+  {{ casemate_key_form | casemate_passphrase_options }}
 casemate_is_first: "{{ inventory_hostname == casemate_first }}"
+casemate_nearest: "{{ inventory_hostname if casemate_is_front_end else casemate_first }}"
 casemate_has_patroni: "{{ casemate_database_url == '' }}"
 casemate_interface: "{{ casemate_link.stdout.split()[1] }}"
 casemate_store_files: "{{ casemate_backup | casemate_store_files('backup') + casemate_trail | casemate_store_files('trail') }}"
 
 casemate_authority: "{{ hostvars[casemate_first].casemate_issued }}"
-# recover.yml and rebuild.yml set these as facts.
+# The playbooks and their tasks set these as facts.
 casemate_recovers: false
+casemate_unseals: false
 casemate_rebuilt: ""
+casemate_revoked: ""
+casemate_configured: []
+casemate_renewed_distant: false
 casemate_keepalived_files: [/etc/keepalived/keepalived.conf, /etc/systemd/system/keepalived.service.d/casemate.conf]
 
 # What the services in /usr/local/lib/casemate know of the inventory.
 casemate_machine_settings:
   address: "{{ casemate_own_address }}"
-  machines: "{{ dict(groups.casemate | map('extract', hostvars) | map('casemate_address') | zip(groups.casemate)) }}"
+  machines: "{{ dict(casemate_front_ends | map('extract', hostvars) | map('casemate_address') | zip(casemate_front_ends)) }}"
   interface: "{{ casemate_interface }}"
   hsm_addresses: "{{ casemate_hsm_addresses }}"
-  virtual_address: "{{ casemate_virtual_address }}"
+  virtual_address: "{{ casemate_virtual_address if casemate_is_front_end else '' }}"
   has_patroni: "{{ casemate_has_patroni }}"
 
 # Patroni keeps these in etcd, and every run applies them again.
@@ -51,9 +63,11 @@ casemate_patroni_settings:
 
 casemate_debian_packages: >-
   {{ ['ca-certificates', 'iproute2']
-     + (['postgresql', 'patroni', 'python3-etcd', 'etcd-server', 'etcd-client'] if casemate_has_patroni else [])
-     + (['tpm2-tools'] if casemate_seal | bool else [])
-     + (['keepalived', 'iputils-arping'] if casemate_virtual_address else []) }}
+     + (['postgresql', 'patroni', 'python3-etcd', 'python3-psycopg2', 'etcd-server', 'etcd-client']
+        if casemate_has_patroni and casemate_is_front_end else [])
+     + (['tpm2-tools'] if casemate_bindings == ['tpm'] else ['clevis'] if casemate_bindings else [])
+     + (['tang'] if casemate_serves_tang else [])
+     + (['keepalived', 'iputils-arping'] if casemate_virtual_address and casemate_is_front_end else []) }}
 
 casemate_patroni_url: "postgres://casemate@{{ casemate_addresses | join(',') }}/casemate?sslmode=verify-full\
   &sslrootcert=/etc/casemate/ca.crt&sslcert=/etc/casemate/database.pem&sslkey=/etc/casemate/database.pem"

@@ -1,0 +1,50 @@
+"""Decides how each machine is sealed, from its `casemate_seal` and from what the survey has found."""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from ansible.errors import AnsibleFilterError
+from ansible.module_utils.parsing.convert_bool import BOOLEANS_FALSE, BOOLEANS_TRUE
+
+PEERS = "peers"
+Machine = Mapping[str, Any]
+
+
+def choice(name: str, machines: Mapping[str, Machine]) -> list[str]:
+    """The bindings that the machine gets, or `peers`. With none, it stays as it is."""
+    wanted, found = machines[name]["casemate_wanted_seal"], machines[name]["casemate_found"]
+    if isinstance(wanted, list) and wanted:
+        return [f"{url.rstrip('/')}={thumbprint}" for url, _, thumbprint in (str(it).rpartition("=") for it in wanted)]
+    word = str(wanted).lower()
+    if word in (PEERS, "tpm"):
+        return [word]
+    if word in BOOLEANS_TRUE:
+        return [] if found["has_credentials_key"] and not found["has_seal"] else ["tpm"]
+    if word and word not in BOOLEANS_FALSE:
+        raise AnsibleFilterError(f"{name}: casemate_seal must be peers, tpm, false, or a list of Tang servers as URL=THUMBPRINT")
+    # A binding to the peers must follow their keys.
+    if found["has_seal"]:
+        return [] if found["bindings"] in (["tpm"], ["passphrase"]) else [PEERS]
+    others = [it["casemate_found"] for it in machines.values()]
+    is_new = not found["credentials"] and not found["hosts"]
+    is_sealed_installation = any(it["has_seal"] for it in others) or not any(it["credentials"] for it in others)
+    return [PEERS] if not word and is_new and is_sealed_installation else []
+
+
+def choices(names: list[str], hostvars: Mapping[str, Machine]) -> dict[str, list[str]]:
+    machines = {it: hostvars[it] for it in names}
+    return {name: choice(name, machines) for name in machines}
+
+
+def has_lost_disk(names: list[str], hostvars: Mapping[str, Machine]) -> bool:
+    """Whether a disk that the peers would unlock may be somewhere else: a machine is empty, or bound to a Tang key that has gone."""
+    machines = {it: hostvars[it] for it in names}
+    thumbprints = {it["casemate_found"]["tang"] for it in machines.values()}
+    bound = [it["casemate_found"] for name, it in machines.items() if choice(name, machines) == [PEERS]]
+    is_stale = any(it.rpartition("=")[2] not in thumbprints for found in bound for it in found["bindings"] if "=" in it)
+    return is_stale or any(not found["has_seal"] for found in bound)
+
+
+class FilterModule:
+    def filters(self) -> dict[str, Callable[..., object]]:
+        return {"casemate_seal_choices": choices, "casemate_has_lost_disk": has_lost_disk}
