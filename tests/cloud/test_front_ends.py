@@ -90,8 +90,8 @@ def test_a_wrong_configuration_names_its_fault(sqlite_cloud, line, fault):
 def test_an_installation_is_neither_initialized_twice_nor_wiped(sqlite_cloud):
     key = sqlite_cloud.recovery_key.read_bytes()
     assert sqlite_cloud.command("init", "--recovery-key", sqlite_cloud.recovery_key, check=False).returncode == 1
-    assert (
-        "not created by `casemate-cloud dev up`"
-        in run(BIN / "casemate-cloud", "dev", "wipe", "--dir", sqlite_cloud.directory, check=False).stderr
-    )
+    (sqlite_cloud.directory / "created-by-dev-up").unlink()
+    refusal = run(BIN / "casemate-cloud", "dev", "wipe", "--dir", sqlite_cloud.directory, check=False).stderr
+    sqlite_cloud.front_end.configure()
+    assert "not created by `casemate-cloud dev up`" in refusal
     assert sqlite_cloud.recovery_key.read_bytes() == key
