@@ -1,12 +1,14 @@
 """Several front ends, their limits, and the operator's commands."""
 
 import json
+import os
 
 import pytest
 from botocore.exceptions import ClientError
+from daemons import frozen, instances
 from installation import Cloud
 from postgres import Postgres
-from processes import BIN, run, wait_for
+from processes import BIN, UNSHARE, run, wait_for
 from tenant import policy, refused
 
 
@@ -95,3 +97,25 @@ def test_an_installation_is_neither_initialized_twice_nor_wiped(sqlite_cloud):
     sqlite_cloud.front_end.configure()
     assert "not created by `casemate-cloud dev up`" in refusal
     assert sqlite_cloud.recovery_key.read_bytes() == key
+
+
+@pytest.mark.slow
+def test_a_front_end_that_reaches_no_hsm_is_ready_only_while_no_peer_does():
+    with Cloud(front_ends=2) as cloud:
+        healthy, isolated = cloud.front_ends
+        isolated.kill()
+        # It still shares the SQLite file.
+        isolated.wrapper = [*UNSHARE, "--net", "sh", "-ec", 'ip link set lo up; exec "$@"', "sh"]
+        isolated.start(wait=False)
+
+        def ask(path):
+            enter = ["nsenter", "--target", isolated.process.pid, "--net", *(["--user", "--preserve-credentials"] if os.getuid() else [])]
+            return run(*enter, "curl", "--noproxy", "*", "-s", "--cacert", cloud.ca, "-w", "%{http_code}", isolated.url + path, check=False).stdout
+
+        # Each front end fails the probe in its first 30 seconds anyway.
+        wait_for(lambda: "does not answer" in ask("/readyz"), isolated.log.read_text)
+        with frozen(instances(cloud, "service-1")):
+            wait_for(lambda: ask("/readyz").endswith("200") and healthy.health("/readyz")[0] == 200)
+            assert healthy.health()[0] == 503
+        wait_for(lambda: ask("/readyz").endswith("503"))
+        assert healthy.health("/readyz")[0] == 200

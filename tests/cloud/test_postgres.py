@@ -123,6 +123,72 @@ def test_the_documented_role_connects_and_a_given_ca_is_verified(address):
 
 
 @pytest.mark.slow
+def test_the_error_for_a_certificate_that_only_psql_accepts_names_the_requirement(address):
+    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "server.key", "-subj", "/CN=db1.example"]
+    issuer = ["-CA", "ca.crt", "-CAkey", "ca.key"]
+    with Postgres(address(1)) as server, contextlib.closing(Cloud()) as cloud:
+        data = Path(server.directory, "data")
+        create_certificates(data)
+        cloud.command("init", "--recovery-key", cloud.recovery_key)
+        server.set("ssl", "on")
+
+        def issue(*options):
+            run("openssl", "req", *key, *options, "-out", "server.crt", cwd=data)
+
+        def issue_version_1():
+            run("openssl", "req", "-new", *key, "-out", "server.csr", cwd=data)
+            run("openssl", "x509", "-req", "-in", "server.csr", *issuer, "-out", "server.crt", cwd=data)
+
+        for create_certificate, query, expected in [
+            (issue_version_1, "sslmode=require", "X.509 version 3"),
+            (lambda: issue("-x509"), f"sslmode=verify-ca&sslrootcert={data}/server.crt", "CA:FALSE"),
+            (lambda: issue("-x509"), "sslmode=require", None),
+            (lambda: issue(*issuer, "-addext", "basicConstraints=CA:FALSE"), f"sslmode=verify-full&sslrootcert={data}/ca.crt", "subjectAltName"),
+        ]:
+            create_certificate()
+            server.tool("pg_ctl", "stop", "--mode=fast")
+            server.start()
+            url = f"postgres://casemate@db1.example/postgres?hostaddr={address(1)}&{query}"
+            run("psql", "-Xc", "SELECT 1", url)
+            cloud.settings["database"] = url
+            cloud.front_end.configure()
+            done = cloud.command("account", "list", check=False)
+            assert expected in done.stderr and done.returncode if expected else not done.returncode, (query, done.stderr)
+        cloud.settings.pop("database")
+        cloud.front_end.configure()
+
+
+@pytest.mark.slow
+def test_a_rotated_password_is_read_from_the_file_without_a_restart(address, tmp_path):
+    def write(user, password):
+        """As on a sealed host, the file is a link whose target is replaced."""
+        (tmp_path / "next").write_text(f"postgres://{user}:{password}@{address(1)}/cloud\n")
+        (tmp_path / "next").replace(tmp_path / "target")
+
+    def reconnect():
+        server.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'cloud'")
+        load.assert_writes(within=RESUME_SECONDS)
+
+    with Postgres(address(1)) as server:
+        for statement in "CREATE ROLE cloud LOGIN PASSWORD 'first'", "CREATE DATABASE cloud OWNER cloud":
+            server.sql(statement)
+        Path(server.directory, "data/pg_hba.conf").write_text("local all all trust\nhost all all 127.0.0.0/8 scram-sha-256\n")
+        server.sql("SELECT pg_reload_conf()")
+        write("cloud", "first")
+        (tmp_path / "url").symlink_to("target")
+        with Cloud(database_file=str(tmp_path / "url")) as cloud, Load(cloud) as load:
+            write("cloud", "second")
+            reconnect()
+            server.sql("ALTER ROLE cloud PASSWORD 'second'")
+            reconnect()
+            server.sql("CREATE ROLE successor LOGIN PASSWORD 'third' IN ROLE cloud")
+            write("successor", "third")
+            server.sql("ALTER ROLE cloud NOLOGIN")
+            reconnect()
+            load.assert_nothing_is_lost()
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("mode", "pool_size"), [("transaction", 6), ("session", 25)])
 def test_front_ends_work_through_pgbouncer(address, mode, pool_size):
     with (

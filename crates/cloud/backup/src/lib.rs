@@ -32,6 +32,7 @@ pub use layout::{FILES, METADATA};
 pub use object::{Identity, Signer};
 pub use restore::copies::{LaterKeys, StoredCopies, StoredCopy};
 pub use restore::history::{LostHistories, LostHistory};
+pub use restore::last_version::LastVersion;
 pub use restore::{Archive, Damage, Plan, RestoreError, Selection, import_metadata};
 pub use ship::{Host, HostedCluster, Settings, Shipper, claim_new_generation, own_generation};
 pub use status::{ReadBack, Status, StreamStatus, metadata_lag};

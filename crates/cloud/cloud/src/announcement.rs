@@ -35,13 +35,15 @@ pub(crate) fn start(
     backend.runtime.spawn(async move {
         let mut announced = None::<Instant>;
         loop {
-            let secrets = monitor.secrets();
+            let (secrets, served) = (monitor.secrets(), monitor.observe().served_clusters());
             // The others' findings about this machine end soon after their cause.
-            if secrets == own.secrets && announced.is_some_and(|at| at.elapsed() < RENEWAL) {
+            let is_unchanged = secrets == own.secrets && served == own.served_clusters;
+            if is_unchanged && announced.is_some_and(|at| at.elapsed() < RENEWAL) {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
             (own.authority, own.secrets) = (Some(certificate.authority()), secrets);
+            own.served_clusters = served;
             let announce = async {
                 if let Some(pool) = &pool {
                     pool.announce(&database, &name).await?;

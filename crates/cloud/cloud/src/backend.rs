@@ -12,7 +12,7 @@ use casemate_iam::{Activity, Iam};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::config::{Config, DriverKind};
+use crate::config::{self, Config, DriverKind};
 use crate::error::{Context as _, Exit, Result};
 
 /// How long a command waits for the service cluster.
@@ -92,6 +92,9 @@ impl Backend {
         database: Database,
     ) -> Result<Self> {
         let handle = runtime.handle();
+        if let Some(file) = config.database_file.clone() {
+            database.follow_login(move || config::read_database_url(&file).ok());
+        }
         database.on_refusal(|refusal| {
             let details = json!({ "table": refusal.table, "id": refusal.id });
             Activity::service("casemate", "RefuseRecord").details(details).failed(refusal).record();

@@ -55,6 +55,10 @@ pub(crate) fn host_of(address: &str) -> Option<&str> {
     (is_host && port.parse::<NonZeroU16>().is_ok()).then_some(host)
 }
 
+pub(crate) fn read_database_url(file: &Path) -> Result<String> {
+    Ok(casemate_keyfile::read_text(file)?.trim().to_owned())
+}
+
 fn has_password(url: &str) -> bool {
     let Some((_, rest)) = url.split_once("://") else { return false };
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -73,6 +77,9 @@ pub(crate) struct Config {
     /// The operator's word that all disks of this machine are encrypted, with the swap.
     #[serde(default)]
     pub(crate) disk_encrypted: bool,
+    /// Whether `restore key` may bring back a key that its owner has deleted.
+    #[serde(default)]
+    pub(crate) allow_key_restore: bool,
     /// The balancers whose connections to `listen` begin with a PROXY protocol header.
     #[serde(default)]
     pub(crate) proxy_protocol_from: Vec<IpNet>,
@@ -331,7 +338,7 @@ impl Config {
             return Ok(url.clone());
         }
         if let Some(file) = &self.database_file {
-            return Ok(casemate_keyfile::read_text(file)?.trim().to_owned());
+            return read_database_url(file);
         }
         let path = self.hsms.directory.join(SQLITE_FILE);
         // Closing any descriptor of the file releases all of this process's locks on it.

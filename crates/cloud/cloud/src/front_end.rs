@@ -25,7 +25,7 @@ use crate::server::listener::Listener;
 use crate::server::router::Router;
 use crate::server::tls::Certificate;
 use crate::services::{self, Services};
-use crate::{announcement, signals};
+use crate::{announcement, schemas, signals};
 
 const DATABASE_PAUSE: Duration = Duration::from_secs(1);
 const SET_UP_PAUSE: Duration = Duration::from_millis(25);
@@ -67,7 +67,7 @@ pub(crate) fn run(
     let url = config.prepare_database_url().exit(Exit::Configuration)?;
     certificates::read_files(&front_end.monitor, &config, &url);
     signals::notify("READY=1\nSTATUS=Waiting for the database");
-    let Some(database) = runtime.block_on(front_end.wait_for_database(&url))? else {
+    let Some(database) = runtime.block_on(front_end.wait_for_database(&config, url))? else {
         return Ok(());
     };
     // The runtime lasts as long as the process: background threads use it, and shutting it down
@@ -80,6 +80,7 @@ pub(crate) fn run(
             "the database is empty, but the backup store has this installation: put the database back, or run `{restore}`"
         )));
     }
+    backend.runtime.block_on(Box::pin(schemas::prepare_for_backup(&backend.database)))?;
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
     polls::follow(&front_end.monitor, &backend, &events)?;
@@ -149,11 +150,15 @@ impl FrontEnd {
     }
 
     /// Returns `None` if the front end must stop first.
-    async fn wait_for_database(&mut self, url: &str) -> Result<Option<Database>> {
+    async fn wait_for_database(
+        &mut self,
+        config: &Config,
+        mut url: String,
+    ) -> Result<Option<Database>> {
         let open = async {
             let mut logged = None;
             loop {
-                let error = match Database::open(url).await {
+                let error = match Database::open(&url).await {
                     Err(error) if error.is_transient() => error.to_string(),
                     opened => return opened,
                 };
@@ -163,6 +168,7 @@ impl FrontEnd {
                 }
                 self.monitor.update(|seen| seen.database.failure = Some(error));
                 sleep(DATABASE_PAUSE).await;
+                url = config.prepare_database_url().unwrap_or(url);
             }
         };
         tokio::select! {

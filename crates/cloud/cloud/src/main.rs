@@ -21,6 +21,7 @@ mod kms_clusters;
 mod local_events;
 mod progress;
 mod recovery;
+mod schemas;
 mod scratch_directories;
 mod seal;
 mod server;

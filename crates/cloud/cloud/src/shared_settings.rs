@@ -18,6 +18,7 @@ pub(crate) fn digests(config: &Config, file: &toml::Table) -> BTreeMap<String, S
     let settings = [
         ("driver", file.get("driver").cloned().unwrap_or_else(|| "process".into())),
         ("regions", json!(api.regions)),
+        ("allow_key_restore", json!(config.allow_key_restore)),
         ("quotas", json!(api.quotas)),
         ("kms", json!(config.kms)),
         ("limits.requests_per_second", json!(limits.requests_per_second)),

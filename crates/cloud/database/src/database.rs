@@ -51,12 +51,19 @@ impl Database {
         let database = Self::open_unmigrated(url)?;
         database.migrate(&schema::OWN).await?;
         database.migrate(journal::schema(database.engine())).await?;
+        database.permit_publication().await;
         database.migrate_all(SCHEMAS).await?;
         monitor::start(&database).await?;
         for warning in &database.shared.pool.warnings {
             tracing::warn!("{warning}");
         }
         Ok(database)
+    }
+
+    /// When PostgreSQL refuses a new connection, takes the user and the password from the URL that
+    /// `read_url` returns then. It may block. Only the first source is kept.
+    pub fn follow_login(&self, read_url: impl Fn() -> Option<String> + Send + Sync + 'static) {
+        self.shared.pool.follow_login(Arc::new(read_url));
     }
 
     /// The database system.

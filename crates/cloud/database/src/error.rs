@@ -56,6 +56,27 @@ pub enum Error {
     /// The URL is malformed. The text does not repeat it, because it can hold a password.
     #[error("the database URL is invalid: {0}")]
     Url(&'static str),
+    /// A certificate was refused for a known reason.
+    #[error("database: {requirement} ({cause})")]
+    Certificate {
+        /// What the certificate must be like.
+        requirement: &'static str,
+        /// The error of the TLS library.
+        cause: String,
+    },
+    /// A full export has read fewer or more records than the table has.
+    #[error(
+        "database: the table {table} has {counted} records, but its primary key leads to {read}; \
+         rebuild its indexes with REINDEX"
+    )]
+    Miscounted {
+        /// Its name.
+        table: String,
+        /// The records that were exported.
+        read: u64,
+        /// The rows of the table.
+        counted: u64,
+    },
     /// A later release has migrated the database.
     #[error("the {0} schema has version {1}, which is newer than this program; upgrade it")]
     NewerSchema(&'static str, i64),

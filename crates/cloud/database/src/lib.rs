@@ -26,11 +26,13 @@ mod monitor;
 mod preload;
 mod properties;
 mod records;
+mod references;
 #[cfg(test)]
 mod released_members;
 mod replication;
 mod schema;
 mod secrets;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -57,6 +59,7 @@ pub use merge::{
 pub use monitor::State;
 pub use preload::{CacheState, Charge, Loaded, Preload, Preloader, Source, footprint};
 pub use records::Record;
+pub use references::{Gap, Reference};
 pub use replication::Replication;
 pub use schema::{Migration, Schema};
 pub use secrets::{Encrypted, SecretCipher, Secrets};

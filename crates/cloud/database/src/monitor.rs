@@ -1,5 +1,6 @@
 //! The background tasks, and what they know of the database's state.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -33,6 +34,8 @@ pub struct State {
     pub lack_of_space: Option<String>,
     /// The error of a statement that found SQLite's file corrupt.
     pub corruption: Option<String>,
+    /// Why this process's exports lack records, until a full export has them.
+    pub incomplete_export: Option<String>,
     /// When this process last committed.
     #[serde(skip)]
     pub last_commit: Option<Instant>,
@@ -53,6 +56,10 @@ pub(crate) struct Health {
     poll_failure: Mutex<Option<String>>,
     last_commit: Mutex<Option<Instant>>,
     commit_failure: Mutex<Option<CommitFailure>>,
+    /// A lasting one, beside which tenants' writes succeed but are not backed up.
+    seal_failure: Mutex<Option<String>>,
+    /// By table.
+    pub(crate) export_faults: Mutex<BTreeMap<String, String>>,
 }
 
 struct CommitFailure {
@@ -116,6 +123,7 @@ async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
         let reset = match polled {
             Ok(Polled { unsealed, writable: true }) => {
                 health.note_poll(None);
+                lock(&health.seal_failure).take_if(|_| !unsealed);
                 let has_news = unsealed || feed.unrecorded_loss().is_some();
                 if has_news || lock(&health.commit_failure).is_some() {
                     write.try_send(()).unwrap_or_default();
@@ -144,15 +152,23 @@ async fn write_on_request(shared: Weak<Shared>, mut requests: mpsc::Receiver<()>
         let Some(shared) = shared.upgrade() else { return };
         let database = Database { shared };
         let failing = lock(&database.shared.health.commit_failure).is_some();
-        let written = if failing {
-            probe(&database, &ids::uuid()).await
-        } else {
-            database.journal_head().await.map(drop)
-        };
+        let written =
+            if failing { probe(&database, &ids::uuid()).await } else { seal(&database).await };
         if let Err(error) = written.and(database.record_seen_loss().await) {
             tracing::debug!(%error, "a background write to the database failed");
         }
     }
+}
+
+async fn seal(database: &Database) -> Result<()> {
+    let sealed = database.journal_head().await.map(drop);
+    let lasting = sealed.as_ref().err().filter(|error| !error.is_transient());
+    *lock(&database.shared.health.seal_failure) =
+        lasting.map(|error| format!("the journal cannot be advanced ({error})"));
+    if lasting.is_some() {
+        database.permit_publication().await;
+    }
+    sealed
 }
 
 /// A write that locks only its own row, to find out whether commits work again.
@@ -187,12 +203,14 @@ impl Database {
         let Shared { pool, health, authenticator, .. } = &*self.shared;
         let poll_failure = lock(&health.poll_failure).clone();
         let commit_failure = lock(&health.commit_failure).as_ref().map(|it| it.cause.clone());
+        let seal_failure = lock(&health.seal_failure).clone();
         State {
             engine: self.engine(),
             server: pool.server(),
-            failure: poll_failure.or(commit_failure),
+            failure: poll_failure.or(commit_failure).or(seal_failure),
             lack_of_space: lock(&pool.lack_of_space).clone(),
             corruption: lock(&pool.corruption).clone(),
+            incomplete_export: lock(&health.export_faults).values().next().cloned(),
             last_commit: *lock(&health.last_commit),
             staleness: self.staleness(),
             reconnects: pool.epoch(),

@@ -4,9 +4,15 @@ use crate::engine::{Connection, Purpose, Statement};
 use crate::locks::Exclude;
 use crate::{Database, Result};
 
+pub(crate) const TABLE_PREFIX: &str = "table/";
+
 #[derive(Clone, Copy)]
 pub(crate) enum Property<'a> {
     Note(&'a str),
+    /// This table holds records.
+    Table(&'a str),
+    /// No increment continues a position before this revision.
+    FirstContinued,
     Incarnation,
     Shipped,
     /// The position from which the database was restored.
@@ -20,6 +26,8 @@ impl Property<'_> {
     fn name(self) -> String {
         match self {
             Self::Note(name) => format!("note/{name}"),
+            Self::Table(name) => format!("{TABLE_PREFIX}{name}"),
+            Self::FirstContinued => "first-continued".into(),
             Self::Incarnation => "incarnation".into(),
             Self::Shipped => "shipped".into(),
             Self::Origin => "origin".into(),

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::authentication::mac::{self, Place};
 use crate::engine::{Connection, Row, Statement};
-use crate::{Database, Result};
+use crate::{Database, Entry, Result};
 
 /// Rows in one statement.
 pub(crate) const BATCH_ROWS: usize = 200;
@@ -159,6 +159,16 @@ impl Database {
             Ok(serde_json::from_str(&content)?)
         };
         rows.iter().map(decode).collect()
+    }
+
+    /// The record in an entry of an export, verified as if it were stored. `None` for another entry.
+    pub fn decode_entry<R: Record>(&self, entry: Entry) -> Result<Option<R>> {
+        match entry {
+            Entry::Record { table, id, scope, body } if table == R::TABLE => {
+                Ok(self.decode(&[Stored { id, scope, body }])?.pop())
+            }
+            _ => Ok(None),
+        }
     }
 
     pub(crate) async fn select(

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::engine::{Connection, Dialect, Engine, Purpose, Statement};
 use crate::locks::Exclude;
-use crate::{Database, Error, Result};
+use crate::{Database, Error, Result, tables};
 
 /// The tables of one component.
 pub struct Schema {
@@ -75,7 +75,18 @@ pub(crate) const OWN: Schema = Schema {
 
 pub(crate) async fn create_table(connection: &mut Connection, table: &str) -> Result<()> {
     let create = table_statements(connection.dialect(), table, "scope, id");
-    connection.execute(Statement::script(create)).await
+    connection.execute(Statement::script(create)).await?;
+    tables::register(connection, table).await
+}
+
+async fn unregistered(connection: &mut Connection, schema: &Schema) -> Result<Vec<&'static str>> {
+    let mut own = Vec::from_iter(schema.tables());
+    // The schemas that precede the register have no table of records.
+    if !own.is_empty() {
+        let registered = tables::registered(connection).await?;
+        own.retain(|table| !registered.contains(*table));
+    }
+    Ok(own)
 }
 
 pub(crate) async fn mark_applied(
@@ -96,7 +107,8 @@ async fn widen_search_index(connection: &mut Connection, table: &str) -> Result<
     let (index, columns) = (format!("{table}_by_scope"), connection.dialect().search_columns);
     let select = Statement::new("SELECT 1 FROM pragma_index_info($1) WHERE name = 'body'");
     if connection.fetch(select.text(&index)).await?.is_empty() {
-        let replace = format!("DROP INDEX {index}; CREATE INDEX {index} ON {table} ({columns})");
+        let replace =
+            format!("DROP INDEX IF EXISTS {index}; CREATE INDEX {index} ON {table} ({columns})");
         connection.execute(Statement::script(replace)).await?;
     }
     Ok(())
@@ -116,8 +128,10 @@ impl Database {
         if self.engine() != Engine::Sqlite || schema.component == OWN.component || may_widen {
             return Ok(false);
         }
-        let applied = applied(&mut self.shared.pool.acquire().await?, schema.component).await?;
-        Ok(usize::try_from(applied) == Ok(schema.migrations.len()))
+        let connection = &mut self.shared.pool.acquire().await?;
+        let applied = applied(connection, schema.component).await?;
+        Ok(usize::try_from(applied) == Ok(schema.migrations.len())
+            && unregistered(connection, schema).await?.is_empty())
     }
 
     /// Migrates each component in turn.
@@ -152,6 +166,9 @@ impl Database {
                 .execute(Statement::script(migration.statements(connection.dialect())))
                 .await?;
             mark_applied(connection, schema.component, version..=version).await?;
+        }
+        for table in unregistered(connection, schema).await? {
+            tables::register(connection, table).await?;
         }
         self.commit(&mut writer).await
     }

@@ -9,6 +9,7 @@
 //! a member in `observation.rs`, and a probe in `casemate-cloud`.
 #![forbid(unsafe_code)]
 
+mod acknowledgements;
 mod calls;
 mod claims;
 pub mod evidence;
@@ -18,6 +19,7 @@ mod folding;
 mod generated;
 mod machines;
 pub mod observation;
+mod readiness;
 mod redundancy;
 mod report;
 mod roster;

@@ -240,6 +240,8 @@ pub struct Announcement {
     pub authority: Option<String>,
     /// A digest of each setting that all front ends must share.
     pub settings: BTreeMap<String, String>,
+    /// On how many service clusters it can use keys for its clients.
+    pub served_clusters: usize,
     pub secrets: Option<Secrets>,
 }
 

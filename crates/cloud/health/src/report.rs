@@ -8,10 +8,7 @@ use crate::claims::{self, Verdict};
 use crate::finding::Finding;
 use crate::observation::Observation;
 use crate::row::{Claim, Severity};
-use crate::{folding, table};
-
-/// How long `/readyz` waits for a service cluster, so that a rolling restart loses no calls.
-const READY_GRACE_SECONDS: i64 = 30;
+use crate::{acknowledgements, folding, table};
 
 /// What an observation means.
 #[derive(Debug, Serialize)]
@@ -31,6 +28,7 @@ impl Report {
             findings.retain(|it| it.id == id || it.row.is_first);
         }
         findings.sort_by_key(|finding| (!finding.row.is_first, finding.severity));
+        acknowledgements::withhold_until_repaired(&mut findings);
         folding::fold(seen, &mut findings);
         let claims = [Claim::Served, Claim::Safe, Claim::Survives, Claim::SurvivesTheft];
         Self {
@@ -50,16 +48,6 @@ impl Report {
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.findings.iter().all(|finding| finding.severity != Severity::Unavailable)
-    }
-
-    /// Whether a load balancer should send calls here. A fault of a service cluster affects all
-    /// front ends alike, and so is no reason to hide one.
-    #[must_use]
-    pub fn is_ready(&self, seen: &Observation) -> bool {
-        let refusing =
-            seen.events.iter().any(|it| it.refuses_when_full && it.log.failure.is_some());
-        let works = seen.database.open && !seen.database.too_stale && !refusing;
-        self.is_healthy() || works && seen.age(seen.started) >= READY_GRACE_SECONDS
     }
 
     /// Whether a finding accounts for failed calls, which then should not outlast it as findings.

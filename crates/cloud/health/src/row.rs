@@ -146,6 +146,8 @@ pub struct Row {
     pub is_exclusive: bool,
     /// Whether it comes before all other findings, even more severe and exclusive ones.
     pub is_first: bool,
+    /// The repair that a person must make before the remedy, which only acknowledges it.
+    pub by_hand: Option<&'static str>,
     /// The steps of `action` that a program can follow.
     pub remedy: &'static [Step],
     /// The commands among which a person must choose.
@@ -171,6 +173,7 @@ impl Row {
             explains: &[],
             is_exclusive: false,
             is_first: false,
+            by_hand: None,
             remedy: &[],
             choices: &[],
         }

@@ -323,6 +323,43 @@ fn only_a_front_ends_own_faults_hide_it_for_long() {
 }
 
 #[test]
+fn a_front_end_without_hsms_is_ready_unless_a_peer_serves_more() {
+    let down = json!({ "service_clusters": { "service-1": { "serving": false } } });
+    let ready = |own: usize, peer: usize, other: Value| {
+        let announced = json!({ "front_ends":
+            { "a/1": { "served_clusters": own }, "b/1": { "served_clusters": peer } } });
+        let seen = observation(&[&down, &announced, &other]);
+        Report::of(&seen).is_ready(&seen)
+    };
+    assert!(!ready(0, 1, json!({})) && ready(0, 0, json!({})) && ready(1, 1, json!({})));
+    assert!(ready(0, 1, json!({ "evidence": { "front_ends": { "age_seconds": 31 } } })));
+    let second = || json!({ "service_clusters": { "service-2": { "serving": true } } });
+    assert!(ready(1, 1, second()) && !ready(1, 2, second()));
+    let stale = json!({ "database": { "too_stale": true } });
+    assert_eq!([observation(&[]), observation(&[&stale])].map(|it| it.served_clusters()), [1, 0]);
+}
+
+#[test]
+fn no_acknowledgement_is_offered_beside_a_repair() {
+    let acknowledges = |it: &String| {
+        ["acknowledge", "accept-loss", "deletions resume"].iter().any(|word| it.contains(word))
+    };
+    let missing =
+        json!({ "checks": { "keys": { "locations": [{ "is_service": true, "missing": 1 }] } } });
+    let mut withheld = 0;
+    for (row, example) in examples().filter(|(_, it)| remedies(it).iter().any(acknowledges)) {
+        let findings = Report::of(&observation(&[&example, &missing])).findings;
+        let steps =
+            Vec::from_iter(findings.iter().flat_map(|it| &it.remedy).map(ToString::to_string));
+        assert_eq!(steps, ["casemate-cloud restore merge"], "{}", row.id);
+        withheld += 1;
+    }
+    assert!(withheld >= 5, "{withheld}");
+    let erased = text(&json!({ "restorable": { "erased": [0, 5_000] } }));
+    assert!(erased.contains("Do: remove what deletes them\n  Run: "), "{erased}");
+}
+
+#[test]
 fn a_lost_majority_is_one_fault_with_lines_to_paste() {
     let recover = ["casemate-cloud", "cluster", "recover", "--recovery-key", "RECOVERY_KEY"];
     let obstacle = json!({ "cluster": "service-1", "reason": "majority_lost", "message": "",

@@ -25,6 +25,7 @@ pub mod principals;
 mod quotas;
 mod rate;
 mod records;
+mod references;
 #[cfg(test)]
 mod released_members;
 mod revocation;
@@ -48,6 +49,7 @@ pub use operation::{Effect, Operation};
 pub use quotas::Quota;
 pub use rate::{AccountLimiter, RateLimiter};
 pub use records::{Account, AccountState};
+pub use references::gaps;
 pub use revocation::{Ended, EndedByAccount};
 pub use stored_policies::{visit_open_trusts, visit_policies};
 pub use sts::Sts;

@@ -5,6 +5,8 @@
 //! api, maintenance     one function per operation; deletion, rotation and expiry in the background
 //! inventory            compares the clusters with the database
 //! at_risk, lockout     keys that are about to be lost, or whose policy nobody can change
+//! deleted_key          brings back a deleted key
+//! references           finds records that others name, and that are missing
 //! probes               tests the clusters and the custom key stores
 //! preload              fills the caches ahead of use
 //! request              key lookup and authorization for one call
@@ -21,6 +23,7 @@ mod api;
 mod at_risk;
 mod ciphertext;
 mod closing;
+mod deleted_key;
 mod errors;
 mod external;
 mod group_commit;
@@ -38,6 +41,7 @@ mod parsed_policies;
 mod preload;
 mod probes;
 mod public_key;
+mod references;
 #[cfg(test)]
 mod released_members;
 mod request;
@@ -52,6 +56,7 @@ mod wire;
 
 pub use api::actions;
 pub use at_risk::{CalledKey, ExpiringKey, KeysAtRisk};
+pub use deleted_key::{AbsentKey, DeletedKey};
 pub use external::{EndpointConfig, Endpoints, ExternalKeys};
 pub use hsm::{Clusters, CustomerCluster};
 pub use inventory::{Inventory, InventoryEntry, KeyCheck, LocationCheck, Remark};
@@ -59,6 +64,7 @@ pub use key_types::{KeyType, key_types};
 pub use lockout::{PolicyRepair, restore_key_access, visit_locked_keys};
 pub use merge::{LostMaterial, SCHEMAS, merge_rules, migrate, prepare_merge};
 pub use probes::StoreHealth;
+pub use references::gaps;
 pub use state::{Kms, Quotas};
 pub use store_clusters::{STORE_TABLES, store_clusters};
 pub use stored_policies::visit_policies;

@@ -17,6 +17,8 @@ pub enum Fact<'a> {
     Loss { stream: &'a str, what: &'a str },
     /// An unusable object of the backup store.
     Damage(&'a str),
+    /// A record that names something absent, or that differs from the running installation's.
+    Gap { table: &'a str, id: &'a str, what: &'a str },
     /// A change of a lost history, which a merge has applied or has left.
     Change { is_left: bool, table: &'a str, id: &'a str, what: &'a str },
     /// What a merge leaves to the operator, with the kept and the lost value if there are two.
@@ -87,6 +89,7 @@ impl Fact<'_> {
             Self::Loss { stream, .. } if stream != "metadata" => Some(Shortfall::Keys),
             Self::Loss { .. }
             | Self::Damage(_)
+            | Self::Gap { .. }
             | Self::Conflict { .. }
             | Self::Change { is_left: true, .. } => Some(Shortfall::Writes),
             Self::Retired(_) | Self::Leftover { .. } => Some(Shortfall::Secrets),
@@ -115,6 +118,9 @@ impl fmt::Display for Fact<'_> {
             Self::Loss { stream, what } => write!(out, "loss {stream} {what}"),
             Self::Damage(what) => {
                 write!(out, "Left out: {what}, and all that follows it in its chain.")
+            }
+            Self::Gap { table, id, what } => {
+                write!(out, "gap {table} {}: {}", one_line(id), one_line(what))
             }
             Self::Change { is_left, table, id, what } => {
                 write!(out, "{} {table} {id}: {what}", if is_left { "left" } else { "merged" })

@@ -150,6 +150,7 @@ mod tests {
             Fact::Change { is_left: true, table: "", id: "", what: "" },
             Fact::Loss { stream: "metadata", what: "" },
             Fact::Damage(""),
+            Fact::Gap { table: "", id: "", what: "" },
             Fact::Retired(""),
         ];
         for operation in [Restore, Extract, Drill, Merge, Recover, Rotate] {

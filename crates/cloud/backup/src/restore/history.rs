@@ -91,7 +91,7 @@ impl Spool<'_> {
     }
 }
 
-fn other_key(generation: u64) -> Error {
+pub(super) fn other_key(generation: u64) -> Error {
     let error = RestoreError::OtherKey(generation);
     Error::Other(format!("{error}: pass that one too with --recovery-key"))
 }
@@ -240,7 +240,7 @@ impl Archive {
     }
 
     /// Stops at a damaged object, and describes it.
-    fn read_intact(
+    pub(super) fn read_intact(
         &self,
         objects: &[Object],
         visit: &mut dyn FnMut(Entry) -> Result<()>,

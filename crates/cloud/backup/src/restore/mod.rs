@@ -3,6 +3,7 @@
 pub(crate) mod copies;
 pub(crate) mod history;
 mod import;
+pub(crate) mod last_version;
 mod oldest;
 mod plan;
 mod walk;

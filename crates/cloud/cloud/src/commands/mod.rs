@@ -77,7 +77,7 @@ pub(crate) enum Command {
     Pool(Configured<pool::Group>),
     /// Test, export or extract backups, and manage the backup store
     Backup(Configured<backup::Action>),
-    /// Bring back the installation, its database or lost writes from the backup store
+    /// Bring back the installation, its database, lost writes or a key from the backup store
     Restore(Configured<restore::Action>),
     /// Replace the credentials, the CA or one of the installation's keys
     Rotate(Configured<rotate::Action>),
@@ -149,7 +149,10 @@ impl Command {
         } else if matches!(
             self,
             Self::Backup(Configured { action: backup::Action::Drill(_), .. })
-                | Self::Restore(Configured { action: restore::Action::Merge(_), .. })
+                | Self::Restore(Configured {
+                    action: restore::Action::Merge(_) | restore::Action::Key(_),
+                    ..
+                })
         ) {
             crate::recovery::scratch::signals().thread_block()?;
         }

@@ -17,7 +17,7 @@ use crate::backup::histories;
 use crate::error::Result;
 use crate::recovery::report::SUSPENDED;
 use crate::recovery::source::{Origin, Source};
-use crate::recovery::{discard, keys, merge, restore};
+use crate::recovery::{deleted_key, discard, keys, merge, restore};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -29,6 +29,8 @@ pub(crate) enum Action {
     Copy(Restore),
     /// Bring back the records, key material and credentials that a rollback lost; front ends may run
     Merge(Merge),
+    /// Bring back one deleted KMS key, disabled; front ends may run
+    Key(Key),
     /// Give up the writes that were lost instead of merging them, and resume scheduled deletions
     AcceptLoss(AcceptLoss),
     /// List the database's histories in the backup store, and what has become of each
@@ -96,6 +98,17 @@ pub(crate) struct Merge {
     catch_up: bool,
 }
 
+#[derive(clap::Args)]
+pub(crate) struct Key {
+    /// The key's ARN
+    key_arn: String,
+    #[command(flatten)]
+    origin: Origin,
+    /// The key was deleted before `rotate credentials`: trust its retired MAC
+    #[arg(long)]
+    catch_up: bool,
+}
+
 impl Configured<Action> {
     pub(super) fn run(self) -> Result<()> {
         let config = &self.config.path;
@@ -104,6 +117,7 @@ impl Configured<Action> {
             Action::Database(restore) => restore.run(config, Scope::KeepHsms),
             Action::Copy(restore) => restore.run(config, Scope::Copy),
             Action::Merge(merge) => merge.run(config),
+            Action::Key(key) => key.run(config),
             Action::AcceptLoss(accept) => accept.run(config),
             Action::Histories => list_histories(config),
             Action::Reopen { name } => {
@@ -136,6 +150,16 @@ impl Merge {
         let operation = if is_dry_run { Operation::Plan } else { Operation::Merge };
         outcome::run(config, operation, |report| {
             merge::Request { config, source, is_behind, is_dry_run, report }.run()
+        })
+    }
+}
+
+impl Key {
+    fn run(mut self, config: &Path) -> Result<()> {
+        self.origin.keys.unlock()?;
+        let (source, arn, is_behind) = (&Source::newest(self.origin), &self.key_arn, self.catch_up);
+        outcome::run(config, Operation::Restore, |report| {
+            deleted_key::Request { config, source, arn, is_behind, report }.run()
         })
     }
 }

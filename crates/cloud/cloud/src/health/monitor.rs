@@ -79,12 +79,14 @@ impl Monitor {
         let mut renewed = lock(&self.renewed).clone();
         let mut seen = lock(&self.polled).clone();
         seen.time = Timestamp::now().seconds();
+        let mut incomplete_export = None;
         if let Some(sources) = self.sources.get() {
             seen.rotating_credentials = sources.installation.rotation_stage().is_some();
             let state = sources.database.state();
             renewed.extend(state.last_commit.map(|at| (evidence::COMMIT.id, at)));
             seen.records.unverified = !sources.database.verifies_records();
             seen.records.refusals = state.refusals;
+            incomplete_export = state.incomplete_export;
             seen.database = observation::Database {
                 open: true,
                 server: state.server,
@@ -112,6 +114,7 @@ impl Monitor {
         seen.backup = lock(&self.backup).clone().map(|(read, mut backup)| {
             let lags = backup.streams.values_mut().flat_map(|stream| &mut stream.lag_seconds);
             lags.for_each(|lag| *lag += read.elapsed().as_secs_f64());
+            backup.failure = backup.failure.or(incomplete_export);
             backup
         });
         seen.caches = self.preloader.get().map(|it| it.states()).unwrap_or_default();

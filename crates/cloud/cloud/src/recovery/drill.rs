@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
-use casemate_backup::Selection;
+use casemate_backup::{Selection, StoreConfig};
 use casemate_control_plane::Installation;
 use casemate_recovery::Fact;
 use ipnet::Ipv4Net;
 use tokio::runtime::Runtime;
 
 use super::report::Report;
-use super::restore::{self, Loaded};
 use super::scratch::{self, Scratch, Settings};
 use super::source::{Downloaded, Source};
-use super::{hand_over, keys};
+use super::{completeness, hand_over, keys, restore};
+use crate::backend::Backend;
 use crate::backup::table;
 use crate::config::Config;
 use crate::error::Result;
@@ -40,18 +40,21 @@ pub(crate) fn run(
         program,
         credentials: None,
     };
+    let is_own =
+        |it: &&Config| Installation::exists(&it.hsms) && source.is_newest_of(it.backup.as_ref());
+    let (own, store) = (production.as_ref().filter(is_own), table::load(file)?);
+    // A mistake in the options or on this machine says nothing about the backup, so it is not recorded.
+    source.signer()?;
     let result = Scratch::with(&settings, |scratch| {
         report.note(format!("Working in {}.", scratch.directory.display()));
-        scratch::unrecorded(|| restore_into(scratch, file, source, report))
-    });
+        Ok(scratch::unrecorded(|| restore_into(scratch, store.as_ref(), own, source, report)))
+    })?;
     let failure =
         result.as_ref().err().map(ToString::to_string).or_else(|| report.outcome().failure());
     let outcome = failure.map_or_else(|| source.keys(), |it| Err(it.into()));
     let outcome = outcome.map(|keys| drills::fingerprints(&keys));
-    let is_own =
-        |it: &Config| Installation::exists(&it.hsms) && source.is_newest_of(it.backup.as_ref());
-    if let Some(config) = production.filter(is_own) {
-        if let Err(error) = drills::record_drill(&config, &outcome) {
+    if let Some(config) = own {
+        if let Err(error) = drills::record_drill(config, &outcome) {
             report.note(format!("`casemate-cloud status` will not show this drill: {error}."));
         }
     } else if let (Ok(keys), Selection { at: None, generation: None, .. }) =
@@ -63,17 +66,28 @@ pub(crate) fn run(
     result
 }
 
-fn restore_into(scratch: &Scratch, file: &Path, source: &Source, report: &Report) -> Result<()> {
-    let (config, runtime, store) = (scratch.config()?, Runtime::new()?, table::load(file)?);
+/// `own` is the installation on this machine, if the drill is of its newest backup.
+fn restore_into(
+    scratch: &Scratch,
+    store: Option<&StoreConfig>,
+    own: Option<&Config>,
+    source: &Source,
+    report: &Report,
+) -> Result<()> {
+    let (config, runtime) = (scratch.config()?, Runtime::new()?);
     let Downloaded { plan, archive, caught_up } =
-        source.download(store.as_ref(), &runtime, &scratch.directory.join("restore"), report)?;
-    let import = restore::begin(&config, &runtime, &plan)?;
-    let Loaded { backend, import: _import } =
-        restore::load(config, runtime, import, &plan, report)?;
+        source.download(store, &runtime, &scratch.directory.join("restore"), report)?;
+    let mut import = restore::begin(&config, &runtime, &plan)?;
+    restore::load(&config, &runtime, &mut import, &plan, report)?;
+    if let Some(production) = own {
+        completeness::compare(production, (import.database(), &plan.position), &runtime, report);
+    }
+    let backend = Backend::with_database(config, runtime, import.database().clone())?;
     caught_up.accept(&backend.installation)?;
     hand_over::accept(&backend, report)?;
     restore::relocate_clusters(&backend)?;
     let waiting = restore::restore_clusters(&backend, &plan, archive, source, report)?;
+    completeness::check_references(&backend, report)?;
     restore::check_keys(&backend, &waiting, report)?;
     keys::outer_key_notes(&backend)?.iter().for_each(|note| report.note(note));
     for stream in &backend.diverged_streams()? {

@@ -1,6 +1,8 @@
 //! The I/O of restores, merges and rotations. `casemate-recovery` has their decisions.
 
+mod completeness;
 mod credentials;
+pub(crate) mod deleted_key;
 pub(crate) mod discard;
 pub(crate) mod drill;
 pub(crate) mod extract;

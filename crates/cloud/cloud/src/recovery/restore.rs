@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 use super::report::{Report, SUSPENDED};
 use super::rotation::catch_up;
 use super::source::{Downloaded, Source};
-use super::{discard, hand_over, keys};
+use super::{completeness, discard, hand_over, keys};
 use crate::backend::Backend;
 use crate::backup::installation_files::{self, Locations};
 use crate::backup::stored_copies::StoredCopies;
@@ -51,12 +51,13 @@ impl Request<'_> {
         let downloads = config.hsms.directory.join("restore");
         let Downloaded { mut plan, archive, caught_up } =
             self.download(&config, &runtime, &downloads)?;
-        let import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
+        let mut import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
         if scope == Scope::Copy {
             config.mark_as_copy()?;
             installation_files::remove_api_identity(&mut plan.files);
         }
-        let Loaded { backend, import } = load(config, runtime, import, &plan, report)?;
+        load(&config, &runtime, &mut import, &plan, report)?;
+        let backend = Backend::with_database(config, runtime, import.database().clone())?;
         caught_up.accept(&backend.installation)?;
         if self.is_behind {
             backend.installation.accept_retired_records(0, true);
@@ -80,6 +81,8 @@ impl Request<'_> {
             report.add(Fact::Moved { cluster, hsm, address: *address });
         }
         hand_over::accept(&backend, report)?;
+        // A check that fails must not keep the installation from starting.
+        let followed = completeness::check_references(&backend, report);
         backend.runtime.block_on(import.finish(&plan.position))?;
         remove(&downloads);
         crate::health::drills::record_restore(&backend, source.keys());
@@ -88,8 +91,10 @@ impl Request<'_> {
         }
         self.advise(&backend)?;
         caught_up.warning.inspect(|warning| report.add(Fact::Retired(warning)));
-        waiting
-            .map_or(Ok(()), |it| check_keys(&backend, &it, report).context("cannot check the keys"))
+        if let Some(waiting) = waiting {
+            check_keys(&backend, &waiting, report).context("cannot check the keys")?;
+        }
+        followed.context("cannot check the records")
     }
 
     /// Fails if the restore would replace anything.
@@ -196,23 +201,19 @@ pub(super) fn begin(config: &Config, runtime: &Runtime, plan: &Plan) -> Result<I
     })
 }
 
-pub(super) struct Loaded {
-    pub(super) backend: Backend,
-    pub(super) import: Import,
-}
-
+/// Writes the files, and fills the database.
 pub(super) fn load(
-    config: Config,
-    runtime: Runtime,
-    mut import: Import,
+    config: &Config,
+    runtime: &Runtime,
+    import: &mut Import,
     plan: &Plan,
     report: &Report,
-) -> Result<Loaded> {
-    with_operators_files(|| Locations::of(&config).write(&plan.files))?;
+) -> Result<()> {
+    with_operators_files(|| Locations::of(config).write(&plan.files))?;
     plan.damage.iter().for_each(|it| report.add(Fact::Damage(&it.to_string())));
     report.note("Loading the database.");
     import_metadata(
-        &mut import,
+        import,
         &plan.metadata,
         runtime.handle(),
         &report.progress.bytes("Loading the database"),
@@ -220,10 +221,7 @@ pub(super) fn load(
     let own = plan.damage.iter().filter(|it| it.object.split('/').any(|part| part == METADATA));
     let losses: Vec<_> = own.map(|it| format!("in the backup store, {it}")).collect();
     report.copy(METADATA, plan.position.time, CopySource::Store, &losses);
-    Ok(Loaded {
-        backend: Backend::with_database(config, runtime, import.database().clone())?,
-        import,
-    })
+    Ok(())
 }
 
 /// On the original's machine, a copy at the original's addresses would maintain the original's HSMs.

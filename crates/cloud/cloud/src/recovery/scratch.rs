@@ -1,6 +1,7 @@
 //! A scratch installation on the loopback network, which ends with its command.
 
 use std::fs::{self, DirBuilder, File};
+use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -34,7 +35,28 @@ pub(super) struct Scratch {
     pub(super) directory: PathBuf,
 }
 
+/// Random, so that two merges on one machine do not meet, and outside `hsms.network`.
+fn scratch_network(production: Ipv4Net) -> Result<Ipv4Net> {
+    let mut random = [0; 2];
+    casemate_crypto::random::fill(&mut random);
+    let second =
+        if production.contains(&Ipv4Addr::new(127, 254, random[0], random[1])) { 253 } else { 254 };
+    Ok(Ipv4Net::new(Ipv4Addr::new(127, second, random[0], random[1]), 26)?.trunc())
+}
+
 impl Scratch {
+    /// Like [`Self::with`], for clones of a running installation's service clusters.
+    pub(super) fn beside<T>(config: &Config, work: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
+        let settings = Settings {
+            prefix: &config.hsms.directory.join("merge"),
+            state: "clone",
+            network: scratch_network(config.hsms.network)?,
+            program: config.hsms.program.as_deref(),
+            credentials: Some(&config.hsms.credentials_file()),
+        };
+        Self::with(&settings, work)
+    }
+
     /// Removes the installation after `work`, and on one of the [`signals`].
     pub(super) fn with<T>(
         settings: &Settings<'_>,

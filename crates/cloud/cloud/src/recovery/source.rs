@@ -66,7 +66,7 @@ impl Source {
         self.origin.keys.read()
     }
 
-    fn signer(&self) -> Result<Signer> {
+    pub(super) fn signer(&self) -> Result<Signer> {
         let named = || self.origin.keys.newest_signer().transpose();
         let signer = self.origin.signer.map(Ok).or_else(named);
         signer.ok_or(

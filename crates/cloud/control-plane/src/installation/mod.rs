@@ -15,6 +15,7 @@ pub(crate) mod merge;
 pub(crate) mod mirrors;
 pub(crate) mod obstacles;
 pub(crate) mod reachability;
+mod references;
 mod relocation;
 pub(crate) mod rotation;
 pub(crate) mod secrets_key;

@@ -63,9 +63,23 @@ impl Installation {
         scratch: &Self,
         wanted: &BTreeSet<String>,
     ) -> Result<Salvaged> {
-        let cluster = self.service_cluster(name)?;
+        let materials = self.salvage_materials(name, (backup, keys), scratch, wanted)?;
+        self.replicate(name, scratch, CONTROL_PLANE_USER, &mut secrets_keys)?;
+        let has_other_escrow_key = !self.copy_escrow_keys(name, scratch, keys)?;
+        Ok(Salvaged { materials, has_other_escrow_key })
+    }
+
+    /// Like [`Self::salvage`], without the control plane's keys, which a rotation may have retired.
+    /// Returns the materials that it has found.
+    pub fn salvage_materials(
+        &self,
+        name: &str,
+        (backup, keys): (&Path, &[RecoveryKey]),
+        scratch: &Self,
+        wanted: &BTreeSet<String>,
+    ) -> Result<Vec<String>> {
         scratch.accept_retired_logins()?;
-        scratch.site.run(scratch.site.database.put(&cluster))?;
+        scratch.site.run(scratch.site.database.put(&self.service_cluster(name)?))?;
         let search = copies::Search { given: Some(backup), exact: true, ..Default::default() };
         let chosen = scratch.choose_copy(name, &search)?;
         let chosen =
@@ -73,18 +87,8 @@ impl Installation {
         scratch.start_over(name, Some(&scratch.import(name, chosen, keys)?))?;
         scratch.while_holding_lease(|| scratch.converge_service(name, keys, &|_| {}))?;
 
-        let replicate = |user, select: &mut dyn FnMut(&Client) -> Result<Vec<Object>>| {
-            let (source, target) = (scratch.log_in(&cluster, user)?, self.log_in(&cluster, user)?);
-            let login = Credentials::new(user, &self.password(&cluster, user));
-            let [from, to] = [&source, &target].map(|it| it.admin(login.clone()));
-            for key in select(&source)? {
-                to.import_key(from.export_key(&key, &to)?)?;
-            }
-            Result::Ok(target.logout()?)
-        };
-        replicate(CONTROL_PLANE_USER, &mut secrets_keys)?;
         let mut materials = Vec::new();
-        replicate(KMS_USER, &mut |source| {
+        self.replicate(name, scratch, KMS_USER, &mut |source| {
             let mut objects = Vec::new();
             for id in wanted {
                 let found = source.find(Attributes::new().id(id.as_bytes()))?;
@@ -93,8 +97,25 @@ impl Installation {
             }
             Ok(objects)
         })?;
-        let has_other_escrow_key = !self.copy_escrow_keys(name, scratch, keys)?;
-        Ok(Salvaged { materials, has_other_escrow_key })
+        Ok(materials)
+    }
+
+    /// Copies the keys of `user` that `select` finds in the scratch clone.
+    fn replicate(
+        &self,
+        name: &str,
+        scratch: &Self,
+        user: &'static str,
+        select: &mut dyn FnMut(&Client) -> Result<Vec<Object>>,
+    ) -> Result<()> {
+        let cluster = self.service_cluster(name)?;
+        let (source, target) = (scratch.log_in(&cluster, user)?, self.log_in(&cluster, user)?);
+        let login = Credentials::new(user, &self.password(&cluster, user));
+        let [from, to] = [&source, &target].map(|it| it.admin(login.clone()));
+        for key in select(&source)? {
+            to.import_key(from.export_key(&key, &to)?)?;
+        }
+        Ok(target.logout()?)
     }
 
     /// Returns `false` if an HSM is too old for that.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::mac::{self, RecordKeys, Verdict};
 use super::{REFUSALS_KEPT, Refusal};
 use crate::records::{BATCH_ROWS, Selection, Stored, select_many};
-use crate::transfer::record_tables;
+use crate::tables::record_tables;
 use crate::{Database, Error, Result, lock};
 
 /// Which records [`Database::authenticate_records`] takes as they are.

@@ -1,6 +1,7 @@
 //! Connections to SQLite and PostgreSQL, and the few places where their SQL differs.
 
 mod link;
+mod login;
 mod pool;
 mod postgres;
 mod url;
@@ -50,8 +51,8 @@ pub(crate) struct Dialect {
     pub(crate) role: &'static str,
     /// Text that differs after a restart or a failover.
     pub(crate) started: &'static str,
-    /// Lists the tables of records, which have an index by scope.
-    pub(crate) record_tables: &'static str,
+    /// Lists the tables that have an index by scope, exactly as releases before 0.8.0 do.
+    pub(crate) indexed_tables: &'static str,
     /// The index that a search reads.
     pub(crate) search_columns: &'static str,
     /// The condition that `body` contains a word, and the value to bind as its parameter.
@@ -73,8 +74,8 @@ const SQLITE: Dialect = Dialect {
     now: "CAST(unixepoch('subsec') * 1000 AS INTEGER)",
     role: "'primary'",
     started: "''",
-    record_tables: "SELECT tbl_name FROM sqlite_master \
-                    WHERE type = 'index' AND name = tbl_name || '_by_scope' ORDER BY 1",
+    indexed_tables: "SELECT tbl_name FROM sqlite_master \
+                     WHERE type = 'index' AND name = tbl_name || '_by_scope' ORDER BY 1",
     // A covering index and GLOB take half the time of table lookups and instr.
     search_columns: "scope, id, body",
     contains: |parameter, word| {
@@ -106,11 +107,15 @@ const POSTGRES: Dialect = Dialect {
                   SET LOCAL idle_in_transaction_session_timeout = '8s'; \
                   SET LOCAL statement_timeout = '9s'"
     ),
+    // A new table joins the existing ones, even if another schema has come before theirs.
     begin_bulk: begin_durable!(
         "SET LOCAL lock_timeout = '20s'; \
                  SET LOCAL idle_in_transaction_session_timeout = '15s'; \
                  SET LOCAL statement_timeout = '60s'; SET LOCAL client_min_messages = warning; \
-                 SELECT pg_advisory_xact_lock(2223)"
+                 SELECT pg_advisory_xact_lock(2223); \
+                 SELECT set_config('search_path', relnamespace::regnamespace::text, true) \
+                 FROM pg_class \
+                 WHERE oid = to_regclass('unsealed') AND pg_has_role(relowner, 'USAGE')"
     ),
     begin_snapshot: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
                      SET LOCAL idle_in_transaction_session_timeout = '5min'; \
@@ -122,9 +127,9 @@ const POSTGRES: Dialect = Dialect {
            WHEN current_setting('transaction_read_only') = 'on' THEN 'read-only' \
            ELSE 'primary' END",
     started: "CAST(pg_postmaster_start_time() AS TEXT)",
-    record_tables: "SELECT CAST(tablename AS TEXT) FROM pg_indexes \
-                    WHERE schemaname = current_schema() AND indexname = tablename || '_by_scope' \
-                    ORDER BY tablename",
+    indexed_tables: "SELECT CAST(tablename AS TEXT) FROM pg_indexes \
+                     WHERE schemaname = current_schema() AND indexname = tablename || '_by_scope' \
+                     ORDER BY tablename",
     // An index row is limited to 2,704 bytes, which a body can exceed.
     search_columns: "scope, id",
     contains: |parameter, word| (format!("strpos(body, ${parameter}) > 0"), word.into()),

@@ -12,6 +12,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::link::{Link, Row, Statement};
+use super::login::UrlSource;
 use super::postgres::Servers;
 use super::{BULK_DEADLINE, Boxed, Dialect, Engine, POSTGRES, Purpose, SQLITE, url};
 use crate::error::within;
@@ -55,7 +56,7 @@ impl Pool {
             }
             Some("postgres" | "postgresql") => {
                 let settings = url::parse(url, |name| std::env::var(name).ok())?;
-                let servers = Servers::new(settings.hosts, settings.pooled);
+                let servers = Servers::new(settings.hosts, settings.pooled, settings.login);
                 (&POSTGRES, settings.pool_size, settings.warnings, Target::Postgres(servers.into()))
             }
             _ => return Err(Error::UnknownEngine),
@@ -85,6 +86,12 @@ impl Pool {
         match &self.target {
             Target::Sqlite(_) => Vec::new(),
             Target::Postgres(servers) => servers.names(),
+        }
+    }
+
+    pub(crate) fn follow_login(&self, source: UrlSource) {
+        if let Target::Postgres(servers) = &self.target {
+            servers.follow_login(source);
         }
     }
 
@@ -203,6 +210,17 @@ impl Connection {
 
     pub(crate) async fn one(&mut self, statement: Statement<'_>) -> Result<Row> {
         Ok(self.fetch(statement).await?.pop().ok_or(sqlx::Error::RowNotFound)?)
+    }
+
+    /// Like [`Self::one`], for a statement of a transaction that reads a whole table.
+    pub(crate) async fn one_slow(&mut self, statement: Statement<'_>) -> Result<Row> {
+        if self.dialect().engine == Engine::Postgres {
+            self.execute(Statement::script("SET LOCAL statement_timeout = '60s'")).await?;
+        }
+        let usual = std::mem::replace(&mut self.deadline, BULK_DEADLINE);
+        let row = self.one(statement).await;
+        self.deadline = usual;
+        row
     }
 
     pub(crate) async fn execute(&mut self, statement: Statement<'_>) -> Result<()> {

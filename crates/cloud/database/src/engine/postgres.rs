@@ -1,23 +1,29 @@
 //! Finds the primary among the hosts of a PostgreSQL URL.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use sqlx::ConnectOptions as _;
 use tokio::task::JoinSet;
 
 use super::POSTGRES;
 use super::link::{Link, Statement};
-use super::url::Host;
+use super::login::{Logins, UrlSource};
+use super::url::{Host, Login};
 use crate::error::within;
 use crate::{Error, Result, lock};
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
+/// What the connections to all hosts have in common.
+struct Access {
+    pooled: bool,
+    logins: Logins,
+}
+
 pub(super) struct Servers {
     hosts: Vec<Host>,
-    pooled: bool,
+    access: Arc<Access>,
     /// The server in use, with its address. It is kept for as long as it works.
     current: Mutex<Option<Host>>,
 }
@@ -29,8 +35,13 @@ pub(super) struct Connected {
 }
 
 impl Servers {
-    pub(super) fn new(hosts: Vec<Host>, pooled: bool) -> Self {
-        Self { hosts, pooled, current: Mutex::default() }
+    pub(super) fn new(hosts: Vec<Host>, pooled: bool, login: Login) -> Self {
+        let access = Arc::new(Access { pooled, logins: Logins::new(login) });
+        Self { hosts, access, current: Mutex::default() }
+    }
+
+    pub(super) fn follow_login(&self, source: UrlSource) {
+        self.access.logins.source.get_or_init(|| source);
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -49,7 +60,7 @@ impl Servers {
     pub(super) async fn connect(&self) -> Result<Link> {
         let current = lock(&self.current).clone();
         if let Some(host) = current {
-            return Ok(connect(host, self.pooled).await?.link);
+            return Ok(connect(host, Arc::clone(&self.access)).await?.link);
         }
         let found = self.search().await?;
         let host = lock(&self.current).get_or_insert_with(|| found.host.clone()).clone();
@@ -57,7 +68,7 @@ impl Servers {
         if (host.name(), host.address) == (found.host.name(), found.host.address) {
             Ok(found.link)
         } else {
-            Ok(connect(host, self.pooled).await?.link)
+            Ok(connect(host, Arc::clone(&self.access)).await?.link)
         }
     }
 
@@ -66,10 +77,10 @@ impl Servers {
     pub(super) async fn search(&self) -> Result<Connected> {
         let mut attempts = JoinSet::new();
         for host in &self.hosts {
-            let (host, pooled) = (host.clone(), self.pooled);
+            let (host, access) = (host.clone(), Arc::clone(&self.access));
             attempts.spawn(async move {
                 let name = host.name();
-                let connected = search_addresses(host, pooled).await;
+                let connected = search_addresses(host, access).await;
                 connected.map_err(|error| match error {
                     error if !error.is_transient() => error,
                     error => {
@@ -84,15 +95,16 @@ impl Servers {
     }
 }
 
-async fn search_addresses(host: Host, pooled: bool) -> Result<Connected> {
+async fn search_addresses(host: Host, access: Arc<Access>) -> Result<Connected> {
     if host.address.is_some() || host.socket().is_some() {
-        return connect(host, pooled).await;
+        return connect(host, access).await;
     }
     let name = (host.options.get_host().to_owned(), host.options.get_port());
     let resolve = async { Ok(tokio::net::lookup_host(name).await.map_err(sqlx::Error::Io)?) };
     let mut attempts = JoinSet::new();
     for address in within(CONNECT_DEADLINE, "resolving the name", resolve).await? {
-        attempts.spawn(connect(Host { address: Some(address.ip()), ..host.clone() }, pooled));
+        let host = Host { address: Some(address.ip()), ..host.clone() };
+        attempts.spawn(connect(host, Arc::clone(&access)));
     }
     best(attempts).await
 }
@@ -121,7 +133,7 @@ fn unavailable(errors: &[Error]) -> Error {
 }
 
 /// Refuses a standby, whose records can be arbitrarily old.
-async fn connect(host: Host, pooled: bool) -> Result<Connected> {
+async fn connect(host: Host, access: Arc<Access>) -> Result<Connected> {
     // Setting the mode discards the cached certificates, so that renewed files are read.
     let mut options = host.options.clone().ssl_mode(host.options.get_ssl_mode());
     if let Some(address) = host.address {
@@ -134,7 +146,8 @@ async fn connect(host: Host, pooled: bool) -> Result<Connected> {
         POSTGRES.role
     ));
     let attempt = async {
-        let mut link = Link::Postgres { connection: options.connect().await?, pooled };
+        let connection = Box::pin(access.logins.connect(&options)).await?;
+        let mut link = Link::Postgres { connection, pooled: access.pooled };
         let rows = link.fetch(&examine, false).await?;
         let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
         if let Link::Postgres { pooled, .. } = &mut link {

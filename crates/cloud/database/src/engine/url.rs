@@ -30,6 +30,30 @@ pub(super) struct Settings {
     /// The URL forbids named prepared statements.
     pub(super) pooled: bool,
     pub(super) warnings: Vec<String>,
+    pub(super) login: Login,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) struct Login {
+    user: Option<String>,
+    password: Option<String>,
+}
+
+impl Login {
+    /// The database stays the same, although its default is the user's name.
+    pub(super) fn apply(&self, options: &PgConnectOptions) -> PgConnectOptions {
+        let mut applied = options.clone();
+        if let Some(user) = self.user.as_ref().filter(|it| *it != options.get_username()) {
+            let database = options.get_database().unwrap_or_else(|| options.get_username());
+            applied = applied.username(user).database(database);
+        }
+        self.password.iter().fold(applied, |it, password| it.password(password))
+    }
+}
+
+pub(super) fn login(url: &str) -> Result<Login> {
+    let mut parameters = parameters(url)?;
+    Ok(Login { user: parameters.remove("user"), password: parameters.remove("password") })
 }
 
 #[derive(Clone)]
@@ -165,7 +189,7 @@ pub(super) fn parse(url: &str, variable: impl Fn(&str) -> Option<String>) -> Res
         }
         parsed.push(host);
     }
-    Ok(Settings { hosts: parsed, pool_size, pooled, warnings })
+    Ok(Settings { hosts: parsed, pool_size, pooled, warnings, login: login(url)? })
 }
 
 fn host(shared: &BTreeMap<String, String>, name: &str, port: &str, address: &str) -> Result<Host> {

@@ -13,8 +13,9 @@ pub(crate) mod bookmark;
 pub(crate) mod feed;
 pub(crate) mod lost;
 pub(crate) mod position;
+mod publication;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use casemate_aws_wire::ids;
 use serde::{Deserialize, Serialize};
@@ -106,6 +107,20 @@ pub(crate) fn decode(records: &str) -> Result<Vec<Change>> {
     Ok(serde_json::from_str(records)?)
 }
 
+/// Adds what the selected rows of the journal name to the ids of each table.
+pub(crate) async fn collect(
+    connection: &mut Connection,
+    select: Statement<'_>,
+    changed: &mut BTreeMap<String, BTreeSet<String>>,
+) -> Result<()> {
+    for row in connection.fetch(select).await? {
+        for change in decode(row.text(0)?)?.into_iter().filter(|it| !it.table.is_empty()) {
+            changed.entry(change.table).or_default().insert(change.id);
+        }
+    }
+    Ok(())
+}
+
 pub(crate) async fn append(connection: &mut Connection, changes: &[Change]) -> Result<()> {
     let records = serde_json::to_string(changes)?;
     connection
@@ -132,7 +147,10 @@ pub(crate) async fn seal(connection: &mut Connection, own: &[Change]) -> Result<
     add_revisions(connection, &revisions).await
 }
 
-async fn add_revisions(connection: &mut Connection, revisions: &[&[Change]]) -> Result<i64> {
+pub(crate) async fn add_revisions(
+    connection: &mut Connection,
+    revisions: &[&[Change]],
+) -> Result<i64> {
     let advance = Statement::new(format!(
         "UPDATE revision SET latest = latest + $1, seals = seals + 1 \
          RETURNING latest - $1, latest, {}",

@@ -26,7 +26,7 @@ pub use self::rules::{Rules, Unit};
 use crate::authentication::mac::Place;
 use crate::engine::Connection;
 use crate::records::{self, Selection, select};
-use crate::transfer::record_tables;
+use crate::tables::record_tables;
 use crate::unknown::Type;
 use crate::{Database, Encrypted, Error, Ledger, Position, Record, Result, Secrets, Transaction};
 

@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Entry, is_own, record_tables};
+use super::{Entry, is_own};
 use crate::engine::{Connection, Purpose, Row, Statement};
 use crate::journal::position::{Position, Standing};
 use crate::journal::{self, BLOBS};
+use crate::locks::Exclude;
+use crate::properties::{self, Property};
 use crate::records::{BATCH_ROWS, Record, Selection, placeholders, select};
-use crate::{Database, Result, blobs};
+use crate::tables::record_tables;
+use crate::{Database, Error, Result, blobs, lock};
 
-const REVISIONS_PER_STEP: u64 = 100;
+pub(super) const REVISIONS_PER_STEP: u64 = 100;
 
 /// What happened after a position.
 pub enum Since {
@@ -17,7 +20,7 @@ pub enum Since {
     Unchanged,
     /// These entries bring a copy from that position to the export's.
     Changed(Export),
-    /// The journal no longer reaches back that far.
+    /// The journal no longer reaches back that far, or a full export was requested since.
     Overflowed,
     /// The position is not in this database's history: it was restored, it failed over to a
     /// replica that lacked writes, or it is another database.
@@ -26,7 +29,7 @@ pub enum Since {
 
 enum Step {
     Schemas,
-    Table { table: String, after: Option<String> },
+    Table { table: String, after: Option<String>, read: u64 },
     Records { table: String, ids: Vec<String> },
     BlobNames { after: Option<String> },
     Blob { name: String, part: u32 },
@@ -38,6 +41,7 @@ enum Step {
 ///
 /// It holds a snapshot, which PostgreSQL ends after five minutes without a call of [`Self::next`].
 pub struct Export {
+    database: Database,
     snapshot: Box<Connection>,
     position: Position,
     tables: Vec<String>,
@@ -45,12 +49,12 @@ pub struct Export {
 }
 
 impl Database {
-    /// All records and blobs.
+    /// All records and blobs. The stream fails unless it has as many records as each table.
     pub async fn export(&self) -> Result<Export> {
         self.journal_head().await?;
         let mut export = self.snapshot().await?;
         let tables = export.tables.iter().cloned();
-        export.steps.extend(tables.map(|table| Step::Table { table, after: None }));
+        export.steps.extend(tables.map(|table| Step::Table { table, after: None, read: 0 }));
         export.steps.push_back(Step::BlobNames { after: None });
         Ok(export)
     }
@@ -67,12 +71,23 @@ impl Database {
         let mut export = self.snapshot().await?;
         export.steps.extend([Step::Revisions { after: position.number }, Step::Unsealed]);
         let standing = position.standing(&mut export.snapshot).await?;
+        let first = properties::get(&mut export.snapshot, Property::FirstContinued).await?;
+        let is_continued = first.and_then(|it| it.parse().ok()) <= Some(position.number);
         Ok(match standing {
             Standing::Foreign => Since::Rewound,
             Standing::Pruned => Since::Overflowed,
+            Standing::Retained if !is_continued => Since::Overflowed,
             Standing::Retained if export.position.number == position.number => Since::Unchanged,
             Standing::Retained => Since::Changed(export),
         })
+    }
+
+    /// Lets no increment continue the exports so far, because they may lack records.
+    pub async fn request_full_export(&self) -> Result<()> {
+        let mut writer = self.writer(Purpose::Write, Exclude::Sealers).await?;
+        let revision = journal::add_revisions(&mut writer.connection, &[&[]]).await?.to_string();
+        properties::set(&mut writer.connection, Property::FirstContinued, &revision).await?;
+        self.commit(&mut writer).await
     }
 
     async fn snapshot(&self) -> Result<Export> {
@@ -80,8 +95,28 @@ impl Database {
         snapshot.begin(Purpose::Snapshot, "").await?;
         let position = self.position(&mut snapshot).await?;
         let tables = record_tables(&mut snapshot).await?;
-        Ok(Export { snapshot, position, tables, steps: [Step::Schemas].into() })
+        let (database, steps) = (self.clone(), [Step::Schemas].into());
+        Ok(Export { database, snapshot, position, tables, steps })
     }
+}
+
+/// The id, scope and body of the next records of a table.
+pub(super) async fn page(
+    connection: &mut Connection,
+    table: &str,
+    after: Option<&str>,
+) -> Result<Vec<Row>> {
+    let comparison = if after.is_some() { ">" } else { ">=" };
+    let select = Statement::new(format!(
+        "SELECT id, scope, body FROM {table} WHERE id {comparison} $1 ORDER BY id LIMIT {BATCH_ROWS}"
+    ));
+    connection.fetch(select.text(after.unwrap_or(""))).await
+}
+
+/// Selects the next [`REVISIONS_PER_STEP`] rows of the journal.
+pub(super) fn revisions(after: u64) -> Statement<'static> {
+    let select = "SELECT records FROM changes WHERE revision > $1 AND revision <= $2";
+    Statement::new(select).integer(after).integer(after + REVISIONS_PER_STEP)
 }
 
 fn record(table: &str, row: &Row) -> Result<Entry> {
@@ -133,7 +168,7 @@ impl Export {
     async fn take(&mut self, step: Step) -> Result<Vec<Entry>> {
         match step {
             Step::Schemas => return self.schemas().await,
-            Step::Table { table, after } => return self.table(table, after).await,
+            Step::Table { table, after, read } => return self.table(table, after, read).await,
             Step::Records { table, ids } => return self.records(&table, &ids).await,
             Step::Blob { name, part } => return self.blob(name, part).await,
             Step::BlobNames { after } => self.queue_blobs(after).await?,
@@ -142,8 +177,7 @@ impl Export {
                 if until < self.position.number {
                     self.steps.push_front(Step::Revisions { after: until });
                 }
-                let select = "SELECT records FROM changes WHERE revision > $1 AND revision <= $2";
-                self.queue_changes(Statement::new(select).integer(after).integer(until)).await?;
+                self.queue_changes(revisions(after)).await?;
             }
             Step::Unsealed => {
                 self.queue_changes(Statement::new("SELECT records FROM unsealed")).await?;
@@ -165,19 +199,35 @@ impl Export {
         Ok(entries)
     }
 
-    async fn table(&mut self, table: String, after: Option<String>) -> Result<Vec<Entry>> {
-        let comparison = if after.is_some() { ">" } else { ">=" };
-        let select = Statement::new(format!(
-            "SELECT id, scope, body FROM {table} WHERE id {comparison} $1 ORDER BY id LIMIT {BATCH_ROWS}"
-        ));
-        let rows = self.snapshot.fetch(select.text(after.as_deref().unwrap_or(""))).await?;
+    async fn table(
+        &mut self,
+        table: String,
+        after: Option<String>,
+        read: u64,
+    ) -> Result<Vec<Entry>> {
+        let rows = page(&mut self.snapshot, &table, after.as_deref()).await?;
+        let read = read + rows.len() as u64;
         if let Some(last) = rows.get(BATCH_ROWS - 1) {
-            self.steps.push_front(Step::Table {
-                table: table.clone(),
-                after: Some(last.text(0)?.into()),
-            });
+            let after = Some(last.text(0)?.into());
+            self.steps.push_front(Step::Table { table: table.clone(), after, read });
+        } else {
+            self.check_count(&table, read).await?;
         }
         rows.iter().map(|row| record(&table, row)).collect()
+    }
+
+    /// It counts a column that the primary key lacks, so that a corrupt index cannot agree with itself.
+    async fn check_count(&mut self, table: &str, read: u64) -> Result<()> {
+        let count = Statement::uncached(format!("SELECT COUNT(body) FROM {table}"));
+        let counted = self.snapshot.one_slow(count).await?.integer(0)?.unsigned_abs();
+        let faults = &self.database.shared.health.export_faults;
+        if counted == read {
+            lock(faults).remove(table);
+            return Ok(());
+        }
+        let error = Error::Miscounted { table: table.into(), read, counted };
+        lock(faults).insert(table.into(), error.to_string());
+        Err(error)
     }
 
     async fn records(&mut self, table: &str, ids: &[String]) -> Result<Vec<Entry>> {
@@ -225,12 +275,8 @@ impl Export {
 
     /// Queues the reads of what the selected rows of the journal name.
     async fn queue_changes(&mut self, select: Statement<'_>) -> Result<()> {
-        let mut changed = BTreeMap::<_, BTreeSet<_>>::new();
-        for row in self.snapshot.fetch(select).await? {
-            for change in journal::decode(row.text(0)?)? {
-                changed.entry(change.table).or_default().insert(change.id);
-            }
-        }
+        let mut changed = BTreeMap::new();
+        journal::collect(&mut self.snapshot, select, &mut changed).await?;
         for name in changed.remove(BLOBS).unwrap_or_default() {
             self.steps.push_front(Step::Blob { name, part: 0 });
         }
@@ -239,6 +285,15 @@ impl Export {
             for ids in ids.chunks(BATCH_ROWS) {
                 self.steps.push_front(Step::Records { table: table.clone(), ids: ids.into() });
             }
+        }
+        // The other tables' changes, which include revocations, must not wait for these.
+        for table in changed.into_keys() {
+            let fault = format!(
+                "changes to the table {} are left out, because this program does not know it; \
+                 upgrade this front end",
+                table.escape_debug()
+            );
+            lock(&self.database.shared.health.export_faults).insert(table, fault);
         }
         Ok(())
     }

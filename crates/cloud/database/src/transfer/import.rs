@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use casemate_aws_wire::ids;
 
-use super::{Entry, is_own, is_table_name, record_tables};
+use super::{Entry, is_own};
 use crate::engine::{Connection, Purpose, Statement};
 use crate::locks::Exclude;
 use crate::properties::{self, Property};
 use crate::records::{BATCH_ROWS, placeholders};
+use crate::tables::{is_table_name, record_tables};
 use crate::{Database, Error, Position, Result, blobs, journal, schema};
 
 const MAX_VERSION: u32 = 1_000;

@@ -1,5 +1,6 @@
 //! Copies a database as a stream of entries that does not depend on the engine.
 
+mod compare;
 mod export;
 mod import;
 
@@ -7,8 +8,6 @@ use serde::{Deserialize, Serialize};
 
 pub use self::export::{Export, Since};
 pub use self::import::Import;
-use crate::Result;
-use crate::engine::{Connection, Statement};
 
 /// One step in rebuilding a database. Backups store the serialized form, so it must keep loading.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,20 +87,6 @@ mod base64_bytes {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<u8>, D::Error> {
         BASE64_STANDARD.decode(String::deserialize(input)?).map_err(serde::de::Error::custom)
     }
-}
-
-/// Whether a name is safe to format into SQL.
-fn is_table_name(name: &str) -> bool {
-    name.len() <= 48
-        && name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
-}
-
-/// Read from the catalog, so that the tables of components this process has not opened count too.
-pub(crate) async fn record_tables(connection: &mut Connection) -> Result<Vec<String>> {
-    let rows = connection.fetch(Statement::new(connection.dialect().record_tables)).await?;
-    let names = rows.iter().map(|row| row.text(0)).collect::<Result<Vec<_>>>()?;
-    Ok(names.into_iter().filter(|name| is_table_name(name)).map(String::from).collect())
 }
 
 /// Whether this crate owns the component's tables, which are never copied.

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
 mod authentication;
+mod completeness;
 mod locks;
 mod servers;
 mod transfer;

@@ -16,7 +16,7 @@ pub(crate) async fn entries(mut export: Export) -> Vec<Entry> {
     serde_json::from_str(&serde_json::to_string(&entries).unwrap()).unwrap()
 }
 
-async fn contents(database: &Database) -> Vec<Entry> {
+pub(crate) async fn contents(database: &Database) -> Vec<Entry> {
     entries(database.export().await.unwrap()).await
 }
 

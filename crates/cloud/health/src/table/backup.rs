@@ -82,6 +82,7 @@ section! {
         summary: "The backup store has lost older backups.",
         action: "Remove what deletes them, such as a lifecycle rule of the bucket. Then run \
             `casemate-cloud backup acknowledge-loss`.",
+        by_hand: Some("remove what deletes them"),
         remedy: &[Run("backup acknowledge-loss")],
     } example { "restorable": { "erased": [0, 5_000] } }
     STORE_BESIDE_HSMS("store_beside_hsms", Warning, Ticket("StoreBesideHsms", "1h")) {

@@ -37,6 +37,7 @@ section! {
         action: "Tell the store's owner, who can replicate them from a clone of a backup. Then run \
             `casemate-cloud check keys --acknowledge`.",
         denies: &[(Served, NotAll, MISSING), (Safe, NotAll, MISSING)],
+        by_hand: Some("let the store's owner bring the material back, or give it up"),
     } example { "checks": { "keys": { "locations": [{ "missing": 1 }] } } }
     MATERIAL_UNKNOWN("material_unknown", Warning, Ticket("KeysDiffer", "15m")) {
         summary: "{A cluster} has {some} key materials without a record.",

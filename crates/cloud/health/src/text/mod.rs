@@ -61,6 +61,8 @@ impl Fault<'_> {
         lines.extend(cause.iter().map(|cause| format!("Cause: {}", shell.complete(cause))));
         lines.extend(self.effects.iter().map(|it| format!("Effect: {}", it.summary)));
         lines.push(format!("Action: {}", shell.complete(action)));
+        let by_hand = self.finding.row.by_hand.filter(|_| !remedy.is_empty());
+        lines.extend(by_hand.map(|repair| format!("Do: {repair}")));
         lines.extend(remedy.iter().flat_map(|step| step_lines(step, seen, shell)));
         let others = choices.iter().filter(|it| !remedy.contains(it));
         lines.extend(others.map(|it| format!("Choice: {}", shell.command(&it.to_string()))));

@@ -8,14 +8,12 @@ mod records;
 mod rules;
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::path::Path;
 
 use casemate_backup::{Archive, FILES};
 use casemate_database::{Conflict, Database};
 use casemate_kms::{Inventory, InventoryEntry, LostMaterial, Remark};
 use casemate_recovery::{Excuse, Fact};
-use ipnet::Ipv4Net;
 use tokio::runtime::Runtime;
 
 use self::clusters::Copies;
@@ -25,7 +23,7 @@ pub(crate) use self::records::show_conflict;
 use super::keys;
 use super::report::{Report, SUSPENDED};
 use super::rotation::catch_up;
-use super::scratch::{self, Scratch, Settings};
+use super::scratch::{self, Scratch};
 use super::source::Source;
 use crate::backend::Backend;
 use crate::backup::installation_files::Locations;
@@ -47,32 +45,16 @@ pub(crate) struct Request<'a> {
     pub(crate) report: &'a Report,
 }
 
-/// Random, so that two merges on one machine do not meet, and outside `hsms.network`.
-fn scratch_network(production: Ipv4Net) -> Result<Ipv4Net> {
-    let mut random = [0; 2];
-    casemate_crypto::random::fill(&mut random);
-    let second =
-        if production.contains(&Ipv4Addr::new(127, 254, random[0], random[1])) { 253 } else { 254 };
-    Ok(Ipv4Net::new(Ipv4Addr::new(127, second, random[0], random[1]), 26)?.trunc())
-}
-
 impl Request<'_> {
     pub(crate) fn run(&self) -> Result<()> {
         let (config, runtime) = (Config::load(self.config)?, Runtime::new()?);
-        let settings = Settings {
-            prefix: &config.hsms.directory.join("merge"),
-            state: "clone",
-            network: scratch_network(config.hsms.network)?,
-            program: config.hsms.program.as_deref(),
-            credentials: Some(&config.hsms.credentials_file()),
-        };
         for directory in left_by_merges(&config.hsms.directory).iter().filter(|_| !self.is_dry_run)
         {
             scratch::remove(directory)?;
             self.report
                 .note(format!("Removed {}, which a killed merge had left.", directory.display()));
         }
-        Scratch::with(&settings, |scratch| {
+        Scratch::beside(&config, |scratch| {
             let (source, store) = (self.source, config.backup.as_ref());
             let mut archive =
                 source.has_store(store).then(|| source.open(store, &runtime)).transpose()?;

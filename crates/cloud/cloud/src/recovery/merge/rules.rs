@@ -39,26 +39,14 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use casemate_database::Schema;
     use ipnet::Ipv4Net;
 
     use super::*;
+    use crate::schemas;
 
     fn all_rules() -> Vec<Rules> {
         let clusters = casemate_control_plane::merge_rules(Ipv4Net::default(), false);
         in_order(InterimCalls::default(), clusters, BTreeSet::new())
-    }
-
-    fn schemas() -> Vec<&'static Schema> {
-        let lists: [&[&Schema]; 6] = [
-            casemate_database::SCHEMAS,
-            casemate_iam::SCHEMAS,
-            casemate_control_plane::SCHEMAS,
-            casemate_kms::SCHEMAS,
-            casemate_events::SCHEMAS,
-            &[&casemate_trail::SCHEMA, &casemate_console::SCHEMA],
-        ];
-        lists.concat()
     }
 
     /// The components that the sources under `path` declare, apart from tests and from those
@@ -81,12 +69,12 @@ mod tests {
     #[test]
     fn every_table_has_one_rule() {
         let mut declared = declared_components(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-        let mut listed = Vec::from_iter(schemas().iter().map(|it| it.component));
+        let mut listed = Vec::from_iter(schemas::all().iter().map(|it| it.component));
         declared.sort();
         listed.sort_unstable();
         assert_eq!(declared, listed, "add each schema to the SCHEMAS of its crate");
 
-        let mut tables = Vec::from_iter(schemas().iter().flat_map(|it| it.tables()));
+        let mut tables = Vec::from_iter(schemas::all().iter().flat_map(|it| it.tables()));
         let mut ruled = Vec::from_iter(all_rules().iter().flat_map(Rules::tables).copied());
         tables.sort_unstable();
         ruled.sort_unstable();

@@ -1,0 +1,93 @@
+//! Follows records to the records that they name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::authentication::mac;
+use crate::records::{BATCH_ROWS, Selection, select_many};
+use crate::{Database, Record, Result};
+
+/// What a record or a blob lacks, or how it is wrong.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// Its table.
+    pub table: String,
+    /// Its id.
+    pub id: String,
+    /// A clause that describes the gap.
+    pub what: String,
+}
+
+impl Gap {
+    /// A gap of the record or blob with this table and id.
+    pub fn new(table: &str, id: &str, what: impl Into<String>) -> Self {
+        Self { table: table.into(), id: id.into(), what: what.into() }
+    }
+}
+
+/// A record that must exist whenever another one names it.
+pub struct Reference {
+    table: &'static str,
+    id: String,
+}
+
+impl Reference {
+    /// The record with this id.
+    pub fn to<R: Record>(id: impl Into<String>) -> Self {
+        Self { table: R::TABLE, id: id.into() }
+    }
+}
+
+impl Database {
+    /// Visits every record that can be parsed. They are not verified, so they must decide no write.
+    pub async fn visit_unverified<R: Record>(&self, mut visit: impl FnMut(R)) -> Result<()> {
+        let mut after = String::new();
+        while let Some(page) = self.next_unverified::<R>(&mut after).await? {
+            page.into_iter().for_each(|(_, record)| visit(record));
+        }
+        Ok(())
+    }
+
+    async fn next_unverified<R: Record>(
+        &self,
+        after: &mut String,
+    ) -> Result<Option<Vec<(String, R)>>> {
+        let rows = self.select(R::TABLE, Selection::Scan { after, limit: BATCH_ROWS }).await?;
+        let Some(last) = rows.last() else { return Ok(None) };
+        after.clone_from(&last.id);
+        let parsed = rows.into_iter().filter_map(|row| {
+            let record = serde_json::from_str(&mac::split(&row.body).0).ok()?;
+            Some((row.id, record))
+        });
+        Ok(Some(parsed.collect()))
+    }
+
+    /// One gap for each missing record that `references` names. Nobody may write meanwhile.
+    pub async fn follow<R: Record>(&self, references: fn(R) -> Vec<Reference>) -> Result<Vec<Gap>> {
+        let (mut after, mut gaps) = (String::new(), Vec::new());
+        while let Some(page) = self.next_unverified::<R>(&mut after).await? {
+            let mut named = BTreeMap::<_, Vec<_>>::new();
+            for (source, record) in page {
+                for Reference { table, id } in references(record) {
+                    named.entry(table).or_default().push((source.clone(), id));
+                }
+            }
+            for (table, pairs) in named {
+                let missing = self.missing(table, pairs.iter().map(|it| it.1.clone()).collect());
+                let missing = missing.await?;
+                for (source, id) in pairs.iter().filter(|(_, id)| missing.contains(id)) {
+                    gaps.push(Gap::new(R::TABLE, source, format!("{table} {id} is missing")));
+                }
+            }
+        }
+        Ok(gaps)
+    }
+
+    async fn missing(&self, table: &str, mut ids: BTreeSet<String>) -> Result<BTreeSet<String>> {
+        for batch in Vec::from_iter(ids.iter().cloned()).chunks(BATCH_ROWS) {
+            for row in select_many(&mut self.shared.pool.acquire().await?, table, batch).await? {
+                ids.remove(&row.id);
+            }
+        }
+        Ok(ids)
+    }
+}

@@ -1,0 +1,212 @@
+//! Brings back a key that was deleted, from its last record in a backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use casemate_aws_wire::{Arn, Error, Result, now_millis};
+use casemate_database::{Database, Entry, Record as _, Transaction};
+use casemate_iam::{Account, AccountState, Activity};
+use serde_json::json;
+
+use crate::errors::ensure;
+use crate::model::key::{Key, Material};
+use crate::model::path;
+use crate::model::records::{Disposal, HsmObject, KeyCount, Location};
+use crate::storage;
+
+/// How long a restore may take. After one that has failed, its material is destroyed again.
+const HOLD_MILLIS: i64 = 6 * 3_600_000;
+
+/// Names a key that does not exist.
+pub struct AbsentKey<'a> {
+    arn: &'a str,
+    account: &'a str,
+    region: &'a str,
+    id: &'a str,
+}
+
+/// A key as it will return.
+pub struct DeletedKey<'a> {
+    name: AbsentKey<'a>,
+    key: Key,
+    /// The aliases that it had. They do not return, because their names may be in other use.
+    pub aliases: BTreeSet<String>,
+}
+
+fn require(condition: bool, refusal: impl Into<String>) -> Result<()> {
+    ensure(condition, || Error::validation(refusal.into()))
+}
+
+/// The key that `last`, its last record, becomes.
+fn revived(mut last: Key) -> Result<Key> {
+    require(
+        last.store.is_none(),
+        "it was in a custom key store, whose owner controls its material",
+    )?;
+    let primary = last.regions.as_ref().map(|it| last.arn_in(&it.primary)).unwrap_or_default();
+    require(
+        !last.is_replica(),
+        format!(
+            "it was a replica: its owner can replicate {primary} again, after you have restored \
+             that key if it is deleted too"
+        ),
+    )?;
+    require(
+        last.deletion.is_some(),
+        "its last record in the backup store is not pending deletion, so that record may be outdated",
+    )?;
+    require(
+        !last.materials.is_empty() && last.materials.iter().all(Material::is_usable),
+        "its imported material was withdrawn, has expired, or was never imported",
+    )?;
+    last.pending_material.take_if(|it| !it.is_usable());
+    last.regions.iter_mut().for_each(|it| it.replicas.clear());
+    let (aliases, imports) = Default::default();
+    Ok(Key { enabled: false, deletion: None, timer: None, aliases, imports, ..last })
+}
+
+impl<'a> AbsentKey<'a> {
+    /// The table of its record.
+    pub const TABLE: &'static str = Key::TABLE;
+
+    /// Fails if the key exists, or if its account is closed.
+    pub async fn named(database: &Database, arn: &'a str) -> Result<Self> {
+        let parsed = Arn::parse(arn).and_then(|it| Some((it, it.resource.strip_prefix("key/")?)));
+        let (Arn { account, region, .. }, id) = parsed.ok_or_else(|| {
+            Error::validation("name the key by its ARN: arn:aws:kms:REGION:ACCOUNT:key/ID")
+        })?;
+        let name = Self { arn, account, region, id };
+        name.begin(database).await?;
+        Ok(name)
+    }
+
+    /// The id of its record.
+    #[must_use]
+    pub fn record_id(&self) -> String {
+        path(self.region, self.id)
+    }
+
+    /// A transaction in which the key is absent, and may return.
+    async fn begin(&self, database: &Database) -> Result<Transaction> {
+        let mut tx = database.begin().await?;
+        let state = tx.get::<Account>(self.account).await?.map(|it| it.state);
+        require(state.is_some(), "there is no such account")?;
+        require(
+            matches!(state, Some(AccountState::Active | AccountState::Suspended)),
+            "its account is closed",
+        )?;
+        // A key with this id in any region may use the same material.
+        let (counts, prefix) = (tx.all::<KeyCount>().await?, path(self.account, ""));
+        let regions = counts.iter().filter_map(|it| it.owner.strip_prefix(&prefix));
+        for region in [self.region].into_iter().chain(regions) {
+            let existing = tx.get::<Key>(&path(region, self.id)).await?;
+            if let Some(key) = existing {
+                let remedy =
+                    if region == self.region { "" } else { ", and its owner can replicate it" };
+                return Err(Error::validation(format!("{} exists{remedy}", key.arn())));
+            }
+        }
+        Ok(tx)
+    }
+
+    /// Verifies the key's `last` record in the backup. Fails if such a key must not return.
+    pub fn with_record(self, database: &Database, last: Entry) -> Result<DeletedKey<'a>> {
+        let last = database.decode_entry::<Key>(last).map_err(|error| {
+            Error::validation(format!(
+                "{error}; if the key was deleted before a rotation of the credentials, and you \
+                 trust the records from then, add --catch-up"
+            ))
+        })?;
+        let last = last.filter(|it| it.arn() == self.arn);
+        let last = last.ok_or_else(|| Error::validation("the key with that id had another ARN"))?;
+        Ok(DeletedKey { name: self, aliases: last.aliases.clone(), key: revived(last)? })
+    }
+}
+
+impl DeletedKey<'_> {
+    fn materials(&self) -> impl Iterator<Item = &Material> {
+        self.key.materials.iter().chain(&self.key.pending_material)
+    }
+
+    /// The `CKA_ID` of each of its materials, by service cluster.
+    #[must_use]
+    pub fn objects(&self) -> BTreeMap<String, BTreeSet<String>> {
+        let mut objects = BTreeMap::<_, BTreeSet<_>>::new();
+        for HsmObject { location, id, .. } in self.materials().flat_map(|it| &it.object) {
+            let (Location::Service(cluster) | Location::Store(cluster)) = location;
+            objects.entry(cluster.clone()).or_default().insert(id.clone());
+        }
+        objects
+    }
+
+    /// Must precede the copying of the material. It postpones a destruction that is still due, and
+    /// schedules one in case the restore fails.
+    pub async fn hold_material(&self, database: &Database) -> Result<()> {
+        let mut tx = self.name.begin(database).await?;
+        let due = tx.now().await?.max(now_millis()) + HOLD_MILLIS;
+        for object in self.materials().flat_map(|it| &it.object) {
+            require(
+                tx.get::<Disposal>(&object.id).await?.is_none_or(|it| !it.started),
+                "its material is being destroyed: repeat the command in a minute",
+            )?;
+            storage::dispose(&mut tx, object.clone(), due).await?;
+        }
+        Ok(tx.commit().await?)
+    }
+
+    /// Stores the key, with an event for its owner. The clusters must have its material.
+    pub async fn restore(mut self, database: &Database) -> Result<()> {
+        let mut tx = self.name.begin(database).await?;
+        for material in self.materials() {
+            storage::adopt(&mut tx, material).await?;
+        }
+        // The operator's decision outranks the account's quota.
+        storage::insert(&mut tx, &mut self.key, usize::MAX).await?;
+        let AbsentKey { arn, account, region, .. } = self.name;
+        let event = Activity::operator("RestoreDeletedKey").account(account).region(region);
+        let details = json!({ "keyId": arn, "formerAliases": self.aliases });
+        Ok(event.resource(arn).details(details).commit(tx).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::key::{Deletion, KeyState, Regions};
+
+    fn pending_deletion() -> Key {
+        let object = HsmObject::new(Location::Service("service-1".into()), "kms-1".into(), 1);
+        Key {
+            materials: vec![Material { object: Some(object), ..Material::default() }],
+            deletion: Some(Deletion { window_days: 7, at: Some(1) }),
+            aliases: ["alias/a".into()].into(),
+            timer: Some(1),
+            ..Key::new("1", "here", String::new())
+        }
+    }
+
+    #[test]
+    fn a_key_returns_disabled_and_without_what_its_deletion_removed() {
+        let last = Key { pending_material: Some(Material::default()), ..pending_deletion() };
+        let key = revived(last).unwrap();
+        assert!(key.state() == KeyState::Disabled && key.next_event().is_none());
+        assert!(key.aliases.is_empty() && key.timer.is_none() && key.pending_material.is_none());
+    }
+
+    #[test]
+    fn each_key_that_must_not_return_is_refused_with_its_reason() {
+        let refusal = |change: fn(&mut Key)| {
+            let mut key = pending_deletion();
+            change(&mut key);
+            revived(key).err().unwrap().message
+        };
+        let replica = |it: &mut Key| {
+            it.regions = Some(Regions { primary: "there".into(), replicas: BTreeSet::new() });
+        };
+        assert!(refusal(replica).contains("replicate arn:aws:kms:there:1:key/"));
+        assert!(refusal(|it| it.store = Some("cks-1".into())).contains("custom key store"));
+        assert!(refusal(|it| it.deletion = None).contains("not pending deletion"));
+        assert!(refusal(|it| it.materials[0].object = None).contains("withdrawn"));
+        assert!(refusal(|it| it.materials[0].valid_to = Some(1)).contains("expired"));
+        assert!(refusal(|it| it.materials.clear()).contains("never imported"));
+    }
+}
