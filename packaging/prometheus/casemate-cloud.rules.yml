@@ -367,6 +367,26 @@ groups:
         for: 1m
         labels: {severity: page, id: second_writer}
         annotations: {summary: "Another installation writes to the backup store.", description: "Stop one of the two, or give it a store of its own. Then run `casemate-cloud backup claim` on the other, and merge or discard the stopped one's writes. For tests, make a copy with `casemate-cloud restore copy`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupStoreMoved
+        expr: casemate_cloud_finding{id="store_moved"} > 0
+        for: 15m
+        labels: {severity: page, id: store_moved}
+        annotations: {summary: "The backup store has moved, and this installation still uses the former one.", description: "Set `backup.url` to the new store on every front end, and restart them. If this installation was rolled back, `status` then reports the writes that it lacks. Nothing is deleted meanwhile. If the move is cancelled or the new store is lost, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupStoreMoved
+        expr: casemate_cloud_finding{id="store_move_unverified"} > 0
+        for: 15m
+        labels: {severity: ticket, id: store_move_unverified}
+        annotations: {summary: "The backup store has a mark of a move that cannot be verified.", description: "Find out whether another store has later backups, and set `backup.url` to that. Nothing is deleted meanwhile. If there is none, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupStoreMoved
+        expr: casemate_cloud_finding{id="store_replaced"} > 0
+        for: 15m
+        labels: {severity: ticket, id: store_replaced}
+        annotations: {summary: "The backup store is not the one that this installation has used before.", description: "Mount the former store, or correct `backup.endpoint`. Nothing is deleted meanwhile. If the former store is lost, or was only an empty mount point, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudBackupStoreMoved
+        expr: casemate_cloud_finding{id="store_unmarked"} > 0
+        for: 15m
+        labels: {severity: ticket, id: store_unmarked}
+        annotations: {summary: "A former backup store does not name the present one.", description: "Make it reachable, and mark it with `casemate-cloud backup move --from URL`, or a rollback or a restore would take it for the current one. Nothing is deleted meanwhile. If it is lost, or another installation uses it, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudBackupBehind
         expr: casemate_cloud_finding{id="backup_fails"} > 0
         for: 5m
@@ -416,7 +436,7 @@ groups:
         expr: casemate_cloud_finding{id="store_beside_hsms"} > 0
         for: 1h
         labels: {severity: ticket, id: store_beside_hsms}
-        annotations: {summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.", description: "Point `backup.url` at another machine. `casemate-cloud status` has the details."}
+        annotations: {summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.", description: "Point `backup.url` at another machine, after `casemate-cloud backup move --to URL`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudStoreUnsupported
         expr: casemate_cloud_finding{id="store_unsupported"} > 0
         for: 1h

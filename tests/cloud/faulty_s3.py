@@ -1,4 +1,4 @@
-"""A loopback proxy in front of an S3 server that can stall, answer `SlowDown`, leave an upload hanging, or mishandle `If-None-Match`."""
+"""A loopback proxy in front of an S3 server that can stall, answer `SlowDown`, leave an upload hanging, fail to return an object, or mishandle `If-None-Match`."""
 
 import contextlib
 import http.client
@@ -10,6 +10,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 SLOW_DOWN = b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
 NOT_IMPLEMENTED = b"<Error><Code>NotImplemented</Code><Message>This header is not supported.</Message></Error>"
+ARCHIVED = b"<Error><Code>InvalidObjectState</Code><Message>The object is archived.</Message></Error>"
+INTERNAL_ERROR = b"<Error><Code>InternalError</Code><Message>The object cannot be read.</Message></Error>"
+# The ways in which an object can be unreadable.
+UNREADABLE = ("archived", "error", "cut off")
 
 
 def bucket_and_key(path):
@@ -32,6 +36,8 @@ class Handler(BaseHTTPRequestHandler):
         proxy.is_open.wait()
         if proxy.is_throttled():
             return self.answer(*refusal(503, SLOW_DOWN))
+        if self.command == "GET" and (way := proxy.unreadable.get(bucket_and_key(self.path)[-1])):
+            return self.fail_to_return(way)
         if self.command != "PUT":
             return self.answer(*self.ask(content))
         if proxy.hold(self.path):
@@ -46,6 +52,13 @@ class Handler(BaseHTTPRequestHandler):
         return self.answer(*proxy.upload(self.path, content, self.ask))
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = forward
+
+    def fail_to_return(self, way):
+        if way != "cut off":
+            return self.answer(*(refusal(403, ARCHIVED) if way == "archived" else refusal(500, INTERNAL_ERROR)))
+        status, headers, _ = self.ask(b"")
+        self.close_connection = True
+        return self.answer(status, headers, b"")
 
     def ask(self, content):
         """Returns the server's status, headers and body. The `Host` header goes along, because it is signed."""
@@ -82,6 +95,8 @@ class FaultyS3(ThreadingHTTPServer):
         self.throttle_seconds, self.throttled_until, self.refusals = 0, 0, 0
         # `hung` lists every attempt at an upload that was left hanging.
         self.hangs, self.hung = [], []
+        # One of `UNREADABLE`, by key.
+        self.unreadable = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):

@@ -273,7 +273,10 @@ def test_a_second_writer_is_reported_and_harms_no_backup(cloud):
 
 def test_another_installation_cannot_write_to_the_store_or_pass_for_the_signer(cloud, tmp_path):
     wait_until_shipped(cloud)
-    with Cloud(backup=cloud.settings["backup"]) as other:
+    with Cloud() as other:
+        other.settings["backup"] = cloud.settings["backup"]
+        other.front_end.kill()
+        other.front_end.start()
         wait_for(lambda: "holds the backups of another installation" in logs(other))
         foreign = other.command("backup-store", "signer").stdout.strip()
     assert "signed by another installation" in drill(cloud, "--signer", foreign, check=False).stderr

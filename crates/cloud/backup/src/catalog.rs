@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use casemate_recovery::histories::Claim;
+use futures_util::{StreamExt as _, stream};
 use tokio::runtime::Handle;
 
 use crate::endorsement::Endorsement;
@@ -16,6 +17,9 @@ use crate::{Result, Store};
 /// Covers most headers in one request.
 const FIRST_READ_BYTES: u64 = 8 << 10;
 pub(crate) const PARALLEL_REQUESTS: usize = 16;
+/// After this many unreadable objects, the rest of a chain counts as unreadable: each costs several
+/// requests, and a whole generation can be archived.
+pub(crate) const UNREADABLE_MAX: usize = 4;
 
 pub(crate) type Checked = std::result::Result<Verified, Fault>;
 
@@ -36,6 +40,12 @@ pub(crate) struct Claims {
     pub(crate) claimed: BTreeSet<u64>,
     /// Maps a generation to an older one whose writer still ran after it was claimed.
     pub(crate) contested: BTreeMap<u64, u64>,
+    /// The number of the newest mark of a move, or zero.
+    pub(crate) last_move: u64,
+}
+
+pub(crate) const fn is_unreadable(checked: &Checked) -> bool {
+    matches!(checked, Err(Fault::Unreadable(_)))
 }
 
 pub(crate) fn has_gap(listing: &Listing) -> bool {
@@ -70,12 +80,28 @@ impl Catalog {
     pub(crate) fn newest_own_claim(&self) -> Result<Option<Verified>> {
         for generation in self.claims()?.claimed.into_iter().rev() {
             let name = layout::claim(generation);
-            let bytes = self.get(&name)?;
-            if let Some(Ok(claim)) = bytes.map(|it| object::verify(&name, &it, self.signer)) {
+            if let Ok(claim) =
+                self.get(&name)?.and_then(|it| object::verify(&name, &it, self.signer))
+            {
                 return Ok(Some(claim));
             }
         }
         Ok(None)
+    }
+
+    /// Who has signed this claim, if the store has it. The digest vouches for any signer.
+    pub(crate) fn signer_of(&self, claim: &Claim) -> Result<Option<Signer>> {
+        let name = layout::claim(claim.generation);
+        let found = self.get(&name)?.and_then(|it| match object::verify(&name, &it, self.signer) {
+            Err(Fault::Foreign(signer)) => object::verify(&name, &it, signer),
+            checked => checked,
+        });
+        Ok(found.ok().filter(|it| it.digest == claim.digest).map(|it| it.signer))
+    }
+
+    /// The highest generation that has a claim or backups, or zero.
+    pub(crate) fn newest_number(&self) -> Result<u64> {
+        Ok(self.claims()?.claimed.pop_last().max(self.generations()?.pop_last()).unwrap_or(0))
     }
 
     /// An object by a retired signer still has to pass [`Endorsement::limit`].
@@ -94,7 +120,10 @@ impl Catalog {
             match layout::parse_claim(&object.name) {
                 Some((generation, None)) => drop(claims.claimed.insert(generation)),
                 Some((generation, Some(by))) => drop(claims.contested.insert(generation, by)),
-                None => {}
+                None => {
+                    let number = layout::parse_move_mark(&object.name).unwrap_or(0);
+                    claims.last_move = claims.last_move.max(number);
+                }
             }
         }
         Ok(claims)
@@ -130,11 +159,12 @@ impl Catalog {
     }
 
     async fn read_header(&self, object: &Listed, endorsement: &Endorsement) -> Result<Checked> {
-        let mut start = self.store.read(object, FIRST_READ_BYTES).await?;
-        if let Some(end) = object::header_end(&start).filter(|end| *end > start.len()) {
-            start = self.store.read(object, end as u64).await?;
+        let mut start = self.store.fetch(object, FIRST_READ_BYTES).await?;
+        let longer = |start: &Bytes| object::header_end(start).filter(|end| *end > start.len());
+        if let Some(end) = start.as_ref().ok().and_then(longer) {
+            start = self.store.fetch(object, end as u64).await?;
         }
-        Ok(self.verify(&object.name, &start, endorsement))
+        Ok(start.and_then(|it| self.verify(&object.name, &it, endorsement)))
     }
 
     /// Of a retired signer's chain, only the last object can be checked alone.
@@ -145,22 +175,51 @@ impl Catalog {
         Ok(checked)
     }
 
+    /// The first intact header among `objects`.
+    pub(crate) fn first_intact<'a>(
+        &self,
+        objects: impl Iterator<Item = &'a Listed>,
+    ) -> Result<Option<Verified>> {
+        let mut unreadable = 0;
+        for object in objects {
+            let checked = self.header(object)?;
+            unreadable += usize::from(is_unreadable(&checked));
+            if checked.is_ok() || unreadable == UNREADABLE_MAX {
+                return Ok(checked.ok());
+            }
+        }
+        Ok(None)
+    }
+
     pub(crate) fn headers(&self, listing: &Listing) -> Result<Vec<Checked>> {
         let endorsement = self.endorsement()?;
         let reads = stream::iter(listing.values()).map(|it| self.read_header(it, endorsement));
-        let mut chain: Vec<_> =
-            self.runtime.block_on(reads.buffered(PARALLEL_REQUESTS).try_collect())?;
+        let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
+        let (mut chain, mut unreadable) = (Vec::new(), 0);
+        while let Some(checked) = self.runtime.block_on(reads.next()).transpose()? {
+            unreadable += usize::from(is_unreadable(&checked));
+            if unreadable == UNREADABLE_MAX {
+                chain.resize(listing.len(), checked);
+                break;
+            }
+            chain.push(checked);
+        }
         endorsement.limit(&mut chain);
         Ok(chain)
     }
 
-    fn get(&self, name: &str) -> Result<Option<Bytes>> {
-        self.runtime.block_on(self.store.get(name, object::OBJECT_BYTES_MAX))
+    fn get(&self, name: &str) -> Result<std::result::Result<Bytes, Fault>> {
+        self.runtime.block_on(self.store.fetch_named(name, object::OBJECT_BYTES_MAX))
+    }
+
+    /// Whether the store has an object. It reads no content.
+    pub(crate) fn has(&self, name: &str) -> Result<bool> {
+        Ok(self.runtime.block_on(self.store.fetch_named(name, 0))?.is_ok())
     }
 
     /// Reads an object that is small and may be absent.
     pub(crate) fn find(&self, name: &str) -> Result<Checked> {
-        let (endorsement, bytes) = (self.endorsement()?, self.get(name)?.ok_or(Fault::Missing));
+        let (endorsement, bytes) = (self.endorsement()?, self.get(name)?);
         let mut checked = bytes.and_then(|it| self.verify(name, &it, endorsement));
         endorsement.limit(std::slice::from_mut(&mut checked));
         Ok(checked)

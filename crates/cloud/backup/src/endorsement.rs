@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
-use crate::catalog::{Catalog, Checked};
+use crate::catalog::{Catalog, Checked, UNREADABLE_MAX, is_unreadable};
 use crate::layout::{self, CONTENTS, Stream};
 use crate::object::{Fault, Signer};
 
@@ -17,7 +17,7 @@ use crate::object::{Fault, Signer};
 pub(crate) struct Endorsement {
     /// The fingerprints of the retired signers.
     signers: BTreeSet<String>,
-    /// The digests of the claims, of the newest marks and of the chains' last objects, by name.
+    /// The digests of the claims, of the newest marks of both kinds and of the chains' last objects, by name.
     heads: BTreeMap<String, String>,
 }
 
@@ -27,7 +27,9 @@ impl Endorsement {
         let mut signers = retired.endorsement()?.signers.clone();
         signers.insert(retired.signer.to_string());
         let mut heads = Vec::from_iter(retired.find(&layout::marks(retired.last_marks()?))?.ok());
-        for generation in retired.claims()?.claimed {
+        let claims = retired.claims()?;
+        heads.extend(retired.find(&layout::move_mark(claims.last_move))?.ok());
+        for generation in claims.claimed {
             heads.extend(retired.find(&layout::claim(generation))?.ok());
         }
         for generation in retired.generations()? {
@@ -35,10 +37,15 @@ impl Endorsement {
                 let stream = Stream::new(generation, &name);
                 for chain in retired.chains(&stream)? {
                     // The last object that a head links back to. A gap needs a head of its own.
-                    let mut linked = None;
+                    let (mut linked, mut unreadable) = (None, 0);
                     for (sequence, object) in retired.listing(&stream, chain)?.iter().rev() {
                         if linked != Some(sequence + 1) {
-                            let Ok(head) = retired.header(object)? else { continue };
+                            let head = retired.header(object)?;
+                            unreadable += usize::from(is_unreadable(&head));
+                            if unreadable == UNREADABLE_MAX {
+                                break;
+                            }
+                            let Ok(head) = head else { continue };
                             heads.push(head);
                         }
                         linked = Some(*sequence);

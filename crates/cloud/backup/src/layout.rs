@@ -3,6 +3,7 @@
 //! ```text
 //! claims/GENERATION                            who writes this generation
 //! claims/GENERATION.contested-by-GENERATION    the writer of an older generation still ran
+//! claims/move-NUMBER                           in which store the backup continues
 //! marks/NUMBER                                 which histories are discarded
 //! backups/GENERATION/STREAM/CHAIN/SEQUENCE
 //! ```
@@ -68,6 +69,15 @@ pub(crate) fn claim(generation: u64) -> String {
 
 pub(crate) fn marks(number: u64) -> String {
     format!("{MARKS}/{number:0DIGITS$}")
+}
+
+/// It is among the claims, which are listed anyway and which a bucket's policy allows.
+pub(crate) fn move_mark(number: u64) -> String {
+    format!("{CLAIMS}/move-{number:0DIGITS$}")
+}
+
+pub(crate) fn parse_move_mark(name: &str) -> Option<u64> {
+    number(name.strip_prefix(CLAIMS)?.strip_prefix("/move-")?)
 }
 
 pub(crate) fn contest(generation: u64, by: u64) -> String {

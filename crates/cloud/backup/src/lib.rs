@@ -21,6 +21,7 @@ mod restore;
 mod ship;
 mod status;
 mod store;
+mod stores;
 #[cfg(test)]
 mod tests;
 mod tips;
@@ -37,4 +38,5 @@ pub use restore::{Archive, Damage, Plan, RestoreError, Selection, import_metadat
 pub use ship::{Host, HostedCluster, Settings, Shipper, claim_new_generation, own_generation};
 pub use status::{ReadBack, Status, StreamStatus, metadata_lag};
 pub use store::{Store, StoreConfig};
+pub use stores::{FormerStore, OtherStores};
 pub use tips::Tip;

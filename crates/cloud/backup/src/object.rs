@@ -132,6 +132,8 @@ pub(crate) enum Fault {
     Missing,
     #[error("was changed or truncated")]
     Changed,
+    #[error("cannot be read: {0}")]
+    Unreadable(String),
     #[error("was signed by another installation, {0}")]
     Foreign(Signer),
     #[error("was signed with retired credentials, and their successor does not vouch for it")]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::layout::{METADATA, Place};
 use crate::object::fingerprint;
-use crate::{Error, Result};
+use crate::{Error, OtherStores, Result};
 
 const NOTE: &str = "backup/status";
 
@@ -19,6 +19,8 @@ pub struct Status {
     pub streams: Vec<StreamStatus>,
     /// Describes another installation that writes to the same store.
     pub second_writer: Option<String>,
+    /// Where else the installation's writes may be.
+    pub other_stores: OtherStores,
     /// A failure that concerns all streams.
     pub error: Option<String>,
     /// Whether the store returns what was written.
@@ -67,6 +69,9 @@ impl StreamStatus {
 pub(crate) struct Published {
     pub(crate) streams: BTreeMap<String, PublishedStream>,
     pub(crate) second_writer: Option<String>,
+    /// Release 0.7.0 does not publish it.
+    #[serde(default)]
+    pub(crate) other_stores: OtherStores,
     #[serde(default)]
     pub(crate) read_back: ReadBack,
     pub(crate) error: Option<String>,
@@ -121,14 +126,16 @@ impl Status {
         let ReadBack { completed, failure, .. } = &self.read_back;
         let unread = (*completed < read_since)
             .then(|| failure.clone().unwrap_or_else(|| "the backup has not been read back".into()));
-        let general = self.error.iter().chain(&self.second_writer).cloned();
+        let moved =
+            self.other_stores.moved_to.iter().map(|it| format!("the store has moved to {it}"));
+        let general = self.error.iter().chain(&self.second_writer).cloned().chain(moved);
         general.chain(behind).chain(unread).reduce(|all, next| format!("{all}; {next}"))
     }
 
     /// Returns `None` if no front end has shipped from this database.
     pub async fn read(database: &Database) -> Result<Option<Self>> {
         let Some(published) = Published::read(database).await? else { return Ok(None) };
-        let Published { streams, second_writer, error, read_back } = published;
+        let Published { streams, second_writer, other_stores, error, read_back } = published;
         let now = database.now().await?;
         let streams = streams.into_iter().map(|(name, stream)| StreamStatus {
             name,
@@ -136,13 +143,15 @@ impl Status {
             error: stream.error,
             recipient: stream.recipient,
         });
-        Ok(Some(Self { streams: streams.collect(), second_writer, error, read_back }))
+        Ok(Some(Self { streams: streams.collect(), second_writer, other_stores, error, read_back }))
     }
 }
 
 /// How long ago a shipper last found the store to hold the database's history, if that is known.
+/// It is not while another store may have a later history.
 pub async fn metadata_lag(database: &Database) -> Option<Duration> {
-    let streams = Status::read(database).await.ok()??.streams;
+    let status = Status::read(database).await.ok()?;
+    let streams = status.filter(|it| it.other_stores == OtherStores::default())?.streams;
     Duration::try_from_secs_f64(streams.iter().find(|it| it.name == METADATA)?.lag_seconds).ok()
 }
 
@@ -160,6 +169,7 @@ mod tests {
                 recipient: None,
             }],
             second_writer: None,
+            other_stores: OtherStores::default(),
             error: None,
             read_back: ReadBack { completed: Some(10), ..ReadBack::default() },
         };

@@ -1,7 +1,7 @@
 //! The ends of the store's chains, with which a source is compared before it supersedes them.
 
 use crate::Result;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, is_unreadable};
 use crate::layout::Stream;
 
 /// The newest restore point of a chain whose header is intact.
@@ -32,20 +32,25 @@ impl Tip {
 
 impl Catalog {
     pub(crate) fn tip(&self, stream: &Stream, chain: u64) -> Result<Option<Tip>> {
-        for object in self.listing(stream, chain)?.values().rev() {
-            let Ok(header) = self.header(object)?.map(|it| it.header) else { continue };
-            // Each header repeats the cursor of its chain's newest restore point.
-            return Ok(header.cursor.map(|cursor| Tip {
-                stream: stream.name.clone(),
-                generation: stream.generation,
-                chain,
-                cursor,
-                time: header.time,
-                writer: header.writer,
-                lineage: header.lineage,
-            }));
-        }
-        Ok(None)
+        let last = self.first_intact(self.listing(stream, chain)?.values().rev())?;
+        let Some(header) = last.map(|it| it.header) else { return Ok(None) };
+        // Each header repeats the cursor of its chain's newest restore point.
+        Ok(header.cursor.map(|cursor| Tip {
+            stream: stream.name.clone(),
+            generation: stream.generation,
+            chain,
+            cursor,
+            time: header.time,
+            writer: header.writer,
+            lineage: header.lineage,
+        }))
+    }
+
+    /// Whether the store cannot return a stream's last object, so that its tip may be a later one.
+    pub(crate) fn has_unreadable_end(&self, stream: &Stream) -> Result<bool> {
+        let Some(chain) = self.chains(stream)?.pop_last() else { return Ok(false) };
+        let Some((_, last)) = self.listing(stream, chain)?.pop_last() else { return Ok(false) };
+        Ok(is_unreadable(&self.header(&last)?))
     }
 
     /// Up to `count` tips of a stream, the newest first, in `newest` and the generations before it.

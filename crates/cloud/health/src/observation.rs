@@ -384,6 +384,7 @@ pub struct Job {
 pub struct Backup {
     pub streams: BTreeMap<String, Stream>,
     pub second_writer: Option<String>,
+    pub other_stores: casemate_backup::OtherStores,
     /// Whether the store has later credentials than the front end that ships.
     pub is_retired: bool,
     pub read_back: ReadBack,

@@ -14,17 +14,22 @@ pub(super) fn line(branch: &Branch) -> Line {
     line_of(branch.generation, &branch.head)
 }
 
-/// The branches after a comparison. One that the store has lost stays open, until a merge reports
-/// that. `stored` has the database's positions, and `was_in_use` tells whether it has been in
-/// uninterrupted use since a time.
+/// The branches after a comparison. One whose end the store has lost stays as it is, until a merge
+/// reports that. `stored` has the database's positions, and `was_in_use` tells whether it has been
+/// in uninterrupted use since a time.
 pub(super) fn after_comparison(
     known: &[Branch],
+    is_lost: impl Fn(&Branch) -> bool,
     listed: &[StoredHistory],
     stored: &[Position],
     was_in_use: impl Fn(i64) -> bool,
 ) -> Vec<Branch> {
-    let gone = known.iter().filter(|it| listed.iter().all(|other| other.history.line != line(it)));
-    let open = listed.iter().filter(|it| matches!(it.verdict, Verdict::Open(_))).map(|it| {
+    let gone = Vec::from_iter(known.iter().filter(|it| is_lost(it)));
+    let is_open = |it: &&StoredHistory| {
+        matches!(it.verdict, Verdict::Open(_))
+            && gone.iter().all(|gone| line(gone) != it.history.line)
+    };
+    let open = listed.iter().filter(is_open).map(|it| {
         let known = known.iter().find(|known| line(known) == it.history.line);
         let base = stored.iter().find(|base| base.precedes(&it.head));
         Branch {
@@ -35,7 +40,7 @@ pub(super) fn after_comparison(
             is_concurrent: was_in_use(it.head.time) || known.is_some_and(|it| it.is_concurrent),
         }
     });
-    gone.cloned().chain(open).collect()
+    gone.iter().copied().cloned().chain(open).collect()
 }
 
 /// Whether the next comparison would find the branch open, by what the database remembers.

@@ -7,10 +7,9 @@ pub(crate) mod survey;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
-use casemate_database::{Database, Ledger, LostWrites, Position, Record as _};
+use casemate_database::{Branch, Database, Ledger, LostWrites, Position, Record as _};
 use casemate_recovery::histories::{Ancestry, DatabaseHistory, Line, Tree, Verdict};
 use tokio::runtime::Handle;
 
@@ -20,11 +19,7 @@ use crate::catalog::Catalog;
 use crate::object::Header;
 use crate::ship::chain::Writer;
 use crate::ship::generation;
-use crate::ship::permit::Permit;
 use crate::{Error, Identity, Result, Store, layout, own_generation};
-
-/// A command holds no lease. This leaves its operator time to answer a question.
-const COMMAND_PERMIT: Duration = Duration::from_secs(86_400);
 
 /// A history of the database in the store.
 #[derive(Clone, Debug)]
@@ -142,7 +137,11 @@ impl<'a> Review<'a> {
         match decision {
             Some(Decision::Discard(histories)) => {
                 for StoredHistory { history, .. } in histories {
-                    tree.discard(&history.line, history.end(), &ancestry, self.now);
+                    // The store may have lost the end that was reported.
+                    let known =
+                        ledger.open.branches.iter().filter(|it| branches::line(it) == history.line);
+                    let end = known.map(|it| it.head.number).fold(history.end(), u64::max);
+                    tree.discard(&history.line, end, &ancestry, self.now);
                 }
             }
             Some(Decision::Reopen(line)) => tree.reopen(line),
@@ -150,8 +149,9 @@ impl<'a> Review<'a> {
         }
         let listed = list(&self.survey, &tree, &ancestry);
         let known = &ledger.open.branches;
-        let open =
-            branches::after_comparison(known, &listed, &self.stored, |it| self.was_in_use(it));
+        let is_lost = |it: &Branch| tree.has_lost(&branches::line(it), it.head.number, &ancestry);
+        let was_in_use = |time| self.was_in_use(time);
+        let open = branches::after_comparison(known, is_lost, &listed, &self.stored, was_in_use);
         if open != *known {
             ledger.open.branches = open;
             runtime.block_on(tx.put(&ledger))?;
@@ -187,8 +187,8 @@ impl<'a> Review<'a> {
 
 /// The histories in an installation's own store, for a command. The methods block.
 pub struct Histories {
-    writer: Writer,
-    database: Database,
+    pub(crate) writer: Writer,
+    pub(crate) database: Database,
 }
 
 impl Histories {
@@ -199,14 +199,8 @@ impl Histories {
         database: &Database,
         runtime: &Handle,
     ) -> Result<Self> {
-        let (clock, handle) = (database.clone(), runtime.clone());
-        let writer = Writer {
-            catalog: Catalog::new(store, runtime.clone(), identity.signer()),
-            identity: Arc::new(identity),
-            name: String::new(),
-            clock: Box::new(move || Ok(handle.block_on(clock.now())?)),
-            permit: Permit::until(Instant::now() + COMMAND_PERMIT),
-        };
+        let catalog = Catalog::new(store, runtime.clone(), identity.signer());
+        let writer = Writer::for_command(catalog, Arc::new(identity), database);
         generation::succeed(&writer)?;
         generation::check_not_retired(&writer)?;
         Ok(Self { writer, database: database.clone() })

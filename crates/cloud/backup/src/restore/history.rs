@@ -17,6 +17,7 @@ use crate::histories::survey::Cursor;
 use crate::histories::{self, Review};
 use crate::layout::{self, METADATA, Stream};
 use crate::object::{End, Fault, OBJECT_BYTES_MAX};
+use crate::stores::{self, mark::Marked};
 use crate::{Error, Result, StoredHistory};
 
 /// A restore point of the database.
@@ -215,7 +216,17 @@ impl Archive {
     pub fn lost_histories(&self, database: &Database) -> Result<LostHistories> {
         let runtime = &self.catalog.runtime;
         let memory = runtime.block_on(database.get(Memory::ID))?;
-        self.find_lost(database, memory, runtime.block_on(database.get(Ledger::ID))?)
+        let mut lost =
+            self.find_lost(database, memory, runtime.block_on(database.get(Ledger::ID))?)?;
+        let (known, url) = (runtime.block_on(stores::read(database))?, self.catalog.store.url());
+        if let Marked::Moved(mark) = self.catalog.mark(&self.catalog.claims()?)?
+            && known.must_heed(&mark, url)
+            && known.current().is_none_or(|it| it.url != mark.to)
+        {
+            let to = mark.to;
+            lost.gaps.push(format!("any later writes are in {to}, to which the store has moved"));
+        }
+        Ok(lost)
     }
 
     /// The same check, for a database whose credentials are not at hand yet. Returns whether a
@@ -246,14 +257,14 @@ impl Archive {
         visit: &mut dyn FnMut(Entry) -> Result<()>,
     ) -> Result<Option<String>> {
         let Catalog { store, runtime, .. } = &self.catalog;
-        let reads = stream::iter(objects).map(|it| store.read(&it.listed, OBJECT_BYTES_MAX));
+        let reads = stream::iter(objects).map(|it| store.fetch(&it.listed, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
         // An object can end in the middle of a line.
         let mut pending = Vec::new();
         for Object { listed, verified, .. } in objects {
-            let bytes = runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
+            let bytes = runtime.block_on(reads.next()).unwrap_or(Ok(Err(Fault::Missing)))?;
             let key = self.keys.get(&verified.header.recipient);
-            match key.ok_or(Fault::Changed).and_then(|key| verified.open(&bytes, key)) {
+            match bytes.and_then(|bytes| verified.open(&bytes, key.ok_or(Fault::Changed)?)) {
                 Ok(content) => pending.extend_from_slice(content.expose()),
                 Err(fault) => return Ok(Some(format!("{} {fault}", listed.name))),
             }

@@ -28,6 +28,7 @@ use crate::catalog::{Catalog, PARALLEL_REQUESTS};
 use crate::histories::{self, survey::Survey};
 use crate::layout::{CONTENTS, FILES, METADATA, Stream};
 use crate::object::{Fault, OBJECT_BYTES_MAX, ReaderKey, fingerprint};
+use crate::stores::mark::Marked;
 use crate::{Error, Files, Signer, Store};
 
 /// How often the search for a consistent point steps back before it gives up.
@@ -64,13 +65,19 @@ pub enum RestoreError {
     /// The newest generation does not descend from the database of this open history.
     #[error("the newest generation, {0}, is of another database than {1}")]
     Unrelated(u64, String),
-    /// Objects are missing, changed or out of order.
+    /// The store names a successor. The number is that of the generation that would be restored.
+    #[error("the backup store has moved to {1}, which has the later writes")]
+    Moved(u64, String),
+    /// The same, if the mark cannot be verified.
+    #[error("the backup store may have moved, because its mark {1}")]
+    UnverifiedMove(u64, String),
+    /// Objects are missing, changed, unreadable or out of order.
     #[error("the backup is damaged")]
     Damaged {
         /// The first unusable object of each chain concerned.
         damage: Vec<Damage>,
-        /// The newest time for which no damage is known.
-        consistent: Option<i64>,
+        /// The newest point for which no damage is known, in any generation.
+        consistent: Option<Selection>,
     },
     /// None of the recovery keys fits.
     #[error("generation {0} is encrypted for another recovery key")]
@@ -234,6 +241,7 @@ impl Archive {
             }
             if choice.damage.is_empty() || (selection.partial && is_complete) {
                 if selection.generation.is_none() {
+                    self.check_not_moved(generation, selection.at)?;
                     self.check_hides_nothing(generation, selection.at)?;
                 }
                 choice.damage.extend(passed_over);
@@ -249,10 +257,49 @@ impl Archive {
                 passed_over.extend(choice.damage);
                 continue;
             }
-            let consistent = self.consistent_point(generation, selection.at, &choice.damage)?;
+            let consistent = self.offer(generation, selection, &choice.damage)?;
             return Err(RestoreError::Damaged { damage: choice.damage, consistent });
         }
         Err(RestoreError::Empty)
+    }
+
+    fn check_not_moved(&self, generation: u64, at: Option<i64>) -> Result<()> {
+        match self.catalog.mark(&self.catalog.claims()?)? {
+            Marked::Moved(mark)
+                if mark.to != self.catalog.store.url() && at.is_none_or(|at| at > mark.time) =>
+            {
+                Err(RestoreError::Moved(generation, mark.to))
+            }
+            Marked::Unverified(fault) => Err(RestoreError::UnverifiedMove(generation, fault)),
+            Marked::Moved(_) | Marked::No => Ok(()),
+        }
+    }
+
+    /// The newest point before `damage`, in its generation or else in an older one.
+    fn offer(
+        &self,
+        damaged: u64,
+        selection: Selection,
+        damage: &[Damage],
+    ) -> Result<Option<Selection>> {
+        let point = |generation, at| Some(Selection { at, generation, partial: false });
+        if let Some(time) = self.consistent_point(damaged, selection.at, damage)? {
+            return Ok(point(selection.generation, Some(time)));
+        }
+        for &generation in self.catalog.generations()?.range(..damaged).rev() {
+            let choice = self.planner(generation, selection.at).choose()?;
+            if !choice.damage.is_empty() {
+                if let Some(time) =
+                    self.consistent_point(generation, selection.at, &choice.damage)?
+                {
+                    return Ok(point(Some(generation), Some(time)));
+                }
+            } else if [FILES, METADATA].iter().all(|it| choice.streams.contains_key(*it)) {
+                let times = choice.streams.values().filter_map(|it| it.last()).map(Object::time);
+                return Ok(point(Some(generation), selection.at.or_else(|| times.max())));
+            }
+        }
+        Ok(None)
     }
 
     fn check_hides_nothing(&self, generation: u64, at: Option<i64>) -> Result<()> {
@@ -344,15 +391,15 @@ impl Archive {
         advance: &mut dyn FnMut(&Object),
     ) -> crate::Result<bool> {
         let Catalog { store, runtime, .. } = &self.catalog;
-        let reads = stream::iter(objects).map(|it| store.read(&it.listed, OBJECT_BYTES_MAX));
+        let reads = stream::iter(objects).map(|it| store.fetch(&it.listed, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
         for object in objects {
-            let bytes = runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
+            let bytes = runtime.block_on(reads.next()).unwrap_or(Ok(Err(Fault::Missing)))?;
             let key = self.keys.get(&object.verified.header.recipient).ok_or(Fault::Changed);
-            let content = match self.reader_of(object) {
+            let content = bytes.and_then(|bytes| match self.reader_of(object) {
                 Some(reader) => object.verified.open_as(&bytes, reader),
                 None => key.and_then(|key| object.verified.open(&bytes, key)),
-            };
+            });
             match content {
                 Ok(content) => out.write_all(content.expose())?,
                 Err(fault) => {

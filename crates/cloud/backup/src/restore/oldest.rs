@@ -2,7 +2,7 @@
 
 use super::Archive;
 use crate::catalog::Catalog;
-use crate::layout::{BACKUPS, Stream};
+use crate::layout::{BACKUPS, CLAIMS, Stream};
 use crate::{Result, Store};
 
 /// How many of a chain's last objects are tried before it counts as unusable.
@@ -13,10 +13,9 @@ fn first_backup(catalog: &Catalog, stream: &Stream) -> Result<Option<i64>> {
     for chain in catalog.chains(stream)? {
         let listing = catalog.listing(stream, chain)?;
         let before_gap = Vec::from_iter((0..).map_while(|sequence| listing.get(&sequence)));
-        for object in before_gap.into_iter().rev().take(HEADERS_MAX) {
-            if let Some(base) = catalog.header(object)?.ok().and_then(|it| it.header.base) {
-                return Ok(Some(base.time));
-            }
+        let last = catalog.first_intact(before_gap.into_iter().rev().take(HEADERS_MAX))?;
+        if let Some(base) = last.and_then(|it| it.header.base) {
+            return Ok(Some(base.time));
         }
     }
     Ok(None)
@@ -26,6 +25,11 @@ impl Store {
     /// Whether any installation has written backups here. It verifies nothing.
     pub async fn has_backups(&self) -> Result<bool> {
         Ok(!self.folders(BACKUPS).await?.is_empty())
+    }
+
+    /// Whether any installation has claimed a generation here. It verifies nothing.
+    pub async fn is_claimed(&self) -> Result<bool> {
+        Ok(!self.list(CLAIMS).await?.is_empty())
     }
 }
 

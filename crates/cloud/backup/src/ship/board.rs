@@ -6,6 +6,7 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use super::presence::Surroundings;
+use crate::OtherStores;
 use crate::layout::{METADATA, Place};
 use crate::object::Needs;
 use crate::status::{Published, ReadBack};
@@ -52,6 +53,9 @@ struct State {
     /// When a stream last found objects missing.
     loss: Option<Instant>,
     second_writer: Option<String>,
+    other_stores: Option<OtherStores>,
+    /// When an object was last found unreadable, and which.
+    unreadable: Option<(i64, String)>,
     /// As of this term's passes.
     read_back: Option<ReadBack>,
     error: Option<String>,
@@ -183,6 +187,17 @@ impl Board {
         }
     }
 
+    pub(super) fn set_other_stores(&self, others: OtherStores) {
+        let earlier = self.lock().other_stores.replace(others.clone()).unwrap_or_default();
+        if earlier != others && others != OtherStores::default() {
+            tracing::warn!(?others, "other backup stores may have writes of this installation");
+        }
+    }
+
+    pub(super) fn note_damage(&self, time: i64, damage: &str) {
+        self.lock().unreadable = Some((time, damage.into()));
+    }
+
     pub(super) fn has_second_writer(&self) -> bool {
         self.lock().second_writer.is_some()
     }
@@ -250,6 +265,8 @@ impl Board {
         }
         status.error.clone_from(&state.error);
         state.read_back.iter().for_each(|passes| status.read_back.update(passes.clone()));
+        status.read_back.damage = status.read_back.damage.take().max(state.unreadable.clone());
+        state.other_stores.iter().for_each(|it| status.other_stores.clone_from(it));
         status.streams.entry(METADATA.into()).or_default();
         for (name, progress) in &state.streams {
             let is_overdue = progress.registered.is_some_and(|it| it.elapsed() > FIRST_ATTEMPT);

@@ -1,15 +1,18 @@
 //! Appends to one chain. The store is the only state: any front end can resume from it.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use casemate_database::Database;
+use casemate_recovery::histories::Claim;
 use zeroize::Zeroizing;
 
 use super::permit::Permit;
 use crate::catalog::{Catalog, has_gap};
 use crate::contents::Reference;
-use crate::layout::{CONTENTS, METADATA, Place, Stream};
+use crate::layout::{self, CONTENTS, METADATA, Place, Stream};
 use crate::object::{Base, CONTENT_BYTES_MAX, End, Header, Identity, Needs};
 use crate::{Error, Result};
 
@@ -17,6 +20,8 @@ use crate::{Error, Result};
 const INCREMENT_BYTES_MIN: u64 = 4 << 20;
 /// Bounds the requests of a restore.
 const INCREMENTS_MAX: u64 = 5_000;
+/// A command holds no lease. This leaves its operator time to answer a question.
+const COMMAND_PERMIT: Duration = Duration::from_secs(86_400);
 
 /// The right to write to the store.
 pub(crate) struct Writer {
@@ -27,9 +32,39 @@ pub(crate) struct Writer {
     /// Reads the database's clock.
     pub(crate) clock: Box<dyn Fn() -> Result<i64> + Send + Sync>,
     pub(crate) permit: Permit,
+    /// By which it recognizes its store, once it has one.
+    pub(crate) claim: Mutex<Option<Claim>>,
 }
 
 impl Writer {
+    pub(crate) fn for_command(catalog: Catalog, identity: Arc<Identity>, clock: &Database) -> Self {
+        let (clock, runtime) = (clock.clone(), catalog.runtime.clone());
+        Self {
+            catalog,
+            identity,
+            name: String::new(),
+            clock: Box::new(move || Ok(runtime.block_on(clock.now())?)),
+            permit: Permit::until(Instant::now() + COMMAND_PERMIT),
+            claim: Mutex::default(),
+        }
+    }
+
+    /// Ends the term if another store has taken this one's place, in which a write would supersede
+    /// a history that nothing has compared. Within a chain, the claim's name has to do.
+    fn check_store(&self, begins_chain: bool) -> Result<()> {
+        let claim = self.claim.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_same = match claim {
+            Some(claim) if begins_chain => self.catalog.signer_of(&claim)?.is_some(),
+            Some(claim) => self.catalog.has(&layout::claim(claim.generation))?,
+            None => true,
+        };
+        if !is_same {
+            self.permit.revoke();
+            return Err(Error::Store("it no longer has this generation's claim".into()));
+        }
+        Ok(())
+    }
+
     pub(crate) fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         if !self.permit.is_valid() {
             return Err(Error::other("this front end no longer ships"));
@@ -178,7 +213,7 @@ impl Chain {
         let (catalog, length) = (&self.writer.catalog, self.length());
         for sequence in self.checked.min(length).saturating_sub(1)..length {
             let name = self.stream.object(Place { sequence, ..self.next });
-            if catalog.runtime.block_on(catalog.store.get(&name, 0))?.is_none() {
+            if !catalog.has(&name)? {
                 return Ok(false);
             }
             self.checked = sequence + 1;
@@ -189,6 +224,7 @@ impl Chain {
     /// Uploads the last object if that has failed before.
     pub(crate) fn confirm(&mut self) -> Result<()> {
         if let Some((name, bytes)) = &self.unconfirmed {
+            self.writer.check_store(self.length() == 0)?;
             self.writer.put(name, bytes.clone())?;
             self.unconfirmed = None;
         }

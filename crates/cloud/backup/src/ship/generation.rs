@@ -7,9 +7,10 @@ use bytes::Bytes;
 use casemate_aws_wire::Timestamp;
 use casemate_crypto::Secret;
 use casemate_database::Database;
+use casemate_recovery::histories::Claim;
 
 use super::chain::Writer;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Claims};
 use crate::endorsement::Endorsement;
 use crate::layout;
 use crate::object::{Fault, Header};
@@ -25,7 +26,13 @@ pub async fn claim_new_generation(database: &Database) -> Result<()> {
 
 /// The generation that this database has claimed.
 pub async fn own_generation(database: &Database) -> Result<Option<u64>> {
-    Ok(database.note(NOTE).await?.and_then(|note| note.split(' ').next()?.parse().ok()))
+    Ok(own_claim(database).await?.map(|it| it.generation))
+}
+
+pub(crate) async fn own_claim(database: &Database) -> Result<Option<Claim>> {
+    let note = database.note(NOTE).await?.unwrap_or_default();
+    let (number, digest) = note.split_once(' ').unwrap_or((&note, ""));
+    Ok(number.parse().ok().map(|generation| Claim { generation, digest: digest.into() }))
 }
 
 /// After a rotation of the credentials, vouches for what the previous signer has written so far. It
@@ -57,19 +64,16 @@ pub(crate) fn check_not_retired(writer: &Writer) -> Result<()> {
     Ok(())
 }
 
-/// The generation that the database names, if this store has its claim and it has the current signer
-/// and recovery key.
-pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<u64>> {
-    let note = writer.catalog.runtime.block_on(database.note(NOTE))?.unwrap_or_default();
-    let (number, digest) = note.split_once(' ').unwrap_or_default();
-    let Ok(generation) = number.parse() else { return Ok(None) };
-    let claim = writer.catalog.find(&layout::claim(generation))?;
+/// The claim that the database names, if this store has it, with the current signer and recovery key.
+pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<Claim>> {
+    let Some(own) = writer.catalog.runtime.block_on(own_claim(database))? else { return Ok(None) };
+    let claim = writer.catalog.find(&layout::claim(own.generation))?;
     let (signer, recipient) = (writer.catalog.signer, writer.identity.recipient());
     Ok(claim
         .is_ok_and(|it| {
-            it.digest == digest && it.signer == signer && it.header.recipient == recipient
+            it.digest == own.digest && it.signer == signer && it.header.recipient == recipient
         })
-        .then_some(generation))
+        .then_some(own))
 }
 
 pub(crate) fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
@@ -85,7 +89,12 @@ pub(crate) fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
     Ok((sealed.bytes.into(), sealed.digest))
 }
 
-pub(super) fn claim(writer: &Writer, database: &Database) -> Result<u64> {
+/// Claims `generation`, by default the next one.
+pub(super) fn claim(
+    writer: &Writer,
+    database: &Database,
+    generation: Option<u64>,
+) -> Result<Claim> {
     let catalog = &writer.catalog;
     let claimed = catalog.claims()?.claimed.last().copied();
     let newest = claimed.map(|newest| catalog.find(&layout::claim(newest))).transpose()?;
@@ -93,10 +102,12 @@ pub(super) fn claim(writer: &Writer, database: &Database) -> Result<u64> {
         && writer.identity.retired.iter().all(|(retired, _)| *retired != signer)
     {
         return Err(Error::Store(format!(
-            "it holds the backups of another installation, {signer}: choose another `backup.url`"
+            "it holds the backups of another installation, {signer}: if that one is lost and this one \
+             was created by mistake, remove this one and run `casemate-cloud restore all`; \
+             otherwise choose another `backup.url`"
         )));
     }
-    let generation = claimed.max(catalog.generations()?.last().copied()).unwrap_or(0) + 1;
+    let generation = generation.unwrap_or(0).max(catalog.newest_number()? + 1);
     let name = layout::claim(generation);
     let (bytes, digest) = marker(writer, &name)?;
     writer.put(&name, bytes)?;
@@ -104,7 +115,7 @@ pub(super) fn claim(writer: &Writer, database: &Database) -> Result<u64> {
         .runtime
         .block_on(database.set_note(NOTE, Some(&format!("{generation} {digest}"))))?;
     tracing::info!(generation, "claimed a generation of the backup store");
-    Ok(generation)
+    Ok(Claim { generation, digest })
 }
 
 /// A generation with its last writer, and the times of its claim and its last write.
@@ -121,9 +132,12 @@ fn describe(Writer { catalog, .. }: &Writer, generation: u64) -> Result<String> 
 }
 
 /// Describes the second writer, if there is one, and tells it of this one.
-pub(super) fn second_writer(writer: &Writer, generation: u64) -> Result<Option<String>> {
+pub(super) fn second_writer(
+    writer: &Writer,
+    generation: u64,
+    claims: &Claims,
+) -> Result<Option<String>> {
     const REMEDY: &str = "stop one of them, and run `casemate-cloud backup claim` on the other";
-    let claims = writer.catalog.claims()?;
     let Some(&newer) = claims.claimed.last().filter(|newest| **newest > generation) else {
         let Some(&older) = claims.contested.get(&generation) else { return Ok(None) };
         let (own, other) = (describe(writer, generation)?, describe(writer, older)?);

@@ -8,6 +8,7 @@ pub(crate) mod chain;
 pub(crate) mod contents;
 pub(crate) mod follower;
 pub(crate) mod generation;
+mod other_stores;
 pub(crate) mod permit;
 mod presence;
 pub(crate) mod read_back;

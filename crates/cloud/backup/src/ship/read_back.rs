@@ -65,14 +65,18 @@ impl Reader {
         }
         let objects = listing.range(..=last.sequence).map(|(_, listed)| listed).enumerate();
         let due = Vec::from_iter(objects.filter(|(index, listed)| self.is_due(*index, listed)));
-        let reads = stream::iter(&due).map(|(_, it)| catalog.store.read(it, OBJECT_BYTES_MAX));
+        let reads = stream::iter(&due).map(|(_, it)| catalog.store.fetch(it, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_READS));
         let (began, mut cost) = (Instant::now(), 0);
         for &(index, listed) in due.iter().take_while(|_| is_wanted()) {
-            let bytes = catalog.runtime.block_on(reads.next()).transpose()?.unwrap_or_default();
+            let bytes =
+                catalog.runtime.block_on(reads.next()).unwrap_or(Ok(Err(Fault::Missing)))?;
             self.bytes += listed.size;
-            let verified = object::verify(&listed.name, &bytes, catalog.signer);
-            if let Err(fault) = verified.and_then(|it| self.accept(index, listed, it, &bytes)) {
+            let accepted = bytes.and_then(|bytes| {
+                let verified = object::verify(&listed.name, &bytes, catalog.signer)?;
+                self.accept(index, listed, verified, &bytes)
+            });
+            if let Err(fault) = accepted {
                 return Ok(Some(format!("{} {fault}", listed.name)));
             }
             cost += listed.size.max(REQUEST_BYTES);

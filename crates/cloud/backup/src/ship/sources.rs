@@ -194,6 +194,11 @@ impl Source for MetadataSource {
         self.since(cursor).map(drop)
     }
 
+    /// Another generation's history stays open, but this one's would be hidden.
+    fn supersede(&self, tip: &Tip, _cursor: &str) -> Result<()> {
+        if tip.generation == self.generation { self.check_history(&tip.cursor) } else { Ok(()) }
+    }
+
     fn lineage(&self, _cursor: &str) -> Result<Option<String>> {
         let stored =
             self.term.settings.runtime.block_on(self.term.settings.database.stored_positions())?;

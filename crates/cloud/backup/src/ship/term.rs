@@ -7,10 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use casemate_recovery::histories::Claim;
+
 use super::board::Board;
 use super::chain::Writer;
 use super::contents::Contents;
 use super::follower::{Follower, Source};
+use super::other_stores::Marking;
 use super::permit::Permit;
 use super::presence::Schedule;
 use super::sources::{ClusterSource, FilesSource, MetadataSource};
@@ -19,7 +22,7 @@ use crate::catalog::Catalog;
 use crate::histories::Review;
 use crate::layout::{FILES, METADATA, Place, Stream};
 use crate::status::Published;
-use crate::{Error, Result, claim_new_generation};
+use crate::{Error, Result, claim_new_generation, stores};
 
 pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Between two reads of a source.
@@ -38,6 +41,7 @@ pub(super) struct Term {
     pub(super) board: Board,
     pub(super) writer: Arc<Writer>,
     pub(super) contents: Contents,
+    pub(super) marking: Marking,
     /// The clusters that have HSMs.
     hosted: Mutex<BTreeSet<String>>,
     renewing: Arc<AtomicBool>,
@@ -77,6 +81,7 @@ impl Term {
             name: settings.holder.clone(),
             clock: Box::new(move || Ok(source.runtime.block_on(source.database.now())?)),
             permit: Permit::until(until),
+            claim: Mutex::default(),
         });
         let expected =
             status.streams.iter().filter_map(|(name, it)| Some((name.clone(), it.stored?)));
@@ -86,6 +91,7 @@ impl Term {
             board: Board::default(),
             contents: Contents::new(&writer, chain_age_max(settings.retention_days)),
             writer,
+            marking: Marking::default(),
             hosted: Mutex::default(),
             renewing: Arc::default(),
         });
@@ -136,7 +142,7 @@ impl Term {
 
     fn run(self: &Arc<Self>) {
         while !self.has_ended() {
-            match self.open().and_then(|generation| self.supervise(generation)) {
+            match self.open().and_then(|claim| self.supervise(claim)) {
                 Ok(()) => {}
                 Err(error) => self.board.set_error(Some(error.to_string())),
             }
@@ -145,28 +151,38 @@ impl Term {
     }
 
     /// Finds the generation. No stream may add to one whose history the database does not share.
-    fn open(self: &Arc<Self>) -> Result<u64> {
-        let database = &self.settings.database;
+    fn open(self: &Arc<Self>) -> Result<Claim> {
+        let (catalog, database) = (&self.writer.catalog, &self.settings.database);
         generation::succeed(&self.writer)?;
         generation::check_not_retired(&self.writer)?;
-        let review = Review::new(&self.writer.catalog, database)?;
-        let mut own = generation::current(&self.writer, database)?;
-        if own.take_if(|it| !review.continues(*it)).is_some() {
+        let distant = stores::arrive(catalog, database)?;
+        let review = Review::new(catalog, database)?;
+        let mut own = generation::current(&self.writer, database)?.filter(|_| distant.is_none());
+        if own.take_if(|it| !review.continues(it.generation)).is_some() {
             let reason = "the store holds writes that the database lacks";
             tracing::warn!(reason, "the backup continues in a new generation");
         }
-        let tree = review.record(own, None)?;
-        let generation = own.map_or_else(|| generation::claim(&self.writer, database), Ok)?;
+        // An archived end can become readable again, and must not have been superseded by then.
+        if let Some(Claim { generation, .. }) = own
+            && catalog.has_unreadable_end(&Stream::new(generation, METADATA))?
+        {
+            own = None;
+        }
+        let tree = review.record(own.as_ref().map(|it| it.generation), None)?;
+        let claim = own.map_or_else(|| generation::claim(&self.writer, database, distant), Ok)?;
+        *self.writer.claim.lock().unwrap_or_else(PoisonError::into_inner) = Some(claim.clone());
         review.publish(&self.writer, &tree)?;
-        Ok(generation)
+        self.account_for_stores(&claim, &catalog.claims()?)?;
+        Ok(claim)
     }
 
     /// Runs a thread for each stream until the term ends. It does not wait for the store.
-    fn supervise(self: &Arc<Self>, generation: u64) -> Result<()> {
+    fn supervise(self: &Arc<Self>, claim: Claim) -> Result<()> {
+        let generation = claim.generation;
         self.board.set_generation(generation);
         // A cluster may have gone while no front end shipped.
         let mut stored = self.writer.catalog.streams(generation)?;
-        self.spawn("backup-watch", move |term| term.watch(generation))?;
+        self.spawn("backup-watch", move |term| term.watch(&claim))?;
         self.spawn("backup-verify", move |term| term.keep_reading_back(generation))?;
         let mut threads = BTreeMap::<String, JoinHandle<()>>::new();
         while !self.has_ended() {

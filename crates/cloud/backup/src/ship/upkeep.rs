@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use casemate_recovery::histories::Claim;
+
 use super::read_back::Reader;
 use super::retention::Retention;
 use super::term::{DAY_MILLIS, HOUR, TICK, Term, Timer, WATCH_INTERVAL};
@@ -28,12 +30,13 @@ type Readers = BTreeMap<String, Reader>;
 
 impl Term {
     /// Watches for a second writer and for the operator's request of a new generation, and prunes.
-    pub(super) fn watch(self: &Arc<Self>, generation: u64) {
+    pub(super) fn watch(self: &Arc<Self>, claim: &Claim) {
+        let generation = claim.generation;
         let (mut check, mut prune) = (Timer(None), Timer(None));
         let mut review = Timer(Some(Instant::now()));
         while !self.has_ended() {
             if check.is_due(WATCH_INTERVAL) {
-                let checked = self.check_generation(generation, &mut review);
+                let checked = self.check_generation(claim, &mut review);
                 let may_prune =
                     checked.is_ok() && self.settings.retention_days > 0 && self.board.is_verified();
                 self.board.set_error(checked.err().map(|error| error.to_string()));
@@ -46,13 +49,25 @@ impl Term {
                     }));
                 }
             }
+            if let Some(damage) = self.writer.catalog.store.take_unreadable() {
+                tracing::error!(damage, "the backup store cannot return an object");
+                (self.writer.clock)()
+                    .into_iter()
+                    .for_each(|it| self.board.note_damage(it, &damage));
+            }
             std::thread::sleep(TICK);
         }
     }
 
-    fn check_generation(&self, generation: u64, timer: &mut Timer) -> Result<()> {
-        if generation::current(&self.writer, &self.settings.database)? == Some(generation) {
-            self.board.set_second_writer(generation::second_writer(&self.writer, generation)?);
+    fn check_generation(self: &Arc<Self>, claim: &Claim, timer: &mut Timer) -> Result<()> {
+        if generation::current(&self.writer, &self.settings.database)?.as_ref() == Some(claim) {
+            let (generation, claims) = (claim.generation, self.writer.catalog.claims()?);
+            self.board.set_second_writer(generation::second_writer(
+                &self.writer,
+                generation,
+                &claims,
+            )?);
+            self.account_for_stores(claim, &claims)?;
             if timer.is_due(REVIEW_INTERVAL) || self.board.has_second_writer() {
                 let review = Review::new(&self.writer.catalog, &self.settings.database)?;
                 review.publish(&self.writer, &review.record(Some(generation), None)?)?;

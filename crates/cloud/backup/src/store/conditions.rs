@@ -7,7 +7,7 @@ use object_store::{Attributes, Error, ObjectStoreExt as _};
 use super::Store;
 use crate::Result;
 
-const CONDITIONAL: &str = "conditional-write-test";
+pub(super) const CONDITIONAL: &str = "conditional-write-test";
 const UNCONDITIONAL: &str = "unconditional-write-test";
 const CONTENT: &[u8] = b"Casemate tests the store's support of If-None-Match with this object.\n";
 

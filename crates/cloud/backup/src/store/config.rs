@@ -90,6 +90,11 @@ impl StoreConfig {
         Err(Error::other(fault))
     }
 
+    /// The URL without final slashes, as it identifies a store.
+    pub(crate) fn plain_url(&self) -> &str {
+        self.url.trim_end_matches('/')
+    }
+
     /// The directory of a `file:` URL.
     #[must_use]
     pub fn directory(&self) -> Option<PathBuf> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
-const SMALL_BYTES_MAX: u64 = 512 << 10;
+pub(super) const SMALL_BYTES_MAX: u64 = 512 << 10;
 const SMALL_DELAYS: [Duration; 3] =
     [Duration::from_secs(2), Duration::from_secs(4), Duration::from_secs(8)];
 /// More attempts would only divide a slow link among themselves.

@@ -7,6 +7,7 @@ mod events;
 mod hedging;
 mod s3;
 mod trail;
+mod unreadable;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{Attributes, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions};
+use unreadable::Readability;
 
 use crate::{Error, Result};
 
@@ -33,6 +35,8 @@ pub struct Store {
     objects: Arc<dyn ObjectStore>,
     /// It must exist: creating it could put the backups under an absent mount.
     directory: Option<PathBuf>,
+    config: Arc<StoreConfig>,
+    readability: Arc<Readability>,
 }
 
 #[derive(Clone, Debug)]
@@ -57,17 +61,37 @@ impl Store {
     /// Checks the settings and credentials. It does not contact the store.
     pub fn open(config: &StoreConfig) -> Result<Self> {
         config.check()?;
-        Ok(match config.location()? {
+        let (objects, directory): (Arc<dyn ObjectStore>, _) = match config.location()? {
             Location::Bucket { name, prefix } => {
                 let prefix = Path::parse(prefix).map_err(failed)?;
                 let objects = PrefixStore::new(s3::client(config, &name)?, prefix);
-                Self { objects: Arc::new(objects), directory: None }
+                (Arc::new(objects), None)
             }
             Location::Directory(directory) => {
-                let objects = Arc::new(directory::objects(&directory).map_err(failed)?);
-                Self { objects, directory: Some(directory) }
+                (Arc::new(directory::objects(&directory).map_err(failed)?), Some(directory))
             }
+        };
+        Ok(Self {
+            objects,
+            directory,
+            config: Arc::new(config.clone()),
+            readability: Arc::default(),
         })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        self.config.plain_url()
+    }
+
+    pub(crate) fn endpoint(&self) -> Option<&str> {
+        self.config.endpoint.as_deref()
+    }
+
+    /// Opens a directory, or a bucket of this store's own server. `None` for any other bucket.
+    pub(crate) fn beside(&self, url: &str, endpoint: Option<&str>) -> Result<Option<Self>> {
+        let config = StoreConfig { url: url.into(), ..StoreConfig::clone(&self.config) };
+        let is_own_server = self.directory.is_none() && self.endpoint() == endpoint;
+        (config.directory().is_some() || is_own_server).then(|| Self::open(&config)).transpose()
     }
 
     async fn request<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> Result<T> {
@@ -153,7 +177,7 @@ impl Store {
     }
 
     /// The first `limit` bytes of a listed object, in one request.
-    pub(crate) async fn read(&self, object: &Listed, limit: u64) -> Result<Bytes> {
+    async fn read(&self, object: &Listed, limit: u64) -> Result<Bytes> {
         let (path, length) = (Path::from(object.name.as_str()), object.size.min(limit));
         self.hedged(length, || self.range(&path, length)).await
     }

@@ -104,7 +104,7 @@ fn damaged_contents_are_named_and_a_partial_restore_has_every_record() {
         panic!("no damage was reported");
     };
     assert_eq!(damage[0].object, name);
-    assert!(site.at(consistent.unwrap()).is_ok());
+    assert!(site.restore(consistent.unwrap()).is_ok());
     let partial = site.restore(Selection { partial: true, ..Selection::default() });
     assert_eq!(partial.unwrap()[0], "+a..");
 }

@@ -23,7 +23,7 @@ fn diagnose(site: &Site) -> (String, Option<[String; 2]>) {
         panic!("no damage was reported");
     };
     assert!(site.at(site.now()).is_err(), "a time after the damage does not hide it");
-    (damage[0].to_string(), consistent.map(|time| site.at(time).unwrap()))
+    (damage[0].to_string(), consistent.map(|point| site.restore(point).unwrap()))
 }
 
 fn flip(path: &Path, at: fn(usize) -> usize) {

@@ -7,6 +7,7 @@ mod read_back;
 mod retention;
 mod rotation;
 mod shipping;
+mod stores;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -105,6 +106,7 @@ impl Site {
             identity,
             clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
             permit: Permit::until(Instant::now() + Duration::from_secs(3600)),
+            claim: Mutex::default(),
         });
         let (sources, followers) = Default::default();
         let mut site =

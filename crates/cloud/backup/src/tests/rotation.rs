@@ -19,6 +19,7 @@ impl Site {
             identity: Arc::new(identity),
             clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
             permit: Permit::until(Instant::now() + Duration::from_secs(3600)),
+            claim: Mutex::default(),
         });
         generation::succeed(&self.writer).unwrap();
     }

@@ -6,7 +6,10 @@ use super::recovery_key;
 use crate::backend::Backend;
 use crate::error::Result;
 
-fn open(Backend { config, database, runtime, .. }: &Backend) -> Result<Option<Histories>> {
+/// `None` without a store.
+pub(crate) fn open(
+    Backend { config, database, runtime, .. }: &Backend,
+) -> Result<Option<Histories>> {
     let Some(store) = &config.backup else { return Ok(None) };
     let (store, identity) = (Store::open(store)?, recovery_key::identity(&config.hsms)?);
     Ok(Some(Histories::open(store, identity, database, runtime.handle())?))

@@ -361,6 +361,7 @@ fn backup(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let backup = Backup {
         streams,
         second_writer: status.second_writer,
+        other_stores: status.other_stores,
         is_retired,
         read_back: status.read_back,
         failure: status.error,

@@ -164,6 +164,13 @@ impl Source {
             RestoreError::Contested { .. } | RestoreError::Unrelated(..) => {
                 ": choose one with --generation".into()
             }
+            RestoreError::Moved(generation, _) => format!(
+                ": set `backup.url` to that, and restore from there. If that store is lost, pass \
+                 --generation {generation}"
+            ),
+            RestoreError::UnverifiedMove(generation, _) => {
+                format!(": if no other store has later backups, pass --generation {generation}")
+            }
             RestoreError::Foreign(_) => {
                 ": after a rotation of the credentials, pass the recovery key that it \
                 wrote, unless the store has no backup from since then"
@@ -174,7 +181,12 @@ impl Source {
                 let objects: String = damage.iter().map(|it| format!("\n  {it}")).collect();
                 let offer = consistent.map_or_else(
                     || "No earlier point is consistent.".into(),
-                    |time| format!("The last consistent point is --at {}", format_time(time)),
+                    |Selection { generation, at, .. }| {
+                        let generation = generation.map(|it| format!(" --generation {it}"));
+                        let at = at.map(|it| format!(" --at {}", format_time(it)));
+                        let options: String = generation.into_iter().chain(at).collect();
+                        format!("The last consistent point is{options}")
+                    },
                 );
                 format!(":{objects}\n{offer}\n--partial takes everything that is intact instead.")
             }

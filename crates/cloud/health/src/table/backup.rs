@@ -1,6 +1,6 @@
 //! Whether the backup is current, apart from the HSMs, and proven to restore.
 
-use casemate_backup::{FILES, METADATA};
+use casemate_backup::{FILES, FormerStore, METADATA, OtherStores};
 use casemate_control_plane::Remedy;
 use casemate_control_plane::copies::format_time;
 
@@ -11,13 +11,14 @@ use crate::row::Alert::{Page, Ticket};
 use crate::row::Answer::{No, NotAll, Unknown};
 use crate::row::Claim::Safe;
 use crate::row::Step::{Run, RunWithKey};
-use crate::row::section;
+use crate::row::{Step, section};
 use crate::units::behind;
 
 const LAG_SECONDS_MAX: f64 = 300.0;
 const CHECK: &str = "Check the backup store, its credentials and the network to it.";
 const CHECK_DISKS: &str =
     "Check the backup store and its disks. Then run `casemate-cloud backup drill`.";
+const GIVE_UP: Step = Run("backup move --give-up");
 const NAME_RECIPIENTS: &str = "casemate cluster name-recipients RECOVERY_PUBLIC_KEY \
     --customer-key CUSTOMER_KEY --customer-cert CUSTOMER_CERTIFICATE";
 
@@ -36,6 +37,37 @@ section! {
         denies: &[(Safe, No, "the backup store has a second writer")],
         choices: &[Run("backup claim")],
     } example { "backup": { "second_writer": "b" } }
+    STORE_MOVED("store_moved", Critical, Page("BackupStoreMoved", "15m")) {
+        summary: "The backup store has moved, and this installation still uses the former one.",
+        action: "Set `backup.url` to the new store on every front end, and restart them. If this \
+            installation was rolled back, `status` then reports the writes that it lacks. Nothing is \
+            deleted meanwhile. If the move is cancelled or the new store is lost, run \
+            `casemate-cloud backup move --give-up`.",
+        denies: &[(Safe, No, "the backup store has moved")],
+        choices: &[GIVE_UP],
+    } example { "backup": { "other_stores": { "moved_to": "s3://new" } } }
+    STORE_MOVE_UNVERIFIED("store_move_unverified", Warning, Ticket("BackupStoreMoved", "15m")) {
+        summary: "The backup store has a mark of a move that cannot be verified.",
+        action: "Find out whether another store has later backups, and set `backup.url` to that. \
+            Nothing is deleted meanwhile. If there is none, run `casemate-cloud backup move --give-up`.",
+        denies: &[(Safe, Unknown, "the backup store may have moved")],
+        choices: &[GIVE_UP],
+    } example { "backup": { "other_stores": { "unverified_move": "changed" } } }
+    STORE_REPLACED("store_replaced", Warning, Ticket("BackupStoreMoved", "15m")) {
+        summary: "The backup store is not the one that this installation has used before.",
+        action: "Mount the former store, or correct `backup.endpoint`. Nothing is deleted meanwhile. \
+            If the former store is lost, or was only an empty mount point, run \
+            `casemate-cloud backup move --give-up`.",
+        denies: &[(Safe, Unknown, "a former backup store may have later writes")],
+        choices: &[GIVE_UP],
+    } example { "backup": { "other_stores": { "former": [{ "url": "file:///a", "is_replaced": true }] } } }
+    STORE_UNMARKED("store_unmarked", Warning, Ticket("BackupStoreMoved", "15m")) {
+        summary: "A former backup store does not name the present one.",
+        action: "Make it reachable, and mark it with `casemate-cloud backup move --from URL`, or a \
+            rollback or a restore would take it for the current one. Nothing is deleted meanwhile. \
+            If it is lost, or another installation uses it, run `casemate-cloud backup move --give-up`.",
+        denies: &[(Safe, Unknown, "a former backup store is unaccounted for")],
+    } example { "backup": { "other_stores": { "former": [{ "url": "file:///a" }] } } }
     BACKUP_FAILS("backup_fails", Critical, Page("BackupBehind", "5m")) {
         summary: "Backups fail.",
         action: CHECK,
@@ -87,7 +119,7 @@ section! {
     } example { "restorable": { "erased": [0, 5_000] } }
     STORE_BESIDE_HSMS("store_beside_hsms", Warning, Ticket("StoreBesideHsms", "1h")) {
         summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.",
-        action: "Point `backup.url` at another machine.",
+        action: "Point `backup.url` at another machine, after `casemate-cloud backup move --to URL`.",
         denies: &[(Safe, No, "the backup shares the HSMs' disk")],
     } example { "store_beside_hsms": true }
     STORE_UNSUPPORTED("store_unsupported", Warning, Ticket("StoreUnsupported", "1h")) {
@@ -131,6 +163,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
         finding.because(Some(ids.join(", ")));
     }
     if let Some(backup) = &seen.backup {
+        other_stores(&backup.other_stores, found);
         shipping(backup, found);
         proofs(seen, backup, found);
     } else if !seen.is_copy {
@@ -138,6 +171,21 @@ fn judge(seen: &Observation, found: &mut Findings) {
     }
     for (name, cause) in &seen.unsupported_stores {
         found.add(&STORE_UNSUPPORTED, &[name]).because(Some(cause));
+    }
+}
+
+fn other_stores(others: &OtherStores, found: &mut Findings) {
+    let moved = others.moved_to.as_ref().map(|url| format!("it names {url} as its successor"));
+    found.add_failure(&STORE_MOVED, moved.as_ref());
+    found.add_failure(&STORE_MOVE_UNVERIFIED, others.unverified_move.as_ref());
+    if let Some(FormerStore { url, .. }) = others.former.iter().find(|it| it.is_replaced) {
+        let cause = format!("{url} lacks the claims that this database had made there");
+        found.add(&STORE_REPLACED, &[]).because(Some(cause));
+    }
+    for FormerStore { url, obstacle, .. } in others.former.iter().filter(|it| !it.is_replaced) {
+        let cause = obstacle.as_ref().map_or_else(|| url.clone(), |it| format!("{url}: {it}"));
+        let mark = Remedy::from(Run("backup move --from")).with([url.as_str()]);
+        found.add(&STORE_UNMARKED, &[]).because(Some(cause)).choices = vec![mark, GIVE_UP.into()];
     }
 }
 

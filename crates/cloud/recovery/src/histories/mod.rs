@@ -9,6 +9,7 @@
 //! back with the database, while a discard is a [`Mark`] in the store and holds regardless.
 
 mod ancestry;
+mod stores;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use self::ancestry::{Ancestry, Line};
+pub use self::stores::{Claim, Fate, KnownStore, Move, Stores};
 
 /// The newest backup of a line.
 #[derive(Clone, Debug)]
@@ -173,6 +175,14 @@ impl Tree {
             heir.map_or(verdict, |(heir, _)| Verdict::PartOf(heir.line.generation))
         };
         alone.iter().map(|it| (it.0, among_others(it))).collect()
+    }
+
+    /// Whether a line that was open up to the revision `end` is open still, although the store no
+    /// longer has that revision.
+    #[must_use]
+    pub fn has_lost(&self, line: &Line, end: u64, current: &Ancestry) -> bool {
+        self.histories.iter().all(|it| it.line != *line || it.end() < end)
+            && Verdict::of(line, end, &self.marks, current).is_open()
     }
 
     /// The history to merge next, and up to which revision. The newest comes first, so that its

@@ -2,6 +2,7 @@
 
 mod drill;
 mod export;
+mod relocation;
 
 use std::path::{Path, PathBuf};
 
@@ -34,6 +35,8 @@ pub(crate) enum Action {
     Signer,
     /// Start a new generation, with full backups, as the store's only writer
     Claim,
+    /// Make a store name its successor, so that no rollback or restore takes it for the current one
+    Move(relocation::Move),
     /// End the finding of `status` about older backups that the store has lost
     AcknowledgeLoss,
 }
@@ -62,6 +65,7 @@ impl Configured<Action> {
                 Ok(())
             }
             Action::Claim => claim(config_file),
+            Action::Move(relocation) => relocation.run(config_file),
             Action::AcknowledgeLoss => acknowledge_loss(config_file),
         }
     }

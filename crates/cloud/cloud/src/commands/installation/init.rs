@@ -1,14 +1,21 @@
 //! `installation init`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use casemate_backup::{Store, StoreConfig};
+use casemate_control_plane::Installation;
+use tokio::runtime::Runtime;
 
 use crate::backend::{Backend, START_TIMEOUT};
 use crate::backup::new_key::KeyOptions;
 use crate::config::{Config, DriverKind};
-use crate::error::{Context as _, Result};
+use crate::error::{Context as _, Exit, Result};
 use crate::server::listener::Listener;
 use crate::server::tls;
 use crate::shell::Shell;
+
+const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args)]
 pub(crate) struct Init {
@@ -25,6 +32,10 @@ pub(crate) struct Init {
 impl Init {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let config = Config::load(config_file)?;
+        if let Some(store) = config.backup.as_ref().filter(|_| !Installation::exists(&config.hsms))
+        {
+            check_unclaimed(store)?;
+        }
         println!("{}", self.key.init(&config.hsms, &self.recovery_key, self.fips)?);
         if config.driver == DriverKind::Pool {
             tls::acceptor(&config).context("cannot set up the API's certificate")?;
@@ -56,4 +67,29 @@ impl Init {
         reconciler.stop();
         Ok(ready?)
     }
+}
+
+fn is_claimed(store: &StoreConfig) -> Result<bool> {
+    let (store, runtime) = (Store::open(store)?, Runtime::new()?);
+    let answer =
+        runtime.block_on(async { tokio::time::timeout(STORE_TIMEOUT, store.is_claimed()).await });
+    // A network file system that hangs would hold up the runtime's end.
+    runtime.shutdown_background();
+    Ok(answer.map_err(|_elapsed| "it does not answer")??)
+}
+
+/// A store may be set up later, so only one that answers can object.
+fn check_unclaimed(store: &StoreConfig) -> Result<()> {
+    match is_claimed(store) {
+        Ok(true) => {
+            return Err(Exit::Configuration.because(
+                "nothing was created, because the backup store has another installation: to bring \
+                 that one back, run `casemate-cloud restore all`; for a new one, choose another \
+                 `backup.url`",
+            ));
+        }
+        Ok(false) => {}
+        Err(error) => println!("Warning: the backup store may have another installation: {error}."),
+    }
+    Ok(())
 }

@@ -11,7 +11,7 @@ use casemate_events::PendingEvent;
 use casemate_iam::Activity;
 use casemate_kms::LostMaterial;
 use casemate_recovery::Fact;
-use casemate_recovery::histories::Verdict;
+use casemate_recovery::histories::{Line, Verdict};
 use serde_json::json;
 
 use super::rules::rules;
@@ -115,7 +115,7 @@ impl<'a> Records<'a> {
 
     /// Names the lost writes that this merge does not bring back.
     fn report_the_rest(&mut self) {
-        let LostHistories { histories, gaps, afterwards, .. } = &self.lost;
+        let LostHistories { histories, gaps, afterwards, merged, .. } = &self.lost;
         let mut losses = gaps.clone();
         for it in afterwards {
             let generation = it.history.line.generation;
@@ -132,6 +132,11 @@ impl<'a> Records<'a> {
                 !branch.head.precedes(&it.head) || branch.generation != generation
             });
         }
+        // A history in this store can continue one that only a former store has.
+        self.handled.branches.retain(|it| {
+            let line = Line { generation: it.generation, incarnation: it.head.incarnation.clone() };
+            merged.revision(&line) < it.head.number
+        });
         let gone = self.handled.branches.iter().map(|it| it.generation);
         losses.extend(gone.map(|it| format!("the store no longer has the end of generation {it}")));
         let end = histories.iter().map(|it| it.end().time).max();

@@ -1,0 +1,96 @@
+//! A term's account of the other stores: it reports them, and marks those that the database has left.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use casemate_recovery::histories::{Claim, KnownStore};
+
+use super::Settings;
+use super::term::{TICK, Term, WATCH_INTERVAL};
+use crate::catalog::Claims;
+use crate::stores::mark::Marked;
+use crate::stores::{self, FormerStore, OtherStores};
+use crate::{Error, Result};
+
+/// The pause between two attempts to mark a former store doubles up to this.
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(super) struct Marking {
+    is_running: AtomicBool,
+    /// Why the last attempt failed, by URL.
+    obstacles: Mutex<BTreeMap<String, String>>,
+}
+
+impl Term {
+    /// Remembers the store in the database, and reports where else the database's writes may be.
+    pub(super) fn account_for_stores(self: &Arc<Self>, own: &Claim, claims: &Claims) -> Result<()> {
+        let (Settings { database, runtime, host, .. }, catalog) =
+            (&*self.settings, &self.writer.catalog);
+        // A restore needs a database that is still empty.
+        if host.clusters()?.iter().any(|it| it.is_service) {
+            stores::remember(catalog, database, own)?;
+        }
+        let (known, url) = (runtime.block_on(stores::read(database))?, catalog.store.url());
+        let mut others = OtherStores::default();
+        match catalog.mark(claims)? {
+            Marked::No => {}
+            Marked::Unverified(fault) => others.unverified_move = Some(fault),
+            Marked::Moved(mark) if known.must_heed(&mark, url) => others.moved_to = Some(mark.to),
+            // The mark stays until this store has the writes to which it points.
+            Marked::Moved(_) if self.board.is_restorable() => {
+                stores::withdraw_mark(&self.writer, database, claims)?;
+            }
+            Marked::Moved(_) => {}
+        }
+        let obstacles = self.marking.obstacles.lock().unwrap_or_else(PoisonError::into_inner);
+        others.former.extend(known.unsettled().map(|it| FormerStore {
+            url: it.url.clone(),
+            is_replaced: it.url == url,
+            obstacle: obstacles.get(&it.url).cloned(),
+        }));
+        drop(obstacles);
+        let has_work = others.former.iter().any(|it| !it.is_replaced);
+        self.board.set_other_stores(others);
+        if has_work && !self.marking.is_running.swap(true, Ordering::AcqRel) {
+            self.spawn("backup-move", |term| term.keep_marking())?;
+        }
+        Ok(())
+    }
+
+    /// It has a thread of its own, because a former store may not answer.
+    fn keep_marking(&self) {
+        let (mut due, mut pause) = (Instant::now(), WATCH_INTERVAL);
+        let Settings { database, runtime, .. } = &*self.settings;
+        while !self.has_ended() {
+            std::thread::sleep(TICK);
+            if Instant::now() < due || !self.board.is_restorable() {
+                continue;
+            }
+            let known = runtime.block_on(stores::read(database)).unwrap_or_default();
+            for former in known.unsettled().filter(|it| it.url != self.writer.catalog.store.url()) {
+                if let Err(error) = self.mark_former(former) {
+                    let obstacles = self.marking.obstacles.lock();
+                    let mut obstacles = obstacles.unwrap_or_else(PoisonError::into_inner);
+                    obstacles.insert(former.url.clone(), error.to_string());
+                }
+            }
+            (due, pause) = (Instant::now() + pause, RETRY_MAX.min(pause * 2));
+        }
+    }
+
+    fn mark_former(&self, former: &KnownStore) -> Result<()> {
+        let Settings { database, runtime, .. } = &*self.settings;
+        // A rehearsal must not mark the store of the installation that still runs.
+        if former.incarnation != runtime.block_on(database.incarnation())? {
+            return Err(Error::other(
+                "this installation was restored from it or from a copy of it",
+            ));
+        }
+        stores::leave_former(&self.writer, database, former)?;
+        tracing::info!(url = former.url, "the former backup store names this one now");
+        Ok(())
+    }
+}

@@ -1,0 +1,187 @@
+//! Tells an object that the store cannot return from an outage of the store.
+//!
+//! Servers answer for a rotten or archived object with any status, or break its body off. So no
+//! error decides: an object is damaged if it is listed, and fails twice while another can be read.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::conditions::CONDITIONAL;
+use super::hedging::SMALL_BYTES_MAX;
+use super::{Listed, Store};
+use crate::layout::CLAIMS;
+use crate::object::Fault;
+use crate::{Error, Result};
+
+/// A verdict can take two rounds of retries, so it stands for this long.
+const VERDICT_TERM: Duration = Duration::from_secs(600);
+/// A store that takes longer to return another object has an outage.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How many of a folder's last objects are tried as the other object.
+const CONTROLS_PER_FOLDER: usize = 3;
+const CAUSE_CHARACTERS_MAX: usize = 400;
+
+/// The first bytes of an object, or why the store lacks or cannot return them.
+pub(crate) type Fetched = std::result::Result<Bytes, Fault>;
+
+struct Verdict {
+    time: Instant,
+    /// A shorter read may still succeed.
+    limit: u64,
+    fault: Fault,
+}
+
+#[derive(Default)]
+struct State {
+    verdicts: BTreeMap<String, Verdict>,
+    /// The last object that was read.
+    readable: Option<String>,
+    /// Describes the last new verdict, until it is taken.
+    unreported: Option<String>,
+}
+
+/// What the clones of a store know about its objects.
+#[derive(Default)]
+pub(super) struct Readability {
+    state: Mutex<State>,
+    /// Large objects get their second attempt one at a time, because parallel ones time out on a
+    /// slow link.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Readability {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn verdict(&self, name: &str, limit: u64) -> Option<Fault> {
+        let stands = |it: &&Verdict| limit >= it.limit && it.time.elapsed() < VERDICT_TERM;
+        self.lock().verdicts.get(name).filter(stands).map(|it| it.fault.clone())
+    }
+}
+
+impl Store {
+    /// The first `limit` bytes of a listed object. An error means an outage.
+    pub(crate) async fn fetch(&self, object: &Listed, limit: u64) -> Result<Fetched> {
+        let length = object.size.min(limit);
+        self.judge(&object.name, length, || async { self.read(object, limit).await.map(Some) })
+            .await
+    }
+
+    /// The same for a small object that may be absent. With a `limit` of zero it reads no content.
+    pub(crate) async fn fetch_named(&self, name: &str, limit: u64) -> Result<Fetched> {
+        self.judge(name, limit.min(SMALL_BYTES_MAX), || self.get(name, limit)).await
+    }
+
+    /// Describes an object that has become unreadable since the last call.
+    pub(crate) fn take_unreadable(&self) -> Option<String> {
+        self.readability.lock().unreported.take()
+    }
+
+    pub(crate) fn note_unreadable(&self, name: &str, limit: u64, cause: &str) -> Fault {
+        let words = Vec::from_iter(cause.split_whitespace()).join(" ");
+        let surplus = words.chars().count().saturating_sub(CAUSE_CHARACTERS_MAX);
+        // The server's own answer comes last.
+        let fault = Fault::Unreadable(words.chars().skip(surplus).collect());
+        let verdict = Verdict { time: Instant::now(), limit, fault: fault.clone() };
+        let mut state = self.readability.lock();
+        if state.verdicts.insert(name.into(), verdict).is_none() {
+            state.unreported = Some(format!("{name} {fault}"));
+        }
+        fault
+    }
+
+    async fn judge<F>(&self, name: &str, length: u64, attempt: impl Fn() -> F) -> Result<Fetched>
+    where
+        F: Future<Output = Result<Option<Bytes>>>,
+    {
+        if let Some(fault) = self.readability.verdict(name, length) {
+            return Ok(Err(fault));
+        }
+        let mut result = attempt().await;
+        // An outage may have ended just before the other object was read.
+        if result.is_err() && self.serves_others(name).await {
+            let turn = (length > SMALL_BYTES_MAX).then(|| self.readability.turn.lock());
+            let _turn = futures_util::future::OptionFuture::from(turn).await;
+            result = attempt().await;
+            if let Err(Error::Store(cause)) = &result
+                && self.serves_others(name).await
+            {
+                return Ok(Err(self.note_unreadable(name, length, cause)));
+            }
+        }
+        let bytes = result?.ok_or(Fault::Missing);
+        if bytes.as_ref().is_ok_and(|it| !it.is_empty()) {
+            self.readability.lock().readable = Some(name.into());
+        }
+        Ok(bytes)
+    }
+
+    /// Whether the store lists this object, and returns another.
+    async fn serves_others(&self, name: &str) -> bool {
+        let control = async {
+            let siblings = self.list(name.rsplit_once('/')?.0).await.ok()?;
+            siblings.iter().find(|it| it.name == name)?;
+            let readable = self.readability.lock().readable.clone();
+            let mut others = Vec::from_iter(readable.into_iter().chain([CONDITIONAL.into()]));
+            for folder in [self.list(CLAIMS).await.ok()?, siblings] {
+                others.extend(folder.into_iter().rev().take(CONTROLS_PER_FOLDER).map(|it| it.name));
+            }
+            others.retain(|it| it != name && self.readability.verdict(it, u64::MAX).is_none());
+            // Side by side, because some may be damaged too.
+            let reads = others.iter().map(|other| {
+                Box::pin(async move {
+                    let bytes = self.get(other, 1).await.ok().flatten();
+                    bytes.filter(|it| !it.is_empty()).ok_or(())
+                })
+            });
+            let reads = Some(Vec::from_iter(reads)).filter(|it| !it.is_empty())?;
+            futures_util::future::select_ok(reads).await.ok().map(drop)
+        };
+        tokio::time::timeout(CONTROL_TIMEOUT, Box::pin(control))
+            .await
+            .is_ok_and(|it| it.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::StoreConfig;
+
+    /// Reads `a/0`, which fails that often, in a store with these objects.
+    async fn outcome(failures: usize, objects: &[&str]) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let config = StoreConfig::new(format!("file://{}", directory.path().display()));
+        let (store, left) = (Store::open(&config).unwrap(), Cell::new(failures));
+        for name in objects {
+            store.put(name, "content".into()).await.unwrap();
+        }
+        let attempt = || async {
+            match left.replace(left.get().saturating_sub(1)) {
+                0 => Ok(Some(Bytes::new())),
+                _ => Err(Error::Store("rotten".into())),
+            }
+        };
+        match store.judge("a/0", 1, attempt).await {
+            Ok(Ok(_)) => "read".into(),
+            Ok(Err(_)) => store.take_unreadable().unwrap(),
+            Err(_) => "outage".into(),
+        }
+    }
+
+    #[tokio::test]
+    async fn an_object_is_damaged_only_if_it_is_listed_and_keeps_failing_while_another_is_read() {
+        for other in ["a/1", "claims/1", CONDITIONAL] {
+            assert_eq!(outcome(2, &["a/0", other]).await, "a/0 cannot be read: rotten");
+            assert_eq!(outcome(1, &["a/0", other]).await, "read");
+            assert_eq!(outcome(2, &[other]).await, "outage");
+        }
+        assert_eq!(outcome(2, &["a/0"]).await, "outage");
+    }
+}

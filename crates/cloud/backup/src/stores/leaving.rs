@@ -1,0 +1,124 @@
+//! Marks a store that the database leaves, or gives it up.
+
+use std::sync::Arc;
+
+use casemate_database::Database;
+use casemate_recovery::histories::{Fate, KnownStore, Stores};
+
+use super::mark::{self, Marked};
+use super::{change, present_claims, read};
+use crate::catalog::{Catalog, Claims};
+use crate::histories::{Review, list};
+use crate::ship::chain::Writer;
+use crate::{Error, Histories, Result, Store, StoreConfig};
+
+/// Makes `store` name the URL `to`, once the database has all its writes.
+fn leave(store: Store, own: &Writer, database: &Database, to: &str) -> Result<()> {
+    let (runtime, _context) = (&own.catalog.runtime, own.catalog.runtime.enter());
+    let (url, stores) = (store.url().to_owned(), runtime.block_on(read(database))?);
+    if url == to {
+        return Err(Error::other("the two stores need different URLs, such as another prefix"));
+    }
+    let catalog = Catalog::new(store.clone(), runtime.clone(), own.identity.signer());
+    let present = present_claims(&catalog, &stores)?;
+    let (Some(known), Some(newest)) = (stores.find(&url, &present), present.last()) else {
+        return Err(Error::Other(format!("{url} has no claim that this database has made")));
+    };
+    // The credentials may have been rotated since.
+    let signer = catalog.signer_of(newest)?.unwrap_or(catalog.signer);
+    let catalog = Catalog::new(store, runtime.clone(), signer);
+    check_nothing_is_lost(&catalog, database)?;
+    let claims = catalog.claims()?;
+    let is_marked = match catalog.mark(&claims)? {
+        Marked::Moved(mark) if mark.to == to => true,
+        Marked::Moved(mark) if stores.must_heed(&mark, &url) => {
+            return Err(Error::Other(format!("{url} has moved to {} already", mark.to)));
+        }
+        Marked::Unverified(fault) => return Err(Error::Other(format!("in {url}, {fault}"))),
+        Marked::Moved(_) | Marked::No => false,
+    };
+    if !is_marked {
+        let writer = Writer::for_command(catalog, Arc::clone(&own.identity), database);
+        mark::write(&writer, &claims, Some(to))?;
+    }
+    let fate = Fate { successor: Some(to.into()), time: runtime.block_on(database.now())? };
+    runtime.block_on(change(database, |stores| stores.settle(known, &fate)))
+}
+
+fn check_nothing_is_lost(catalog: &Catalog, database: &Database) -> Result<()> {
+    let review = Review::new(catalog, database)?;
+    let (tree, current) = review.read()?;
+    match list(&review.survey, &tree, &current).iter().find(|it| it.verdict.is_open()) {
+        Some(open) => Err(Error::Other(format!(
+            "the database lacks writes of {open}: run `casemate-cloud restore merge --from {}`",
+            catalog.store.url()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The writer's credentials go only to the writer's own server.
+fn open_former(own: &Store, former: &KnownStore) -> Result<Store> {
+    own.beside(&former.url, former.endpoint.as_deref())?.ok_or_else(|| {
+        Error::Other(format!(
+            "{} is on another server: run `casemate-cloud backup move --to {}` with a --config that \
+             has its `[backup]` table",
+            former.url,
+            own.url()
+        ))
+    })
+}
+
+/// Makes a former store name the writer's.
+pub(crate) fn leave_former(own: &Writer, database: &Database, former: &KnownStore) -> Result<()> {
+    let store = &own.catalog.store;
+    leave(open_former(store, former)?, own, database, store.url())
+}
+
+/// Makes the writer's store name no successor.
+pub(crate) fn withdraw_mark(writer: &Writer, database: &Database, claims: &Claims) -> Result<()> {
+    writer.catalog.runtime.block_on(change(database, Stores::cancel_move))?;
+    mark::write(writer, claims, None)
+}
+
+impl Histories {
+    /// Makes the store name `url` as its successor.
+    pub fn move_to(&self, url: &str) -> Result<()> {
+        let Self { writer, database } = self;
+        let next = StoreConfig::new(url);
+        next.check()?;
+        leave(writer.catalog.store.clone(), writer, database, next.plain_url())
+    }
+
+    /// Makes the former store at `url` name this one.
+    pub fn move_from(&self, url: &str) -> Result<()> {
+        let Self { writer, database } = self;
+        let stores = writer.catalog.runtime.block_on(read(database))?;
+        let named = StoreConfig::new(url);
+        let former = stores.unsettled().find(|it| it.url == named.plain_url());
+        let former =
+            former.ok_or_else(|| Error::other("no former store of that URL awaits a mark"))?;
+        leave_former(writer, database, former)
+    }
+
+    /// Withdraws the store's mark of a move, and gives up the former stores. Describes each.
+    pub fn give_up_other_stores(&self) -> Result<Vec<String>> {
+        let Self { writer, database } = self;
+        let (catalog, _context) = (&writer.catalog, writer.catalog.runtime.enter());
+        let (claims, mut given_up) = (catalog.claims()?, Vec::new());
+        match catalog.mark(&claims)? {
+            Marked::No => {}
+            Marked::Moved(mark) => given_up.push(format!("the move to {}", mark.to)),
+            Marked::Unverified(fault) => given_up.push(format!("the move whose mark {fault}")),
+        }
+        if !given_up.is_empty() {
+            withdraw_mark(writer, database, &claims)?;
+        }
+        let now = (writer.clock)()?;
+        catalog.runtime.block_on(change(database, |stores| {
+            given_up.extend(stores.unsettled().map(|it| format!("the former store at {}", it.url)));
+            stores.give_up(now);
+        }))?;
+        Ok(given_up)
+    }
+}

@@ -1,0 +1,61 @@
+//! `backup move`.
+
+use std::path::Path;
+
+use crate::announcement;
+use crate::backend::Backend;
+use crate::backup::histories;
+use crate::error::Result;
+
+/// It neither reports the mark nor vouches for it in a rotation.
+const RELEASE_WITHOUT_MOVES: &str = "0.7.";
+
+#[derive(clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Move {
+    /// Before you change backup.url: the next store, which the present one will name
+    #[arg(long, value_name = "URL")]
+    to: Option<String>,
+    /// After you have changed backup.url: the former store, which will name the present one
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    /// Stay with the present store, and give up the writes that only other stores may have
+    #[arg(long)]
+    give_up: bool,
+}
+
+impl Move {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let backend = Backend::open(config_file)?;
+        if !self.give_up {
+            check_upgraded(&backend)?;
+        }
+        let histories = histories::open(&backend)?.ok_or("there is no `[backup]` table")?;
+        if let Some(url) = self.to {
+            histories.move_to(&url)?;
+            println!("The store names {url} now.");
+            println!("Set `backup.url` to that on every front end, and restart them.");
+        } else if let Some(url) = self.from {
+            histories.move_from(&url)?;
+            println!("{url} names the present store now.");
+        } else {
+            let given_up = histories.give_up_other_stores()?;
+            given_up.iter().for_each(|it| println!("Gave up {it}."));
+            if given_up.is_empty() {
+                println!("No other store is known.");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_upgraded(Backend { database, runtime, .. }: &Backend) -> Result<()> {
+    for (name, front_end) in runtime.block_on(announcement::read(database))? {
+        if front_end.version.is_none_or(|it| it.starts_with(RELEASE_WITHOUT_MOVES)) {
+            return Err(
+                format!("upgrade all front ends first: {name} runs an earlier release").into()
+            );
+        }
+    }
+    Ok(())
+}
