@@ -3,6 +3,7 @@
 import bisect
 import itertools
 import math
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
@@ -20,18 +21,23 @@ from history import (
     Merged,
     Problem,
     Recovery,
+    Removed,
+    Round,
     Sample,
+    Stored,
+    TrailCheck,
+    Unreadable,
     Verification,
     Write,
 )
-from surviving_copies import Copies, holds, restore_points
+from surviving_copies import COPY_TIME_ERROR, Copies, holds, restore_points
 
 # The manual's promises, in seconds: a restore has every older write, and `status` notices a fault that soon.
 RECOVERY_POINT = NOTICE = 10
 # Added to both: `status` answers from observations that are a few seconds old.
 STATUS_AGE = 5
-# By how many seconds the reported time of a copy may be too late.
-COPY_TIME_ERROR = 1
+# A front end that has started reads its chains back, and finds an unreadable object, within this time.
+READ_BACK_NOTICE = 120
 # Of a cluster of three voters. No cluster of a run has more.
 MAJORITY = 2
 # How the findings begin which say that no backup is known to be current.
@@ -51,6 +57,8 @@ class Loss:
     verification: Verification
     # Why nothing excuses it, or `None` if a recovery does.
     objection: str | None
+    # The cause of that recovery.
+    excuse: str | None = None
 
 
 def losses(history: History) -> Iterator[Loss]:
@@ -67,8 +75,15 @@ def losses(history: History) -> Iterator[Loss]:
                 is_lost = True
                 recoveries = [it for it in history.of(Recovery) if it.stream in write.streams and since <= it.ended and it.time <= verification.ended]
                 objections = [objection(copies, write, it, verification) for it in recoveries]
-                is_excused = None in objections
-                yield Loss(write, verification, None if is_excused else "; ".join(map(str, objections)) or "no recovery reported the time of a copy")
+                if None in objections:
+                    yield Loss(write, verification, None, cause_of(recoveries[objections.index(None)]))
+                else:
+                    yield Loss(write, verification, "; ".join(map(str, objections)) or "no recovery reported the time of a copy")
+
+
+def cause_of(recovery: Recovery) -> str:
+    stream = recovery.stream if recovery.stream in (METADATA, SERVICE) else "the customer's cluster"
+    return f"{recovery.cause}{'' if recovery.at is None else ' --at'} of {stream}"
 
 
 def objection(copies: Copies, write: Write, recovery: Recovery, verification: Verification) -> str | None:
@@ -106,7 +121,7 @@ def acknowledged_changes_have_events(history: History) -> Iterator[Finding]:
 
 def status_reports_a_missed_recovery_point(history: History) -> Iterator[Finding]:
     """A stream whose chains have no intact point from after a write cannot have that write."""
-    points = restore_points(history)
+    points = restore_points(history, history.of(Removed))
     for stream in sorted({stream for write in history.of(Write) for stream in write.streams}):
         writes = sorted((it for it in history.of(Write) if stream in it.streams), key=lambda it: it.acknowledged)
         recoveries = [it for it in history.of(Recovery) if it.stream == stream]
@@ -125,6 +140,28 @@ def status_reports_a_missed_recovery_point(history: History) -> Iterator[Finding
             if not any(write.time < it.stored <= sample.ended for it in intact):
                 age = sample.time - write.acknowledged
                 yield Finding(sample.time, "recovery point", f"status trusts the backup of {stream}, but no restore has a write from {age:.0f} s ago")
+
+
+def status_reports_an_unreadable_chain(history: History) -> Iterator[Finding]:
+    for damage in history.of(Unreadable):
+        _, generation, stream, chain, _ = damage.name.split("/")
+        ends = min((it.time for it in history.of(Round) if it.time > damage.time), default=math.inf)
+        points = ((it.time, it.name.split("/")) for it in history.of(Stored) if it.is_point)
+        replaced = min((time for time, it in points if it[2] == stream and (it[1], it[3]) > (generation, chain)), default=math.inf)
+        for sample in history.of(Sample) if stream in (METADATA, SERVICE) else []:
+            is_due = damage.time + READ_BACK_NOTICE < sample.time and sample.ended < min(ends, replaced)
+            if is_due and (sample.claims.get("safe") == "yes" or not sample.findings):
+                yield Finding(sample.time, "recovery point", f"status trusts the backup of {stream}, but {damage.name} is unreadable")
+
+
+def the_trail_verifies(history: History) -> Iterator[Finding]:
+    """The manual allows for log files that a restore or a lost disk has left unsigned."""
+    for checked in (it for it in history.of(TrailCheck) if it.code):
+        files = [line for line in checked.output.splitlines() if re.match(r"\S+\.json\.gz: (?!not signed yet)", line)]
+        faults = [line for line in files if not re.match(r"\S+/CloudTrail/\S+: inserted", line)]
+        is_explained = checked.output.rstrip().endswith(f"the trail has {len(files)} faults")
+        for text in faults or ([] if is_explained else [checked.output.strip()]):
+            yield Finding(checked.time, "trail", text)
 
 
 def doubts_backup(sample: Sample, stream: str) -> bool:
@@ -197,7 +234,9 @@ def the_run_ends_in_order(history: History) -> Iterator[Finding]:
 CHECKS: list[Callable[[History], Iterator[Finding]]] = [
     acknowledged_writes_hold,
     acknowledged_changes_have_events,
+    the_trail_verifies,
     status_reports_a_missed_recovery_point,
+    status_reports_an_unreadable_chain,
     clean_status_survives_a_zone,
     claims_are_true,
     the_run_ends_in_order,

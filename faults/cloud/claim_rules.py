@@ -15,6 +15,7 @@ from history import (
     Removed,
     Round,
     Sample,
+    Unreadable,
 )
 
 # In seconds: how long "served" may be false, and the greatest age of the other claims' evidence.
@@ -74,7 +75,7 @@ def invented_losses(history: History) -> Violations:
         for name in sorted(LOSSES.keys() & set(sample.ids)):
             if not (rolled_back & set(LOSSES[name] or rolled_back) or has_lost_disks and name != "database_lost_writes"):
                 yield sample.time, f"status reports {name}, but nothing was rolled back or lost"
-        if "backups_erased" in sample.ids and not any(it.time <= sample.ended for it in history.of(Removed)):
+        if "backups_erased" in sample.ids and not any(it.time <= sample.ended for it in [*history.of(Removed), *history.of(Unreadable)]):
             yield sample.time, "status reports backups_erased, but the store has lost no object"
 
 

@@ -128,6 +128,14 @@ class TrailAudit(Event):
 
 
 @dataclass(frozen=True)
+class TrailCheck(Event):
+    """`check trail` verified the signatures, which a `TrailAudit` does not."""
+
+    code: int
+    output: str
+
+
+@dataclass(frozen=True)
 class Recovery(Event):
     """A stream returned from a copy, which is said to have every write before `copy_time`."""
 
@@ -155,6 +163,15 @@ class Stored(Event):
 
     name: str
     is_point: bool
+    # By its signed header, a point has every write before this time.
+    copy_time: float | None = None
+
+
+@dataclass(frozen=True)
+class Unreadable(Event):
+    """The store lists an object, but does not return it until the next round. The front ends are about to start, and so to read their chains back."""
+
+    name: str
 
 
 @dataclass(frozen=True)

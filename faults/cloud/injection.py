@@ -10,12 +10,16 @@ from pathlib import Path
 
 import disk_snapshots
 import rotation
+from checker import READ_BACK_NOTICE
 from claim_rules import EVIDENCE_AGE, SERVED_NOTICE
 from customer import Customer
+from faulty_s3 import UNREADABLE
 from history import METADATA, SERVICE, SNAPSHOT, DiskLost, Outage, Problem, Recovery
 from testbed import ZONES, Testbed, format_time
 
 RESTORE_ATTEMPTS, RESTORE_PAUSE_SECONDS = 6, 5
+# Enough for a few samples of `status`.
+NOTICE_MARGIN_SECONDS = 10
 # Long enough for a false claim of `status` to be a finding.
 OUTAGE_SECONDS, REFUSAL_SECONDS = EVIDENCE_AGE + 5, SERVED_NOTICE + 10
 
@@ -193,6 +197,23 @@ def roll_back_store(it: Occasion) -> str:
     return f"{it.bed.store.return_to(snapshot)} objects"
 
 
+def damage_objects(it: Occasion) -> str:
+    """One increment of a current chain, and one of any chain. A chain's first point stays, so that something can be restored."""
+    store, way, stream = it.bed.store, it.chance.choice(UNREADABLE), it.chance.choice([METADATA, SERVICE])
+    current = store.chains(stream)[-1:]
+    others = [chain for name in (METADATA, SERVICE, it.customer.cluster.id) for chain in store.chains(name)]
+    increments = ([name for chain in chains for name in chain[1:]] for chains in (current, others))
+    names = sorted({it.chance.choice(found) for found in increments if found})
+    with it.bed.operator, it.bed.front_ends_down():
+        for name in names:
+            store.damage(name, way)
+    deadline = time.monotonic() + READ_BACK_NOTICE + NOTICE_MARGIN_SECONDS
+    while any(name in chain for chain in store.chains(stream)[-1:] for name in names) and time.monotonic() < deadline:
+        if it.bed.is_ending.wait(1):
+            break
+    return f"{way}: {', '.join(names)}"
+
+
 def operator_command(*words: str) -> Callable[[Occasion], str]:
     """The other faults may make it fail, which must do no harm."""
     return lambda it: f"exit code {it.bed.command(*words).code}"
@@ -295,6 +316,7 @@ KINDS = {
     "store-stall": Kind("the store does not answer", stall_store),
     "store-throttle": Kind("the store answers `SlowDown`, and one upload hangs", throttle_store),
     "store-rollback": Kind("the store loses its newest objects", roll_back_store),
+    "store-unreadable": Kind("objects are archived or rotten until the next round, and the front ends restart", damage_objects),
     "rotate-recovery-key": Kind("`rotate-recovery-key`, and a restart of the front ends", rotate_recovery_key),
     "rotate-credentials": Kind("`rotate-credentials`, which may be killed, and a new configuration for every host", rotate_credentials),
     "rotate-escrow-key": Kind("`rotate-escrow-key`", operator_command("rotate-escrow-key")),

@@ -1,5 +1,7 @@
-"""The backup store of a run: a faulty proxy that also records what the store accepts, and can roll the store back."""
+"""The backup store of a run: a faulty proxy that also records what the store accepts, and can roll the store back or damage its objects."""
 
+import io
+import itertools
 import json
 import threading
 import time
@@ -7,20 +9,41 @@ from collections.abc import Callable
 from typing import Any
 
 from faulty_s3 import FaultyS3, bucket_and_key
-from history import Recorder, Removed, Stored
+from history import METADATA, Recorder, Removed, Stored, Unreadable
 
 BUCKET = "faults"
 # An object begins with a magic number, a public key and a signature (docs/internals/formats.md).
 HEADER_OFFSET = 8 + 32 + 64
+# The protobuf field of a cluster's backup header that holds its time.
+TIME_FIELD = 6
 # The status, the headers and the body.
 Reply = tuple[int, list[tuple[str, Any]], bytes]
 
 
-def is_restore_point(content: bytes) -> bool:
+def header_of(content: bytes) -> dict[str, Any]:
     if not content.startswith(b"CSMTOBJ"):
-        return False
+        return {}
     length = int.from_bytes(content[HEADER_OFFSET : HEADER_OFFSET + 4])
-    return json.loads(content[HEADER_OFFSET + 4 :][:length])["end"] == "point"
+    return json.loads(content[HEADER_OFFSET + 4 :][:length])
+
+
+def read_varint(data: io.BytesIO) -> int:
+    (byte,) = data.read(1)
+    return byte if byte < 0x80 else byte & 0x7F | read_varint(data) << 7
+
+
+def copy_time_in(name: str, cursor: str) -> float | None:
+    """The cursor is the database's position, or the header of a cluster's backup, which has only numbers and strings."""
+    if f"/{METADATA}/" in name:
+        return json.loads(cursor)["time"] / 1000
+    header = bytes.fromhex("" if "/files/" in name else cursor)
+    data = io.BytesIO(header)
+    while data.tell() < len(header):
+        (field, wire_type), value = divmod(read_varint(data), 8), read_varint(data)
+        if field == TIME_FIELD:
+            return value / 1000
+        data.seek(value if wire_type else 0, io.SEEK_CUR)
+    return None
 
 
 class RecordedStore(FaultyS3):
@@ -29,6 +52,7 @@ class RecordedStore(FaultyS3):
         # Held during each upload, so that a rollback has all objects or none of the later ones.
         self.uploading = threading.Lock()
         self.names: list[str] = []
+        self.points: set[str] = set()
         super().__init__(s3, address=(address, 9000))
         self.settings = {"url": f"s3://{BUCKET}/{prefix}", "endpoint": self.endpoint}
 
@@ -38,8 +62,23 @@ class RecordedStore(FaultyS3):
             if reply[0] == 200:
                 name = bucket_and_key(path)[1].removeprefix(f"{self.prefix}/")
                 self.names.append(name)
-                self.recorder.add(Stored(time.time(), name, is_restore_point(content)))
+                header = header_of(content)
+                if header.get("end") == "point":
+                    self.points.add(name)
+                    self.recorder.add(Stored(time.time(), name, True, copy_time_in(name, header["cursor"])))
+                else:
+                    self.recorder.add(Stored(time.time(), name, False))
         return reply
+
+    def chains(self, stream: str) -> list[list[str]]:
+        """The restore points of each chain that has one, in order."""
+        with self.uploading:
+            points = sorted(it for it in self.names if it in self.points and f"/{stream}/" in it)
+        return [list(chain) for _, chain in itertools.groupby(points, key=lambda it: it.rpartition("/")[0])]
+
+    def damage(self, name: str, way: str) -> None:
+        self.recorder.add(Unreadable(time.time(), name))
+        self.unreadable[f"{self.prefix}/{name}"] = way
 
     def snapshot(self) -> int:
         return len(self.names)

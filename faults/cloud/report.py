@@ -26,12 +26,17 @@ def name_of(command: Command) -> str:
     return " ".join(words) if command.words[0] not in ("add-host", "adopt", "create-hsm", "delete-hsm") else command.words[0]
 
 
+def excuses(history: History) -> collections.Counter[str]:
+    return collections.Counter(it.excuse for it in losses(history) if it.excuse)
+
+
 def summary(history: History, findings: list[Finding]) -> str:
-    started, excused = history.of(Started)[0], sum(not it.objection for it in losses(history))
+    started, excused = history.of(Started)[0], excuses(history)
     counts = f"{len(history.of(Fault))} faults in {len(history.of(Round))} rounds, {len(history.of(Write))} writes"
     if audits := history.of(TrailAudit):
         counts += f", {audits[-1].found} of {len(history.of(Change))} changes in the trail"
-    lines = [f"seed {started.seed}: {counts}, {excused} excused losses, {len(findings)} findings", *timeline(history)]
+    lines = [f"seed {started.seed}: {counts}, {excused.total()} excused losses, {len(findings)} findings", *timeline(history)]
+    lines += [f"excused: {count} by the {cause}" for cause, count in excused.most_common()]
     for rule in dict.fromkeys(it.rule for it in findings):
         found = [it for it in findings if it.rule == rule]
         lines += [f"FOUND {rule}, at {it.time - started.time:.0f} s: {it.text}" for it in found[:EXAMPLES]]
@@ -55,10 +60,11 @@ def page(histories: list[History], descriptions: dict[str, str]) -> str:
     runs: list[list[object]] = []
     for history in histories:
         seed, clean = history.of(Started)[0].seed, sum(not it.findings for it in history.of(Sample))
-        counts = len(history.of(Round)), len(history.of(Fault)), len(history.of(Write)), sum(not it.objection for it in losses(history))
+        counts = len(history.of(Round)), len(history.of(Fault)), len(history.of(Write)), excuses(history).total()
         runs.append([seed, f"{minutes(history):.0f}", *counts, f"{clean} of {len(history.of(Sample))}", sum(it == seed for it, _ in findings)])
     kinds = collections.Counter(it.kind for history in histories for it in history.of(Fault))
     remedies = collections.Counter(name_of(it) for history in histories for it in history.of(Command) if it.remedy)
+    excused = sum(map(excuses, histories), collections.Counter[str]())
     programs = sorted({f"{it.build} builds of {it.version}" for history in histories for it in history.of(Started)})
     first = {(seed, it.rule): it.text.rstrip().rpartition("\n")[2] for seed, it in reversed(findings)}
     verdict = "".join(f"- Seed {seed}, {rule}: {text}\n" for (seed, rule), text in sorted(first.items()))
@@ -69,5 +75,6 @@ def page(histories: list[History], descriptions: dict[str, str]) -> str:
 {table(["seed", "minutes", "rounds", "faults", "acknowledged writes", "excused losses", "`status` clean", "findings"], runs)}
 A loss is excused if a recovery reported a copy from before the write, and no surviving copy had the write, `--at` left it out, or the customer was offered a backup that has it.
 
+{table(["recovery", "excused losses"], [[cause, count] for cause, count in excused.most_common()])}
 {table(["fault", "what happens", "count"], [[f"`{kind}`", text, kinds[kind]] for kind, text in descriptions.items()])}
 {table(["remedy that `status` named", "count"], [[f"`{name}`", count] for name, count in remedies.most_common()])}"""

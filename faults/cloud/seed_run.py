@@ -21,7 +21,7 @@ from api_load import ApiLoad
 from auditor import Auditor
 from customer import Customer
 from healing import Healer
-from history import Fault, Finished, Problem, Recorder, Round, Started
+from history import Fault, Finished, Problem, Recorder, Round, Started, TrailCheck
 from injection import KINDS, Abandoned, Occasion
 from ledger import Ledger
 from observer import Observer
@@ -71,6 +71,9 @@ class Run:
                         break
                 self.inject([Planned("restore", 0, 0, 0)])
             self.settle()
+        if self.bed.has_trail:
+            checked = self.bed.command("check", "trail")
+            self.recorder.add(TrailCheck(checked.time, checked.code, checked.output))
 
     @contextlib.contextmanager
     def background(self, work: Callable[[threading.Event], None]) -> Iterator[None]:
@@ -92,6 +95,7 @@ class Run:
         self.auditor.audit()
 
     def inject(self, faults: list[Planned]) -> None:
+        self.bed.store.unreadable.clear()
         self.round_times.append(time.time())
         self.recorder.add(Round(self.round_times[-1], len(self.round_times)))
         with ThreadPoolExecutor(len(faults)) as threads:

@@ -1,13 +1,31 @@
 """Tells from a history which copies had a write. It never asks the product: it knows what reached the store, and which disks were lost."""
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 
-from history import METADATA, DiskLost, History, HostDown, Recovery, Removed, Round, Sample, Stored, Verification, Write
+from history import (
+    METADATA,
+    SERVICE,
+    Command,
+    DiskLost,
+    History,
+    HostDown,
+    Recovery,
+    Removed,
+    Round,
+    Sample,
+    Stored,
+    Unreadable,
+    Verification,
+    Write,
+)
 
 # A running member of a cluster has a write this many seconds after its acknowledgement.
 REPLICATION_SECONDS = 5
 SAMPLE_AGE_MAX = 5
+# By how many seconds the reported time of a copy may be too late.
+COPY_TIME_ERROR = 1
 
 
 @dataclass(frozen=True)
@@ -18,14 +36,14 @@ class Point:
     stored: float
     # When the store lost this object or an earlier one of its chain.
     broken: float
-    # When the chain's previous point was stored. The shipper read this point's content after that.
+    # The shipper read its content after this time: that of its copy, or when the chain's previous point was stored.
     read_after: float
 
 
-def restore_points(history: History) -> dict[str, list[Point]]:
+def restore_points(history: History, lost: Sequence[Removed | Unreadable]) -> dict[str, list[Point]]:
     """By stream. Names are backups/GENERATION/STREAM/CHAIN/SEQUENCE."""
     removals: dict[str, list[float]] = {}
-    for removed in history.of(Removed):
+    for removed in lost:
         removals.setdefault(removed.name, []).append(removed.time)
     points: dict[str, list[Point]] = {}
     # For each name: when its chain breaks, and when the last point up to it was stored.
@@ -39,7 +57,8 @@ def restore_points(history: History) -> dict[str, list[Point]]:
         broken = min([broken, *(time for time in removals.get(stored.name, []) if time >= stored.time)])
         chains[chain, sequence] = broken, stored.time if stored.is_point else read_after
         if stored.is_point:
-            points.setdefault(parts[2], []).append(Point(stored.name, stored.time, broken, read_after))
+            copied = -math.inf if stored.copy_time is None else stored.copy_time - COPY_TIME_ERROR
+            points.setdefault(parts[2], []).append(Point(stored.name, stored.time, broken, max(read_after, copied)))
     return points
 
 
@@ -54,11 +73,11 @@ def hsms(sample: Sample, stream: str) -> set[tuple[str, int]]:
 
 class Copies:
     def __init__(self, history: History) -> None:
-        self.history, self.points = history, restore_points(history)
+        self.history, self.points = history, restore_points(history, [*history.of(Removed), *history.of(Unreadable)])
 
     def survivor(self, write: Write, recovery: Recovery, until: float) -> str | None:
         """Describes a copy that certainly had the write, that the recovery was free to use, and that lasted until then."""
-        return self.in_store(write, recovery, until) or self.on_disk(write, recovery, until)
+        return self.in_store(write, recovery, until) or self.on_disk(write, recovery, until) or self.in_cluster(recovery)
 
     def in_store(self, write: Write, recovery: Recovery, until: float) -> str | None:
         cutoff = recovery.time if recovery.at is None else recovery.at
@@ -94,14 +113,35 @@ class Copies:
         return len((layouts[0] & layouts[-1]) - lost) <= len(lost)
 
     def on_disk(self, write: Write, recovery: Recovery, until: float) -> str | None:
-        """Considers the HSMs that were healthy when the round began, and still were members when the last of their disks was lost."""
+        """Considers the HSMs that were healthy when the round began. One that the product has replaced still counts."""
         began = self.round_start(recovery.time)
         members = self.hsms_at(began, recovery.stream)
         disks = [it for it in self.history.of(DiskLost) if began <= it.time <= until and any(it.host == host for _, host in members)]
         end, replicated = disks[-1].time if disks else recovery.time, write.acknowledged + REPLICATION_SECONDS
         absent = {it.host for it in disks} | {it.host for it in self.history.of(HostDown) if began <= it.time <= replicated}
-        members &= self.hsms_at(end, recovery.stream)
+        if self.has_deleted_an_hsm(recovery) or self.lost_hosts(recovery) - {host for _, host in members}:
+            # The HSM was given up, or its copy was passed on to a disk that is lost.
+            members &= self.hsms_at(end, recovery.stream)
         return next((f"{name} had it on host {host}" for name, host in sorted(members) if host not in absent and replicated < end), None)
+
+    def in_cluster(self, recovery: Recovery) -> str | None:
+        """A write is on some HSM's disk before it is acknowledged, however soon that HSM went down."""
+        if not self.hsms_at(self.round_start(recovery.time), recovery.stream) or self.has_deleted_an_hsm(recovery):
+            return None
+        return None if self.lost_hosts(recovery) else "the disks of all its HSMs were intact"
+
+    def lost_hosts(self, recovery: Recovery) -> set[int]:
+        """Those that have had one of the cluster's HSMs in this round, and have lost their disks by the recovery's end."""
+        began = self.round_start(recovery.time)
+        samples = (it for it in self.history.of(Sample) if began - SAMPLE_AGE_MAX <= it.time <= recovery.ended)
+        hosts = {host for sample in samples for _, host in hsms(sample, recovery.stream)}
+        return hosts & {it.host for it in self.history.of(DiskLost) if began <= it.time <= recovery.ended}
+
+    def has_deleted_an_hsm(self, recovery: Recovery) -> bool:
+        """A call that failed may have taken effect too."""
+        began = self.round_start(recovery.time)
+        calls = (it for it in self.history.of(Command) if it.words[0] == "delete-hsm")
+        return recovery.stream != SERVICE and any(began <= it.time <= recovery.ended for it in calls)
 
     def round_start(self, time: float) -> float:
         return max((it.time for it in self.history.of(Round) if it.time <= time), default=-math.inf)

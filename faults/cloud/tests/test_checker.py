@@ -12,6 +12,7 @@ from history import (
     NO_STATUS,
     SERVICE,
     SNAPSHOT,
+    Command,
     Daemon,
     DiskLost,
     Event,
@@ -27,9 +28,12 @@ from history import (
     Round,
     Sample,
     Stored,
+    TrailCheck,
+    Unreadable,
     Verification,
     Write,
 )
+from recorded_store import copy_time_in
 from testbed import format_time, reported_merges
 
 CUSTOMER = "cluster-a"
@@ -84,7 +88,7 @@ def test_a_loss_without_a_recovery_of_its_stream_is_found_once() -> None:
 
 def test_a_recovery_excuses_only_writes_after_its_copy() -> None:
     excused = history(recovery(95), LOST)
-    assert check(excused) == [] and len(list(losses(excused))) == 1
+    assert check(excused) == [] and [it.excuse for it in losses(excused)] == ["restore of metadata"]
     assert rules(history(recovery(105), LOST)) == {"lost write"}
 
 
@@ -107,6 +111,8 @@ def test_a_recovery_does_not_excuse_a_write_that_the_store_had() -> None:
         pytest.param(shipped(METADATA, 95, 101), id="the object may have been read before the write"),
         pytest.param([*shipped(METADATA, 95, 101, 103), Removed(110, name(METADATA, 2))], id="the store lost the object"),
         pytest.param([*shipped(METADATA, 95, 101, 103), Removed(110, name(METADATA, 1))], id="the store lost its predecessor"),
+        pytest.param([*shipped(METADATA, 95, 101, 103), Unreadable(110, name(METADATA, 1))], id="its predecessor is unreadable"),
+        pytest.param([Stored(103, name(METADATA, 0), True, 100.5)], id="its copy is too close to the write"),
         pytest.param(shipped(METADATA, 95, 101, 103)[1:], id="the chain has no beginning"),
         pytest.param([*shipped(METADATA, 95, 101), Stored(103, name(METADATA, 2), False)], id="the backup is unfinished"),
         pytest.param(shipped(METADATA, 135, 137), id="the objects are from after the recovery"),
@@ -115,6 +121,16 @@ def test_a_recovery_does_not_excuse_a_write_that_the_store_had() -> None:
 )
 def test_the_store_need_not_have_a_write_if(events: list[Event]) -> None:
     assert check(history(*events, recovery(95), LOST)) == []
+
+
+def test_a_restore_must_not_pass_over_the_only_point_that_has_the_write() -> None:
+    for chain, sequence in (1, 1), (2, 0):
+        point = Stored(103, name(METADATA, sequence, chain), True, 102)
+        assert rules(history(*shipped(METADATA, 95), point, recovery(95), LOST)) == {"lost write"}
+
+
+def test_the_time_of_a_copy_is_read_from_its_cursor() -> None:
+    assert copy_time_in(name(METADATA, 0), '{"time": 300}') == copy_time_in(name(SERVICE, 0), "0803" + "1202aabb" + "30ac02") == 0.3
 
 
 def test_at_excuses_only_what_it_left_out() -> None:
@@ -133,8 +149,20 @@ def test_a_recovery_does_not_excuse_a_write_that_a_surviving_disk_had() -> None:
     events = [sample(119, findings=[BEHIND]), DiskLost(120, 0), DiskLost(120, 1), recovery(95, SERVICE), LOST]
     (finding,) = check(history(*events, stream=SERVICE))
     assert "on host 2" in finding.text
-    for reason in DiskLost(121, 2), HostDown(98, 2), sample(119.5, layout("ab"), [BEHIND]):
+    for reason in DiskLost(121, 2), HostDown(98, 2):
         assert check(history(*events, reason, stream=SERVICE)) == []
+    replaced = sample(119.5, layout("ab") + layout("c", first_host=5), [BEHIND])
+    assert rules(history(*events, replaced, stream=SERVICE)) == {"lost write"}
+    assert check(history(*events, replaced, DiskLost(120, 5), stream=SERVICE)) == []
+
+
+def test_replacing_an_hsm_whose_disk_was_intact_excuses_nothing() -> None:
+    def found(*events: Event) -> set[str]:
+        before, after = sample(89.5, layout("a", CUSTOMER, 3), [BEHIND]), sample(129, layout("a", CUSTOMER, 4), [BEHIND], active_hsms=0)
+        return rules(history(before, HostDown(100.5, 3), after, recovery(95, CUSTOMER), LOST, *events, stream=CUSTOMER))
+
+    assert found() == found(DiskLost(110, 7)) == {"lost write"}
+    assert found(DiskLost(110, 3)) == found(Command(110, 111, ["delete-hsm"], 0, "", False)) == set()
 
 
 def test_a_lost_disk_excuses_a_write_only_if_it_may_have_undone_it_before_it_was_shipped() -> None:
@@ -198,6 +226,24 @@ def test_status_must_notice_lost_objects_until_a_new_chain_replaces_them() -> No
     assert check(history(*hole, sample(129))) == []
     assert rules(history(*hole, sample(140))) == {"recovery point"}
     assert check(history(*hole, *shipped(METADATA, 130, chain=2), sample(140))) == []
+
+
+def test_status_must_notice_an_unreadable_object_until_a_new_chain_replaces_it() -> None:
+    rotten = [*shipped(METADATA, 95, 101), Unreadable(120, name(METADATA, 1)), verification(300)]
+    assert rules(history(*rotten, sample(250))) == {"recovery point"}
+    for events in [sample(230)], [sample(250, findings=["Backups fail."])], [*shipped(METADATA, 150, chain=2), sample(250)], [Round(245, 2), sample(250)]:
+        assert check(history(*rotten, *events)) == []
+
+
+def test_only_an_unsigned_log_file_may_fail_the_check_of_the_trail() -> None:
+    def found(*lines: str) -> set[str]:
+        return rules(history(verification(200), TrailCheck(300, 1, "\n".join(lines))))
+
+    log, digest = "AWSLogs/1/CloudTrail/a.json.gz", "AWSLogs/1/CloudTrail-Digest/a.json.gz"
+    assert found(f"{log}: inserted", f"{log}: not signed yet", "error: the trail has 1 faults") == set()
+    for line in f"{digest}: changed or inserted", f"{digest}: inserted", f"{log}: missing", "another fault":
+        assert found(line, "error: the trail has 1 faults") == {"trail"}
+    assert found("error: there is no digest, so nothing was verified") == {"trail"}
 
 
 def test_the_database_has_the_writes_of_a_cluster_whose_last_hsm_was_deleted() -> None:

@@ -19,7 +19,7 @@ def test_seeds_are_fresh_unless_they_are_given() -> None:
 
 
 def test_a_schedule_from_before_the_rollbacks_of_hsms_can_be_repeated() -> None:
-    kinds = parsed("--without customer-rollback,service-rollback,trail-outage,event-disk,long-outage,write-errors").kinds
+    kinds = parsed("--without customer-rollback,service-rollback,trail-outage,event-disk,long-outage,write-errors,store-unreadable").kinds
     assert [[it.kind for it in faults] for faults in itertools.islice(schedule.rounds(902, kinds), 2)] == [
         ["add-hsm", "delete-hsm", "rotate-escrow-key", "store-rollback"],
         ["zone-outage", "customer-disks", "new-generation", "failover", "new-addresses"],
