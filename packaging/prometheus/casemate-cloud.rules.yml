@@ -371,7 +371,7 @@ groups:
         expr: casemate_cloud_finding{id="store_moved"} > 0
         for: 15m
         labels: {severity: page, id: store_moved}
-        annotations: {summary: "The backup store has moved, and this installation still uses the former one.", description: "Set `backup.url` to the new store on every front end, and restart them. If this installation was rolled back, `status` then reports the writes that it lacks. Nothing is deleted meanwhile. If the move is cancelled or the new store is lost, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
+        annotations: {summary: "The backup store has moved, and this installation still uses the former one.", description: "Set `backup.url` to the new store on every front end, and restart them. If this installation was rolled back, a finding then names the writes that it lacks. Nothing is deleted meanwhile. If the move is cancelled or the new store is lost, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudBackupStoreMoved
         expr: casemate_cloud_finding{id="store_move_unverified"} > 0
         for: 15m
@@ -386,7 +386,7 @@ groups:
         expr: casemate_cloud_finding{id="store_unmarked"} > 0
         for: 15m
         labels: {severity: ticket, id: store_unmarked}
-        annotations: {summary: "A former backup store does not name the present one.", description: "Make it reachable, and mark it with `casemate-cloud backup move --from URL`, or a rollback or a restore would take it for the current one. Nothing is deleted meanwhile. If it is lost, or another installation uses it, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
+        annotations: {summary: "A former backup store does not name the present one.", description: "Make it reachable, and mark it with the option --from of `casemate-cloud backup move`, or a rollback or a restore would take it for the current one. Nothing is deleted meanwhile. If it is lost, or another installation uses it, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudBackupBehind
         expr: casemate_cloud_finding{id="backup_fails"} > 0
         for: 5m
@@ -436,7 +436,7 @@ groups:
         expr: casemate_cloud_finding{id="store_beside_hsms"} > 0
         for: 1h
         labels: {severity: ticket, id: store_beside_hsms}
-        annotations: {summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.", description: "Point `backup.url` at another machine, after `casemate-cloud backup move --to URL`. `casemate-cloud status` has the details."}
+        annotations: {summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.", description: "Move the backup to another machine: see \"Move the backup store\" in the manual. `casemate-cloud status` has the details."}
       - alert: CasemateCloudStoreUnsupported
         expr: casemate_cloud_finding{id="store_unsupported"} > 0
         for: 1h

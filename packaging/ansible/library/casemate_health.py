@@ -18,6 +18,8 @@ def settled(since: float) -> dict[str, Any]:
     lags = {name: streams.get(name, {}).get("lag_seconds") for name in [*streams, *state["service_clusters"]]}
     faults = [f"The backup of {name} is behind." for name, lag in lags.items() if lag is None or lag > time.monotonic() - since]
     faults += [f"{it['address']} runs {it['version']}." for it in own_hosts(report) if it["state"] == "running" and it["version"] != state["version"]]
+    if state["database_machines"] and not state["standbys"]:
+        faults.append("The front end has not examined the standbys yet.")
     if faults or any(it["severity"] != "warning" for it in report["findings"]):
         raise StepError(" ".join(faults + [describe(it) for it in report["findings"]]))
     return report

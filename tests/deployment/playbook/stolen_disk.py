@@ -14,7 +14,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-KEY = re.compile(r"-----BEGIN [A-Z ]*(?:KEY|SHARE)-----\n([A-Za-z0-9+/=\n]+)")
+KEY = re.compile(r"-----BEGIN ([A-Z ]*KEY)-----\n([A-Za-z0-9+/=\n]+)")
 PASSWORD = re.compile(r"(?:aws_secret_access_key = |://\w+:)([\w-]{9,})")
 PIECE_BYTES = 12
 
@@ -26,10 +26,11 @@ def raw(secret):
 
 def pieces(text):
     text = text.replace("\\n", "\n")
-    for body in KEY.findall(text):
-        # These bytes are in the private scalar of a P-256 key in PKCS#8.
-        yield body[50:64].encode()
-        yield from raw(base64.b64decode(body)[38:66])
+    for label, body in KEY.findall(text):
+        # A recovery key begins with its public fingerprint. The others are P-256 keys in PKCS#8, which end with their public point.
+        start = 99 if "RECOVERY" in label else 36
+        yield body.replace("\n", "")[start // 3 * 4 :][:16].encode()
+        yield from raw(base64.b64decode(body)[start : start + 28])
     yield from (it.encode() for it in PASSWORD.findall(text))
 
 

@@ -44,6 +44,11 @@ impl Locations {
         Self(names.map(|name| (name, directory.join(name))).collect())
     }
 
+    /// Only the credentials, which a sealed host writes sealed, unlike a TLS key.
+    pub(crate) fn credentials_inside(directory: &Path) -> Self {
+        Self(vec![(CREDENTIALS, directory.join(CREDENTIALS))])
+    }
+
     pub(crate) fn read(&self) -> Result<Files> {
         let mut found = Files::default();
         for (name, path) in &self.0 {

@@ -1,22 +1,14 @@
 //! Examines how this machine keeps its secrets.
 
-use std::path::Path;
-
 use casemate_aws_wire::Timestamp;
 use casemate_control_plane::sealed_credentials::{Sealing, has_host_seal};
 use casemate_health::secrets::{Seal, Secrets, Storage};
-use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 
 use crate::config::{Config, DriverKind};
-use crate::seal::{self, Report};
+use crate::seal::{self, Report, is_in_memory};
 
-const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
 /// Three of the unit's intervals.
 const REPORT_AGE_SECONDS_MAX: u64 = 15 * 60;
-
-fn is_in_memory(file: &Path) -> bool {
-    statfs(file).is_ok_and(|it| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&it.filesystem_type()))
-}
 
 fn read_seal() -> Seal {
     match Report::read() {

@@ -125,7 +125,7 @@ impl Request<'_> {
             self.report,
         )?;
         if is_pool {
-            let written = Locations::inside(downloads).write(&found.plan.files);
+            let written = Locations::credentials_inside(downloads).write(&found.plan.files);
             let checked = written.and_then(|()| self.check_no_hsms(config, runtime, downloads));
             checked.inspect_err(|_| remove(downloads))?;
         }

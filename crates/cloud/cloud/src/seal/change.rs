@@ -55,7 +55,8 @@ impl Seal {
         super::check_unlocked()?;
         let stored = Stored::read()?;
         let secrets = memory.keys()?.iter().find_map(|key| stored.open(key).ok());
-        let mut secrets = secrets.ok_or(format!("this machine's key does not open {SEAL_FILE}"))?;
+        let mut secrets =
+            secrets.ok_or_else(|| format!("this machine's key does not open {SEAL_FILE}"))?;
         // An interrupted change may have left the keys in the other order.
         memory.publish(&secrets)?;
         // Deleting a link is how the operator deletes a secret.

@@ -17,8 +17,8 @@ fn key_in(url: &str) -> Option<PathBuf> {
     Some(percent_decode_str(value).decode_utf8_lossy().into_owned().into())
 }
 
-fn is_on_disk(path: &Path) -> bool {
-    statfs(path).is_ok_and(|it| it.filesystem_type() != TMPFS_MAGIC) && !memory::is_in_ramfs(path)
+pub(crate) fn is_in_memory(path: &Path) -> bool {
+    statfs(path).is_ok_and(|it| it.filesystem_type() == TMPFS_MAGIC) || memory::is_in_ramfs(path)
 }
 
 /// Those that are in plaintext on a disk.
@@ -29,7 +29,9 @@ pub(crate) fn plaintext_secrets(config: &Config) -> Vec<PathBuf> {
     all.extend([config.tls.key.clone(), config.database_file.clone()].into_iter().flatten());
     all.extend(url.as_deref().and_then(key_in));
     all.push(tls::generated_identity(config));
-    all.retain(|it| is_on_disk(it) && !sealed_credentials::is_under_host_seal(it));
+    all.retain(|it| {
+        it.exists() && !is_in_memory(it) && !sealed_credentials::is_under_host_seal(it)
+    });
     all.sort();
     all.dedup();
     all

@@ -11,7 +11,6 @@ use casemate_control_plane::sealed_credentials::SEAL_FILE;
 use casemate_crypto::Secret;
 use casemate_service::signals;
 
-use super::binding::Binding;
 use super::memory::{Memory, is_locked};
 use super::report::Report;
 use super::stored::{Secrets, Stored};
@@ -26,13 +25,13 @@ const RECHECK_PAUSE: Duration = Duration::from_secs(10);
 /// Asks all unattended providers at once, so that a silent one delays no other.
 fn ask(stored: &Stored, repeats: bool) -> Receiver<(String, Result<Secret>)> {
     let (sender, answers) = mpsc::channel();
-    for binding in stored.bindings.iter().filter(|it| it.is_unattended()).cloned() {
-        let sender = sender.clone();
+    for binding in stored.bindings.iter().filter(|it| it.is_unattended()) {
+        let (binding, sender) = (binding.clone(), sender.clone());
         thread::spawn(move || {
             loop {
                 let answer = binding.release(None);
                 let is_final = !repeats || answer.is_ok();
-                if sender.send((Binding::name(&binding).into(), answer)).is_err() || is_final {
+                if sender.send((binding.name().into(), answer)).is_err() || is_final {
                     break;
                 }
                 thread::sleep(RETRY_PAUSE);

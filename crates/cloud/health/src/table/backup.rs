@@ -40,7 +40,7 @@ section! {
     STORE_MOVED("store_moved", Critical, Page("BackupStoreMoved", "15m")) {
         summary: "The backup store has moved, and this installation still uses the former one.",
         action: "Set `backup.url` to the new store on every front end, and restart them. If this \
-            installation was rolled back, `status` then reports the writes that it lacks. Nothing is \
+            installation was rolled back, a finding then names the writes that it lacks. Nothing is \
             deleted meanwhile. If the move is cancelled or the new store is lost, run \
             `casemate-cloud backup move --give-up`.",
         denies: &[(Safe, No, "the backup store has moved")],
@@ -63,7 +63,7 @@ section! {
     } example { "backup": { "other_stores": { "former": [{ "url": "file:///a", "is_replaced": true }] } } }
     STORE_UNMARKED("store_unmarked", Warning, Ticket("BackupStoreMoved", "15m")) {
         summary: "A former backup store does not name the present one.",
-        action: "Make it reachable, and mark it with `casemate-cloud backup move --from URL`, or a \
+        action: "Make it reachable, and mark it (see \"Move the backup store\" in the manual), or a \
             rollback or a restore would take it for the current one. Nothing is deleted meanwhile. \
             If it is lost, or another installation uses it, run `casemate-cloud backup move --give-up`.",
         denies: &[(Safe, Unknown, "a former backup store is unaccounted for")],
@@ -119,7 +119,7 @@ section! {
     } example { "restorable": { "erased": [0, 5_000] } }
     STORE_BESIDE_HSMS("store_beside_hsms", Warning, Ticket("StoreBesideHsms", "1h")) {
         summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.",
-        action: "Point `backup.url` at another machine, after `casemate-cloud backup move --to URL`.",
+        action: "Move the backup to another machine: see \"Move the backup store\" in the manual.",
         denies: &[(Safe, No, "the backup shares the HSMs' disk")],
     } example { "store_beside_hsms": true }
     STORE_UNSUPPORTED("store_unsupported", Warning, Ticket("StoreUnsupported", "1h")) {

@@ -134,7 +134,7 @@ fn judge_machine(seen: &Observation, machine: &Machine, found: &mut Findings) {
         return;
     }
     let first = if machine.is_silent() {
-        "Start it, or replace it if it is lost. If it runs, its own `status` says whether it is locked."
+        "Start it, or replace it if it is lost. If it runs, `casemate-cloud status` on that machine says whether it is locked."
     } else {
         "If this lasts, see `journalctl -u etcd -u patroni -u casemate-database` on that machine."
     };

@@ -39,8 +39,8 @@ section! {
     LOCKED("locked", Unavailable, Down) {
         summary: "This machine is locked, because its machine key has not been released since it booted.",
         action: "Enter its passphrase with `casemate-cloud installation unseal`, or bring back its \
-            Tang servers or its TPM. The front end then starts by itself. If the seal is lost, run \
-            `casemate-cloud installation unseal --recovery-key FILE`.",
+            Tang servers or its TPM. The front end then starts by itself. If the seal is lost, give \
+            that command the recovery key with --recovery-key.",
         denies: &[(Served, No, "this machine is locked"), (Safe, Unknown, "nothing was checked")],
         is_exclusive: true,
     } example { "open_failure": { "fault": "locked" } }

@@ -126,7 +126,7 @@ fn judge_remnants(seen: &Observation, found: &mut Findings) {
     if seen.is_from_playbook {
         finding.advise(format!(
             "Replace these disks, one machine at a time. Give the machine an empty disk with a new \
-             system, run {INSTALL}, and wait until `status` no longer names it. Destroy the old disks. \
+             system, run {INSTALL}, and wait until this finding no longer names it. Destroy the old disks. \
              After the last one, rotate the credentials and the playbook's CA: see \"After a leak\" \
              in the manual."
         ));

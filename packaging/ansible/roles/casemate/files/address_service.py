@@ -14,7 +14,7 @@ import disk_proof
 from address_rules import WITHDRAWN, Rank, priority, rank
 
 PRIORITY = Path("/run/casemate-addresses/priority")
-# keepalived's script compares it with the seconds since the boot.
+# keepalived runs `priority-is-recent`, which compares it with the seconds since the boot.
 EXPIRY, VALID_SECONDS = PRIORITY.with_name("expiry"), 12
 PORT = 8443
 PAUSE_SECONDS = 1

@@ -37,12 +37,6 @@
 - name: Wait for the front end
   casemate_health:
     state: serving
-  register: casemate_serving
-
-- name: Forget the standbys of machines that have left the inventory
-  ansible.builtin.command: casemate-cloud installation forget-standbys --config /etc/casemate/cloud.toml
-  changed_when: true
-  when: casemate_has_patroni and casemate_serving.expected_standbys >= casemate_front_ends | length
 
 - name: Offer the clients' address
   casemate_unit:

@@ -40,6 +40,10 @@
         state: settled
       register: casemate_status
 
+    - name: Forget the standbys of machines that have left the inventory
+      ansible.builtin.include_tasks: forget.yml
+      when: casemate_has_patroni and casemate_status.expected_standbys >= casemate_front_ends | length
+
     - name: Drill the backup
       ansible.builtin.include_tasks: drill.yml
       when: >-

@@ -70,7 +70,7 @@ impl Unseal {
     }
 
     fn recover(&mut self, config_file: &Path) -> Result<()> {
-        let config = configuration(config_file)?.ok_or(format!(
+        let config = configuration(config_file)?.ok_or_else(|| format!(
             "only a front end's key is wrapped for the recovery key: delete {SEAL_FILE}, and seal \
              and configure this host again"
         ))?;
