@@ -386,7 +386,7 @@ groups:
         expr: casemate_cloud_finding{id="store_unmarked"} > 0
         for: 15m
         labels: {severity: ticket, id: store_unmarked}
-        annotations: {summary: "A former backup store does not name the present one.", description: "Make it reachable, and mark it with the option --from of `casemate-cloud backup move`, or a rollback or a restore would take it for the current one. Nothing is deleted meanwhile. If it is lost, or another installation uses it, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
+        annotations: {summary: "A former backup store does not name the present one.", description: "Make it reachable, and mark it (see \"Move the backup store\" in the manual), or a rollback or a restore would take it for the current one. Nothing is deleted meanwhile. If it is lost, or another installation uses it, run `casemate-cloud backup move --give-up`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudBackupBehind
         expr: casemate_cloud_finding{id="backup_fails"} > 0
         for: 5m

@@ -15,7 +15,7 @@ import tempfile
 from pathlib import Path
 
 KEY = re.compile(r"-----BEGIN ([A-Z ]*KEY)-----\n([A-Za-z0-9+/=\n]+)")
-PASSWORD = re.compile(r"(?:aws_secret_access_key = |://\w+:)([\w-]{9,})")
+PASSWORD = re.compile(r"(?:aws_secret_access_key = |://\w+:)([\w%$-]{9,})")
 PIECE_BYTES = 12
 
 

@@ -144,7 +144,8 @@ fn seal(
 ) -> Result<Vec<u8>, casemate_crypto::Error> {
     let wrapped = recovery_key.map(|it| hybrid::seal(it, HOST_HEADER, key)).transpose()?;
     let wrapped = wrapped.unwrap_or_default();
-    let length = u16::try_from(wrapped.len()).map_err(|_error| casemate_crypto::Error::Parameter)?;
+    let length =
+        u16::try_from(wrapped.len()).map_err(|_error| casemate_crypto::Error::Parameter)?;
     let head = [HOST_HEADER, &length.to_be_bytes(), &wrapped].concat();
     let envelope = aes::Key::new(key)?.encrypt_envelope(&head, content)?;
     Ok([head, envelope].concat())

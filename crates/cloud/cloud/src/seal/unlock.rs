@@ -88,7 +88,6 @@ pub(crate) fn watch() -> Result<()> {
             thread::sleep(RETRY_PAUSE);
         }
     }
-    tracing::info!("this machine is unlocked");
     signals::notify("READY=1\nSTATUS=Unlocked");
     let mut is_due = true;
     while Stored::exists() {
@@ -132,7 +131,7 @@ fn say(report: &Report, said: &mut String) -> Result<()> {
     let memory = Memory::acquire()?;
     if is_locked() {
         report.write(&memory)?;
-        tracing::info!("this machine is locked, because {awaited}");
+        tracing::warn!("this machine is locked, because {awaited}");
         signals::notify(&format!("STATUS=Locked, because {awaited}"));
     }
     *said = awaited;
