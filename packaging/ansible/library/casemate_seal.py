@@ -12,7 +12,7 @@ from ansible.module_utils import casemate_secrets as machine
 from ansible.module_utils.casemate_cloud import CREDENTIALS
 from ansible.module_utils.casemate_system import StepError, retry, run, serve
 
-PROOF_SECONDS = 15
+PROOF_SECONDS = 30
 KEY_BYTES = 32
 PROGRAM = Path("/usr/bin/casemate-cloud")
 

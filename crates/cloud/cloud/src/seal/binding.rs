@@ -13,7 +13,8 @@ use crate::error::{Context as _, Result};
 /// The name of the systemd credential.
 pub(crate) const TPM_NAME: &str = "casemate-cloud-key";
 const TPM_SECONDS: u32 = 60;
-const TANG_SECONDS: u32 = 5;
+/// Clevis starts dozens of programs, which takes seconds on a busy machine.
+const TANG_SECONDS: u32 = 15;
 const PASSPHRASE_ROUNDS: u32 = 600_000;
 const PASSPHRASE_CONTEXT: &[u8] = b"casemate machine key";
 

@@ -31,6 +31,9 @@ pub(crate) struct Unseal {
 
 impl Unseal {
     pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
+        if self.keys.names_a_key() {
+            as_root(|| self.keys.unlock())?;
+        }
         check_root()?;
         if self.watch {
             return unlock::watch();
@@ -69,12 +72,11 @@ impl Unseal {
         })
     }
 
-    fn recover(&mut self, config_file: &Path) -> Result<()> {
+    fn recover(&self, config_file: &Path) -> Result<()> {
         let config = configuration(config_file)?.ok_or_else(|| format!(
             "only a front end's key is wrapped for the recovery key: delete {SEAL_FILE}, and seal \
              and configure this host again"
         ))?;
-        as_root(|| self.keys.unlock())?;
         let private = self
             .keys
             .read()?
