@@ -66,7 +66,8 @@ def test_every_command_that_reads_a_key_counts_the_missing_shares_and_changes_no
     original.run("rotate", "recovery-key", "--new-key", "new.key", *SPLIT)
     assert {"restore all", "restore merge", "backup drill", "cluster recover"} < set(READERS)
     for command in READERS:
-        operands = ["extracted"] if "<DIRECTORY>" in HELP[command].splitlines()[0] else []
+        values = {"<DIRECTORY>": "extracted", "<KEY_ARN>": "arn:aws:kms:us-east-1:111122223333:key/1234abcd-12ab-34cd-56ef-1234567890ab"}
+        operands = [value for name, value in values.items() if name in HELP[command].splitlines()[0]]
         refusal = original.refusal(*command.split(), *operands, *keys("recovery-1.key", "new-1.key", "recovery-1.key", "new-3.key"))
         assert "2 of the 3 shares that the key of recovery-1.key needs are missing" in refusal and "new-" not in refusal
         assert "--passphrase-file" in HELP[command]
