@@ -13,7 +13,7 @@ class Supervisor:
     """Restarts a program whenever it exits, as a service manager does."""
 
     def __init__(self, command, log):
-        self.command, self.log = command, log
+        self.command, self.log, self.pause = command, log, 0.1
         self.lock, self.stopping = threading.Lock(), threading.Event()
         self.process = self.spawn()
         self.thread = threading.Thread(target=self.supervise, daemon=True)
@@ -26,7 +26,7 @@ class Supervisor:
     def supervise(self):
         while not self.stopping.is_set():
             self.process.wait()
-            self.stopping.wait(0.1)
+            self.stopping.wait(self.pause)
             with self.lock:
                 if not self.stopping.is_set():
                     self.process = self.spawn()

@@ -181,6 +181,17 @@ def test_a_host_takes_an_hsm_as_soon_as_it_answers():
 
 
 @pytest.mark.slow
+def test_a_host_takes_an_hsm_as_soon_as_its_last_one_is_deleted():
+    with pool("ab") as cloud:
+        cloud.hosts[1].supervisor.pause = 3
+        cluster = cloud.create_account().create_cluster()
+        cluster.create_hsm("b")
+        cluster.wait("UNINITIALIZED", 1)
+        delete_hsms(cluster)
+        assert cluster.create_hsm("b")["EniIp"] == cloud.hosts[1].address
+
+
+@pytest.mark.slow
 def test_a_third_hsm_gets_the_host_of_the_witness():
     with pool("aabc") as cloud:
         cluster, other = (cloud.create_account().create_cluster() for _ in range(2))

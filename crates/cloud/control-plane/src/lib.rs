@@ -18,6 +18,7 @@ pub mod pool;
 mod reconciler;
 #[cfg(test)]
 mod released_members;
+pub mod seal_report;
 pub mod sealed_credentials;
 mod settings;
 mod site;

@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use casemate_control_plane::seal_report::SealReport;
 use serde::{Deserialize, Serialize};
 
 use crate::observation::Observation;
 use crate::row::Answer;
+
+/// Three of the intervals of `casemate-unseal.service`.
+const REPORT_AGE_SECONDS_MAX: u64 = 15 * 60;
 
 /// How one front end's machine keeps its secrets. Each front end announces this.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +53,30 @@ pub struct Seal {
     pub failures: BTreeMap<String, String>,
     /// Set if the report is missing or too old.
     pub report_failure: Option<String>,
+}
+
+impl Seal {
+    /// `now` is in Unix seconds.
+    #[must_use]
+    pub fn of(report: SealReport, now: i64) -> Self {
+        let is_old = now.abs_diff(report.time) > REPORT_AGE_SECONDS_MAX;
+        let old = || "casemate-unseal has not reported for more than 15 minutes".into();
+        Self {
+            provider: Some(report.provider),
+            had_plaintext: Some(report.had_plaintext),
+            failures: report.failures,
+            report_failure: is_old.then(old),
+        }
+    }
+}
+
+/// The seals of the pool's machines that have no front end, by host name.
+pub(crate) fn of_other_machines(seen: &Observation) -> BTreeMap<&str, Seal> {
+    let front_ends = all(seen).map(|it| it.0).chain(seen.missing_front_ends.keys().map(|it| &**it));
+    let covered = BTreeSet::from_iter(front_ends.filter_map(|name| name.split('/').next()));
+    let reports = seen.hosts.iter().flatten().filter_map(|it| it.seal.as_ref());
+    let reports = reports.filter(|it| !covered.contains(it.machine.as_str()));
+    reports.map(|it| (it.machine.as_str(), Seal::of(it.clone(), seen.time))).collect()
 }
 
 /// This front end and the other running ones, by name, with what is known of their secrets.

@@ -539,6 +539,26 @@ fn a_failing_binding_follows_only_from_a_peer_that_is_down() {
 }
 
 #[test]
+fn a_machine_without_a_front_end_reports_its_bindings_through_a_host() {
+    let now = observation(&[]).time;
+    let judged = |machine: &str, time: i64, failures: Value| {
+        let seal = json!({
+            "machine": machine, "time": time, "provider": "tpm", "had_plaintext": false, "failures": failures,
+        });
+        json!({ "front_ends": { "b/1": {} }, "hosts": [
+            { "address": "10.0.2.1", "zone": "a", "attested": false, "state": "free", "seal": seal },
+        ] })
+    };
+    let has_finding = |patch: Value| causes(&report(&patch)).contains(&"binding_fails");
+    let locked_out = || json!({ "the TPM": "it is locked out" });
+    assert!(text(&judged("e", now, locked_out())).contains("key of e is not released by the TPM"));
+    assert!(has_finding(judged("e", now - 3600, json!({}))));
+    assert!(!has_finding(judged("e", now, json!({}))));
+    // Its front end reports for it.
+    assert!(!has_finding(judged("b", now, locked_out())));
+}
+
+#[test]
 fn a_failed_disk_comes_first_and_explains_only_its_own_machines_faults() {
     let host = |number: u8, zone| {
         json!({ "address": format!("10.0.0.{number}"), "zone": zone, "machine": format!("m{number}"),

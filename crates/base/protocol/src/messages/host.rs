@@ -13,6 +13,18 @@ pub const UNIDENTIFIED: &str = "unidentified";
 /// Bytes of the largest claim.
 pub const CLAIM_BYTES_MAX: usize = 256 << 10;
 
+/// Where the service that unseals a machine keeps its last test of the bindings, for the machine's
+/// hosts. It is overwritten in place, because a host opens it before entering its sandbox.
+pub const SEAL_REPORT_FILE: &str = "/run/casemate-secrets/.report-for-hosts.json";
+
+/// A further part of a frame. A host from before 0.8 ignores it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SealRequest {
+    /// Asks for the content of [`SEAL_REPORT_FILE`], which is empty on a machine without a seal.
+    #[prost(bool, tag = "130")]
+    pub report: bool,
+}
+
 /// The part of a frame that concerns the host.
 #[derive(Clone, PartialEq, Message)]
 pub struct Request {

@@ -89,11 +89,11 @@ impl Connection {
         &mut self,
         operation: Option<Operation>,
         of_host: Option<host::Operation>,
-        admission: &admission::Request,
+        further: &impl prost::Message,
         quick: bool,
     ) -> Result<Answer> {
         let mut frame = Request { operation }.encode_to_vec();
-        frame.extend(admission.encode_to_vec());
+        frame.extend(further.encode_to_vec());
         frame.extend(
             host::Request { claim: self.claim.clone(), operation: of_host }.encode_to_vec(),
         );

@@ -2,7 +2,7 @@
 #![expect(clippy::missing_errors_doc, reason = "`ProviderError` covers them all")]
 
 use casemate_protocol::messages::admission::{Admission, Request};
-use casemate_protocol::messages::host::{Claim, Host, Operation};
+use casemate_protocol::messages::host::{Claim, Host, Operation, SealRequest};
 use casemate_protocol::messages::{Answer, Empty};
 
 use super::{Connection, ProviderError, Result};
@@ -39,6 +39,15 @@ impl Connection {
     /// Replaces that durably, and ends the connections that are no longer admitted.
     pub fn set_admission(&mut self, admission: Admission) -> Result<()> {
         self.ask(None, None, &Request { set: Some(admission), describe: false }, true).map(drop)
+    }
+
+    /// Returns the JSON in which the host's machine says whether it could unseal itself after a
+    /// boot. It is empty if the machine has no seal. A host before 0.8 refuses this.
+    pub fn seal_report(&mut self) -> Result<Vec<u8>> {
+        match self.ask(None, None, &SealRequest { report: true }, true)? {
+            Answer::Data(report) => Ok(report.data.into()),
+            _ => Err(ProviderError::UnexpectedReply),
+        }
     }
 
     /// Asks whether the host would accept a claim if it were free.

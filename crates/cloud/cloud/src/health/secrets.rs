@@ -1,27 +1,16 @@
 //! Examines how this machine keeps its secrets.
 
 use casemate_aws_wire::Timestamp;
+use casemate_control_plane::seal_report::SealReport;
 use casemate_control_plane::sealed_credentials::{Sealing, has_host_seal};
 use casemate_health::secrets::{Seal, Secrets, Storage};
 
 use crate::config::{Config, DriverKind};
-use crate::seal::{self, Report, is_in_memory};
-
-/// Three of the unit's intervals.
-const REPORT_AGE_SECONDS_MAX: u64 = 15 * 60;
+use crate::seal::{self, is_in_memory};
 
 fn read_seal() -> Seal {
-    match Report::read() {
-        Ok(Report { time, provider, had_plaintext, failures, .. }) => {
-            let is_old = Timestamp::now().seconds().abs_diff(time) > REPORT_AGE_SECONDS_MAX;
-            let old = || "casemate-unseal has not reported for more than 15 minutes".into();
-            Seal {
-                provider: Some(provider),
-                had_plaintext: Some(had_plaintext),
-                failures,
-                report_failure: is_old.then(old),
-            }
-        }
+    match SealReport::read() {
+        Ok(report) => Seal::of(report, Timestamp::now().seconds()),
         Err(error) => Seal { report_failure: Some(error.to_string()), ..Seal::default() },
     }
 }

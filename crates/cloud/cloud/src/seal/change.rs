@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use casemate_control_plane::seal_report::SealReport;
 use casemate_control_plane::sealed_credentials::{KEY_BYTES, SEAL_FILE};
 use casemate_crypto::Secret;
 
 use super::binding::Binding;
 use super::memory::{self, Memory};
-use super::report::Report;
+use super::report;
 use super::stored::{SecretFile, Secrets, Stored};
 use super::unlock;
 use crate::error::{Context as _, Result};
@@ -68,8 +69,9 @@ impl Seal {
         let stored = Stored::new(&self.secrets, self.bindings.clone(), self.had_plaintext)?;
         stored.write()?;
         self.memory.publish(&self.secrets)?;
-        let Ok(last) = Report::read() else { return Ok(()) };
-        Report { time: last.time, ..Report::new(Some(&stored), last.failures) }.write(&self.memory)
+        let Ok(last) = SealReport::read() else { return Ok(()) };
+        let report = report::new(Some(&stored), last.failures);
+        self.memory.announce(&SealReport { time: last.time, ..report })
     }
 
     pub(crate) const fn note_plaintext(&mut self) {
@@ -98,7 +100,7 @@ impl Seal {
         self.secrets.former_key = std::mem::replace(&mut self.secrets.key, key);
         self.bindings = trial.bindings;
         self.save()?;
-        Report { had_plaintext: self.had_plaintext, ..report }.write(&self.memory)
+        self.memory.announce(&SealReport { had_plaintext: self.had_plaintext, ..report })
     }
 
     pub(crate) fn has_former_key(&self) -> bool {

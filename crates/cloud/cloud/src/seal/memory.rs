@@ -3,10 +3,11 @@
 //! Programs see it through a read-only mount. A write through a link would be lost at the next boot.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::os::unix::fs::{fchown, symlink};
 use std::path::{Path, PathBuf};
 
+use casemate_control_plane::seal_report::{HOSTS_REPORT_FILE, REPORT_FILE, SealReport};
 use casemate_control_plane::sealed_credentials::{KEY_BYTES, KEYS_FILE, SEAL_FILE};
 use casemate_crypto::Secret;
 use casemate_keyfile::PendingFile;
@@ -19,7 +20,7 @@ use super::stored::Secrets;
 use crate::error::{Context as _, Result};
 use crate::files;
 
-pub(super) const READABLE: &str = "/run/casemate-secrets";
+const READABLE: &str = "/run/casemate-secrets";
 const PRIVATE: &str = "/run/casemate-seal";
 const WRITABLE: &str = "/run/casemate-seal/secrets";
 /// The group of the packaged service.
@@ -141,10 +142,17 @@ impl Memory {
         Ok(())
     }
 
-    /// Writes a file that is no secret.
-    pub(super) fn announce(&self, name: &str, content: &[u8]) -> Result<()> {
-        let file = PendingFile::create(&self.path(name), files::PUBLIC)?;
-        file.file().set_permissions(Permissions::from_mode(files::PUBLIC))?;
-        Ok(file.commit(content)?)
+    pub(super) fn announce(&self, report: &SealReport) -> Result<()> {
+        let writable = |file: &str| self.path(&file[READABLE.len() + 1..]);
+        let (mut content, public) = (serde_json::to_vec(report)?, files::PUBLIC);
+        let file = PendingFile::create(&writable(REPORT_FILE), public)?;
+        file.file().set_permissions(Permissions::from_mode(public))?;
+        file.commit(&content)?;
+        // Pool hosts keep this one open, so one write covers all that it had.
+        let mut options = File::options();
+        let file = options.write(true).create(true).open(writable(HOSTS_REPORT_FILE))?;
+        file.set_permissions(Permissions::from_mode(public))?;
+        content.resize(content.len().max(file.metadata()?.len().try_into()?), b' ');
+        Ok(file.write_all_at(&content, 0)?)
     }
 }

@@ -20,7 +20,7 @@ use casemate_control_plane::sealed_credentials::{self, SEAL_FILE};
 
 pub(crate) use self::memory::is_locked;
 pub(crate) use self::plaintext::{is_in_memory, plaintext_secrets};
-pub(crate) use self::report::{Report, awaited};
+pub(crate) use self::report::awaited;
 pub(crate) use self::swap::unencrypted_swap;
 use crate::config::Config;
 use crate::error::Result;

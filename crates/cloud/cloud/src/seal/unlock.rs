@@ -7,12 +7,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
+use casemate_control_plane::seal_report::SealReport;
 use casemate_control_plane::sealed_credentials::SEAL_FILE;
 use casemate_crypto::Secret;
 use casemate_service::signals;
 
 use super::memory::{Memory, is_locked};
-use super::report::Report;
+use super::report;
 use super::stored::{Secrets, Stored};
 use crate::error::Result;
 
@@ -42,7 +43,7 @@ fn ask(stored: &Stored, repeats: bool) -> Receiver<(String, Result<Secret>)> {
 }
 
 /// Has every unattended provider release the key. Returns one that opens the seal, if any does.
-pub(crate) fn test(stored: &Stored) -> (Report, Option<Secret>) {
+pub(crate) fn test(stored: &Stored) -> (SealReport, Option<Secret>) {
     let (mut failures, mut working) = (BTreeMap::new(), None);
     for (name, answer) in ask(stored, false) {
         match answer.and_then(|key| stored.open(&key)) {
@@ -50,13 +51,13 @@ pub(crate) fn test(stored: &Stored) -> (Report, Option<Secret>) {
             Err(error) => drop(failures.insert(name, error.to_string())),
         }
     }
-    (Report::new(Some(stored), failures), working)
+    (report::new(Some(stored), failures), working)
 }
 
 /// Like [`test`], and tells `status`.
-pub(crate) fn check(memory: &Memory) -> Result<(Report, Option<Secret>)> {
+pub(crate) fn check(memory: &Memory) -> Result<(SealReport, Option<Secret>)> {
     let (report, key) = test(&Stored::read()?);
-    report.write(memory).map(|()| (report, key))
+    memory.announce(&report).map(|()| (report, key))
 }
 
 pub(crate) fn unlock(memory: &Memory, key: &Secret) -> Result<()> {
@@ -84,7 +85,7 @@ pub(crate) fn watch() -> Result<()> {
     let mut said = String::new();
     while is_locked() {
         if let Err(error) = await_key(&mut said) {
-            say(&Report::new(None, [("its seal".into(), error.to_string())].into()), &mut said)?;
+            say(&report::new(None, [("its seal".into(), error.to_string())].into()), &mut said)?;
             thread::sleep(RETRY_PAUSE);
         }
     }
@@ -94,13 +95,13 @@ pub(crate) fn watch() -> Result<()> {
         if is_due {
             let memory = Memory::acquire()?;
             if let Err(error) = check(&memory) {
-                Report::new(None, [("the seal".into(), error.to_string())].into())
-                    .write(&memory)?;
+                let failures = [("the seal".into(), error.to_string())].into();
+                memory.announce(&report::new(None, failures))?;
             }
         }
         thread::sleep(RECHECK_PAUSE);
         let is_recent = |time| (0..CHECK_SECONDS).contains(&(Timestamp::now().seconds() - time));
-        is_due = !Report::read().is_ok_and(|it| it.failures.is_empty() && is_recent(it.time));
+        is_due = !SealReport::read().is_ok_and(|it| it.failures.is_empty() && is_recent(it.time));
     }
     Ok(())
 }
@@ -109,10 +110,10 @@ pub(crate) fn watch() -> Result<()> {
 fn await_key(said: &mut String) -> Result<()> {
     let (stored, start) = (Stored::read()?, Instant::now());
     let answers = ask(&stored, true);
-    let mut failures = Report::read().map(|it| it.failures).unwrap_or_default();
+    let mut failures = SealReport::read().map(|it| it.failures).unwrap_or_default();
     failures.retain(|name, _| stored.bindings.iter().any(|it| it.name() == name));
     while is_locked() && start.elapsed() < ROUND {
-        say(&Report::new(Some(&stored), failures.clone()), said)?;
+        say(&report::new(Some(&stored), failures.clone()), said)?;
         match answers.recv_timeout(RETRY_PAUSE) {
             Ok((_, Ok(key))) => return unlock(&Memory::acquire()?, &key),
             Ok((name, Err(error))) => drop(failures.insert(name, error.to_string())),
@@ -123,14 +124,14 @@ fn await_key(said: &mut String) -> Result<()> {
     Ok(())
 }
 
-fn say(report: &Report, said: &mut String) -> Result<()> {
+fn say(report: &SealReport, said: &mut String) -> Result<()> {
     let awaited = report.awaited();
     if awaited == *said {
         return Ok(());
     }
     let memory = Memory::acquire()?;
     if is_locked() {
-        report.write(&memory)?;
+        memory.announce(report)?;
         tracing::warn!("this machine is locked, because {awaited}");
         signals::notify(&format!("STATUS=Locked, because {awaited}"));
     }

@@ -8,11 +8,14 @@ use casemate_sdk::provider::{Connection, Custody};
 use serde::{Deserialize, Serialize};
 
 use super::{Machines, Reachability};
+use crate::seal_report::SealReport;
 
 /// Hosts that each run at most one daemon, at an address that the operator chose.
 pub trait Inventory: Reachability {
     /// Prepares a connection that reaches only the daemon `name`.
     fn connect(&self, name: &str, address: Ipv4Addr) -> io::Result<Connection>;
+    /// Zeroizes the daemon `name`, and waits a short time for its host to be in standby again.
+    fn free_host(&self, name: &str, address: Ipv4Addr) -> io::Result<()>;
     /// The hosts that are in standby and could serve an attested cluster with these terms, or
     /// without terms any other cluster. Some may be reserved.
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
@@ -118,6 +121,9 @@ pub struct HostReport {
     /// Whether its daemon was stopped on purpose and belongs to no cluster any more.
     #[serde(default)]
     pub set_aside: bool,
+    /// Absent unless its machine is sealed. Only one host of a machine has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seal: Option<SealReport>,
 }
 
 impl HostReport {

@@ -100,7 +100,7 @@ impl Installation {
                 "{address} does not report {daemon}: see `casemate-cloud pool list`"
             )));
         }
-        Ok(pool.connect(daemon, address)?.zeroize()?)
+        Ok(pool.free_host(daemon, address)?)
     }
 
     /// Deals with the hosts that have come back. A removed member's copy is kept while its cluster

@@ -100,13 +100,26 @@ impl PoolDriver {
         }
     }
 
-    /// Returns the host's address if it has obeyed. If not, [`Inventory::catch_up`] tries again.
-    fn order(&self, task: Task, name: &str) -> io::Result<Option<Ipv4Addr>> {
-        let Some((address, _)) = self.locate(name)? else { return Ok(None) };
+    /// Waits for the next process of a host that has obeyed, so that a claim can follow at once.
+    pub(super) fn await_restart(&self, Order { task, daemon, address }: &Order) {
+        let is_done =
+            |it: Host| claim_named(&it, daemon).is_none() || (*task == Task::Stop && !it.running);
+        let start = Instant::now();
+        while start.elapsed() < STOP_TIMEOUT && !self.hosts.describe(*address).is_ok_and(is_done) {
+            std::thread::sleep(STOP_POLL);
+        }
+    }
+
+    /// If the host does not obey, [`Inventory::catch_up`] tries again.
+    fn order(&self, task: Task, name: &str) -> io::Result<()> {
+        let Some((address, _)) = self.locate(name)? else { return Ok(()) };
         let order = Order { task, daemon: name.to_owned(), address };
-        let Err(error) = self.carry_out(&order) else { return Ok(Some(address)) };
-        tracing::warn!(instance = name, %error, "its host will be told when it is back");
-        self.run(order.store(&self.database)).map(|()| None)
+        if let Err(error) = self.carry_out(&order) {
+            tracing::warn!(instance = name, %error, "its host will be told when it is back");
+            return self.run(order.store(&self.database));
+        }
+        self.await_restart(&order);
+        Ok(())
     }
 }
 
@@ -193,22 +206,11 @@ impl Driver for PoolDriver {
     }
 
     fn stop(&self, name: &str) -> io::Result<()> {
-        let Some(address) = self.order(Task::Stop, name)? else { return Ok(()) };
-        // The stop is durable already. Waiting lets a `start` follow at once.
-        let start = Instant::now();
-        while start.elapsed() < STOP_TIMEOUT
-            && !self
-                .hosts
-                .describe(address)
-                .is_ok_and(|it| !it.running || claim_named(&it, name).is_none())
-        {
-            std::thread::sleep(STOP_POLL);
-        }
-        Ok(())
+        self.order(Task::Stop, name)
     }
 
     fn destroy(&self, name: &str) -> io::Result<()> {
-        self.order(Task::Zeroize, name).map(drop)
+        self.order(Task::Zeroize, name)
     }
 
     /// A silent host's daemon is missing here, and so is one that only awaits its zeroization.

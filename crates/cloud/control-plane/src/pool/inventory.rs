@@ -77,6 +77,12 @@ impl Inventory for PoolDriver {
         self.hosts.connect(address, name)
     }
 
+    fn free_host(&self, name: &str, address: Ipv4Addr) -> io::Result<()> {
+        self.hosts.connect(address, name)?.zeroize().map_err(io::Error::other)?;
+        self.await_restart(&Order { task: Task::Zeroize, daemon: name.to_owned(), address });
+        Ok(())
+    }
+
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy> {
         let survey = self.hosts.survey();
         let free = survey.iter().filter(|(entry, host)| {
@@ -113,6 +119,7 @@ impl Inventory for PoolDriver {
 
     fn hosts(&self) -> io::Result<Vec<HostReport>> {
         let survey = self.hosts.survey();
+        let seals = self.seals.reports(&self.hosts, &survey);
         let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
         let orders = self.run(Order::all(&self.database))?;
         let is_retired =
@@ -152,6 +159,7 @@ impl Inventory for PoolDriver {
                 declined: declined.filter(|it| !it.is_empty()),
                 drained,
                 set_aside: false,
+                seal: seals.get(&address).cloned(),
             }
         };
         Ok(survey.iter().map(report).collect())

@@ -13,6 +13,7 @@ mod listings;
 mod orders;
 mod publisher;
 mod relays;
+mod seals;
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -28,6 +29,7 @@ use tokio::runtime::Handle;
 /// Runs daemons on hosts that are in standby.
 pub struct PoolDriver {
     hosts: Arc<Hosts>,
+    seals: seals::Seals,
     key_stores: KeyStores,
     /// Only a front end that has run the reconciler has one.
     publisher: Mutex<Option<publisher::Publisher>>,
@@ -39,7 +41,8 @@ impl PoolDriver {
     /// The database must have [`crate::model::SCHEMA`].
     #[must_use]
     pub fn new(hosts: Hosts, key_stores: KeyStores, database: Database, runtime: Handle) -> Self {
-        Self { hosts: hosts.into(), key_stores, publisher: Mutex::default(), database, runtime }
+        let (seals, publisher) = Default::default();
+        Self { hosts: hosts.into(), seals, key_stores, publisher, database, runtime }
     }
 
     fn run<T>(&self, work: impl Future<Output = casemate_database::Result<T>>) -> io::Result<T> {

@@ -21,7 +21,7 @@ const OR_DECLARE: &str = "If the machines' disks are encrypted, set `disk_encryp
 section! {
     "Secrets on disks",
     BINDING_FAILS("binding_fails", Warning, Ticket("BindingFails", "15m")) {
-        summary: "The machine key of {a front end} {is not released by one of its bindings}.",
+        summary: "The machine key of {a front end or a pool machine} {is not released by one of its bindings}.",
         action: "Repair the TPM, or the Tang server and the network to it, before that machine \
             boots again. Then run `casemate-cloud installation seal --check` on that machine.",
         denies: &[(Survives, No, "a reboot could leave a machine locked")],
@@ -58,6 +58,9 @@ section! {
 fn judge(seen: &Observation, found: &mut Findings) {
     for (name, secrets) in secrets::known(seen) {
         secrets.seal.iter().for_each(|seal| judge_bindings(seen, name, seal, found));
+    }
+    for (name, seal) in secrets::of_other_machines(seen) {
+        judge_bindings(seen, name, &seal, found);
     }
     if !seen.is_dev {
         judge_plaintext(seen, found);

@@ -10,7 +10,9 @@ use casemate_evidence::SignedList;
 use casemate_hsm::Attester;
 use casemate_protocol::Error;
 use casemate_protocol::messages::admission::{self, ADMISSION_BYTES_MAX, Admission};
-use casemate_protocol::messages::host::{self, Claim, Operation, Request, UNIDENTIFIED};
+use casemate_protocol::messages::host::{
+    self, Claim, Operation, Request, SealRequest, UNIDENTIFIED,
+};
 use casemate_protocol::messages::{Answer, Reply, provider};
 use nix::sys::signal::Signal;
 use prost::Message as _;
@@ -18,6 +20,7 @@ use prost::Message as _;
 use super::front_ends::FrontEnds;
 use super::policy::{self, Policy};
 use super::record::Record;
+use super::seal_report::SealReport;
 use crate::provider_port::Gate;
 use crate::source_filter::{Rules, SourceFilter, ipv4};
 
@@ -54,6 +57,7 @@ pub(super) struct Host {
     directory: PathBuf,
     policy: Policy,
     attester: Option<Arc<dyn Attester>>,
+    seal_report: SealReport,
     events: Sender<Event>,
     state: Mutex<State>,
     pub(super) filter: SourceFilter,
@@ -67,6 +71,7 @@ impl Host {
         has_data: bool,
         policy: Policy,
         attester: Option<Arc<dyn Attester>>,
+        seal_report: SealReport,
         events: Sender<Event>,
     ) -> Self {
         let record = match Record::read(directory) {
@@ -88,6 +93,7 @@ impl Host {
             directory: directory.to_owned(),
             policy,
             attester,
+            seal_report,
             events,
             state,
             filter: SourceFilter::default(),
@@ -247,6 +253,9 @@ impl Gate for Host {
         else {
             return Some(Reply::error(Error::Malformed));
         };
+        if SealRequest::decode(frame).is_ok_and(|it| it.report) {
+            return Some(self.seal_report.reply());
+        }
         let state = &mut *self.state();
         self.note_front_end(state, peer);
         let is_ours = state.record.as_ref().is_some_and(|it| it.claim.name == request.claim);

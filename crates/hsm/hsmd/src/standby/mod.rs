@@ -14,6 +14,7 @@ mod front_ends;
 mod host;
 mod policy;
 mod record;
+mod seal_report;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use nix::sys::signal::Signal;
 
 use self::host::{Event, Host};
 use self::policy::Policy;
+use self::seal_report::SealReport;
 use crate::configuration::{Address, Configuration, Create, CustodyTerms, Join, Sealing};
 use crate::notify::notify;
 use crate::provider_port::{Gate, ProviderPort};
@@ -49,6 +51,7 @@ pub(crate) fn run(mut configuration: Configuration) -> Result<(), StartError> {
     let provider = process.unlock(provider)?;
     let port = configuration.provider.as_ref().map(ProviderPort::bind).transpose()?;
     let tpm = configuration.attestation.as_ref().map(Tpm::open).transpose()?;
+    let seal_report = SealReport::open();
     process.confine()?;
     let (sender, events) = start::wait_for_signals(signals)?;
     let policy = Policy {
@@ -56,7 +59,8 @@ pub(crate) fn run(mut configuration: Configuration) -> Result<(), StartError> {
         needs_passphrase: matches!(configuration.sealing, Sealing::File {}),
     };
     let has_data = provider.has_module() || casemate_cluster::has_log(disk.as_ref())?;
-    let host = Arc::new(Host::open(directory, has_data, policy, attester::of(&provider), sender));
+    let attester = attester::of(&provider);
+    let host = Arc::new(Host::open(directory, has_data, policy, attester, seal_report, sender));
     let gate: Arc<dyn Gate> = Arc::<Host>::clone(&host);
     let progress = ProviderPort::start(port, directory, Some(gate)).map_err(StartError::Thread)?;
     notify("READY=1");
