@@ -1,11 +1,10 @@
 //! Bounded caches that the journal invalidates.
 
-use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::journal::Change;
-use crate::{Charge, Database, Loaded, Record, footprint};
+use crate::{Charge, Database, Loaded, OnUse, Record, Ticket};
 
 /// Which entry a write to a table invalidates.
 #[derive(Clone, Copy)]
@@ -38,17 +37,20 @@ impl Evict {
     }
 }
 
+/// A value that was loaded on use, and its charge.
+type Used<V> = (Arc<V>, Option<Ticket>);
+
 struct Entries<V> {
     /// What a preloader accounts for. Nothing else displaces these.
     kept: HashMap<String, Arc<V>>,
     /// What was loaded on use, and is not kept.
-    values: HashMap<String, Arc<V>>,
+    values: HashMap<String, Used<V>>,
     /// The keys that are being loaded. An invalidation removes its key, and the load is then not
     /// stored. Loads of other keys are, so one tenant's writes do not keep another's out.
     loading: HashMap<String, Arc<()>>,
     /// Evicted to make room, and dropped one for each insertion. Dropping all at once would be
     /// charged to the account whose call filled the cache, and could throttle it.
-    displaced: Vec<(String, Arc<V>)>,
+    displaced: Vec<(String, Used<V>)>,
 }
 
 impl<V> Entries<V> {
@@ -62,10 +64,10 @@ impl<V> Entries<V> {
     }
 
     fn get(&self, key: &str) -> Option<Arc<V>> {
-        self.kept.get(key).or_else(|| self.values.get(key)).cloned()
+        self.kept.get(key).or_else(|| Some(&self.values.get(key)?.0)).cloned()
     }
 
-    fn insert(&mut self, key: String, value: Arc<V>, capacity: usize) {
+    fn insert(&mut self, key: String, value: Used<V>, capacity: usize) {
         if self.values.len() >= capacity {
             // Hash order is random, so this evicts a random eighth.
             let mut position = (0..8).cycle();
@@ -81,6 +83,7 @@ impl<V> Entries<V> {
             self.values.remove(key);
             self.loading.remove(key);
         } else {
+            self.displaced.clear();
             self.kept.clear();
             self.values.clear();
             self.loading.clear();
@@ -122,6 +125,8 @@ impl<V> Drop for Load<'_, V> {
 pub struct Cache<V> {
     entries: Arc<RwLock<Entries<V>>>,
     capacity: usize,
+    on_use: Arc<OnUse>,
+    charge: Option<fn(&V) -> Charge>,
 }
 
 impl<V: Send + Sync + 'static> Cache<V> {
@@ -137,7 +142,27 @@ impl<V: Send + Sync + 'static> Cache<V> {
             Evict::for_each(&rules, changes, |key| entries.evict(key));
             true
         }));
-        Self { entries, capacity }
+        Self { entries, capacity, on_use: Arc::clone(database.on_use()), charge: None }
+    }
+
+    /// Also bounds the values by their memory. Only small values of a fixed size can do without.
+    #[must_use]
+    pub fn charging(self, charge: fn(&V) -> Charge) -> Self {
+        Self { charge: Some(charge), ..self }
+    }
+
+    fn ticket(&self, key: &str, value: &V) -> Option<Ticket> {
+        let charge = (self.charge?)(value).with_key(key);
+        let (entries, key) = (Arc::downgrade(&self.entries), key.to_owned());
+        Some(self.on_use.charge(charge, move || {
+            let Some(entries) = entries.upgrade() else { return };
+            let mut entries = entries.write().unwrap_or_else(PoisonError::into_inner);
+            // The charge may be that of a value that waits to be dropped.
+            let waiting = entries.displaced.iter().position(|(it, _)| *it == key);
+            let waiting = waiting.map(|index| entries.displaced.swap_remove(index));
+            let value = entries.values.remove(&key);
+            drop((entries, waiting, value));
+        }))
     }
 
     /// The cached value, if there is one.
@@ -151,7 +176,7 @@ impl<V: Send + Sync + 'static> Cache<V> {
     pub fn keep(&self, key: &str) -> Option<Arc<V>> {
         let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
         let used = entries.values.remove_entry(key);
-        entries.kept.extend(used);
+        entries.kept.extend(used.map(|(key, (value, _))| (key, value)));
         entries.get(key)
     }
 
@@ -174,11 +199,24 @@ impl<V: Send + Sync + 'static> Cache<V> {
         let registered = Load::start(&self.entries, key);
         // Boxing keeps the future of a cache hit small.
         let Some(value) = Box::pin(load()).await?.map(Arc::new) else { return Ok(None) };
-        let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
-        if registered.is_current(&entries) && !entries.kept.contains_key(key) {
-            entries.insert(key.to_owned(), Arc::clone(&value), self.capacity);
-        }
+        self.store_used(&registered, &value);
         Ok(Some(value))
+    }
+
+    fn store_used(&self, load: &Load<'_, V>, value: &Arc<V>) {
+        let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
+        if load.is_current(&entries) && !entries.kept.contains_key(load.key) {
+            let used = (Arc::clone(value), self.ticket(load.key, value));
+            entries.insert(load.key.to_owned(), used, self.capacity);
+        }
+        drop(entries);
+        self.on_use.make_room();
+    }
+
+    /// [Keeps](Self::keep) the cached value, and returns its charge.
+    #[must_use]
+    pub fn keep_charged(&self, key: &str) -> Option<Charge> {
+        Some((self.charge?)(&*self.keep(key)?))
     }
 
     /// Announces a load of those `keys` that are not cached. Read their records afterwards.
@@ -197,14 +235,17 @@ impl<V: Send + Sync + 'static> Cache<V> {
         owner: fn(&R) -> &str,
     ) -> crate::Result<Loaded>
     where
-        V: From<R> + Borrow<R>,
+        V: From<R> + std::borrow::Borrow<R>,
     {
         let reservation = self.reserve(ids);
         for record in database.get_many::<R>(&reservation.keys()).await? {
             reservation.store(&record.id(), record.into());
         }
-        let charge = |record: &R| Charge::new(owner(record), footprint::<V>(record));
-        Ok(ids.iter().map(|id| Some(charge(Borrow::<R>::borrow(&*self.keep(id)?)))).collect())
+        let charge = |record: &R| Charge::new(owner(record), crate::footprint::<V>(record));
+        Ok(ids
+            .iter()
+            .map(|id| Some(charge(std::borrow::Borrow::<R>::borrow(&*self.keep(id)?))))
+            .collect())
     }
 }
 
@@ -238,7 +279,7 @@ mod tests {
     fn a_full_cache_drops_one_value_for_each_that_it_takes() {
         let (mut entries, value) = (Entries::new(), Arc::new(()));
         for count in 1..=1_000 {
-            entries.insert(count.to_string(), Arc::clone(&value), 100);
+            entries.insert(count.to_string(), (Arc::clone(&value), None), 100);
             assert_eq!(Arc::strong_count(&value) - 1, count.min(100));
         }
     }

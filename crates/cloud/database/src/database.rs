@@ -8,7 +8,7 @@ use crate::journal::feed::Feed;
 use crate::locks::Queues;
 use crate::monitor::Health;
 use crate::properties::{self, Property};
-use crate::{Error, Result, Schema, journal, merge, monitor, schema};
+use crate::{Error, OnUse, Result, Schema, journal, merge, monitor, schema};
 
 /// The tables of this crate's records.
 pub const SCHEMAS: &[&Schema] = &[&journal::lost::SCHEMA, &merge::SCHEMA];
@@ -25,6 +25,7 @@ pub(crate) struct Shared {
     pub(crate) feed: Feed,
     pub(crate) health: Health,
     pub(crate) authenticator: Authenticator,
+    pub(crate) on_use: Arc<OnUse>,
 }
 
 impl Database {
@@ -43,7 +44,8 @@ impl Database {
         let pool = Pool::new(url)?;
         let queues = Queues::new(pool.dialect.engine, pool.size);
         let (health, authenticator) = (Health::default(), Authenticator::default());
-        let shared = Shared { pool, queues, feed: Feed::new(), health, authenticator };
+        let (feed, on_use) = (Feed::new(), OnUse::new());
+        let shared = Shared { pool, queues, feed, health, authenticator, on_use };
         Ok(Self { shared: Arc::new(shared) })
     }
 

@@ -22,6 +22,9 @@ pub enum Error {
     /// A tenant's write was refused, because too many wait. Nothing was written.
     #[error("database: too many writes are waiting")]
     Overloaded,
+    /// The records of this table and scope together exceed the limit of [`crate::OnUse`].
+    #[error("database: the records of {0} need more memory than limits.on_use_mib")]
+    TooLarge(String),
     /// A stored document does not have the form of its record type.
     #[error("database: malformed record: {0}")]
     Record(#[from] serde_json::Error),
@@ -169,6 +172,10 @@ impl From<&Error> for casemate_aws_wire::Error {
             return Self { message, ..Self::throttled() };
         }
         let internal = Self::internal(error);
+        if matches!(error, Error::TooLarge(_)) {
+            let message = "The account's records exceed the service's memory. Tell its operator.";
+            return Self { message: message.into(), ..internal };
+        }
         let Error::Refused(refusal) = error else { return internal };
         let message = format!("The service refused its record {refusal}. Tell its operator.");
         Self { message, ..internal }

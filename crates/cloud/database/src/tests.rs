@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{Cache, Database, Error, Evict, LastKnown, Migration, Record, Schema};
+use crate::{
+    Cache, Charge, Database, Error, Evict, LastKnown, Migration, Record, Schema, Sorted, Views,
+};
 
 #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 struct Counter(u32);
@@ -104,6 +106,41 @@ async fn a_preload_that_overlaps_a_write_is_not_cached() {
     database.put(&Counter(1)).await.unwrap();
     keys.iter().for_each(|key| reservation.store(key, Counter(0)));
     assert_eq!(cache.reserve(&keys).keys(), ["only"]);
+}
+
+#[tokio::test]
+async fn values_that_are_cached_on_use_displace_the_oldest_of_the_largest_owner() {
+    let (_directory, database, _) = front_ends().await;
+    database.on_use().set_limit(1_050_000);
+    let cache = Cache::new(&database, 1_000, &[("counters", Evict::All)])
+        .charging(|owner: &&str| Charge::new(owner, 100_000));
+    let keys = Vec::from_iter((0..100).map(|it| it.to_string()));
+    for (number, key) in keys.iter().enumerate() {
+        let owner = if number < 2 { "quiet" } else { "greedy" };
+        cache.get_or_load(key, || async { Ok::<_, Error>(Some(owner)) }).await.unwrap();
+    }
+    let cached = Vec::from_iter(keys.iter().filter(|key| cache.get(key).is_some()));
+    assert_eq!(cached, ["0", "1", "92", "93", "94", "95", "96", "97", "98", "99"]);
+    database.put(&Counter(1)).await.unwrap();
+    assert_eq!(database.on_use().bytes(), 0);
+}
+
+#[tokio::test]
+async fn a_view_is_charged_until_it_is_kept_and_gives_way_or_fails_beyond_the_limit() {
+    let (_directory, database, _) = front_ends().await;
+    let (views, on_use) = (Views::<Sorted<Counter>>::new(&database, 8), database.on_use());
+    database.put(&Counter(1)).await.unwrap();
+    views.get("all").await.unwrap();
+    let bytes = on_use.bytes();
+    views.keep("all");
+    assert!(bytes > 0 && on_use.bytes() == 0);
+    views.release("all");
+    on_use.set_limit(bytes - 1);
+    assert_eq!(views.get("all").await.unwrap().records().len(), 1);
+    assert!(views.cached("all").is_none() && on_use.oversized().is_empty());
+    on_use.set_limit(1);
+    assert!(matches!(views.get("all").await, Err(Error::TooLarge(_))));
+    assert_eq!((on_use.bytes(), on_use.oversized().len()), (0, 1));
 }
 
 #[tokio::test]

@@ -92,6 +92,7 @@ pub struct Transaction {
     /// verified. A put takes the unknown members from here, which spares it a read.
     earlier: HashMap<&'static str, HashMap<String, Stored>>,
     bytes: usize,
+    written_bytes: usize,
     mode: Mode,
 }
 
@@ -106,8 +107,8 @@ enum Mode {
 
 impl Transaction {
     fn new(writer: Writer, database: &Database, mode: Mode) -> Self {
-        let (changes, earlier) = Default::default();
-        Self { writer, database: database.clone(), changes, earlier, bytes: 0, mode }
+        let (changes, earlier, bytes, written_bytes) = Default::default();
+        Self { writer, database: database.clone(), changes, earlier, bytes, written_bytes, mode }
     }
 
     pub(crate) const fn connection(&mut self) -> &mut Connection {
@@ -138,6 +139,12 @@ impl Transaction {
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The size of the records that it has inserted or changed, all of which go to the backup.
+    #[must_use]
+    pub fn written_bytes(&self) -> usize {
+        self.written_bytes
     }
 
     /// The record with this id.
@@ -330,7 +337,9 @@ impl Transaction {
         );
         let recurs = rows == 1 || rows == BATCH_ROWS;
         let insert = if recurs { Statement::new(sql) } else { Statement::uncached(sql) };
-        self.change(table, insert.texts(values)).await.map(drop)
+        let changed = self.change(table, insert.texts(values)).await?.len();
+        self.written_bytes += bodies.iter().map(String::len).sum::<usize>() * changed / rows;
+        Ok(())
     }
 
     /// Runs a statement that returns the id and scope of each row that it changes.

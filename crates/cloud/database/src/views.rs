@@ -8,11 +8,14 @@ use crate::engine::{Connection, Purpose};
 use crate::error::within;
 use crate::journal::Change;
 use crate::journal::feed::unseen;
+use crate::preload::LOAD_BYTES;
 use crate::records::{BATCH_ROWS, Selection, select, select_many};
-use crate::{Database, Record, Result, lock};
+use crate::{Charge, Database, OnUse, Record, Result, Ticket, allocation, footprint, lock};
 
 /// A scope with more outstanding changes is reloaded.
 const MAX_CHANGED: usize = 10_000;
+/// What this module needs for a scope.
+const SCOPE_BYTES: usize = 1024;
 const UPDATE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// What is derived from the records of one scope. Each update clones it, which must be cheap.
@@ -22,6 +25,9 @@ pub trait View: Clone + Default + Send + Sync + 'static {
 
     /// Whether the view has the records of all scopes. It is then asked for as the scope `""`.
     const WHOLE_TABLE: bool = false;
+
+    /// The records to read at once, at most the default. Large ones need fewer.
+    const PAGE_ROWS: usize = BATCH_ROWS;
 
     /// Adds a record that the view does not have.
     fn insert(&mut self, record: Self::Record);
@@ -33,10 +39,20 @@ pub trait View: Clone + Default + Send + Sync + 'static {
     fn has(&self, _record: &Self::Record) -> bool {
         false
     }
+
+    /// At least its memory. A view that returns zero is not bounded by [`OnUse`].
+    fn footprint(&self) -> usize {
+        0
+    }
+
+    /// Who is charged for that.
+    fn owner<'a>(&'a self, scope: &'a str) -> &'a str {
+        scope.split_once('/').map_or(scope, |(account, _)| account)
+    }
 }
 
 /// The records themselves.
-pub struct Sorted<R>(BTreeMap<Arc<str>, Arc<R>>);
+pub struct Sorted<R>(BTreeMap<Arc<str>, Arc<R>>, usize);
 
 impl<R> Sorted<R> {
     /// In id order.
@@ -47,13 +63,13 @@ impl<R> Sorted<R> {
 
 impl<R> Default for Sorted<R> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self(BTreeMap::new(), 0)
     }
 }
 
 impl<R> Clone for Sorted<R> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self(self.0.clone(), self.1)
     }
 }
 
@@ -61,12 +77,22 @@ impl<R: Record + 'static> View for Sorted<R> {
     type Record = R;
 
     fn insert(&mut self, record: R) {
-        self.0.insert(record.id().into(), Arc::new(record));
+        let id = record.id();
+        self.1 += sorted_footprint(&id, &record);
+        self.0.insert(id.into(), Arc::new(record));
     }
 
     fn remove(&mut self, id: &str) {
-        self.0.remove(id);
+        self.1 -= self.0.remove(id).map_or(0, |record| sorted_footprint(id, &*record));
     }
+
+    fn footprint(&self) -> usize {
+        self.1
+    }
+}
+
+fn sorted_footprint<R: Record>(id: &str, record: &R) -> usize {
+    allocation(id.len() + 16) + footprint::<R>(record)
 }
 
 struct Scope<V> {
@@ -77,6 +103,9 @@ struct Scope<V> {
 
 struct State<V> {
     view: Option<Arc<V>>,
+    /// The charge for `view`, unless a preloader accounts for it.
+    ticket: Option<Ticket>,
+    is_kept: bool,
     /// Counts notifications.
     clock: u64,
     /// Records that were written, and when that was notified.
@@ -89,6 +118,33 @@ struct Load<V> {
     view: V,
     after: String,
     invalidated: u64,
+    /// Set once it was cancelled.
+    ticket: Option<Ticket>,
+}
+
+/// An update in progress. When it ends in any way, what it leaves is charged.
+struct Update<'a, V: View> {
+    views: &'a Views<V>,
+    name: &'a str,
+    load: tokio::sync::MutexGuard<'a, Option<Load<V>>>,
+    /// It is dropped after `load`, so that a cancelled load can give way too.
+    _room: MakeRoom<'a>,
+}
+
+struct MakeRoom<'a>(&'a OnUse);
+
+impl Drop for MakeRoom<'_> {
+    fn drop(&mut self) {
+        self.0.make_room();
+    }
+}
+
+impl<V: View> Drop for Update<'_, V> {
+    fn drop(&mut self) {
+        if let Some(load) = &mut *self.load {
+            load.ticket = self.views.ticket(self.name, &load.view);
+        }
+    }
 }
 
 impl<V> State<V> {
@@ -97,7 +153,7 @@ impl<V> State<V> {
         if let Some(id) = id.filter(|_| self.changed.len() < MAX_CHANGED) {
             self.changed.insert(id.into(), self.clock);
         } else {
-            (self.view, self.invalidated) = (None, self.clock);
+            (self.view, self.ticket, self.invalidated) = (None, None, self.clock);
             self.changed.clear();
         }
     }
@@ -130,6 +186,24 @@ fn notify<V: View>(scopes: &Scopes<V>, changes: Option<&[Change]>) {
     }
 }
 
+/// Drops a scope's view and its cancelled load. A scope in use must still receive notifications.
+fn drop_view<V>(scopes: &Scopes<V>, name: &str) {
+    let mut scopes = scopes.write().unwrap_or_else(PoisonError::into_inner);
+    let Some(scope) = scopes.get(name).cloned() else { return };
+    if Arc::strong_count(&scope) == 2 {
+        scopes.remove(name);
+    }
+    // Freeing a large view must not hold up the readers.
+    drop(scopes);
+    let mut state = lock(&scope.state);
+    let view = if state.is_kept { None } else { state.view.take() };
+    if view.is_some() {
+        state.note(None);
+    }
+    drop(state);
+    drop(scope.load.try_lock().map(|mut load| load.take()));
+}
+
 impl<V: View> Views<V> {
     /// Holds up to about `capacity` scopes besides those that are [kept](Self::keep).
     #[must_use]
@@ -145,17 +219,38 @@ impl<V: View> Views<V> {
     /// Protects a scope's view from being displaced, until it is released.
     pub fn keep(&self, name: &str) {
         let scope = self.scope(name);
+        let mut state = lock(&scope.state);
+        (state.is_kept, state.ticket) = (true, None);
+        drop(state);
         lock(&self.kept).insert(name.into(), scope);
     }
 
-    /// Drops a scope's view, unless it is being updated.
+    /// Drops a scope's view.
     pub fn release(&self, name: &str) {
-        lock(&self.kept).remove(name);
-        let mut scopes = self.scopes.write().unwrap_or_else(PoisonError::into_inner);
-        let is_idle = scopes.get(name).is_some_and(|scope| Arc::strong_count(scope) == 1);
-        let scope = is_idle.then(|| scopes.remove(name));
-        // Freeing a large view must not hold up the readers.
-        drop((scopes, scope));
+        let kept = lock(&self.kept).remove(name);
+        kept.into_iter().for_each(|scope| lock(&scope.state).is_kept = false);
+        drop_view(&self.scopes, name);
+    }
+
+    fn ticket(&self, name: &str, view: &V) -> Option<Ticket> {
+        let bytes = Some(view.footprint()).filter(|bytes| *bytes > 0)?;
+        let charge = Charge::new(view.owner(name), bytes + SCOPE_BYTES).with_key(name);
+        let (scopes, name) = (Arc::downgrade(&self.scopes), name.to_owned());
+        let release = move || scopes.upgrade().iter().for_each(|it| drop_view(it, &name));
+        Some(self.database.on_use().charge(charge, release))
+    }
+
+    /// Fails if `view` has outgrown the memory for what is cached on use.
+    fn check_size(&self, name: &str, view: &V) -> Result<()> {
+        let on_use = self.database.on_use();
+        if view.footprint() <= on_use.limit() {
+            return Ok(());
+        }
+        Err(on_use.refuse_view(Self::title(name), view.owner(name)))
+    }
+
+    fn title(name: &str) -> String {
+        format!("{} {name}", V::Record::TABLE)
     }
 
     /// The view, if [`Self::get`] would not have to read anything.
@@ -173,7 +268,8 @@ impl<V: View> Views<V> {
         Some((state.view.clone()?, state.changed.keys().cloned().collect()))
     }
 
-    /// The view with all writes of this process, and those of others up to a second ago.
+    /// The view with all writes of this process, and those of others up to a second ago. One that
+    /// exceeds the limit of [`OnUse`] fails with [`crate::Error::TooLarge`].
     pub async fn get(&self, scope: &str) -> Result<Arc<V>> {
         match self.cached(scope) {
             Some(view) => Ok(view),
@@ -194,7 +290,8 @@ impl<V: View> Views<V> {
             let mut position = (0..8).cycle();
             scopes.retain(|_, scope| position.next() != Some(0) || Arc::strong_count(scope) > 1);
         }
-        let state = State { view: None, clock: 0, changed: BTreeMap::new(), invalidated: 0 };
+        let (view, ticket, is_kept, clock, changed, invalidated) = Default::default();
+        let state = State { view, ticket, is_kept, clock, changed, invalidated };
         let new = || Arc::new(Scope { state: Mutex::new(state), load: None.into() });
         Arc::clone(scopes.entry(name.into()).or_insert_with(new))
     }
@@ -202,7 +299,24 @@ impl<V: View> Views<V> {
     async fn update(&self, name: &str, latest: bool) -> Result<Arc<V>> {
         let scope = self.scope(name);
         let turn = async { Ok(scope.load.lock().await) };
-        let mut load = within(UPDATE_DEADLINE, "waiting for cached records", turn).await?;
+        let load = within(UPDATE_DEADLINE, "waiting for cached records", turn).await?;
+        let mut update =
+            Update { views: self, name, load, _room: MakeRoom(self.database.on_use()) };
+        let updated = self.renew(name, &scope, &mut update.load, latest).await;
+        if matches!(updated, Err(crate::Error::TooLarge(_))) {
+            *update.load = None;
+            lock(&scope.state).note(None);
+        }
+        updated
+    }
+
+    async fn renew(
+        &self,
+        name: &str,
+        scope: &Scope<V>,
+        load: &mut Option<Load<V>>,
+        latest: bool,
+    ) -> Result<Arc<V>> {
         let current = lock(&scope.state).current();
         if let Some(view) = current.filter(|_| !latest) {
             return Ok(view);
@@ -215,6 +329,9 @@ impl<V: View> Views<V> {
             let changed: BTreeSet<_> = state.changed.keys().cloned().collect();
             (state.view.clone(), state.invalidated, state.clock, changed)
         };
+        if view.is_none() {
+            self.database.on_use().admit_view(&Self::title(name))?;
+        }
         let mut snapshot = self.database.shared.pool.acquire().await?;
         let only = (!V::WHOLE_TABLE).then_some(name);
         // Usually nothing was written, which one statement shows without a transaction.
@@ -234,16 +351,13 @@ impl<V: View> Views<V> {
                 (changed, unseen) = (BTreeSet::new(), None);
             }
             lock(&scope.state).view = None;
-            let load = load.get_or_insert_with(|| Load {
-                view: V::default(),
-                after: String::new(),
-                invalidated,
-            });
-            load.finish(&self.database, &mut snapshot, name).await?;
+            let (view, after, ticket) = Default::default();
+            let load = load.get_or_insert(Load { view, after, invalidated, ticket });
+            load.finish(self, &mut snapshot, name).await?;
             Arc::new(load.view.clone())
         };
         changed.extend(unseen.into_iter().flatten());
-        for ids in Vec::from_iter(changed).chunks(BATCH_ROWS) {
+        for ids in Vec::from_iter(changed).chunks(V::PAGE_ROWS) {
             let rows = select_many(&mut snapshot, V::Record::TABLE, ids).await?;
             let records: Vec<V::Record> = self.database.decode(&rows)?;
             let (view, mut outdated) = (Arc::make_mut(&mut view), BTreeSet::from_iter(ids));
@@ -254,12 +368,14 @@ impl<V: View> Views<V> {
             }
             outdated.into_iter().for_each(|id| view.remove(id));
             new.into_iter().for_each(|it| view.insert(it));
+            self.check_size(name, view)?;
         }
         *load = None;
         let mut state = lock(&scope.state);
         if state.invalidated == invalidated {
             state.changed.retain(|_, notified| *notified > clock);
             state.view = Some(Arc::clone(&view));
+            state.ticket = if state.is_kept { None } else { self.ticket(name, &view) };
         }
         Ok(view)
     }
@@ -268,24 +384,31 @@ impl<V: View> Views<V> {
 impl<V: View> Load<V> {
     async fn finish(
         &mut self,
-        database: &Database,
+        views: &Views<V>,
         snapshot: &mut Connection,
         scope: &str,
     ) -> Result<()> {
+        let (database, mut turn) = (&views.database, None);
         loop {
+            if turn.is_none() && self.view.footprint() > LOAD_BYTES {
+                let wait = async { Ok(database.on_use().large_load.lock().await) };
+                turn = Some(within(UPDATE_DEADLINE, "waiting to load many records", wait).await?);
+            }
             let page = if V::WHOLE_TABLE {
-                Selection::Scan { after: &self.after, limit: BATCH_ROWS }
+                Selection::Scan { after: &self.after, limit: V::PAGE_ROWS }
             } else {
-                Selection::Page { scope, after: &self.after, limit: BATCH_ROWS }
+                Selection::Page { scope, after: &self.after, limit: V::PAGE_ROWS }
             };
             let rows = select(snapshot, V::Record::TABLE, page).await?;
             let records: Vec<V::Record> = database.decode(&rows)?;
-            let complete = records.len() < BATCH_ROWS;
+            let complete = records.len() < V::PAGE_ROWS;
             if let Some(last) = records.last() {
                 self.after = last.id();
             }
             records.into_iter().for_each(|record| self.view.insert(record));
+            views.check_size(scope, &self.view)?;
             if complete {
+                database.on_use().note_loaded(&Views::<V>::title(scope));
                 return Ok(());
             }
         }

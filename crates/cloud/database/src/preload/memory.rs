@@ -9,7 +9,10 @@ use std::sync::Arc;
 use super::Charge;
 
 /// What this module itself needs for an entry.
-pub(super) const ENTRY_BYTES: usize = 160;
+pub(super) const ENTRY_BYTES: usize = 224;
+/// The same for each use of a shared part, and for the part.
+const USE_BYTES: usize = 8;
+const PART_BYTES: usize = 64;
 /// Sessions displace other records only while they have less than this part of the memory.
 const SESSIONS_DIVISOR: usize = 10;
 const NEVER: i64 = i64::MAX;
@@ -25,11 +28,34 @@ struct Share {
     bytes: usize,
     /// The entries' expiries and ids, in the order in which they give way.
     entries: BTreeSet<(i64, Arc<str>)>,
+    /// By address, the number of uses of each shared part, and its bytes.
+    parts: BTreeMap<usize, (usize, usize)>,
+}
+
+impl Share {
+    /// Returns the bytes that this adds.
+    fn use_part(&mut self, (address, bytes): (usize, usize)) -> usize {
+        let (uses, bytes) = self.parts.entry(address).or_insert((0, bytes + PART_BYTES));
+        *uses += 1;
+        USE_BYTES + if *uses == 1 { *bytes } else { 0 }
+    }
+
+    /// Returns the bytes that this frees.
+    fn leave_part(&mut self, address: usize) -> usize {
+        match self.parts.get_mut(&address) {
+            Some((uses @ 2.., _)) => {
+                *uses -= 1;
+                USE_BYTES
+            }
+            _ => USE_BYTES + self.parts.remove(&address).map_or(0, |(_, bytes)| bytes),
+        }
+    }
 }
 
 struct Entry {
     share: Arc<ShareId>,
     bytes: usize,
+    parts: Box<[usize]>,
     expires: i64,
 }
 
@@ -70,29 +96,35 @@ struct Contents {
 }
 
 /// An entry that its cache must drop.
-pub(super) struct Displaced {
+pub(crate) struct Displaced {
     pub(super) cache: usize,
-    pub(super) id: Arc<str>,
+    pub(crate) id: Arc<str>,
     pub(super) owner: String,
     pub(super) bytes: usize,
     pub(super) expires: i64,
 }
 
 #[derive(Default)]
-pub(super) struct Memory {
-    bytes_max: usize,
+pub(crate) struct Memory {
+    pub(crate) bytes_max: usize,
     caches: BTreeMap<usize, Contents>,
     sessions: Shares,
     lasting: Shares,
 }
 
 impl Memory {
-    pub(super) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         Self { bytes_max, ..Self::default() }
     }
 
-    pub(super) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.sessions.bytes + self.lasting.bytes
+    }
+
+    pub(crate) fn add_up(&self, sums: &mut BTreeMap<String, u64>) {
+        for (id, share) in self.sessions.by_id.iter().chain(&self.lasting.by_id) {
+            *sums.entry(id.owner.clone()).or_default() += share.bytes as u64;
+        }
     }
 
     /// The number of a cache's entries, and their bytes.
@@ -105,27 +137,31 @@ impl Memory {
     }
 
     /// Replaces or ends the charge for an entry.
-    pub(super) fn set(&mut self, cache: usize, id: &str, charge: Option<Charge>) {
+    pub(crate) fn set(&mut self, cache: usize, id: &str, charge: Option<Charge>) {
         self.remove(cache, id);
-        let Some(Charge { owner, bytes, expires }) = charge else { return };
+        let Some(Charge { owner, bytes, shared, expires }) = charge else { return };
         let (id, bytes, expires) = (Arc::from(id), bytes + ENTRY_BYTES, expires.unwrap_or(NEVER));
+        let mut added = bytes;
         let share = self.shares(expires).update(ShareId { cache, owner }.into(), |share| {
-            share.bytes += bytes;
+            added += shared.iter().map(|part| share.use_part(*part)).sum::<usize>();
+            share.bytes += added;
             share.entries.insert((expires, Arc::clone(&id)));
         });
         let contents = self.caches.entry(cache).or_default();
-        contents.bytes += bytes;
-        contents.entries.insert(id, Entry { share, bytes, expires });
+        contents.bytes += added;
+        let parts = shared.iter().map(|(address, _)| *address).collect();
+        contents.entries.insert(id, Entry { share, bytes, parts, expires });
     }
 
     fn remove(&mut self, cache: usize, id: &str) -> Option<Displaced> {
-        let contents = self.caches.get_mut(&cache)?;
-        let (id, Entry { share, bytes, expires }) = contents.entries.remove_entry(id)?;
-        contents.bytes -= bytes;
+        let (id, entry) = self.caches.get_mut(&cache)?.entries.remove_entry(id)?;
+        let Entry { share, mut bytes, parts, expires } = entry;
         let share = self.shares(expires).update(share, |share| {
+            bytes += parts.iter().map(|address| share.leave_part(*address)).sum::<usize>();
             share.bytes -= bytes;
             share.entries.remove(&(expires, Arc::clone(&id)));
         });
+        self.caches.get_mut(&cache)?.bytes -= bytes;
         Some(Displaced { cache, id, owner: share.owner.clone(), bytes, expires })
     }
 
@@ -140,7 +176,7 @@ impl Memory {
     }
 
     /// Removes entries until the rest fits, beginning with all that have expired.
-    pub(super) fn make_room(&mut self, now: i64) -> Vec<Displaced> {
+    pub(crate) fn make_room(&mut self, now: i64) -> Vec<Displaced> {
         if self.bytes() <= self.bytes_max {
             return Vec::new();
         }
@@ -173,7 +209,7 @@ mod tests {
         for &(owner, count, expires) in floods {
             kept.insert(owner, count);
             for number in 0..count {
-                let charge = Charge { owner: owner.into(), bytes: 0, expires };
+                let charge = Charge { expires, ..Charge::new(owner, 0) };
                 memory.set(0, &format!("{owner}/{number}"), Some(charge));
                 for displaced in memory.make_room(NOW) {
                     *kept.get_mut(displaced.owner.as_str()).unwrap() -= 1;
@@ -207,6 +243,19 @@ mod tests {
                 assert_eq!(kept(&floods), [("keys", left), ("sessions", 100 - left)].into());
             }
         }
+    }
+
+    #[test]
+    fn an_owner_pays_once_for_a_shared_part_until_its_last_use_ends() {
+        let (mut memory, part) = (Memory::new(0), Arc::new(()));
+        for (id, owner) in [("1", "a"), ("2", "a"), ("3", "b")] {
+            memory.set(0, id, Some(Charge::new(owner, 0).sharing(&part, 1_000_000)));
+        }
+        for (id, millions) in [("1", 2), ("3", 1), ("2", 0)] {
+            memory.set(0, id, None);
+            assert_eq!(memory.bytes() / 1_000_000, millions);
+        }
+        assert_eq!((memory.contents(0), memory.bytes()), ((0, 0), 0));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! each record that changes. The cache itself still evicts at once, so no revocation is undone.
 
 mod ledger;
-mod memory;
+pub(crate) mod memory;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ use self::memory::{ENTRY_BYTES, Memory};
 use crate::engine::Statement;
 use crate::journal::Change;
 use crate::records::BATCH_ROWS;
-use crate::{Database, Evict, Result, lock};
+use crate::{Database, Evict, Result, allocation, lock};
 
 /// Lets changes gather into a batch. No pause between the batches of a scan is longer.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -28,14 +28,17 @@ const OVERFLOW_RETRY: Duration = Duration::from_secs(300);
 /// What was left out is looked for again once this part of the memory is free.
 const RETRY_DIVISOR: usize = 50;
 /// A load ends early at this size, so that room is made before the rest of its batch is loaded.
-const LOAD_BYTES: usize = 4 << 20;
+pub(crate) const LOAD_BYTES: usize = 4 << 20;
 
 /// What an entry costs, and whom.
 pub struct Charge {
     /// Usually an account.
     pub owner: String,
-    /// An estimate of its memory.
+    /// At least its memory, without the `shared` parts.
     pub bytes: usize,
+    /// The address and the size of each part that other entries may have too. The owner pays for
+    /// it once, for as long as any of its entries has it.
+    pub shared: Vec<(usize, usize)>,
     /// When a session becomes useless, in Unix milliseconds.
     pub expires: Option<i64>,
 }
@@ -44,7 +47,25 @@ impl Charge {
     /// For an entry that does not expire.
     #[must_use]
     pub fn new(owner: &str, bytes: usize) -> Self {
-        Self { owner: owner.into(), bytes, expires: None }
+        Self { owner: owner.into(), bytes, shared: Vec::new(), expires: None }
+    }
+
+    /// Adds a shared part.
+    #[must_use]
+    pub fn sharing<T>(mut self, part: &Arc<T>, bytes: usize) -> Self {
+        self.shared.push((Arc::as_ptr(part).addr(), bytes));
+        self
+    }
+
+    /// What the entry costs if it shares nothing.
+    #[must_use]
+    pub fn total(&self) -> usize {
+        self.bytes + self.shared.iter().map(|(_, bytes)| bytes).sum::<usize>()
+    }
+
+    /// Adds the two copies that the cache and its accounting keep of the entry's key.
+    pub(crate) fn with_key(self, key: &str) -> Self {
+        Self { bytes: self.bytes + 2 * allocation(key.len() + 16), ..self }
     }
 }
 
@@ -72,7 +93,7 @@ pub struct CacheState {
     pub entries: usize,
     /// No more entries could fit in the memory, however small.
     pub capacity: usize,
-    /// An estimate of their memory.
+    /// At least their memory.
     pub bytes: usize,
     /// Whether its table is being scanned.
     pub filling: bool,
@@ -82,13 +103,6 @@ pub struct CacheState {
     pub overflows: bool,
     /// The owner of one of those records.
     pub affected_owner: Option<String>,
-}
-
-/// Estimates the memory of a cached `V` that holds `record`.
-pub fn footprint<V>(record: &impl Serialize) -> usize {
-    const KEY_AND_SLOT: usize = 128;
-    let text = serde_json::to_vec(record).map_or(0, |json| json.len());
-    KEY_AND_SLOT + size_of::<V>() + text + text / 2
 }
 
 fn now_millis() -> i64 {
@@ -193,10 +207,17 @@ impl Preloader {
         lock(&self.caches).iter().map(|it| (it.name.into(), state(it))).collect()
     }
 
+    /// Adds each owner's bytes to `sums`.
+    pub fn add_up(&self, sums: &mut BTreeMap<String, u64>) {
+        lock(&self.memory).add_up(sums);
+    }
+
     /// Enters what a cache has loaded, and drops from any cache what then does not fit.
     fn charge(&self, cache: usize, ids: &[String], loaded: Loaded) {
         let mut memory = lock(&self.memory);
-        ids.iter().zip(loaded).for_each(|(id, charge)| memory.set(cache, id, charge));
+        for (id, charge) in ids.iter().zip(loaded) {
+            memory.set(cache, id, charge.map(|it| it.with_key(id)));
+        }
         let displaced = memory.make_room(now_millis());
         drop(memory);
         let caches = lock(&self.caches).clone();
