@@ -297,6 +297,16 @@ groups:
         for: 15m
         labels: {severity: ticket, id: clusters_filling}
         annotations: {summary: "The service clusters are at least 80% full.", description: "Add a service cluster: raise `hsms.service_clusters` in each cloud.toml, and restart the front ends one by one. A pool needs a free host for each new HSM. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudQuotaNotEnforced
+        expr: casemate_cloud_finding{id="quota_not_enforced"} > 0
+        for: 15m
+        labels: {severity: ticket, id: quota_not_enforced}
+        annotations: {summary: "An account exceeds the default of a quota, which this installation does not enforce.", description: "Set that key in each cloud.toml, to a quota or to 0 for none, and restart the front ends one by one. First give the accounts that need more a quota of their own. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudRecordsTooLarge
+        expr: casemate_cloud_finding{id="records_too_large"} > 0
+        for: 15m
+        labels: {severity: ticket, id: records_too_large}
+        annotations: {summary: "One key's grants, or one account's other records, exceed `limits.on_use_mib`.", description: "Raise `limits.on_use_mib`, and restart the front end. Until then, such grants are read from the database for each call, and a call that needs other such records fails. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCheckOverdue
         expr: casemate_cloud_check_overdue{check="keys"} == 1 and on (job, instance) (casemate_cloud_finding{id="key_check_overdue"} > 0) or on (job, instance) (casemate_cloud_finding{id="key_check_overdue"} > 0)
         for: 15m
@@ -551,7 +561,7 @@ groups:
         expr: casemate_cloud_finding{id="binding_fails"} > 0
         for: 15m
         labels: {severity: ticket, id: binding_fails}
-        annotations: {summary: "The machine key of a front end is not released by one of its bindings.", description: "Repair the TPM, or the Tang server and the network to it, before that machine boots again. Then run `casemate-cloud installation seal --check` on that machine. `casemate-cloud status` has the details."}
+        annotations: {summary: "The machine key of a front end or a pool machine is not released by one of its bindings.", description: "Repair the TPM, or the Tang server and the network to it, before that machine boots again. Then run `casemate-cloud installation seal --check` on that machine. `casemate-cloud status` has the details."}
       - alert: CasemateCloudPlaintextSecrets
         expr: casemate_cloud_finding{id="credentials_plaintext"} > 0
         for: 1d

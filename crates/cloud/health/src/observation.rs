@@ -17,11 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::calls::RecentCalls;
 use crate::machines::DatabaseMachines;
 use crate::secrets::Secrets;
+use crate::usage::Usage;
 
 const RECOVERY_POINT_SECONDS: f64 = 10.0;
-/// Within this time of its start, a front end has run every check once.
-const START_SECONDS: i64 = 120;
-const READ_BACK_AGE_SECONDS: i64 = 90 * 60;
 const CERTIFICATE_NOTICE_SECONDS_MAX: i64 = 30 * 86_400;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -121,6 +119,7 @@ pub struct Observation {
     /// What waits in the database. [`Self::queue_ages`] adds what waits on this disk.
     pub queues: Queues,
     pub open_trusts: OpenTrusts,
+    pub usage: Usage,
 }
 
 /// The stored trust statements that admit nobody, because they do not name a shared issuer's customer.
@@ -439,62 +438,3 @@ pub fn is_down(host: &HostReport) -> bool {
 
 /// The names of the front ends, by a value that they have announced.
 pub type Groups<'a> = BTreeMap<&'a str, Vec<&'a str>>;
-
-impl Observation {
-    pub fn age(&self, time: i64) -> i64 {
-        (self.time - time).max(0)
-    }
-
-    pub(crate) fn has_settled(&self) -> bool {
-        self.phase == Phase::Serving && self.age(self.started) > START_SECONDS
-    }
-
-    pub(crate) fn has_pods(&self) -> bool {
-        self.layout == Some(Layout::Kubernetes)
-    }
-
-    pub(crate) fn has_recent_key_check(&self) -> bool {
-        self.checks.iter().any(|it| !it.keys.is_overdue(it.time))
-    }
-
-    pub(crate) fn has_recent_read_back(&self) -> bool {
-        let (Some(checks), Some(backup)) = (&self.checks, &self.backup) else { return false };
-        checks.age(backup.read_back.completed).is_some_and(|age| age <= READ_BACK_AGE_SECONDS)
-    }
-
-    pub(crate) fn hosts_down(&self) -> impl Iterator<Item = &HostReport> {
-        self.hosts.iter().flatten().filter(|it| is_down(it))
-    }
-
-    pub fn queue_ages(&self) -> Queues {
-        let Some(events) = &self.events else { return self.queues };
-        let age = |since: Option<i64>| since.map_or(0, |since| self.age(since));
-        let on_disk = events.trail.as_ref().map(|it| age(it.delivery.waiting_since));
-        Queues {
-            event_archive: age(events.archive.unshipped_since.filter(|_| events.ships)),
-            trail: on_disk.map_or(0, |age| age.max(self.queues.trail)),
-            trail_digests: age(events.trail.as_ref().and_then(|it| it.unsigned_since)),
-            ..self.queues
-        }
-    }
-
-    fn group<'a>(&'a self, value: impl Fn(&'a Announcement) -> Option<&'a String>) -> Groups<'a> {
-        let mut groups = Groups::new();
-        for (name, announcement) in &self.front_ends {
-            if let Some(value) = value(announcement) {
-                groups.entry(value).or_default().push(name);
-            }
-        }
-        groups
-    }
-
-    pub fn authorities(&self) -> Groups<'_> {
-        self.group(|it| it.authority.as_ref())
-    }
-
-    pub fn differing_settings(&self) -> Vec<(&String, Groups<'_>)> {
-        let keys = BTreeSet::from_iter(self.front_ends.values().flat_map(|it| it.settings.keys()));
-        let all = keys.into_iter().map(|key| (key, self.group(|it| it.settings.get(key))));
-        all.filter(|(_, groups)| groups.len() > 1).collect()
-    }
-}

@@ -1,4 +1,4 @@
-//! The room for new keys in the service clusters.
+//! The room for new keys in the service clusters, and the tenants who take too much.
 
 use crate::finding::Findings;
 use crate::observation::Observation;
@@ -8,6 +8,7 @@ use crate::row::Claim::Served;
 use crate::row::section;
 
 const NOTICE_PERCENT: u64 = 80;
+const NAMED_MAX: usize = 5;
 const ADD: &str = "Add a service cluster: raise `hsms.service_clusters` in each cloud.toml, and \
     restart the front ends one by one. A pool needs a free host for each new HSM.";
 
@@ -23,9 +24,31 @@ section! {
         summary: "The service clusters are {at least 80}% full.",
         action: ADD,
     } example { "service_clusters": { "service-1": { "objects": 80, "objects_max": 100 } } }
+    QUOTA_NOT_ENFORCED("quota_not_enforced", Warning, Ticket("QuotaNotEnforced", "15m")) {
+        summary: "An account exceeds the default of {a quota}, which this installation does not enforce.",
+        action: "Set that key in each cloud.toml, to a quota or to 0 for none, and restart the front \
+            ends one by one. First give the accounts that need more a quota of their own.",
+    } example { "usage": { "unenforced": { "limits.kib_per_second": "1" } } }
+    RECORDS_TOO_LARGE("records_too_large", Warning, Ticket("RecordsTooLarge", "15m")) {
+        summary: "One key's grants, or one account's other records, exceed `limits.on_use_mib`.",
+        action: "Raise `limits.on_use_mib`, and restart the front end. Until then, such grants are \
+            read from the database for each call, and a call that needs other such records fails.",
+    } example { "usage": { "oversized": { "iam_entities 1": "1" } } }
 }
 
 fn judge(seen: &Observation, found: &mut Findings) {
+    judge_room(seen, found);
+    for (quota, account) in &seen.usage.unenforced {
+        let cause = format!("account {account} would be refused");
+        found.add(&QUOTA_NOT_ENFORCED, &[&format!("`{quota}`")]).because(Some(cause));
+    }
+    let oversized = seen.usage.oversized.iter().take(NAMED_MAX);
+    let oversized = oversized.map(|(records, owner)| format!("{records} of account {owner}"));
+    found
+        .add_failure(&RECORDS_TOO_LARGE, oversized.reduce(|all, next| all + "; " + &next).as_ref());
+}
+
+fn judge_room(seen: &Observation, found: &mut Findings) {
     let clusters = || seen.service_clusters.values();
     let used: u64 = clusters().map(|it| it.objects.min(it.objects_max)).sum();
     let total: u64 = clusters().map(|it| it.objects_max).sum();
@@ -34,5 +57,9 @@ fn judge(seen: &Observation, found: &mut Findings) {
         Some(percent @ NOTICE_PERCENT..) => found.add(&CLUSTERS_FILLING, &[&percent]),
         _ => return,
     };
-    finding.because(Some(format!("{} of {total} objects are free", total - used)));
+    let mut cause = format!("{} of {total} objects are free", total - used);
+    cause.extend(
+        seen.usage.objects.iter().map(|it| format!("; account {} has {}", it.account, it.amount)),
+    );
+    finding.because(Some(cause));
 }

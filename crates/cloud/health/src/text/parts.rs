@@ -165,6 +165,7 @@ fn resource_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
         let waiting = waiting.reduce(|all, next| format!("{all}, {next}"));
         row("oldest queued items", waiting.unwrap_or_else(|| "none".into()));
     }
+    seen.usage.lines().into_iter().for_each(|(name, text)| row(name, text));
     for (name, disk) in &seen.disks {
         row(&format!("{name} disk"), format!("{} free of {}", size(disk.free), size(disk.size)));
     }
