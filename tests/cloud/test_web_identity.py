@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import secrets
 import ssl
 import sys
@@ -20,7 +21,7 @@ from installation import Cloud, toml
 from issuer import AUDIENCE, CLIENT_ID, CLIENT_SECRET, DISCOVERY, SUBJECT, Key, Server, encode
 from opentofu import workspace
 from postgres import Postgres
-from processes import BIN, run, wait_for
+from processes import BIN, ROOT, run, wait_for
 from remedies import wait_for_text
 from shapes import check_response
 from tenant import REGION, policy, refused
@@ -334,8 +335,8 @@ def job(repository):
 def test_a_statement_that_does_not_fix_the_customer_is_refused_with_an_example(trust):
     for statement, example in [
         ({}, ':sub":"SUBJECT"'),
-        (when("StringLike", "ISSUER:sub", "repo:shop*/app*:*"), ':sub":"repo:NAME/app*:*"'),
-        (when("StringLike", "ISSUER:sub", ["repo:shop/*", "repo:*/api:*"]), ':sub":"repo:NAME/api:*"'),
+        (when("StringLike", "ISSUER:sub", "repo:shop*/app*:*"), ':sub":["repo:NAME/app*:*","repo:NAME@*/app*:*"]'),
+        (when("StringLike", "ISSUER:sub", ["repo:shop/*", "repo:*/api:*"]), ':sub":["repo:NAME/api:*","repo:NAME@*/api@*:*"]'),
         (when("StringLike", "ISSUER:email", "*shop.co.uk"), ':email":"*@DOMAIN"'),
         (when("StringLike", "ISSUER:email", "etl@shop-*.iam.gserviceaccount.com"), ':email":"etl@DOMAIN"'),
         (when("StringEquals", "ISSUER:repository_owner", "${sts:RoleSessionName}"), ':repository_owner":"NAME"'),
@@ -350,6 +351,20 @@ def test_a_statement_that_does_not_fix_the_customer_is_refused_with_an_example(t
         trust("tenants", when("StringEquals", "ISSUER:repository", "shop/api"))
     with refused("MalformedPolicyDocument"):
         trust("lenient", when("StringLike", "ISSUER:sub", "*"))
+
+
+def test_the_suggested_and_the_documented_condition_admit_both_of_githubs_subjects(server, sts, trust):
+    def suggested(pattern):
+        with pytest.raises(ClientError) as refusal:
+            trust("shared", when("StringLike", "ISSUER:sub", pattern))
+        return json.loads(re.search("such as (.*)\\.$", str(refusal.value))[1].replace("NAME", "shop"))
+
+    section = (ROOT / "docs/use/cloud/workload-identity.md").read_text().split("### GitHub Actions")[1]
+    documented = json.loads(re.search("```json(.*?)```", section, re.DOTALL)[1].replace(GITHUB, "ISSUER"))["Condition"]
+    admitted, others = ["shop/api", "shop@111/api@222"], ["shop/api2", "shop@111/api2@3", "shop2/api", "shop2@4/api@5"]
+    for condition in [documented, *map(suggested, ["repo:shop*/api:*", "repo:*@111/api@222:*"])]:
+        role = trust("shared", {"Condition": condition})
+        assert [it for it in admitted + others if outcome(sts, role, server.token("shared", job(it))) == "OK"] == admitted, condition
 
 
 def test_a_statement_that_is_saved_means_what_it_says(server, sts, trust):

@@ -134,24 +134,43 @@ impl CustomerRule {
         }
     }
 
-    /// A claim and a pattern that meet the rule. If possible, they correct one of the `given` ones.
+    /// A claim and patterns that meet the rule. If possible, they correct one of the `given` ones.
     #[must_use]
     pub fn example<'a>(
         &self,
         given: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> (&'a str, String) {
+    ) -> (&'a str, Vec<String>) {
         let corrected = given.into_iter().filter(|(claim, it)| !self.is_met_by(claim, it));
         let mut corrected = corrected.filter_map(|(claim, it)| Some((claim, correct(claim, it)?)));
-        corrected.find(|(claim, it)| self.is_met_by(claim, it)).unwrap_or_else(|| {
-            let subject = match self.issuer.as_str() {
-                "token.actions.githubusercontent.com" => "repo:OWNER/*",
-                "gitlab.com" => "project_path:GROUP/*",
-                "agent.buildkite.com" | "app.terraform.io" => "organization:NAME:*",
-                _ => "SUBJECT",
-            };
-            ("sub", subject.into())
-        })
+        let (claim, pattern) =
+            corrected.find(|(claim, it)| self.is_met_by(claim, it)).unwrap_or_else(|| {
+                let subject = match self.issuer.as_str() {
+                    "token.actions.githubusercontent.com" => "repo:OWNER/*",
+                    "gitlab.com" => "project_path:GROUP/*",
+                    "agent.buildkite.com" | "app.terraform.io" => "organization:NAME:*",
+                    _ => "SUBJECT",
+                };
+                ("sub", subject.into())
+            });
+        (claim, github_subjects(&pattern).map_or_else(|| vec![pattern], Vec::from))
     }
+}
+
+/// A pattern in both of GitHub's forms, `repo:OWNER/NAME:…` and `repo:OWNER@ID/NAME@ID:…`. A
+/// repository moves to the second form when it is renamed.
+fn github_subjects(pattern: &str) -> Option<[String; 2]> {
+    let path = pattern.strip_prefix("repo:")?;
+    let (path, context) = path.split_at(path.find(':').unwrap_or(path.len()));
+    let (owner, repository) = path.split_once('/').unwrap_or((path, "*"));
+    let (name, identified) = match repository.split_once('@') {
+        Some((name, _)) => (name, repository.to_owned()),
+        None if repository.ends_with('*') => (repository, repository.to_owned()),
+        None => (repository, format!("{repository}@*")),
+    };
+    // The last wildcard stood for the context too.
+    let is_open = context.is_empty() && repository.ends_with('*') && !name.ends_with('*');
+    let rest = if is_open { ":*" } else { context };
+    Some([format!("repo:{owner}/{name}{rest}"), format!("repo:{owner}@*/{identified}{context}")])
 }
 
 /// Puts a placeholder where the customer's name belongs. A guess could name another customer.
@@ -204,9 +223,25 @@ mod tests {
                 let is_outside =
                     part.end <= before.len() || part.start >= value.len() - after.len();
                 assert_eq!(rule.is_met_by(claim, &pattern), is_outside, "{claim} {pattern}");
-                let (claim, example) = rule.example([(claim, pattern.as_str())]);
-                assert!(rule.is_met_by(claim, &example), "{pattern}: {example}");
+                let (claim, examples) = rule.example([(claim, pattern.as_str())]);
+                for example in examples {
+                    assert!(rule.is_met_by(claim, &example), "{pattern}: {example}");
+                }
             }
+        }
+    }
+
+    #[test]
+    fn an_example_for_github_has_both_forms_of_the_subject() {
+        for (given, named, identified) in [
+            ("repo:shop*/api:*", "repo:NAME/api:*", "repo:NAME@*/api@*:*"),
+            ("repo:shop*/app*:*", "repo:NAME/app*:*", "repo:NAME@*/app*:*"),
+            ("repo:*/*", "repo:NAME/*", "repo:NAME@*/*"),
+            ("repo:*:pull_request", "repo:NAME/*:pull_request", "repo:NAME@*/*:pull_request"),
+            ("repo:*@1/api@2:*", "repo:NAME/api:*", "repo:NAME@*/api@2:*"),
+            ("repo:*/api@*", "repo:NAME/api:*", "repo:NAME@*/api@*"),
+        ] {
+            assert_eq!(rule(false).example([("sub", given)]).1, [named, identified], "{given}");
         }
     }
 

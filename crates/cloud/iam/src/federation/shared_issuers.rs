@@ -50,7 +50,8 @@ impl OpenTrust {
         }
         let given = on_claims()
             .flat_map(|(claim, it)| it.patterns.iter().map(move |it| (claim, it.as_str())));
-        let (claim, pattern) = rule.example(given);
+        let (claim, patterns) = rule.example(given);
+        let pattern = if let [only] = &patterns[..] { json!(only) } else { json!(patterns) };
         let example = json!({ "StringLike": { format!("{issuer}:{claim}"): pattern } }).to_string();
         Some(Self { statement: trust.statement, issuer: issuer.into(), example })
     }
