@@ -105,8 +105,11 @@ impl Protocol {
             json!({ "Type": fault, "Code": error.code.as_str(), "Message": error.message });
         match self {
             Self::Json | Self::Cbor => {
-                let content =
-                    json!({ "__type": error.code.as_str(), message_member: error.message });
+                let mut content = json!({ "__type": error.code.as_str() });
+                // As at AWS, an empty message is left out.
+                if !error.message.is_empty() {
+                    content[message_member] = error.message.as_str().into();
+                }
                 self.encode("", request_id, &content).unwrap_or_default()
             }
             Self::Query(namespace) => {

@@ -66,6 +66,13 @@ fn invalid(message: impl Into<String>) -> Error {
     Error::new(Code::InvalidSignatureException, message)
 }
 
+/// The error for a signature whose region is not accepted. It begins with AWS's words.
+#[must_use]
+pub fn wrong_region(region: &str, cause: &str) -> Error {
+    let region = region.escape_debug();
+    invalid(format!("Credential should be scoped to a valid region, not '{region}'. {cause}"))
+}
+
 fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
     request.headers.get(name)?.to_str().ok()
 }
@@ -83,6 +90,36 @@ fn signed_form_of_date(header: &str) -> Cow<'_, str> {
 impl<'a> Signature<'a> {
     /// Reads the signature from the `Authorization` header or the query string.
     pub fn parse(request: &'a Parts) -> Result<Self> {
+        let signature = Self::read(request)?;
+        if &signature.credential[signature.part_ends[3]..] != "/aws4_request"
+            || signature.credential.len() > 256
+        {
+            return Err(incomplete("Credential must be key/date/region/service/aws4_request."));
+        }
+        let region = signature.region();
+        if !validate::is_region(region) {
+            let rule = format!("A region's name has {}.", validate::REGION_RULE);
+            return Err(wrong_region(region, &rule));
+        }
+        let sent = DECISIVE_HEADERS.into_iter().filter(|name| request.headers.contains_key(*name));
+        for name in sent.chain(["host"]) {
+            if !signature.signed_headers.split(';').any(|signed| signed == name) {
+                return Err(incomplete(format!("The header '{name}' must be signed.")));
+            }
+        }
+        if !signature.signed_headers.split(';').is_sorted_by(|a, b| a < b) {
+            return Err(incomplete("SignedHeaders must be sorted and must not repeat a name."));
+        }
+        Ok(signature)
+    }
+
+    /// The service that a rejected signature names. Its clients read only its own form of an error.
+    #[must_use]
+    pub fn claimed_service(request: &'a Parts) -> Option<String> {
+        Some(Self::read(request).ok()?.service().into())
+    }
+
+    fn read(request: &'a Parts) -> Result<Self> {
         let query = Params::parse(request.uri.query().unwrap_or_default().as_bytes())?;
         let mut signature = match (header(request, "authorization"), query.get("X-Amz-Algorithm")) {
             (Some(authorization), None) => Self::from_header(request, authorization)?,
@@ -94,21 +131,6 @@ impl<'a> Signature<'a> {
             _ => return Err(incomplete("A request needs exactly one AWS4-HMAC-SHA256 signature.")),
         };
         signature.find_parts();
-        if &signature.credential[signature.part_ends[3]..] != "/aws4_request"
-            || signature.credential.len() > 256
-            || !validate::is_region(signature.region())
-        {
-            return Err(incomplete("Credential must be key/date/region/service/aws4_request."));
-        }
-        let sent = DECISIVE_HEADERS.into_iter().filter(|name| request.headers.contains_key(*name));
-        for name in sent.chain(["host"]) {
-            if !signature.signed_headers.split(';').any(|signed| signed == name) {
-                return Err(incomplete(format!("The header '{name}' must be signed.")));
-            }
-        }
-        if !signature.signed_headers.split(';').is_sorted_by(|a, b| a < b) {
-            return Err(incomplete("SignedHeaders must be sorted and must not repeat a name."));
-        }
         Ok(signature)
     }
 
@@ -220,8 +242,8 @@ impl<'a> Signature<'a> {
             return Ok(());
         }
         Err(invalid(
-            "The request signature does not match the signature that the server calculated. \
-             Check the secret access key and the signing method.",
+            "The request signature we calculated does not match the signature you provided. \
+             Check your AWS Secret Access Key and signing method.",
         ))
     }
 

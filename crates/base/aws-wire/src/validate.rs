@@ -59,6 +59,9 @@ fn exceeded<T: Ord>(value: T, allowed: RangeInclusive<T>) -> Option<(&'static st
     if value < min { Some(("greater", min)) } else { (value > max).then_some(("less", max)) }
 }
 
+/// What [`is_region`] accepts, for messages.
+pub const REGION_RULE: &str = "1 to 32 lower-case letters, digits and hyphens";
+
 /// Whether `text` can name a region.
 #[must_use]
 pub fn is_region(text: &str) -> bool {

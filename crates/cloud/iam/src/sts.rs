@@ -193,7 +193,7 @@ async fn assume_role(iam: &Iam, call: &Call<'_>, mut input: AssumeRole) -> Resul
     let (arn, external_id) = (&*input.role_arn, input.external_id.as_ref().map(|id| id.0.as_str()));
     validate::length("externalId", external_id.map_or(0, str::len), 0..=1224)?;
     let account = Arn::parse(arn).map(|arn| arn.account).filter(|id| validate::is_account(id));
-    let account = account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
+    let account = account.ok_or_else(|| Error::validation(format!("{arn} is invalid")))?;
     let directory = iam.directory(account).await?;
     let role = authorize(call, arn, external_id, directory.find(arn), &session);
     // Release 0.4.0 took any external id, so one that the trust policy asks for stays valid.

@@ -167,6 +167,10 @@ fn check_rotation(key: &Key, kind: RotationType) -> Result<()> {
     })?;
     let rotations = key.materials.iter().filter_map(|material| material.rotated);
     ensure(rotations.filter(|(_, it)| *it == kind).count() < ON_DEMAND_ROTATIONS_MAX, || {
-        limit_exceeded("The on-demand rotations limit has been reached for the given keyId.")
+        limit_exceeded(format!(
+            "The on-demand rotations limit has been reached for the given keyId. No more \
+             on-demand rotations can be performed for this key: {}",
+            key.arn()
+        ))
     })
 }

@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use casemate_aws_wire::ids::{self, Uuid};
 use casemate_aws_wire::limits::BODY_BYTES;
-use casemate_aws_wire::sigv4::{SOURCE_ARN_HEADER, Signature, TARGET_HEADER};
-use casemate_aws_wire::{Code, Error, Input, Output, Protocol, Result};
+use casemate_aws_wire::sigv4::{SOURCE_ARN_HEADER, Signature, TARGET_HEADER, wrong_region};
+use casemate_aws_wire::{Error, Input, Output, Protocol, Result};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, Effect, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
 use casemate_service::http::{Content, read_body, response_in};
@@ -191,7 +191,8 @@ impl Api {
                 return self.finish(&route, result, &origin, started);
             }
         }
-        let route = Route::of(request, signed_for, &self.gateway);
+        let claimed = signed_for.is_none().then(|| Signature::claimed_service(request)).flatten();
+        let route = Route::of(request, signed_for.or(claimed.as_deref()), &self.gateway);
         let result = match (body, &signature) {
             (Ok(body), Ok(signature)) => {
                 let call = pin!(self.call(&route, signature, body, &origin));
@@ -241,8 +242,8 @@ impl Api {
         let (service, region) = (route.service.name, signature.region());
         // Clients sign for these global services in us-east-1, wherever they are.
         if !["iam", "sts"].contains(&service) && !self.settings.serves(region) {
-            let message = format!("This installation does not serve the region {region}.");
-            return Err(Error::new(Code::InvalidSignatureException, message));
+            let served = self.settings.regions.join(", ");
+            return Err(wrong_region(region, &format!("This installation serves only {served}.")));
         }
         let result = self
             .gateway

@@ -40,10 +40,14 @@ pub(super) fn new_block(
 /// Fails if `user`, the id of a resource that depends on `id`, is given.
 pub(super) fn require_unused(id: &str, user: Option<&String>) -> Result<()> {
     let Some(user) = user else { return Ok(()) };
-    Err(Error::new(
-        Code::DependencyViolation,
-        format!("{id} cannot be deleted while {user} uses it."),
-    ))
+    // Programs match on AWS's words.
+    let cause = match id.split_once('-') {
+        Some((kind @ ("vpc" | "subnet"), _)) => {
+            format!("The {kind} '{id}' has dependencies and cannot be deleted")
+        }
+        _ => format!("resource {id} has a dependent object"),
+    };
+    Err(Error::new(Code::DependencyViolation, format!("{cause}. {user} uses it.")))
 }
 
 /// The kinds of which an account can have too many to read for each call.

@@ -179,7 +179,11 @@ impl<'a> Request<'a> {
             Err(_) => kind.arn(self.account(), "/", name),
         };
         self.authorize(&arn, conditions.on(found.as_ref().ok().copied()))?;
-        let entity = found?;
+        // AWS's wording differs from that for a policy which is to be attached.
+        let entity = found.map_err(|error| match kind {
+            Kind::Policy => not_found(format!("Policy {name} was not found.")),
+            _ => error,
+        })?;
         if self.effect == Effect::Write && entity.account == builtin::ACCOUNT {
             return Err(Error::access_denied("A built-in policy cannot be changed."));
         }

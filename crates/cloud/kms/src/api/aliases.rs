@@ -30,9 +30,12 @@ pub(super) fn check_alphabet(member: &str, name: &str) -> Result<()> {
 /// Validates the name, authorizes the operation on the alias, and returns its ARN.
 fn authorize(request: &Request<'_>, name: &str) -> Result<String> {
     check_alphabet("aliasName", name)?;
-    let suffix = name
-        .strip_prefix("alias/")
-        .ok_or_else(|| Error::validation("Alias must start with the prefix \"alias/\"."))?;
+    let suffix = name.strip_prefix("alias/").ok_or_else(|| {
+        Error::validation(
+            "Alias must start with the prefix \"alias/\". Please see \
+             https://docs.aws.amazon.com/kms/latest/developerguide/kms-alias.html",
+        )
+    })?;
     ensure(!suffix.is_empty() && !suffix.contains(':'), || {
         Error::new(Code::InvalidAliasNameException, format!("{name} is not a valid alias."))
     })?;

@@ -27,7 +27,8 @@ input! {
 
 /// The same call as if it were made in `region`, for the permissions that it needs there.
 fn call_in<'a>(call: &'a Call<'a>, member: &str, region: &'a str) -> Result<Call<'a>> {
-    validate::require(member, validate::is_region(region), "be a region name")?;
+    let rule = format_args!("be a region name, which has {}", validate::REGION_RULE);
+    validate::require(member, validate::is_region(region), rule)?;
     Ok(call.in_region(region))
 }
 
