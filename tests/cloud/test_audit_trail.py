@@ -142,7 +142,7 @@ def test_the_event_of_a_denied_call_is_small(owner):
     user.kms.meta.events.register("before-send", lambda request, **_: request.headers.update({"User-Agent": '"' * 30_000}))
     for context in ({"a": "\x01" * 8000}, {f"\x01{index}": "" for index in range(1500)}):
         event = events(owner, failure(user.kms.encrypt, KeyId=key, Plaintext=b"x", EncryptionContext=context))[owner.id]
-        assert event["errorCode"] == "AccessDeniedException" and event["requestParameters"]["keyId"] == key
+        assert event["errorCode"] == "AccessDenied" and event["requestParameters"]["keyId"] == key
         assert len(json.dumps(event, ensure_ascii=False, separators=",:").encode()) < 5000
 
 

@@ -171,7 +171,7 @@ def test_tag_resources_needs_the_permission_of_each_service_and_reports_each_fai
         events = records(owner.client("cloudtrail"), Username="tagger")
         return {(it["eventName"], it.get("errorCode")) for it in events if not it["readOnly"]}
 
-    wait_for(lambda: writes() >= {("TagResources", None), ("TagResource", None), ("TagResource", "AccessDeniedException")}, writes)
+    wait_for(lambda: writes() >= {("TagResources", None), ("TagResource", None), ("TagResource", "AccessDenied")}, writes)
 
 
 def test_a_sound_ciphertext_in_another_region_is_denied_and_not_called_invalid(owner: Account) -> None:

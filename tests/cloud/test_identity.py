@@ -156,7 +156,7 @@ def test_calls_are_recorded_and_secrets_are_not_stored_in_the_clear(sqlite_cloud
     expected = {
         "eventSource": "cloudhsm.amazonaws.com",
         "eventName": "DeleteCluster",
-        "errorCode": DENIED,
+        "errorCode": "AccessDenied",
         "readOnly": False,
         "requestParameters": {"clusterId": "cluster-aaaaaaaaaaa"},
     }

@@ -41,7 +41,7 @@ pub use accounts::Credentials;
 pub use authentication::{Iam, SCHEMAS};
 pub use call::{Call, Origin};
 pub use caller::{Basis, Caller, CallerKind, Session};
-pub use events::{Activity, CallLog};
+pub use events::{Activity, CallLog, DENIAL_CODES};
 pub use federation::{Federation, OpenTrust, WebIdentity};
 pub use gateway::{Gateway, Reply, Service, ServiceInfo};
 pub use merge::{InterimCalls, merge_rules};

@@ -1,7 +1,8 @@
 //! The account's event history.
 
 use askama::Template;
-use casemate_aws_wire::{Code, Result};
+use casemate_aws_wire::Result;
+use casemate_iam::DENIAL_CODES;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -79,9 +80,7 @@ impl Event {
     }
 
     fn is_denied(&self) -> bool {
-        let code = self.text("/errorCode");
-        code.starts_with(Code::AccessDenied.as_str())
-            || code == Code::UnauthorizedOperation.as_str()
+        DENIAL_CODES.contains(&self.text("/errorCode"))
     }
 
     fn record(&self) -> String {

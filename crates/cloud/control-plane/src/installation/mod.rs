@@ -143,4 +143,10 @@ impl Installation {
             store: OnceLock::new(),
         }))
     }
+
+    /// Whether it was created by a release whose events have CloudTrail's error codes.
+    #[must_use]
+    pub fn began_with_cloudtrail_error_codes(&self) -> bool {
+        self.site.credentials.cloudtrail_error_codes
+    }
 }

@@ -31,7 +31,7 @@ pub use self::archive::{Archive, ArchiveState, EventStore};
 pub use self::delivery::{DeliveryQueue, DeliveryState, Destination};
 pub use self::disk::DiskSpace;
 use self::segment::Writer;
-pub use self::settings::{EventSettings, ExpiryClock, WhenFull};
+pub use self::settings::{ErrorCodes, EventSettings, ExpiryClock, WhenFull};
 use crate::{EventHistory, Kind, RequestCounts};
 
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);

@@ -19,6 +19,16 @@ pub enum WhenFull {
     Refuse,
 }
 
+/// How an event spells its `errorCode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ErrorCodes {
+    /// As CloudTrail records it.
+    CloudTrail,
+    /// As the client received it.
+    Api,
+}
+
 /// How long events are kept, and where.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -41,6 +51,8 @@ pub struct EventSettings {
     pub history_days: NonZeroU16,
     /// The size to which the history is pruned.
     pub history_mib: NonZeroU32,
+    /// The default depends on the release that created the installation.
+    pub error_codes: Option<ErrorCodes>,
 }
 
 impl Default for EventSettings {
@@ -55,6 +67,7 @@ impl Default for EventSettings {
             store_days: None,
             history_days: const { NonZeroU16::new(90).unwrap() },
             history_mib: const { NonZeroU32::new(1024).unwrap() },
+            error_codes: None,
         }
     }
 }

@@ -121,7 +121,7 @@ impl Activity {
                 ..Identity::default()
             },
             aws_region: &self.region,
-            error_code: self.error.as_ref().map(|_| "Failed"),
+            error_code: self.error.as_ref().map(|_| "Failed".into()),
             error_message: self.error.as_ref().map(|text| shorten::text(text, EVENT_TEXT_BYTES)),
             service_event_details: details.clone().filter(|_| !self.by_operator),
             request_parameters: details,

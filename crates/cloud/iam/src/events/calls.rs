@@ -6,7 +6,7 @@ use std::sync::Arc;
 use casemate_aws_wire::sigv4::Signature;
 use casemate_aws_wire::{Code, Error, Result, Timestamp, ids};
 use casemate_database::Transaction;
-use casemate_events::{EventLog, PendingEvent};
+use casemate_events::{ErrorCodes, EventLog, PendingEvent};
 use serde_json::json;
 
 use super::details::{Commit, Details};
@@ -15,7 +15,7 @@ use super::record::{
     SessionContext, SessionIssuer,
 };
 use super::revoked::KeyOwner;
-use super::shorten;
+use super::{error_codes, shorten};
 use crate::call::{Call, Origin};
 use crate::caller::{Caller, CallerKind};
 use crate::limits::{EVENT_CHANGE_BYTES, EVENT_FAILURE_BYTES, EVENT_READ_BYTES, EVENT_TEXT_BYTES};
@@ -34,17 +34,20 @@ const THROTTLING: [Code; 4] = [
 ];
 const MFA_KEY: &str = "aws:multifactorauthpresent";
 
+/// An error, and how its event spells the code.
+type Failure<'a> = (&'a Error, ErrorCodes);
+
 fn event<'a>(
     service: &str,
     name: &'a str,
     origin: &'a Origin<'a>,
-    error: Option<&'a Error>,
+    error: Option<Failure<'a>>,
 ) -> Event<'a> {
     Event {
         source_ip: Some(origin.source_ip),
         user_agent: shorten::text(origin.user_agent, EVENT_TEXT_BYTES),
-        error_code: error.map(|error| error.code.as_str()),
-        error_message: error.map(|error| shorten::text(&error.message, EVENT_TEXT_BYTES)),
+        error_code: error.map(|(error, spelling)| error_codes::recorded(spelling, service, error)),
+        error_message: error.map(|(error, _)| shorten::text(&error.message, EVENT_TEXT_BYTES)),
         event_type: if service == SIGN_IN { "AwsConsoleSignIn" } else { "AwsApiCall" },
         session_credential_from_console: origin.console.then_some("true"),
         ..Event::new(service, name, origin.time, &origin.request_id)
@@ -119,7 +122,7 @@ fn for_owner<'a>(mut event: Event<'a>, owner: &'a str, details: &'a Details) -> 
 }
 
 fn fitted_parameters<'a>(json: &'a str, event: &Event<'_>) -> Cow<'a, str> {
-    match (event.error_code, event.read_only) {
+    match (&event.error_code, event.read_only) {
         (Some(_), _) => shorten::json(json, EVENT_FAILURE_BYTES),
         (None, true) => shorten::json_except(json, EVENT_READ_BYTES, &CONTEXTS),
         (None, false) => shorten::json_except(json, EVENT_CHANGE_BYTES, &CONTEXTS),
@@ -132,7 +135,7 @@ fn each_event(
     service: &str,
     call: &Call<'_>,
     details: &Details,
-    error: Option<&Error>,
+    error: Option<Failure<'_>>,
     mut store: impl FnMut(&Event<'_>),
 ) {
     let mut event = event(service, call.operation, call.origin, error);
@@ -201,17 +204,21 @@ fn counts_as_usage(caller: &Caller, error: &Error) -> bool {
 }
 
 /// Records the calls that did not commit their own event.
-pub struct CallLog(pub(crate) Arc<EventLog>);
+pub struct CallLog {
+    pub(crate) log: Arc<EventLog>,
+    pub(crate) error_codes: ErrorCodes,
+}
 
 impl CallLog {
     /// Records a call. The gateway does so for every call of a service.
     pub fn record(&self, service: &str, call: &Call<'_>, error: Option<&Error>) {
         let details = call.details();
         if service != SIGN_IN && error.is_none_or(|it| counts_as_usage(call.caller, it)) {
-            self.0.requests().add(&call.caller.account, call.origin.time);
+            self.log.requests().add(&call.caller.account, call.origin.time);
         }
         if details.commit != Commit::Done {
-            each_event(service, call, &details, error, |event| event.append_to(&self.0));
+            let failure = error.map(|error| (error, self.error_codes));
+            each_event(service, call, &details, failure, |event| event.append_to(&self.log));
         }
     }
 
@@ -243,9 +250,9 @@ impl CallLog {
             aws_region: signature.region(),
             read_only: effect.is_some_and(Effect::is_read_only),
             recipient_account_id: &owner.account,
-            ..event(signature.service(), operation, origin, Some(error))
+            ..event(signature.service(), operation, origin, Some((error, self.error_codes)))
         };
-        event.append_to(&self.0);
+        event.append_to(&self.log);
     }
 
     /// Records a failed sign-in to the console. The access key's account receives the event.
@@ -263,8 +270,8 @@ impl CallLog {
             error_message: Some("Failed authentication".into()),
             response_elements: Some(r#"{"ConsoleLogin":"Failure"}"#.into()),
             recipient_account_id: &owner.account,
-            ..event(SIGN_IN, "ConsoleLogin", origin, Some(error))
+            ..event(SIGN_IN, "ConsoleLogin", origin, Some((error, self.error_codes)))
         };
-        event.append_to(&self.0);
+        event.append_to(&self.log);
     }
 }

@@ -4,6 +4,7 @@
 mod activity;
 mod calls;
 mod details;
+mod error_codes;
 mod json;
 mod members;
 mod record;
@@ -13,4 +14,5 @@ mod shorten;
 pub use self::activity::Activity;
 pub use self::calls::CallLog;
 pub(crate) use self::details::Details;
+pub use self::error_codes::DENIAL_CODES;
 pub(crate) use self::revoked::{KeyOwner, SCHEMA, remember_deleted_key};

@@ -149,7 +149,7 @@ pub(super) struct Event<'a> {
     pub(super) aws_region: &'a str,
     pub(super) source_ip: Option<IpAddr>,
     pub(super) user_agent: Cow<'a, str>,
-    pub(super) error_code: Option<&'a str>,
+    pub(super) error_code: Option<Cow<'a, str>>,
     pub(super) error_message: Option<Cow<'a, str>>,
     /// Serialized JSON, as are `response_elements` and `service_event_details`.
     pub(super) request_parameters: Option<Cow<'a, str>>,
@@ -264,7 +264,7 @@ mod tests {
             aws_region: "r",
             source_ip: Some([127, 0, 0, 1].into()),
             user_agent: "\n".into(),
-            error_code: Some("Code"),
+            error_code: Some("Code".into()),
             error_message: Some("\\".into()),
             request_parameters: Some(r#"{"a":1}"#.into()),
             response_elements: Some("[2]".into()),

@@ -2,8 +2,8 @@
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, validate};
 use casemate_events::{EventHistory, Position, Query, head, source_member};
-use casemate_iam::Call;
 use casemate_iam::policy::Access;
+use casemate_iam::{Call, DENIAL_CODES};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -46,10 +46,7 @@ impl Search {
         let mut groups = match self.kind {
             Kind::Notable | Kind::All => vec![],
             Kind::Failed => vec![vec![code("")]],
-            Kind::Denied => vec![vec![
-                code(Code::AccessDenied.as_str()),
-                code(Code::UnauthorizedOperation.as_str()),
-            ]],
+            Kind::Denied => vec![DENIAL_CODES.map(code).into()],
         };
         if !self.service.is_empty() {
             groups.push(vec![source_member(&self.service)]);

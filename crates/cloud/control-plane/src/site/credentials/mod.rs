@@ -59,6 +59,9 @@ pub(crate) struct Credentials {
     /// Whether a pool enforces security groups unless it is told otherwise, as since release 0.6.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) security_groups: bool,
+    /// Whether events have CloudTrail's error codes unless it is told otherwise, as since release 0.8.0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cloudtrail_error_codes: bool,
     /// Whether the service clusters are created in FIPS mode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fips_mode: bool,
@@ -94,6 +97,7 @@ impl Credentials {
             retired_recovery_keys: Vec::new(),
             records_authenticated: true,
             security_groups: true,
+            cloudtrail_error_codes: true,
             fips_mode: false,
             retired_authorities: 0,
             kms_client_links: Vec::new(),

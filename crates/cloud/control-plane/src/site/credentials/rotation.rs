@@ -195,10 +195,12 @@ mod tests {
         assert_eq!(required, [false, false, false, true, true]);
         assert!(new.record_keys().accepted.is_empty() && new.accepted().len() == 1);
         assert_eq!(new.trusted_authorities(), 1..2);
-        // This is a setting and no secret, so every stage keeps it.
-        assert!(all.iter().all(|it| it.security_groups));
+        // These are settings and no secrets, so every stage keeps them.
+        assert!(all.iter().all(|it| it.security_groups && it.cloudtrail_error_codes));
         let [mut before, after] = [old, new].map(|it| serde_json::to_value(it).unwrap());
-        before.as_object_mut().unwrap().remove("security_groups");
+        for setting in ["security_groups", "cloudtrail_error_codes"] {
+            before.as_object_mut().unwrap().remove(setting);
+        }
         for (name, value) in before.as_object().unwrap() {
             assert_ne!(after[name], *value, "{name}");
         }

@@ -1,0 +1,69 @@
+//! The `errorCode` of an event. CloudTrail records some errors under another code than the client
+//! receives, and detection rules match on the recorded one.
+
+use std::borrow::Cow;
+
+use casemate_aws_wire::{Code, Error};
+use casemate_events::ErrorCodes;
+
+/// What the code of a denied call can be, in either spelling.
+pub const DENIAL_CODES: [&str; 4] = [
+    "AccessDenied",
+    "AccessDeniedException",
+    "UnauthorizedOperation",
+    "Client.UnauthorizedOperation",
+];
+
+/// The code that a client receives, and the one that CloudTrail records. IAM's and STS's errors are
+/// recorded under the names that they have in the service's model.
+const RECORDED: [(Code, &str); 11] = [
+    (Code::AccessDeniedException, "AccessDenied"),
+    (Code::DeleteConflict, "DeleteConflictException"),
+    (Code::EntityAlreadyExists, "EntityAlreadyExistsException"),
+    (Code::IDPCommunicationError, "IDPCommunicationErrorException"),
+    (Code::IDPRejectedClaim, "IDPRejectedClaimException"),
+    (Code::InvalidIdentityToken, "InvalidIdentityTokenException"),
+    (Code::InvalidInput, "InvalidInputException"),
+    (Code::LimitExceeded, "LimitExceededException"),
+    (Code::MalformedPolicyDocument, "MalformedPolicyDocumentException"),
+    (Code::NoSuchEntity, "NoSuchEntityException"),
+    (Code::UnmodifiableEntity, "UnmodifiableEntityException"),
+];
+
+/// `error` is what the client of `service` received.
+pub(super) fn recorded(spelling: ErrorCodes, service: &str, error: &Error) -> Cow<'static, str> {
+    let code = error.code;
+    match (spelling, service) {
+        (ErrorCodes::Api, _) => code.as_str().into(),
+        (ErrorCodes::CloudTrail, "ec2") if error.status >= 500 => format!("Server.{code}").into(),
+        (ErrorCodes::CloudTrail, "ec2") => format!("Client.{code}").into(),
+        (ErrorCodes::CloudTrail, _) => {
+            RECORDED.iter().find(|row| row.0 == code).map_or(code.as_str(), |row| row.1).into()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use casemate_aws_wire::Protocol;
+
+    use super::*;
+
+    #[test]
+    fn a_denial_is_known_in_every_protocol_and_spelling() {
+        let services =
+            [("kms", Protocol::Json), ("iam", Protocol::Query("")), ("ec2", Protocol::Ec2(""))];
+        for (service, protocol) in services {
+            let error = protocol.translate(Error::access_denied(""));
+            for spelling in [ErrorCodes::Api, ErrorCodes::CloudTrail] {
+                assert!(DENIAL_CODES.contains(&&*recorded(spelling, service, &error)));
+            }
+        }
+    }
+
+    #[test]
+    fn ec2_records_whose_fault_an_error_is() {
+        let error = Error::new(Code::InternalError, "").with_status(500);
+        assert_eq!(recorded(ErrorCodes::CloudTrail, "ec2", &error), "Server.InternalError");
+    }
+}
