@@ -123,10 +123,13 @@ def test_user_text_stays_text_and_every_page_has_the_content_security_policy(roo
     root.kms.create_grant(KeyId=key, GranteePrincipal=root.id, Operations=["Decrypt"], Constraints={"EncryptionContextEquals": {"a": MARKUP}})
     trust = policy({"Principal": {"Service": MARKUP}, "Action": "sts:AssumeRole"})
     root.iam.create_role(RoleName="marked", Description=MARKUP, AssumeRolePolicyDocument=trust)
+    root.create_user("marked", {"Sid": MARKUP, "Action": "kms:Decrypt", "Resource": "*"})
     cluster, visitor = root.create_cluster(), visit(root)
     echoing = [
         visitor.get("keys"),
         visitor.get("roles"),
+        visitor.get("roles/details", name="marked"),
+        visitor.get("users/details", name="marked"),
         visitor.post("users", name=MARKUP),
         visitor.post(f"keys/{key}", action="tag", tag_key=MARKUP),
         visitor.post(f"keys/{key}/access", action="add-user", arn=MARKUP),
@@ -297,9 +300,10 @@ def test_the_forms_of_a_key_change_it(root):
         for action in ["validate", "save"]:
             page = visitor.post(f"{path}/policy", action=action, policy=document)
             assert page.status == 400 and reason in page.text and document in page.text
-    assert "is valid" in visitor.post(f"{path}/policy", action="validate", policy=policy(allow)).text
+    base = visitor.get(f"{path}/policy").hidden("base")
+    assert "is valid" in visitor.post(f"{path}/policy", action="validate", policy=policy(allow), **base).text
     assert kms.get_key_policy(KeyId=key)["Policy"] == before
-    visitor.submit(f"{path}/policy", action="save", policy=policy(allow))
+    visitor.submit(f"{path}/policy", action="save", policy=policy(allow), **base)
     assert kms.get_key_policy(KeyId=key)["Policy"] == policy(allow)
 
     terms = {"action": "create", "grantee": root.id, "operation": ["Decrypt", "Encrypt"]}

@@ -2,8 +2,10 @@
 
 import base64
 import os
+import select
 import signal
 import ssl
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -25,7 +27,29 @@ def shown_cluster(browser, account):
 def run_shown_commands(browser, cluster, selector):
     """Runs the page's commands as they are, except that an argument answers the password prompt."""
     commands = browser.text(selector).replace("cluster activate", "cluster activate --password adminpassword")
-    run("bash", "-euc", commands, cwd=cluster.directory, env={"CASEMATE_CONFIG": str(cluster.config)})
+    return run("bash", "-euc", commands, cwd=cluster.directory, env={"CASEMATE_CONFIG": str(cluster.config)})
+
+
+def run_in_terminal(commands, cluster, answers):
+    """Each prompt gets the first answer whose words it has."""
+    keyboard, terminal = os.openpty()
+    env, shown = os.environ | {"CASEMATE_CONFIG": str(cluster.config)}, b""
+    with subprocess.Popen(["setsid", "--ctty", "bash", "-euc", commands], env=env, stdin=terminal, stdout=terminal, stderr=terminal) as shell:
+
+        def has_ended():
+            nonlocal shown
+            if select.select([keyboard], [], [], 0)[0]:
+                shown += os.read(keyboard, 4096)
+                if (prompt := shown.rsplit(b"\n", 1)[-1]).endswith(b"password: "):
+                    os.write(keyboard, next(it for words, it in answers.items() if words in prompt) + b"\n")
+            return shell.poll() is not None
+
+        try:
+            wait_for(has_ended, lambda: shown)
+        finally:
+            os.close(keyboard)
+            os.close(terminal)
+    assert shell.returncode == 0, shown
 
 
 def check_keys_by_keyboard(browser, account):
@@ -101,9 +125,10 @@ def check_guided_path(browser, account, downloads, custody):
 
     browser.see("Activate the cluster")
     browser.picture("cluster-activate")
-    run_shown_commands(browser, cluster, "#guide pre")
+    assert f"configuration for {cluster.id} " in run_shown_commands(browser, cluster, "#guide pre").stdout
     browser.see("Connect clients", "#clients")
-    run_shown_commands(browser, cluster, "#clients .commands:first-of-type pre")
+    assert f"configuration for {cluster.id} " in run_shown_commands(browser, cluster, "#clients .commands:first-of-type pre").stdout
+    browser.picture("cluster-clients")
     browser.see(custody.capitalize(), "#details")
     browser.see("Leader", "#health")
     browser.see("1 of 1", "#healthy")
@@ -154,12 +179,13 @@ def encrypting(kms, key):
 
 
 def check_key_store(browser, account, cluster):
-    cluster.casemate("user", "create", "--username", "kmsuser", "--role", "crypto-user", "--password", "kmspassword", env=ADMIN)
     browser.click("Custom key stores")
     browser.click("Create external key store")
     browser.picture("key-store-external")
     browser.click("Custom key stores")
     browser.click("Create key store")
+    run_in_terminal(browser.text("main pre"), cluster, {b"admin's password": b"adminpassword", b"password": b"kmspassword"})
+    assert [it for it in cluster.casemate("user", "list", env=ADMIN).stdout.splitlines() if "kmsuser" in it and "restricted" in it]
     browser.fill(name="payments", kmsuser_password="wrongpassword")
     browser.upload("trust_anchor", cluster.ca)
     browser.picture("key-store-new")

@@ -81,7 +81,7 @@ def test_a_keys_calls_are_counted_by_caller_and_shown_before_it_is_stopped(accou
         assert_decrypts(app.kms, blobs[0])
     assert_decrypts(account.kms, blobs[0])
     text = words(visitor.get(f"keys/{key}"))
-    assert "4 succeeded 1 failed" in text and f"app Decrypt, Encrypt 4 1 {DENIED}" in text and "root Decrypt 1 0" in text, text
+    assert "4 succeeded 1 failed" in text and f"app Decrypt, Encrypt 4 1 AccessDenied" in text and "root Decrypt 1 0" in text, text
     for action in "disable", "delete":
         text = words(visitor.post(f"keys/{key}", action=action, days=7))
         assert all(it in text for it in ["was called in the last 30 days", "alias/busy", "Encrypt,", "app 4 calls (1 failed)"]), text
@@ -130,7 +130,8 @@ def test_users_and_administrators_are_chosen_from_a_list(root):
         with refused(DENIED):
             call()
     assert "you need iam:ListUsers" in visit(admin).get(path).text
-    assert "is valid" in visitor.post(f"keys/{key}/policy", action="validate", policy=root.kms.get_key_policy(KeyId=key)["Policy"]).text
+    tab = visitor.get(f"keys/{key}/policy")
+    assert "is valid" in visitor.post(f"keys/{key}/policy", action="validate", policy=tab.contents("textarea"), **tab.hidden("base")).text
 
     root.recreate_user("admin")
     assert "Deleted or renamed" in visitor.get(path).text
@@ -142,16 +143,33 @@ def test_users_and_administrators_are_chosen_from_a_list(root):
 def test_a_policy_with_an_unknown_action_is_saved_only_after_its_warning(root):
     key, visitor = create_key(root), visit(root)
     path, allow = f"keys/{key}/policy", {"Principal": {"AWS": root.id}, "Action": "kms:*", "Resource": "*"}
-    seen = ""
+    form = visitor.get(path).hidden("seen", "base")
     for action in ["kms:Decrpyt", "ksm:Decrypt", "kms:ReEncrypt"]:
         document = policy(allow, allow | {"Effect": "Deny", "Action": action})
-        page = visitor.post(path, action="save", policy=document, seen=seen)
+        page = visitor.post(path, action="save", policy=document, **form)
         assert f"Statement 2 denies {action}, but" in page.text and "Deny" not in root.kms.get_key_policy(KeyId=key)["Policy"]
-        seen = page.find("input", name="seen")[0]["value"]
-    visitor.submit(path, action="save", policy=document, seen=seen)
+        form = page.hidden("seen", "base")
+    visitor.submit(path, action="save", policy=document, **form)
     assert root.kms.get_key_policy(KeyId=key)["Policy"] == document
     operations = [f"kms:{name}*" for name in root.kms.meta.service_model.operation_names]
-    assert "is valid" in visitor.post(path, action="validate", policy=policy(allow | {"Action": operations})).text
+    assert "is valid" in visitor.post(path, action="validate", policy=policy(allow | {"Action": operations}), **visitor.get(path).hidden("base")).text
+
+
+def test_an_open_policy_tab_does_not_undo_a_change_that_its_user_has_not_seen(root):
+    key, app, visitor = create_key(root), root.create_user("app"), visit(root)
+    path, arn = f"keys/{key}/policy", app.identity[0]
+    visitor.submit(f"keys/{key}/access", action="add-user", principal=arn)
+    tab = visitor.get(path)
+    text = tab.contents("textarea")
+    validated = visitor.post(path, action="validate", policy=text, **tab.hidden("base"))
+    visitor.submit(f"keys/{key}/access", action="remove-user", principal=arn, confirm="yes")
+    for action, form in [("validate", tab.hidden("base")), ("save", {}), ("save", tab.hidden("base")), ("save", validated.hidden("base"))]:
+        page = visitor.post(path, action=action, policy=text, **form)
+        assert "was changed after you opened" in page.text and arn not in page.contents("pre") and page.contents("textarea") == text
+        with refused(DENIED):
+            encrypt(app.kms, key)
+    visitor.submit(path, action="save", policy=text, **page.hidden("base"))
+    encrypt(app.kms, key)
 
 
 @pytest.mark.parametrize("with_cli", [False, pytest.param(True, marks=pytest.mark.slow)])
@@ -186,7 +204,7 @@ def test_material_is_imported_with_the_shown_commands(root, tmp_path, kind):
     (tmp_path / "material.bin").write_bytes(os.urandom(32))
     run("openssl", "genrsa", "-traditional", "-out", tmp_path / "private-key.pem", 2048)
     page = visitor.post(path, action="begin", algorithm=visitor.get(path).find("input", name="algorithm")[0]["value"])
-    fields = {"action": "import"} | {name: page.find("input", name=name)[0]["value"] for name in ["token", "public_key"]}
+    fields = {"action": "import"} | page.hidden("token", "public_key")
     rejected = visitor.post(path, **fields, wrapped=base64.b64encode(bytes(600)))
     assert "cannot be unwrapped" in rejected.text and rejected.contents("pre") == page.contents("pre")
 

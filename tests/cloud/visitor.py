@@ -40,6 +40,10 @@ class Page(HTMLParser):
         attribute = f' id="{element_id}"' if element_id else ""
         return html.unescape(re.search(f"<{tag}{attribute}[^>]*>\n?(.*?)</{tag}>", self.body, re.DOTALL)[1])
 
+    def hidden(self, *names):
+        """The values of the page's inputs with these names."""
+        return {name: self.find("input", name=name)[0]["value"] for name in names}
+
     def ids(self, section):
         """The resources of a section to which the page links."""
         paths = [link["href"].removeprefix(f"{BASE}/{section}/") for link in self.find("a")]

@@ -82,6 +82,15 @@ impl<'a> Context<'a> {
         self.services.regions()
     }
 
+    pub(crate) const fn is_secure(&self) -> bool {
+        self.origin.secure
+    }
+
+    /// What a client of this listener must trust, in PEM.
+    pub(crate) fn certificate_authority(&self) -> Option<String> {
+        self.is_secure().then(|| self.services.certificate_authority()).flatten()
+    }
+
     pub(crate) fn key_types(&self) -> &[KeyType] {
         self.services.key_types()
     }

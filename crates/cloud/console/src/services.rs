@@ -33,6 +33,9 @@ pub trait Services: Send + Sync {
     /// The regions that are served. Empty means any.
     fn regions(&self) -> &[String];
 
+    /// The root of the API's TLS certificate in PEM, if the front end has it.
+    fn certificate_authority(&self) -> Option<String>;
+
     /// Every type of key, grouped by usage. The default comes first.
     fn key_types(&self) -> &[KeyType];
 }

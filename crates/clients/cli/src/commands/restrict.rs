@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::quorum::Approval;
+use super::user::log_in;
 use crate::context::Context;
 use crate::error::{Result, failed, usage};
 use crate::input::credentials::RoleName;
@@ -30,6 +31,9 @@ pub(crate) struct Restrict {
     /// Restrict a user other than kmsuser although it owns keys, which applications then cannot use
     #[arg(long)]
     force: bool,
+    /// Log in as this admin and prompt for their password, instead of using CASEMATE_PIN
+    #[arg(long, value_name = "NAME")]
+    admin: Option<String>,
     #[command(flatten)]
     approval: Approval,
     #[command(flatten)]
@@ -41,7 +45,9 @@ impl Restrict {
         if Role::from(self.role) != Role::CryptoUser {
             return Err(usage("only a crypto user can be restricted"));
         }
-        let (admin, name) = (context.admin()?, self.username.to_ascii_lowercase());
+        let admin =
+            self.admin.as_ref().map_or_else(|| context.admin(), |it| log_in(context, it))?;
+        let name = self.username.to_ascii_lowercase();
         let before = admin.review_user(&name)?;
         if self.dry_run {
             let (text, data) = describe(&name, &before);

@@ -172,7 +172,7 @@ impl Command {
 }
 
 /// Logs in as an admin whose password is typed.
-fn log_in(context: &Context, name: &str) -> Result<Admin> {
+pub(super) fn log_in(context: &Context, name: &str) -> Result<Admin> {
     let config = context.config()?;
     let password = secret(&format!("Enter {name}'s password"), "CASEMATE_PIN instead of --admin")?;
     let credentials = with_mfa_key(Credentials::new(name, &password).with_role(Role::Admin));

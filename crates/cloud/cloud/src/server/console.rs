@@ -16,10 +16,12 @@ use http_body_util::Full;
 
 use super::api::header;
 use super::metrics::Metrics;
-use super::{Request, Response, response};
+use super::{Request, Response, response, trust_anchor};
 use crate::backend::Backend;
+use crate::config::Config;
 
 struct GatewayServices {
+    config: Config,
     federation: Federation,
     gateway: Arc<Gateway>,
     key_types: Vec<KeyType>,
@@ -54,6 +56,10 @@ impl Services for GatewayServices {
         &self.settings.regions
     }
 
+    fn certificate_authority(&self) -> Option<String> {
+        trust_anchor::find(&self.config)
+    }
+
     fn key_types(&self) -> &[KeyType] {
         &self.key_types
     }
@@ -74,8 +80,8 @@ pub(super) fn start(
     backend.runtime.spawn(Arc::clone(&sessions).delete_expired());
     let federation = Federation::new(Arc::clone(&backend.iam), Arc::clone(&gateway));
     let key_types = casemate_kms::key_types().into_iter().map(key_type).collect();
-    let settings = backend.config.api_settings();
-    let services = GatewayServices { federation, gateway, key_types, metrics, settings };
+    let (config, settings) = (backend.config.clone(), backend.config.api_settings());
+    let services = GatewayServices { config, federation, gateway, key_types, metrics, settings };
     Ok(Console::new(Box::new(services), sessions))
 }
 

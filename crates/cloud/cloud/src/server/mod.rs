@@ -7,5 +7,6 @@ mod metrics;
 mod probes;
 pub(crate) mod router;
 pub(crate) mod tls;
+mod trust_anchor;
 
 use casemate_service::http::{Request, Response, response};

@@ -194,7 +194,11 @@ impl Page<'_> {
         let addresses: Vec<_> = serving.map(|hsm| hsm.eni_ip.as_str()).collect();
         // The provider serves this page, so the key must come from the customer's own verification.
         let key = if self.is_attested() { " --cluster-key-sha256 KEY" } else { "" };
-        format!("casemate configure --hsm-ca-cert customerCA.crt{key} -a {}", addresses.join(" "))
+        // The HSMs know the cluster by another id, which the client would otherwise show.
+        let (id, addresses) = (&self.cluster.cluster_id, addresses.join(" "));
+        format!(
+            "casemate configure --cluster-id {id} --hsm-ca-cert customerCA.crt{key} -a {addresses}"
+        )
     }
 }
 

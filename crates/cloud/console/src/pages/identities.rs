@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use casemate_aws_wire::Result;
-use casemate_iam::policy::{Policy, PolicyKind};
+use casemate_iam::policy::PolicyKind;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::content::Content;
+use super::documents;
 use super::members::{items, texts};
 use crate::action::Outcome;
 use crate::context::{Context, IAM, Pager};
@@ -34,19 +35,26 @@ pub(super) struct Identity {
     pub(super) name: String,
     pub(super) arn: String,
     pub(super) create_date: Time,
-    description: Option<String>,
+    pub(super) description: Option<String>,
+    permissions_boundary: Option<Boundary>,
     /// URL-encoded.
     assume_role_policy_document: Option<String>,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Boundary {
+    permissions_boundary_arn: String,
+}
+
 impl Identity {
-    fn trust_document(&self) -> String {
-        let encoded = self.assume_role_policy_document.as_deref().unwrap_or_default();
-        form_urlencoded::parse(encoded.as_bytes()).map(|(text, _)| text).collect()
+    /// The ARN of the permissions boundary.
+    pub(super) fn boundary(&self) -> Option<&str> {
+        self.permissions_boundary.as_ref().map(|it| it.permissions_boundary_arn.as_str())
     }
 
-    fn trust_policy(&self) -> Value {
-        serde_json::from_str(&self.trust_document()).unwrap_or_default()
+    pub(super) fn trust_policy(&self) -> Value {
+        documents::decode(self.assume_role_policy_document.as_deref().unwrap_or_default())
     }
 
     /// The principals of the trust policy's Allow statements.
@@ -62,21 +70,7 @@ impl Identity {
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
-        let mut policy = self.trust_policy();
-        let mut statements = items(&policy["Statement"]).to_vec();
-        if statements.iter().all(|it| it["Effect"] == "Allow") {
-            return Vec::new();
-        }
-        // IAM shows a deleted principal by its unique id, which does not parse.
-        for named in statements.iter_mut().filter_map(|it| it.pointer_mut("/Principal/AWS")) {
-            if !texts(named).contains(&"*") {
-                *named = json!(self.arn);
-            }
-        }
-        policy["Statement"] = statements.into();
-        let document = policy.to_string();
-        let policy = Policy::parse(&document, PolicyKind::Trust);
-        policy.map(|it| it.claim_warnings(&document, PolicyKind::Trust)).unwrap_or_default()
+        documents::warnings(&self.trust_policy(), PolicyKind::Trust)
     }
 }
 

@@ -6,6 +6,7 @@ mod backups;
 mod cluster;
 mod clusters;
 mod content;
+mod documents;
 mod events;
 mod grants;
 mod home;
@@ -16,7 +17,9 @@ mod key_metadata;
 mod key_stores;
 mod keys;
 mod members;
+mod permissions;
 mod policy;
+mod role;
 mod rotation;
 mod trial;
 mod usage;
@@ -99,6 +102,7 @@ enum Page<'a> {
     Users,
     User,
     Roles,
+    Role,
     Events,
 }
 
@@ -127,6 +131,7 @@ impl<'a> Page<'a> {
             // The name is in the query, because a user can be called `..`.
             ["users", "details"] => Self::User,
             ["roles"] => Self::Roles,
+            ["roles", "details"] => Self::Role,
             ["events"] => Self::Events,
             _ => return None,
         })
@@ -157,6 +162,7 @@ impl<'a> Page<'a> {
             | Self::Keys
             | Self::PublicKey(_)
             | Self::Roles
+            | Self::Role
             | Self::Events => Err(unknown_action()),
         };
         action?.perform(cx).await
@@ -181,6 +187,7 @@ impl<'a> Page<'a> {
             Self::Users => identities::users(cx).await,
             Self::User => user::show(cx, reply).await,
             Self::Roles => identities::roles(cx).await,
+            Self::Role => role::show(cx).await,
             Self::Events => events::list(cx).await,
         }
     }

@@ -3,10 +3,12 @@
 use askama::Template;
 use casemate_aws_wire::Result;
 use casemate_crypto::digest::sha256;
+use casemate_iam::policy::PolicyKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::content::Content;
+use super::documents;
 use super::key_metadata::Key;
 use crate::action::{Action, Outcome, unknown_action};
 use crate::context::{Context, KMS};
@@ -26,6 +28,12 @@ struct Editor<'a> {
     /// Set if the typed policy is valid.
     warnings: Option<Vec<String>>,
     seen: String,
+    /// The digest of the stored policy, which a save must find unchanged.
+    base: String,
+    /// Whether the stored policy is no longer the one from which the submitted form began.
+    is_outdated: bool,
+    /// The warnings about the stored policy, until a form is submitted.
+    faults: Vec<String>,
 }
 
 impl Editor<'_> {
@@ -34,8 +42,8 @@ impl Editor<'_> {
     }
 }
 
-fn digest(validation: &Value) -> String {
-    hex::encode(sha256(&[validation.to_string().as_bytes()]))
+fn digest(text: &str) -> String {
+    hex::encode(sha256(&[text.as_bytes()]))
 }
 
 pub(super) async fn read(cx: &Context<'_>, id: &str) -> Result<String> {
@@ -46,13 +54,20 @@ pub(super) async fn read(cx: &Context<'_>, id: &str) -> Result<String> {
 pub(super) async fn show(cx: &Context<'_>, key: &Key, reply: &Value) -> Result<Content> {
     let policy = read(cx, &key.key_id).await?;
     let warnings = Vec::deserialize(&reply["Warnings"]).ok();
+    let (seen, base) = (digest(&reply.to_string()), digest(&policy));
+    let is_outdated = cx.is_post && cx.form.text("base") != base;
+    let faults = if cx.is_post {
+        Vec::new()
+    } else {
+        documents::warnings(&documents::parse(&policy), PolicyKind::Resource)
+    };
     // Programs store a policy on one line.
     let tree = serde_json::from_str::<Value>(&policy).ok();
     let policy = tree.filter(|_| !policy.contains('\n')).map_or(policy, |tree| format!("{tree:#}"));
-    Content::new("Policy", &Editor { cx, key, policy, warnings, seen: digest(reply) })
+    Content::new("Policy", &Editor { cx, key, policy, warnings, seen, base, is_outdated, faults })
 }
 
-/// A policy with warnings is saved only when the user has seen those very warnings.
+/// A policy is saved only when the user has seen its very warnings, and the policy that it replaces.
 pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {
     let saves = match cx.form.text("action") {
         "validate" => false,
@@ -61,8 +76,9 @@ pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {
     };
     let input = json!({ "KeyId": id, "Policy": cx.form.lines("policy") });
     let reply: Value = cx.call(KMS, "ValidateKeyPolicy", input.clone()).await?;
-    let is_accepted = reply["Warnings"] == json!([]) || cx.form.text("seen") == digest(&reply);
-    if saves && is_accepted {
+    let is_accepted =
+        reply["Warnings"] == json!([]) || cx.form.text("seen") == digest(&reply.to_string());
+    if saves && is_accepted && cx.form.text("base") == digest(&read(cx, id).await?) {
         return Action::new(KMS, "PutKeyPolicy", input).perform(cx).await;
     }
     Ok(Outcome::Reply(reply))

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::content::Content;
 use super::identities::Identity;
+use super::permissions::Permissions;
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, IAM};
 use crate::format::{State, Time};
@@ -53,6 +54,7 @@ struct Page<'a> {
     name: &'a str,
     user: Option<Identity>,
     keys: Result<Vec<(AccessKey, Result<LastUse>)>>,
+    permissions: Permissions,
     /// The id and the secret of the access key that this request has created.
     created: Option<(&'a str, &'a str)>,
 }
@@ -76,9 +78,10 @@ pub(super) async fn show(cx: &Context<'_>, reply: &Value) -> Result<Content> {
     let user = match cx.call::<Described>(IAM, "GetUser", json!({ "UserName": name })).await {
         // No failure may hide a new secret, which cannot be read again.
         Err(error) if keys.is_err() && created.is_none() => return Err(error),
-        described => described.ok().map(|it| it.user),
+        described => described.map(|it| it.user),
     };
-    Content::new(name, &Page { cx, name, user, keys, created })
+    let permissions = Permissions::read(cx, ("User", name), user.as_ref()).await;
+    Content::new(name, &Page { cx, name, user: user.ok(), keys, permissions, created })
 }
 
 pub(super) fn action(cx: &Context<'_>) -> Result<Action> {

@@ -1,13 +1,13 @@
 //! The versions of a managed policy.
 
-use casemate_aws_wire::{Result, Timestamp, input, now_millis};
+use casemate_aws_wire::{Code, Error, Result, Timestamp, input, now_millis};
 use serde_json::{Value, json};
 
 use super::input::{NoMembers, check_document, check_quota};
 use super::request::{Outcome, Request, conflict, not_found};
 use super::view;
 use crate::limits::{POLICY_SIZE, VERSIONS_PER_POLICY};
-use crate::policy::PolicyKind;
+use crate::policy::{Policy, PolicyKind};
 use crate::records::{Entity, Kind};
 
 input! {
@@ -19,6 +19,13 @@ input! {
 pub(super) fn add(policy: &mut Entity, document: &str) -> Result<String> {
     check_quota("VersionsPerPolicy", policy.versions.by_id.len() + 1, VERSIONS_PER_POLICY)?;
     let document = check_document(document, PolicyKind::Identity, POLICY_SIZE)?;
+    let parsed = Policy::parse(&document, PolicyKind::Identity).map_err(Error::internal)?;
+    // AWS refuses every managed policy of the old version. Earlier releases took them, so those
+    // that mean the same in both versions stay valid.
+    if let Some(cause) = parsed.variable_warnings().next() {
+        let message = format!("Policy document must be version 2012-10-17 or greater. {cause}");
+        return Err(Error::new(Code::MalformedPolicyDocument, message));
+    }
     Ok(policy.versions.add(document, now_millis()))
 }
 

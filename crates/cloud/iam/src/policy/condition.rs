@@ -218,7 +218,7 @@ impl Condition {
         matches!(self.quantifier, Quantifier::AllValues).then_some(&self.key)
     }
 
-    fn patterns(&self) -> impl Iterator<Item = Vec<Token>> {
+    pub(super) fn patterns(&self) -> impl Iterator<Item = Vec<Token>> {
         self.tests.iter().filter_map(|test| match test {
             Test::Text(_, template) => Some(template.outline()),
             _ => None,

@@ -150,7 +150,7 @@ impl Statement {
         self.actions.selects(|it| pattern::matches(it, action.chars(), &Budget::default()))
     }
 
-    fn resource_patterns(&self) -> impl Iterator<Item = Vec<Token>> {
+    pub(super) fn resource_patterns(&self) -> impl Iterator<Item = Vec<Token>> {
         self.resources.iter().flat_map(|it| &it.values).map(Template::outline)
     }
 
@@ -231,6 +231,8 @@ pub(crate) struct ExternalTrust<'a> {
 #[derive(Debug)]
 pub struct Policy {
     name: Option<String>,
+    /// Whether its `Version` is 2012-10-17. In any other, `${…}` is plain text.
+    pub(super) with_variables: bool,
     pub(super) statements: Vec<Statement>,
 }
 
@@ -270,7 +272,7 @@ impl Policy {
         reject_rest(members)?;
         let statements = statements.into_list("Statement")?.into_iter();
         let statements = statements.map(|node| Statement::parse(node, kind, with_variables));
-        Ok(Self { name: None, statements: statements.collect::<Result<_, _>>()? })
+        Ok(Self { name: None, with_variables, statements: statements.collect::<Result<_, _>>()? })
     }
 
     /// Every principal that the policy names.
@@ -307,7 +309,7 @@ impl Policy {
     /// Removes the statements at the selected positions, which count from 1.
     pub(crate) fn without(self, is_removed: impl Fn(usize) -> bool) -> Self {
         let kept = (1..).zip(self.statements).filter(|(position, _)| !is_removed(*position));
-        Self { name: self.name, statements: kept.map(|(_, statement)| statement).collect() }
+        Self { statements: kept.map(|(_, statement)| statement).collect(), ..self }
     }
 
     /// Sets the name by which denials refer to the policy.

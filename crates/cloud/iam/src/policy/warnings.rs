@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use casemate_oidc::GOOGLE;
 
+use super::condition::Condition;
 use super::condition_keys::is_never_set;
 use super::document::Statement;
 use super::pattern::{self, Token};
@@ -32,7 +33,19 @@ fn claim_of<'a>(provider: &str, key: &'a str) -> Option<&'a str> {
     key.strip_prefix(&format!("{}:", issuer.to_lowercase()))
 }
 
+/// The first `${…}` of a pattern.
+fn variable_in(pattern: Vec<Token>) -> Option<String> {
+    let text = String::from_iter(pattern.into_iter().map(Token::symbol));
+    let (name, _) = text.split_once("${")?.1.split_once('}')?;
+    Some(format!("${{{name:.128}}}"))
+}
+
 impl Statement {
+    fn first_variable(&self) -> Option<String> {
+        let values = self.conditions.iter().flat_map(Condition::patterns);
+        self.resource_patterns().chain(values).find_map(variable_in)
+    }
+
     fn applies_to_tokens_of(&self, provider: &str) -> bool {
         let names = |principal: &Principal| match principal {
             Principal::External(name) => name == provider || (name == "*" && self.denies),
@@ -43,6 +56,26 @@ impl Statement {
 }
 
 impl Policy {
+    /// Every warning that needs no list of a service's actions. `document` is the policy's text.
+    #[must_use]
+    pub fn warnings(&self, document: &str, kind: PolicyKind) -> Vec<String> {
+        let arns = self.dead_arns().into_iter().map(|arn| format!("{arn}."));
+        self.variable_warnings().chain(arns).chain(self.claim_warnings(document, kind)).collect()
+    }
+
+    /// A warning for each statement with a variable that the policy's version leaves as it is.
+    pub(crate) fn variable_warnings(&self) -> impl Iterator<Item = String> {
+        let literal = (1_usize..).zip(&self.statements).filter(|_| !self.with_variables);
+        let warnings = literal.filter_map(|(number, statement)| {
+            Some(format!(
+                "Statement {number} takes {} as plain text, because only a policy with \
+                 \"Version\": \"2012-10-17\" has variables.",
+                statement.first_variable()?
+            ))
+        });
+        warnings.take(WARNINGS_MAX)
+    }
+
     /// A warning for each action that begins with `prefix` and matches none of `known`. `document`
     /// is the policy's text.
     #[must_use]
@@ -74,8 +107,7 @@ impl Policy {
     }
 
     /// A warning for each Deny that a caller escapes, because it tests a key that can be absent.
-    #[must_use]
-    pub fn claim_warnings(&self, document: &str, kind: PolicyKind) -> Vec<String> {
+    fn claim_warnings(&self, document: &str, kind: PolicyKind) -> Vec<String> {
         let denies = (1_usize..).zip(&self.statements).filter(|(_, it)| it.denies);
         let keys = denies.flat_map(|(number, deny)| {
             let tested = deny.conditions.iter().filter(|it| it.needs_value());
@@ -155,6 +187,33 @@ mod tests {
             .map(|it| format!("Statement 1 denies {it}, but the service has no such action."));
         assert_eq!(policy.action_warnings(&document, "", &["kms:Decrypt"]), expected);
         assert_eq!(policy.action_warnings(&document, "kms:", &["kms:Decrypt"]), expected[..2]);
+    }
+
+    #[test]
+    fn a_variable_gets_a_warning_exactly_where_the_version_makes_it_text() {
+        let value = "arn:aws:iam::*:user/${aws:username}";
+        let condition = |operator: &str| json!({ operator: { "aws:PrincipalArn": ["a", value] } });
+        for (elements, has_variable) in [
+            (json!({ "Resource": ["*", value] }), true),
+            (json!({ "NotResource": value }), true),
+            (json!({ "Resource": "*", "Condition": condition("StringNotEquals") }), true),
+            (json!({ "Resource": "*", "Condition": condition("ArnLike") }), true),
+            (json!({ "Resource": "arn:aws:s3:::$a/{b}/${", "Sid": value }), false),
+        ] {
+            let mut statement = elements;
+            (statement["Effect"], statement["Action"]) = ("Deny".into(), "*".into());
+            for version in [None, Some("2008-10-17"), Some("2012-10-17")] {
+                let mut document = json!({ "Statement": statement });
+                version.into_iter().for_each(|it| document["Version"] = it.into());
+                let policy = Policy::parse(&document.to_string(), PolicyKind::Identity);
+                let found = Vec::from_iter(policy.iter().flat_map(Policy::variable_warnings));
+                let is_text = has_variable && version != Some("2012-10-17");
+                assert_eq!(found.len(), usize::from(is_text), "{document}");
+                assert!(
+                    found.iter().all(|it| it.starts_with("Statement 1 takes ${aws:username} "))
+                );
+            }
+        }
     }
 
     #[test]

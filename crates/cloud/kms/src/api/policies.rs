@@ -74,8 +74,7 @@ pub(super) async fn validate(request: &Request<'_>, input: Put) -> Result<Output
     check_put(request, &input).await?;
     let policy = Policy::parse(&input.policy, PolicyKind::Resource).map_err(Error::internal)?;
     let mut warnings = policy.action_warnings(&input.policy, "", &super::actions());
-    warnings.extend(policy.claim_warnings(&input.policy, PolicyKind::Resource));
-    warnings.extend(policy.dead_arns().iter().map(|arn| format!("{arn}.")));
+    warnings.extend(policy.warnings(&input.policy, PolicyKind::Resource));
     request.reply(json!({ "Warnings": warnings }))
 }
 

@@ -81,9 +81,8 @@ fn check_statements(Backend { database, runtime, .. }: &Backend) -> Result<()> {
         let Ok(policy) = Policy::parse(document, kind) else { return };
         // Only a key's policy is known to be about KMS alone.
         let prefix = if owner.starts_with("arn:aws:kms:") { "" } else { "kms:" };
-        let arns = policy.dead_arns().into_iter().map(|it| it.to_string());
         let actions = policy.action_warnings(document, prefix, &actions);
-        for fault in arns.chain(actions).chain(policy.claim_warnings(document, kind)) {
+        for fault in actions.into_iter().chain(policy.warnings(document, kind)) {
             println!("{owner}: {}", fault.replace(char::is_control, " "));
             faults += 1;
         }
@@ -103,12 +102,12 @@ fn check_statements(Backend { database, runtime, .. }: &Backend) -> Result<()> {
     }
     if faults > 0 {
         return Err(format!(
-            "{faults} ARNs, actions or conditions in {examined} policies do not work as written: tell the accounts' owners"
+            "{faults} ARNs, actions, variables or conditions in {examined} policies do not work as written: tell the accounts' owners"
         )
         .into());
     }
     println!(
-        "Checked {examined} policies, and found no fault in their ARNs, KMS actions or claims."
+        "Checked {examined} policies, and found no fault in their ARNs, KMS actions, variables or claims."
     );
     Ok(())
 }

@@ -1,0 +1,32 @@
+//! Policy documents as the APIs return them.
+
+use casemate_iam::policy::{Policy, PolicyKind};
+use serde_json::{Value, json};
+
+use super::members::{is_unique_id, items, texts};
+
+/// IAM returns a document URL-encoded.
+pub(super) fn decode(encoded: &str) -> Value {
+    let text: String = form_urlencoded::parse(encoded.as_bytes()).map(|(text, _)| text).collect();
+    parse(&text)
+}
+
+pub(super) fn parse(text: &str) -> Value {
+    serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default()
+}
+
+/// The parts of a stored policy that do not work as written.
+pub(super) fn warnings(document: &Value, kind: PolicyKind) -> Vec<String> {
+    let Some(mut members) = document.as_object().cloned() else { return Vec::new() };
+    let mut statements = items(&document["Statement"]).to_vec();
+    // A deleted principal is shown by its unique id, which does not parse.
+    for pointer in ["/Principal/AWS", "/NotPrincipal/AWS"] {
+        for named in statements.iter_mut().filter_map(|it| it.pointer_mut(pointer)) {
+            let parsable = |it| if is_unique_id(it) { "000000000000" } else { it };
+            *named = json!(Vec::from_iter(texts(named).into_iter().map(parsable)));
+        }
+    }
+    members.insert("Statement".into(), statements.into());
+    let text = Value::Object(members).to_string();
+    Policy::parse(&text, kind).map(|it| it.warnings(&text, kind)).unwrap_or_default()
+}
