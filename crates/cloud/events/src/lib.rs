@@ -34,7 +34,7 @@ pub use log::{
 };
 pub use pending::PendingEvent;
 pub use relay::Relay;
-pub use requests::{REQUESTS_SCHEMA, RequestCounts, monthly_requests};
+pub use requests::{REQUESTS_SCHEMA, RequestCounts, monthly_bytes, monthly_requests};
 pub use undelivered::{UNDELIVERED_SCHEMA, UndeliveredEvents, oldest_waiting};
 pub use writers::Writer;
 

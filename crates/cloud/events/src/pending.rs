@@ -41,6 +41,12 @@ impl PendingEvent {
         Self { id, account: account.into(), kind, order, event }
     }
 
+    /// The size of the event's line.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.event.len()
+    }
+
     /// Adds `events` to the transaction, and commits it.
     pub async fn commit(mut transaction: Transaction, events: &[Self]) -> Result<()> {
         transaction.put_many(events).await?;

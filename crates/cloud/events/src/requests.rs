@@ -1,4 +1,4 @@
-//! Counts each account's requests by month.
+//! Counts each account's requests by month, and the bytes of their events and records.
 //!
 //! Each run of a front end stores its own totals, and a report adds them up. A total only grows and
 //! has one writer, so neither a repeated write nor a merge can count a request twice.
@@ -27,6 +27,7 @@ pub const REQUESTS_SCHEMA: Schema =
 /// What one run has counted in one month, for the accounts whose ids end in the same digit.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Totals {
+    /// For bytes, it has the form of [`bytes_scope`].
     month: String,
     writer: String,
     accounts: BTreeMap<String, u64>,
@@ -48,6 +49,11 @@ fn month_of(millis: i64) -> String {
     format!("{:.7}", Timestamp(millis).iso8601())
 }
 
+/// Release 0.7.0 does not read this scope, and deletes it when its month expires.
+fn bytes_scope(month: &str) -> String {
+    format!("{month}/bytes")
+}
+
 #[derive(Default)]
 struct Run {
     /// By month and last digit.
@@ -67,20 +73,20 @@ impl Run {
 /// The requests that this process has served.
 #[derive(Default)]
 pub struct RequestCounts {
-    /// By Unix day and account. `run` does not have them yet.
-    recent: Mutex<BTreeMap<i64, HashMap<String, u64>>>,
+    /// The requests and their bytes, by Unix day and account. `run` does not have them yet.
+    recent: Mutex<BTreeMap<i64, HashMap<String, [u64; 2]>>>,
     run: tokio::sync::Mutex<Run>,
 }
 
 impl RequestCounts {
     /// Counts one request. It never waits for I/O.
-    pub fn add(&self, account: &str, time: Timestamp) {
+    pub fn add(&self, account: &str, time: Timestamp, bytes: usize) {
         let mut recent = lock(&self.recent);
         let counts = recent.entry(time.0.div_euclid(DAY_MILLIS)).or_default();
-        if let Some(count) = counts.get_mut(account) {
-            *count += 1;
+        if let Some([count, sum]) = counts.get_mut(account) {
+            (*count, *sum) = (*count + 1, *sum + bytes as u64);
         } else if !account.is_empty() {
-            counts.insert(account.into(), 1);
+            counts.insert(account.into(), [1, bytes as u64]);
         }
     }
 
@@ -90,7 +96,10 @@ impl RequestCounts {
         let recent = std::mem::take(&mut *lock(&self.recent));
         for (day, counts) in recent {
             let month = month_of(day * DAY_MILLIS);
-            counts.into_iter().for_each(|(account, count)| run.add(&month, account, count));
+            counts.into_iter().for_each(|(account, [count, bytes])| {
+                run.add(&bytes_scope(&month), account.clone(), bytes);
+                run.add(&month, account, count);
+            });
         }
         if !run.has_changed {
             return Ok(());
@@ -101,7 +110,7 @@ impl RequestCounts {
         }
         transaction.commit().await?;
         let present = month_of(Timestamp::now().0);
-        run.totals.retain(|_, totals| totals.month == present);
+        run.totals.retain(|_, totals| totals.month.starts_with(&present));
         run.has_changed = false;
         Ok(())
     }
@@ -121,6 +130,15 @@ impl RequestCounts {
 /// front end has not yet stored up to a minute of them.
 pub async fn monthly_requests(database: &Database, month: &str) -> Result<BTreeMap<String, u64>> {
     database.migrate(&REQUESTS_SCHEMA).await?;
+    add_up(database, month).await
+}
+
+/// Like [`monthly_requests`], for the bytes of their events and records. It creates no table.
+pub async fn monthly_bytes(database: &Database, month: &str) -> Result<BTreeMap<String, u64>> {
+    add_up(database, &bytes_scope(month)).await
+}
+
+async fn add_up(database: &Database, month: &str) -> Result<BTreeMap<String, u64>> {
     let (mut sums, mut after) = (BTreeMap::new(), String::new());
     loop {
         let page = database.page::<Totals>(month, &after, RECORDS_PER_QUERY).await?;
@@ -138,7 +156,9 @@ pub(crate) async fn prune(database: &Database, now: Timestamp) -> Result<()> {
     let oldest = database.scan::<Totals>("", 1).await?.pop();
     let Some(expired) = oldest.filter(|totals| totals.month < first) else { return Ok(()) };
     let mut transaction = database.begin_for(Totals::TABLE).await?;
-    transaction.delete_scope::<Totals>(&expired.month).await?;
+    let month = format!("{:.7}", expired.month);
+    transaction.delete_scope::<Totals>(&month).await?;
+    transaction.delete_scope::<Totals>(&bytes_scope(&month)).await?;
     transaction.commit().await
 }
 
@@ -158,13 +178,15 @@ mod tests {
         let front_ends = [RequestCounts::default(), RequestCounts::default()];
         for has_table in [false, true, true] {
             for counts in &front_ends {
-                (0..1000).for_each(|account| counts.add(&account.to_string(), now));
+                (0..1000).for_each(|account| counts.add(&account.to_string(), now, 7));
                 assert_eq!(counts.store(&database).await.is_ok(), has_table);
             }
             database.migrate(&REQUESTS_SCHEMA).await.unwrap();
         }
         let sums = monthly_requests(&database, &month).await.unwrap();
         assert_eq!(Vec::from_iter(sums.into_values()), [6; 1000]);
+        let sums = monthly_bytes(&database, &month).await.unwrap();
+        assert_eq!(Vec::from_iter(sums.into_values()), [42; 1000]);
         assert_eq!(database.count::<Totals>(&month).await.unwrap(), 20);
     }
 
@@ -175,13 +197,14 @@ mod tests {
         database.migrate(&REQUESTS_SCHEMA).await.unwrap();
         let february = Timestamp::parse("2020-02-01T00:00:00Z").unwrap().0;
         for time in [february - 1, february, february - 1] {
-            counts.add("a", Timestamp(time));
+            counts.add("a", Timestamp(time), 1);
             counts.store(&database).await.unwrap();
         }
         let expiry = february + RETENTION_DAYS * DAY_MILLIS;
         for (now, january) in [(0, Some(&2)), (expiry - 1, Some(&2)), (expiry, None)] {
             prune(&database, Timestamp(now)).await.unwrap();
             assert_eq!(monthly_requests(&database, "2020-01").await.unwrap().get("a"), january);
+            assert_eq!(monthly_bytes(&database, "2020-01").await.unwrap().get("a"), january);
             assert_eq!(monthly_requests(&database, "2020-02").await.unwrap()["a"], 1);
         }
     }

@@ -7,8 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use casemate_aws_wire::sigv4::{Signature, SigningKey, sha256_hex};
 use casemate_aws_wire::{Code, Error, Result};
 use casemate_crypto::{Secret, constant_time_eq};
-use casemate_database::{Cache, Database, Preload, Record as _, Schema, Secrets, Sorted, Views};
+use casemate_database::{
+    Cache, Charge, Database, OnUse, Preload, Record as _, Schema, Secrets, Sorted, Ticket, Views,
+    footprint,
+};
 
+use crate::byte_rate::ByteRate;
 use crate::call::Origin;
 use crate::caller::{Caller, CallerKind};
 use crate::directory::Directory;
@@ -47,12 +51,13 @@ pub(crate) struct Credential {
     use_noted_at: AtomicI64,
 }
 
+/// Each part is charged as cached on use, also if its credential was loaded ahead of use.
 #[derive(Default)]
 struct Derived {
     /// By credential scope, newest first.
-    signing_keys: Vec<(String, Arc<SigningKey>)>,
+    signing_keys: Vec<(String, Arc<SigningKey>, Ticket)>,
     /// Valid while its directory, suspensions and quotas are the cached ones.
-    caller: Option<(Weak<Directory>, Arc<Caller>)>,
+    caller: Option<(Weak<Directory>, Arc<Caller>, Ticket)>,
 }
 
 pub(crate) fn unrecognized() -> Error {
@@ -74,14 +79,44 @@ impl Credential {
         self.derived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn signing_key(&self, secret: &Secret, scope: &str) -> Arc<SigningKey> {
-        let keys = &mut self.derived().signing_keys;
-        if let Some((_, key)) = keys.iter().find(|(known, _)| known == scope) {
+    pub(crate) fn charge(&self) -> Charge {
+        const SECRET_BYTES: usize = 96;
+        let bytes = footprint::<Self>(&self.key) + SECRET_BYTES;
+        let expires = self.key.session.as_ref().map(|it| it.expires);
+        Charge { expires, ..Charge::new(&self.key.account, bytes) }
+    }
+
+    /// Lets `store` add a derived part with its ticket. If that must give way, all parts do.
+    fn remember(
+        self: &Arc<Self>,
+        on_use: &Arc<OnUse>,
+        charge: Charge,
+        store: impl FnOnce(&mut Derived, Ticket),
+    ) {
+        let (weak, mut derived) = (Arc::downgrade(self), self.derived());
+        let release = move || drop(weak.upgrade().map(|it| std::mem::take(&mut *it.derived())));
+        store(&mut derived, on_use.charge(charge, release));
+        drop(derived);
+        on_use.make_room();
+    }
+
+    fn signing_key(
+        self: &Arc<Self>,
+        on_use: &Arc<OnUse>,
+        secret: &Secret,
+        scope: &str,
+    ) -> Arc<SigningKey> {
+        const KEY_BYTES: usize = 384;
+        if let Some((_, key, _)) = self.derived().signing_keys.iter().find(|it| it.0 == scope) {
             return Arc::clone(key);
         }
         let key = Arc::new(SigningKey::derive(secret, scope));
-        keys.insert(0, (scope.into(), Arc::clone(&key)));
-        keys.truncate(SCOPES_CACHED);
+        let charge = Charge::new(&self.key.account, KEY_BYTES + scope.len());
+        self.remember(on_use, charge, |Derived { signing_keys, .. }, ticket| {
+            signing_keys.retain(|it| it.0 != scope);
+            signing_keys.truncate(SCOPES_CACHED - 1);
+            signing_keys.insert(0, (scope.into(), Arc::clone(&key), ticket));
+        });
         key
     }
 
@@ -115,6 +150,7 @@ pub struct Iam {
     /// Its only scope is the empty one too.
     pub(crate) quotas: Views<Overrides>,
     pub(crate) issuers: OnceLock<casemate_oidc::Issuers>,
+    pub(crate) byte_rate: OnceLock<Arc<ByteRate>>,
     lookups: RateLimiter,
     pub(crate) session_counts: SessionCounts,
     pub(crate) unsaved_uses: Mutex<HashMap<String, LastUse>>,
@@ -133,13 +169,15 @@ impl Iam {
                 &database,
                 CREDENTIALS_CACHED,
                 crate::preload::CREDENTIALS.rules,
-            ),
+            )
+            .charging(Credential::charge),
             preload: OnceLock::new(),
             directories: Views::new(&database, ACCOUNTS_CACHED),
             instance_profiles: Views::new(&database, ACCOUNTS_CACHED),
             suspensions: Views::new(&database, 1),
             quotas: Views::new(&database, 1),
             issuers: OnceLock::new(),
+            byte_rate: OnceLock::new(),
             lookups: RateLimiter::new(LOOKUPS_PER_SECOND),
             session_counts: SessionCounts::default(),
             unsaved_uses: Mutex::default(),
@@ -160,7 +198,8 @@ impl Iam {
         let credential = self.credential(signature.access_key_id(), origin).await?;
         credential.check_token(signature.session_token())?;
         let secret = self.secret(&credential, origin).await?;
-        signature.verify(&credential.signing_key(secret, signature.scope()), request, body)?;
+        let key = credential.signing_key(self.database.on_use(), secret, signature.scope());
+        signature.verify(&key, request, body)?;
         let caller = self.resolve(&credential, origin).await?;
         if credential.is_use_due(origin) {
             self.note_call(
@@ -273,7 +312,11 @@ impl Iam {
         Ok(self.directories.get(account).await?)
     }
 
-    async fn resolve(&self, credential: &Credential, origin: &Origin<'_>) -> Result<Arc<Caller>> {
+    async fn resolve(
+        &self,
+        credential: &Arc<Credential>,
+        origin: &Origin<'_>,
+    ) -> Result<Arc<Caller>> {
         if credential.key.session.as_ref().is_some_and(|session| session.expires <= origin.time.0) {
             let message = "The security token included in the request is expired.";
             return Err(Error::new(Code::ExpiredTokenException, message));
@@ -284,7 +327,7 @@ impl Iam {
             None => Box::pin(self.updated_suspensions(&credential.key)).await?,
         };
         let quotas = self.overrides().await?;
-        if let Some((source, caller)) = &credential.derived().caller
+        if let Some((source, caller, _)) = &credential.derived().caller
             && source.as_ptr() == Arc::as_ptr(&directory)
             && caller.basis.suspensions.is_same(&suspensions)
             && Arc::ptr_eq(&caller.basis.quotas, &quotas)
@@ -296,9 +339,12 @@ impl Iam {
         if let Some(name) = directory.missing_guard(key.principal_id()) {
             return Err(self.database.refuse_missing(Entity::TABLE, name).into());
         }
-        let caller =
-            Arc::new(directory.caller(key, suspensions, quotas)?.ok_or_else(unrecognized)?);
-        credential.derived().caller = Some((Arc::downgrade(&directory), Arc::clone(&caller)));
+        let mut caller = directory.caller(key, suspensions, quotas)?.ok_or_else(unrecognized)?;
+        caller.basis.byte_rate = self.byte_rate.get().cloned();
+        let caller = Arc::new(caller);
+        credential.remember(self.database.on_use(), caller.charge(), |derived, ticket| {
+            derived.caller = Some((Arc::downgrade(&directory), Arc::clone(&caller), ticket));
+        });
         Ok(caller)
     }
 }

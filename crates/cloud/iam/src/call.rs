@@ -108,6 +108,7 @@ impl<'a> Call<'a> {
     pub fn read<T: Member + Serialize>(&self) -> Result<T> {
         let input: T = self.input.read()?;
         self.record_parameters(&input);
+        self.charge_parameters()?;
         input.check(&Path::Root).map(|()| input)
     }
 

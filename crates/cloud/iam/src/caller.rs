@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Tags, Timestamp, now_millis};
+use casemate_database::{Charge, footprint, heap_bytes};
 use serde::{Deserialize, Serialize};
 
 use crate::WebIdentity;
+use crate::byte_rate::ByteRate;
 use crate::directory::Entry;
 use crate::policy::{Policy, time};
 use crate::quotas::Overrides;
@@ -110,6 +112,8 @@ pub struct Basis {
     pub(crate) entries: Vec<Arc<Entry>>,
     pub(crate) suspensions: Arc<Suspensions>,
     pub(crate) quotas: Arc<Overrides>,
+    /// Unset for a caller who has no credentials of an account.
+    pub(crate) byte_rate: Option<Arc<ByteRate>>,
     /// See [`Caller::rate_key`].
     pub(crate) rate_key: String,
 }
@@ -219,6 +223,26 @@ impl Caller {
     /// asking for more sessions gains nothing.
     pub(crate) fn rate_key(&self) -> &str {
         if self.basis.rate_key.is_empty() { &self.user_id } else { &self.basis.rate_key }
+    }
+
+    /// What keeping it costs. It also keeps the records of its basis, after they have changed.
+    pub(crate) fn charge(&self) -> Charge {
+        const LISTS_BYTES: usize = 256;
+        const ELEMENT_BYTES: usize = 16;
+        let names = (&self.account, &self.arn, &self.principal_arn, &self.user_id);
+        let more = (&self.federated_by, &self.user_name, &self.access_key_id, &self.via_service);
+        // Formatted names can have twice the capacity that they need.
+        let bytes = footprint::<Self>(&(&self.tags, &self.session))
+            + 2 * heap_bytes(&(names, more, &self.basis.rate_key));
+        let mut charge = Charge::new(&self.account, bytes + LISTS_BYTES);
+        let limits = self.session_policies.iter().chain(&self.boundary).flatten();
+        for policy in self.policies.iter().chain(limits) {
+            charge = charge.sharing(policy, policy.footprint());
+        }
+        for entry in &self.basis.entries {
+            charge = charge.sharing(entry, entry.bytes);
+        }
+        Charge { bytes: charge.bytes + charge.shared.len() * ELEMENT_BYTES, ..charge }
     }
 
     /// The value of a global condition key that describes the principal.

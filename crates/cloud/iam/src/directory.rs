@@ -1,10 +1,10 @@
 //! One account's entities in memory, which IAM's operations read and callers are assembled from.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 
 use casemate_aws_wire::{Error, Result};
-use casemate_database::{Record as _, View, footprint};
+use casemate_database::{Record as _, View, allocation, footprint, heap_bytes};
 
 use crate::builtin;
 use crate::caller::{Basis, Caller, CallerKind, Session};
@@ -25,12 +25,24 @@ fn parse((name, document): (String, &String)) -> Result<Arc<Policy>> {
 
 pub(crate) struct Entry {
     pub(crate) entity: Entity,
-    /// Parsed on first use and shared by all callers.
-    parsed: OnceLock<Result<Policies>>,
-    bytes: OnceLock<usize>,
+    /// Shared by the callers that use them, and charged to those.
+    parsed: Mutex<Vec<Weak<Policy>>>,
+    /// At least its memory, with its places in a directory.
+    pub(crate) bytes: usize,
 }
 
 impl Entry {
+    fn new(entity: Entity) -> Self {
+        const INDEX_BYTES: usize = 320;
+        const PARSED_BYTES: usize = 112;
+        // The directory has a copy of the ARN of each policy, with a count.
+        let counted = 2 * heap_bytes(&(&entity.attached, &entity.boundary));
+        let bytes = footprint::<Self>(&entity)
+            + (INDEX_BYTES + 2 * allocation(entity.arn().len() + 16) + counted)
+            + PARSED_BYTES * (entity.inline.len() + 1);
+        Self { entity, parsed: Mutex::default(), bytes }
+    }
+
     /// An identity's inline policies, or a managed policy's default version.
     fn policies(&self) -> Result<Policies> {
         let versions = &self.entity.versions;
@@ -39,7 +51,14 @@ impl Entry {
         let inline = self.entity.inline.iter();
         let inline = inline.map(|(name, text)| (format!("{name} of {}", self.entity.arn()), text));
         let documents = inline.chain(default);
-        self.parsed.get_or_init(|| documents.map(parse).collect()).clone()
+        let mut parsed = self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_use = parsed.iter().map(Weak::upgrade).collect::<Option<Policies>>();
+        if let Some(policies) = in_use.filter(|it| !it.is_empty()) {
+            return Ok(policies);
+        }
+        let policies = documents.map(parse).collect::<Result<Policies>>()?;
+        *parsed = policies.iter().map(Arc::downgrade).collect();
+        Ok(policies)
     }
 }
 
@@ -52,6 +71,7 @@ pub(crate) struct Directory {
     /// The number of identities to which a policy is attached, by its ARN.
     attachments: Counts,
     boundaries: Counts,
+    bytes: usize,
 }
 
 type Counts = HashMap<Arc<str>, usize>;
@@ -74,10 +94,13 @@ fn discount<'a>(counts: &mut Counts, arns: impl IntoIterator<Item = &'a String>)
 impl Default for Directory {
     fn default() -> Self {
         static BUILT_IN: LazyLock<Directory> = LazyLock::new(|| {
-            let (by_arn, by_unique_id, attachments, boundaries) = Default::default();
+            const INDEX_BYTES: usize = 192;
+            let (by_id, by_arn, by_unique_id, attachments, boundaries, bytes) = Default::default();
             let mut directory =
-                Directory { by_id: BTreeMap::new(), by_arn, by_unique_id, attachments, boundaries };
+                Directory { by_id, by_arn, by_unique_id, attachments, boundaries, bytes };
             builtin::POLICIES.iter().for_each(|policy| directory.insert(policy.clone()));
+            // All directories share the built-in entries.
+            directory.bytes = size_of::<Directory>() + (directory.by_id.len() + 4) * INDEX_BYTES;
             directory
         });
         BUILT_IN.clone()
@@ -87,10 +110,13 @@ impl Default for Directory {
 impl View for Directory {
     type Record = Entity;
 
+    const PAGE_ROWS: usize = 50;
+
     fn insert(&mut self, entity: Entity) {
         count(&mut self.attachments, &entity.attached);
         count(&mut self.boundaries, &entity.boundary);
-        let entry = Arc::new(Entry { entity, parsed: OnceLock::new(), bytes: OnceLock::new() });
+        let entry = Arc::new(Entry::new(entity));
+        self.bytes += entry.bytes;
         self.by_id.insert(entry.entity.id().into(), Arc::clone(&entry));
         self.by_arn.insert(entry.entity.arn().into(), Arc::clone(&entry));
         self.by_unique_id.insert(entry.entity.unique_id.as_str().into(), entry);
@@ -98,22 +124,19 @@ impl View for Directory {
 
     fn remove(&mut self, id: &str) {
         let Some(entry) = self.by_id.remove(id) else { return };
+        self.bytes -= entry.bytes;
         self.by_arn.remove(entry.entity.arn().as_str());
         self.by_unique_id.remove(entry.entity.unique_id.as_str());
         discount(&mut self.attachments, &entry.entity.attached);
         discount(&mut self.boundaries, &entry.entity.boundary);
     }
+
+    fn footprint(&self) -> usize {
+        self.bytes
+    }
 }
 
 impl Directory {
-    /// Estimates its memory. All directories share the built-in entries.
-    pub(crate) fn footprint(&self) -> usize {
-        const INDEX_BYTES: usize = 160;
-        let own = self.by_id.values().filter(|it| it.entity.account != builtin::ACCOUNT);
-        let own = own.map(|it| it.bytes.get_or_init(|| footprint::<Entry>(&it.entity)));
-        size_of::<Self>() + self.by_id.len() * INDEX_BYTES + own.sum::<usize>()
-    }
-
     pub(crate) fn find(&self, arn: &str) -> Option<&Entity> {
         self.by_arn.get(arn).map(|entry| &entry.entity)
     }
@@ -180,7 +203,7 @@ impl Directory {
         let mut caller = Caller {
             access_key_id: key.id.clone(),
             access_key_version: (key.created, interruptions),
-            basis: Basis { entries: Vec::new(), suspensions, quotas, rate_key },
+            basis: Basis { entries: Vec::new(), suspensions, quotas, byte_rate: None, rate_key },
             via_service: key.via_service.clone(),
             session: key.session.clone(),
             ..Caller::root(&key.account)

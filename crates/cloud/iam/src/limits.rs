@@ -36,14 +36,19 @@ pub const CPU_ALLOWANCE_MICROS: u64 = 250;
 /// Milliseconds of CPU time by which an account may exceed that share. Then its expensive
 /// operations wait, and are throttled if they would wait more than 5 seconds.
 pub const CPU_BURST_MILLIS: u64 = 500;
+/// Bytes of a call's recorded parameters and user agent that do not count against
+/// `limits.kib_per_second`.
+pub const PARAMETER_ALLOWANCE_BYTES: usize = 1024;
+/// Bytes of the records that a call writes that do not count against it either.
+pub const RECORD_ALLOWANCE_BYTES: usize = 4096;
 /// Lookups of uncached access keys per second and client address, which bounds the queries that
 /// unauthenticated requests cause.
 pub const LOOKUPS_PER_SECOND: u32 = 200;
 /// Access keys and sessions that a front end caches on use, beyond those that fit in
-/// `limits.preload_mib`.
+/// `limits.preload_mib`, and within `limits.on_use_mib`.
 pub const CREDENTIALS_CACHED: usize = 65_536;
 /// Accounts whose users, roles and policies a front end caches on use, beyond those that fit in
-/// `limits.preload_mib`.
+/// `limits.preload_mib`, and within `limits.on_use_mib`.
 pub const ACCOUNTS_CACHED: usize = 10_000;
 /// Client ids of an OIDC provider.
 pub const CLIENT_IDS_PER_PROVIDER: usize = 100;

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use casemate_database::{Charge, Evict, Loaded, Preloader, Record as _, Result, Source, footprint};
+use casemate_database::{
+    Charge, Error, Evict, Loaded, Preloader, Record as _, Result, Source, View as _,
+};
 
 use crate::Iam;
 use crate::authentication::Credential;
@@ -41,11 +43,7 @@ async fn load_credentials(iam: Arc<Iam>, ids: Vec<String>, _room: usize) -> Resu
     for key in keys.into_iter().filter(|key| key.active && accounts.contains(&key.account)) {
         reservation.store(&key.id(), Credential::new(key));
     }
-    let charge = |key: &AccessKey| Charge {
-        expires: key.session.as_ref().map(|it| it.expires),
-        ..Charge::new(&key.account, footprint::<Credential>(key))
-    };
-    Ok(ids.iter().map(|id| Some(charge(&iam.credentials.keep(id)?.key))).collect())
+    Ok(ids.iter().map(|id| iam.credentials.keep_charged(id)).collect())
 }
 
 async fn load_accounts(iam: Arc<Iam>, ids: Vec<String>, mut room: usize) -> Result<Loaded> {
@@ -54,7 +52,14 @@ async fn load_accounts(iam: Arc<Iam>, ids: Vec<String>, mut room: usize) -> Resu
     let mut loaded = Vec::new();
     for id in &ids {
         iam.directories.keep(id);
-        let bytes = iam.directories.get(id).await?.footprint();
+        let bytes = match iam.directories.get(id).await {
+            // It is reported, and must not keep the other accounts out.
+            Err(Error::TooLarge(_)) => {
+                iam.directories.release(id);
+                0
+            }
+            directory => directory?.footprint(),
+        };
         loaded.push(Some(Charge::new(id, bytes)));
         let Some(left) = room.checked_sub(bytes) else { break };
         room = left;

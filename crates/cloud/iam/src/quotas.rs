@@ -63,6 +63,10 @@ quotas! {
     Vpcs "quotas.vpcs",
     /// The rate of requests to each service other than KMS and CloudTrail.
     Requests "limits.requests_per_second",
+    /// Objects in the service clusters, for all regions together.
+    HsmObjects "limits.objects_per_account",
+    /// The rate of the bytes that large calls add to the events and the database, in KiB.
+    Bytes "limits.kib_per_second",
     /// Users, groups, roles, managed policies or instance profiles.
     EntitiesPerKind "iam.entities_per_kind",
     /// Unexpired sessions.
@@ -80,6 +84,23 @@ impl Quota {
 
     fn is_rate(self) -> bool {
         self.name().ends_with("_per_second")
+    }
+}
+
+/// The installation's value of a quota that was added in release 0.8.0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DefaultQuota {
+    /// For each account that has none of its own.
+    pub value: u32,
+    /// Otherwise an account that exceeds it is only reported.
+    pub is_enforced: bool,
+}
+
+impl DefaultQuota {
+    /// The value, if it is enforced.
+    #[must_use]
+    pub fn enforced(self) -> Option<u32> {
+        self.is_enforced.then_some(self.value)
     }
 }
 
@@ -156,6 +177,12 @@ impl Iam {
     pub async fn account_quotas(&self, account: &str) -> Result<BTreeMap<Quota, u32>> {
         existing(account, self.database.get(account).await?)?;
         Ok(self.quotas.latest("").await?.0.get(account).cloned().unwrap_or_default())
+    }
+
+    /// The accounts for which the operator has set `quota`, with its values.
+    pub async fn accounts_with(&self, quota: Quota) -> Result<BTreeMap<String, u32>> {
+        let all = self.overrides().await?;
+        Ok(all.0.iter().filter_map(|(id, own)| Some((id.clone(), *own.get(&quota)?))).collect())
     }
 
     /// Sets some of an account's quotas, all or none. `None` restores the installation's default.

@@ -123,7 +123,22 @@ impl AccountLimiter {
         self.take(&caller.account, caller.rate_key(), token, Instant::now())
     }
 
-    fn take(&self, account: &str, principal: &str, token: Duration, now: Instant) -> Result<()> {
+    /// Takes a token that [`Self::take`] has just refused.
+    pub(crate) fn owe(&self, account: &str, token: Duration, now: Instant) {
+        const DEBT_MAX: Duration = Duration::from_secs(60);
+        let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(SharedBucket { full_at, .. }) = accounts.get_mut(account) {
+            *full_at = (*full_at + token).min(now + DEBT_MAX).max(*full_at);
+        }
+    }
+
+    pub(crate) fn take(
+        &self,
+        account: &str,
+        principal: &str,
+        token: Duration,
+        now: Instant,
+    ) -> Result<()> {
         let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(bucket) = accounts.get_mut(account) {
             return bucket.take(principal, token, now);

@@ -50,6 +50,7 @@ fn default(config: &Config, quota: Quota) -> Value {
         Quota::Hsms => hosting.hsms.into(),
         Quota::Vpcs => hosting.vpcs.into(),
         Quota::Requests => rate(config.limits.requests_per_second),
+        Quota::HsmObjects | Quota::Bytes => Value::Null,
         Quota::EntitiesPerKind => limits::ENTITIES_PER_KIND.into(),
         Quota::Sessions => limits::SESSIONS_PER_ACCOUNT.into(),
         Quota::SessionsPerPrincipal => limits::SESSIONS_PER_PRINCIPAL.into(),

@@ -81,6 +81,12 @@ impl Installation {
         config.credentials_file().exists()
     }
 
+    /// Whether it was created by a release that has the quotas on objects and bytes.
+    #[must_use]
+    pub fn has_usage_quotas(&self) -> bool {
+        self.site.credentials.usage_quotas
+    }
+
     /// Writes the public roots, and returns the backup's keys and the step that writes the credentials.
     /// Store the recovery key before that step. The first reconciler then creates the service cluster.
     pub fn init(

@@ -193,6 +193,7 @@ impl Iam {
         let result = match (operation.handler)(&request).await? {
             Outcome::Done(result) => result,
             Outcome::Store(entity, result) => {
+                request.check_room(&entity)?;
                 transaction.put(&entity).await?;
                 result
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use casemate_aws_wire::{Code, Error, Member, PageRequest, Params, Result, Tags, validate};
-use casemate_database::{Record, Transaction};
+use casemate_database::{Record, Transaction, View as _, heap_bytes};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -107,6 +107,23 @@ impl<'a> Request<'a> {
 
     pub(super) fn entities_quota(&self) -> usize {
         self.call.caller.quota(Quota::EntitiesPerKind, ENTITIES_PER_KIND)
+    }
+
+    /// An account whose entities exceed a front end's memory could no longer call, so they stop
+    /// growing before that. The rest is for attaching policies, which is how access is revoked.
+    pub(super) fn check_room(&self, entity: &Entity) -> Result<()> {
+        let bytes_max = self.iam.database.on_use().limit() / 4 * 3;
+        let grows = || self.directory.get(&entity.id()).map_or(0, heap_bytes) < heap_bytes(entity);
+        let is_full = self.directory.footprint() > bytes_max;
+        if is_full && !self.call.operation.starts_with("Attach") && grows() {
+            let message = format!(
+                "The account's users, groups, roles and policies take more than the {} KiB that \
+                 the operator allows.",
+                bytes_max >> 10
+            );
+            return Err(Error::new(Code::LimitExceededException, message));
+        }
+        Ok(())
     }
 
     /// Decodes and checks the operation's own members. The event gets no other parameter.

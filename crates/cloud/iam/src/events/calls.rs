@@ -173,6 +173,7 @@ impl Call<'_> {
     /// Commits the call's change together with its event. Record the result first.
     pub async fn commit(&self, transaction: Transaction) -> Result<()> {
         debug_assert!(self.details().is_confirmed, "a write must start with `Call::begin`");
+        self.charge_records(transaction.written_bytes())?;
         self.commit_by(
             |events| async move { Ok(PendingEvent::commit(transaction, &events).await?) },
         )
@@ -190,6 +191,7 @@ impl Call<'_> {
             let mut details = self.details();
             let service = details.operation.map_or("", |(service, _)| service);
             each_event(service, self, &details, None, |event| events.push(event.pending()));
+            details.event_bytes = events.iter().map(PendingEvent::bytes).sum();
             details.commit = Commit::Attempted;
         }
         commit(events).await?;
@@ -213,12 +215,15 @@ impl CallLog {
     /// Records a call. The gateway does so for every call of a service.
     pub fn record(&self, service: &str, call: &Call<'_>, error: Option<&Error>) {
         let details = call.details();
-        if service != SIGN_IN && error.is_none_or(|it| counts_as_usage(call.caller, it)) {
-            self.log.requests().add(&call.caller.account, call.origin.time);
-        }
-        if details.commit != Commit::Done {
+        let mut bytes = 0;
+        if details.commit == Commit::Done {
+            bytes = details.record_bytes + details.event_bytes;
+        } else {
             let failure = error.map(|error| (error, self.error_codes));
-            each_event(service, call, &details, failure, |event| event.append_to(&self.log));
+            each_event(service, call, &details, failure, |it| bytes += it.append_to(&self.log));
+        }
+        if service != SIGN_IN && error.is_none_or(|it| counts_as_usage(call.caller, it)) {
+            self.log.requests().add(&call.caller.account, call.origin.time, bytes);
         }
     }
 

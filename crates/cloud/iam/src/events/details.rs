@@ -51,6 +51,11 @@ pub(crate) struct Details {
     pub(crate) denial: Option<Denial>,
     /// Whether the caller was checked again in the call's transaction.
     pub(crate) is_confirmed: bool,
+    /// What the call has been charged against [`crate::Quota::Bytes`].
+    pub(crate) charged_bytes: usize,
+    /// The sizes of the records that it writes, and of the events that it has committed with them.
+    pub(crate) record_bytes: usize,
+    pub(super) event_bytes: usize,
     pub(super) commit: Commit,
     pub(super) parameters: Option<Json>,
     pub(super) response: Option<Box<RawValue>>,
@@ -64,6 +69,14 @@ pub(crate) struct Details {
 }
 
 impl Details {
+    pub(crate) fn parameter_bytes(&self) -> usize {
+        self.parameters.as_deref().map_or(0, str::len)
+    }
+
+    pub(crate) fn forget_parameters(&mut self) {
+        self.parameters = None;
+    }
+
     /// Whether the operation changes records, and has not committed its event.
     pub(crate) fn owes_commit(&self) -> bool {
         let effect = self.operation.and_then(|(_, effect)| effect);
@@ -115,6 +128,7 @@ impl Call<'_> {
             common.contains(&name) || has_parameter(&own, &Vec::from_iter(name.split('.')))
         };
         self.record_query(params, is_known);
+        self.charge_parameters()?;
         let input = input?;
         input.check(&Path::Root).map(|()| input)
     }

@@ -214,11 +214,13 @@ impl<'a> Event<'a> {
         object.end();
     }
 
-    pub(super) fn append_to(&self, log: &EventLog) {
+    /// Returns the event's size.
+    pub(super) fn append_to(&self, log: &EventLog) -> usize {
         json::with_buffer(|line| {
             self.write(line);
             log.store(self.recipient_account_id, self.kind(), line);
-        });
+            line.len()
+        })
     }
 
     fn line(&self) -> String {

@@ -213,6 +213,15 @@ impl Condition {
         Ok(Self { key: key.to_lowercase(), quantifier, negated, if_exists: base != name, tests })
     }
 
+    pub(super) fn heap_bytes(&self) -> usize {
+        let tests = self.tests.iter().map(|test| match test {
+            Test::Text(_, template) => template.heap_bytes(),
+            Test::Binary(bytes) => pattern::list_bytes(bytes),
+            Test::Number(..) | Test::Date(..) | Test::Bool(_) | Test::Address(_) => 0,
+        });
+        pattern::text_bytes(&self.key) + pattern::list_bytes(&self.tests) + tests.sum::<usize>()
+    }
+
     /// The key, if `ForAllValues` is applied to it.
     pub(super) fn key_for_all_values(&self) -> Option<&str> {
         matches!(self.quantifier, Quantifier::AllValues).then_some(&self.key)

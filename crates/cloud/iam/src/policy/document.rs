@@ -55,7 +55,7 @@ impl<T> Element<T> {
 
 #[derive(Debug)]
 pub(super) struct Statement {
-    sid: Option<String>,
+    pub(super) sid: Option<String>,
     pub(super) denies: bool,
     pub(super) principals: Option<Element<Principal>>,
     pub(super) actions: Element<Vec<Token>>,
@@ -230,7 +230,7 @@ pub(crate) struct ExternalTrust<'a> {
 /// A parsed policy.
 #[derive(Debug)]
 pub struct Policy {
-    name: Option<String>,
+    pub(super) name: Option<String>,
     /// Whether its `Version` is 2012-10-17. In any other, `${…}` is plain text.
     pub(super) with_variables: bool,
     pub(super) statements: Vec<Statement>,

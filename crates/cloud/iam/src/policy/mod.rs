@@ -8,6 +8,7 @@ mod decision;
 mod denial;
 mod document;
 mod evaluation;
+mod footprint;
 mod ids;
 mod lockout;
 mod pattern;

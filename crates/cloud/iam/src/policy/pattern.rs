@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use casemate_database::allocation;
+
 use super::Budget;
 use super::evaluation::{Evaluation, selects_by_name};
 
@@ -28,6 +30,15 @@ impl Token {
             Self::Literal(symbol) => symbol,
         }
     }
+}
+
+/// The memory of a list, without what its elements point to.
+pub(super) const fn list_bytes<T>(list: &Vec<T>) -> usize {
+    allocation(list.capacity() * size_of::<T>())
+}
+
+pub(super) const fn text_bytes(text: &String) -> usize {
+    allocation(text.capacity())
 }
 
 pub(super) fn tokens(text: &str) -> Vec<Token> {
@@ -155,6 +166,13 @@ impl Template {
         }
         template.tokens.extend(tokens(text));
         Ok(template)
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        let texts = self.variables.iter().flat_map(|it| it.default.iter().chain([&it.key]));
+        list_bytes(&self.tokens)
+            + list_bytes(&self.variables)
+            + texts.map(text_bytes).sum::<usize>()
     }
 
     /// The pattern with `*` in place of each variable that can have a value. A placeholder of

@@ -62,6 +62,9 @@ pub(crate) struct Credentials {
     /// Whether events have CloudTrail's error codes unless it is told otherwise, as since release 0.8.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) cloudtrail_error_codes: bool,
+    /// Whether the default quotas on objects and bytes are enforced, as since release 0.8.0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) usage_quotas: bool,
     /// Whether the service clusters are created in FIPS mode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fips_mode: bool,
@@ -97,6 +100,7 @@ impl Credentials {
             retired_recovery_keys: Vec::new(),
             records_authenticated: true,
             security_groups: true,
+            usage_quotas: true,
             cloudtrail_error_codes: true,
             fips_mode: false,
             retired_authorities: 0,
