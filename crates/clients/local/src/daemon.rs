@@ -7,7 +7,8 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use casemate_sdk::admin::backup::RestoreTarget;
@@ -190,27 +191,36 @@ impl Daemon {
         let log = OpenOptions::new().create(true).append(true).open(&log).map_err(at(&log))?;
         let program = self.program().unwrap_or_else(installed_daemon);
         let config = std::path::absolute(self.path(CONFIG)).map_err(at(&self.directory))?;
-        let mut child = command(&program)
-            .arg("--config")
-            .arg(config)
-            .env_remove("NOTIFY_SOCKET")
-            .stdout(Stdio::null())
-            .stderr(log)
-            .process_group(0)
-            .spawn()
-            .map_err(at(&program))?;
-        if let Err(error) = self.write("pid", child.id().to_string()) {
-            child.kill().and_then(|()| child.wait()).map_err(at(&program))?;
-            return Err(error);
-        }
-        // Reaps the daemon if it exits before this process does.
-        let reaper = std::thread::spawn(move || child.wait());
+        let mut command = command(&program);
+        command.arg("--config").arg(config).env_remove("NOTIFY_SOCKET");
+        command.stdout(Stdio::null()).stderr(log).process_group(0);
+        let ((sender, spawned), daemon) = (mpsc::channel(), self.clone());
+        // Reaps the daemon if it exits before this process does. It also spawns the daemon, because
+        // a parent-death signal fires when the spawning thread ends.
+        let reaper = std::thread::spawn(move || match daemon.spawn(command, &program) {
+            Ok(mut child) => {
+                drop(sender.send(Ok(())));
+                drop(child.wait());
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        });
+        spawned.recv().unwrap_or_else(|_| Err(self.failure("could not be spawned")))?;
         // `spawn` returns just before the process has its new name.
         let start = Instant::now();
         while self.pid().is_none() && !reaper.is_finished() && start.elapsed() < EXEC_TIMEOUT {
             std::thread::sleep(Duration::from_millis(1));
         }
         Ok(())
+    }
+
+    /// Leaves no process whose id is not recorded.
+    fn spawn(&self, mut command: Command, program: &Path) -> Result<Child, Error> {
+        let mut child = command.spawn().map_err(at(program))?;
+        if let Err(error) = self.write("pid", child.id().to_string()) {
+            child.kill().and_then(|()| child.wait()).map_err(at(program))?;
+            return Err(error);
+        }
+        Ok(child)
     }
 
     /// Starts an empty daemon, and waits until it accepts a backup.

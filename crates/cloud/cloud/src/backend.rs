@@ -14,6 +14,7 @@ use tokio::runtime::Runtime;
 
 use crate::config::{self, Config, DriverKind};
 use crate::error::{Context as _, Exit, Result};
+use crate::tether::tether;
 
 /// How long a command waits for the service cluster.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -102,7 +103,10 @@ impl Backend {
         runtime.block_on(database.migrate(&model::SCHEMA))?;
         // A running front end needs it again after the database has returned to an older dump.
         runtime.block_on(database.migrate_history())?;
-        let process = || ProcessDriver::new(&config.hsms).exit(Exit::Configuration);
+        let process = || {
+            let driver = ProcessDriver::new(&config.hsms).exit(Exit::Configuration);
+            driver.map(|it| if config.is_foreground { it.tethered(tether) } else { it })
+        };
         let (driver, fabric): (Arc<dyn Driver>, _) = match config.driver {
             DriverKind::Process => (Arc::new(process()?), None),
             DriverKind::Kubernetes => {

@@ -96,7 +96,7 @@ pub(crate) struct Config {
     pub(crate) event_log: casemate_events::EventSettings,
     pub(crate) trail: Option<casemate_trail::TrailConfig>,
     #[serde(default)]
-    regions: Vec<String>,
+    pub(crate) regions: Vec<String>,
     #[serde(default)]
     pub(crate) driver: DriverKind,
     #[serde(default)]
@@ -121,6 +121,9 @@ pub(crate) struct Config {
     /// Whether `dev` made this installation.
     #[serde(skip)]
     pub(crate) is_dev: bool,
+    /// Whether this process is `dev run`, and so the only front end and the owner of the HSMs.
+    #[serde(skip)]
+    pub(crate) is_foreground: bool,
     /// Where this was read from.
     #[serde(skip)]
     pub(crate) file: PathBuf,
@@ -265,6 +268,10 @@ impl Config {
     }
 
     pub(crate) fn front_end_name(&self) -> Result<String> {
+        // Its port and its container's host name can change with each start.
+        if self.is_foreground {
+            return Ok("dev-run".into());
+        }
         Ok(format!("{}/{}", nix::unistd::gethostname()?.display(), self.listen))
     }
 

@@ -1,10 +1,12 @@
 //! The life of a front end. It listens first, so that it can say what it is waiting for.
 
 use std::mem::ManuallyDrop;
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_backup::Shipper;
+use casemate_control_plane::ClusterHealth;
 use casemate_database::Database;
 use casemate_health::observation::Phase;
 use casemate_service::http::DRAIN_TIMEOUT;
@@ -22,13 +24,14 @@ use crate::front_ends::Presence;
 use crate::health::monitor::Monitor;
 use crate::health::{certificates, clients, listener, machines, polls, serving, socket};
 use crate::server::listener::Listener;
-use crate::server::router::Router;
+use crate::server::router::{ResetHandler, Router};
 use crate::server::tls::Certificate;
 use crate::services::{self, Services};
 use crate::{announcement, schemas, signals};
 
 const DATABASE_PAUSE: Duration = Duration::from_secs(1);
 const SET_UP_PAUSE: Duration = Duration::from_millis(25);
+const FOREGROUND_SET_UP_PAUSE: Duration = Duration::from_millis(5);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Kubernetes replaces a certificate's files without a signal.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
@@ -51,18 +54,19 @@ struct FrontEnd {
 }
 
 /// Serves until SIGTERM or SIGINT. `prepare` runs before the first call is admitted, and `finish`
-/// after the reconciler has stopped.
+/// after the reconciler has stopped. `bound` is the socket of `listen`, if the caller has one.
 pub(crate) fn run(
     config: Config,
     transport: Transport,
-    prepare: impl FnOnce(&Backend, &Services) -> Result<()>,
+    bound: Option<TcpListener>,
+    prepare: impl FnOnce(&Backend, &Services) -> Result<Option<ResetHandler>>,
     finish: impl FnOnce(&Backend) -> Result<()>,
 ) -> Result<()> {
     set_resource_limits()?;
     let integrity = casemate_crypto::self_test::run_at_start()?;
     tracing::info!("{integrity}");
     let runtime = Runtime::new()?;
-    let mut front_end = FrontEnd::listen(&config, transport, &runtime)?;
+    let mut front_end = FrontEnd::listen(&config, transport, bound, &runtime)?;
     machines::follow(Arc::clone(&front_end.monitor), config.database_machines_file.clone())?;
     let url = config.prepare_database_url().exit(Exit::Configuration)?;
     certificates::read_files(&front_end.monitor, &config, &url);
@@ -103,11 +107,16 @@ pub(crate) fn run(
 }
 
 impl FrontEnd {
-    fn listen(config: &Config, transport: Transport, runtime: &Runtime) -> Result<Self> {
+    fn listen(
+        config: &Config,
+        transport: Transport,
+        bound: Option<TcpListener>,
+        runtime: &Runtime,
+    ) -> Result<Self> {
         let monitor = Monitor::new(config, Phase::WaitingForDatabase);
         let certificate = Arc::new(Certificate::load(config).exit(Exit::Configuration)?);
         let tls = (transport == Transport::Tls).then(|| Arc::clone(&certificate));
-        let listeners = Listener::bind(config, runtime, tls)?;
+        let listeners = Listener::bind(config, runtime, tls, bound)?;
         if let Err(error) = socket::serve(config.listen, Arc::clone(&monitor)) {
             tracing::warn!(%error, "`casemate-cloud status` cannot reach this front end");
         }
@@ -177,12 +186,17 @@ impl FrontEnd {
         }
     }
 
-    /// The service clusters, once there are any. They need not answer: the health check says so.
+    /// The service clusters, once there are any. They need not answer, because the health check
+    /// says so. Only `dev run` waits for that, because its `prepare` uses them.
     fn wait_for_set_up(&self, backend: &Backend) -> Option<Vec<String>> {
         let (mut logged, mut has_waited) = (Instant::now(), false);
+        let may_use = || {
+            let answer = |all: Vec<ClusterHealth>| all.iter().all(|it| it.has_majority);
+            !backend.config.is_foreground || backend.installation.cluster_health().is_ok_and(answer)
+        };
         while !*self.stopping.borrow() {
             match backend.installation.service_clusters() {
-                Ok(names) if !names.is_empty() => {
+                Ok(names) if !names.is_empty() && may_use() => {
                     if has_waited {
                         polls::note_set_up(&self.monitor);
                     }
@@ -192,6 +206,7 @@ impl FrontEnd {
                     tracing::warn!("waiting for the first service cluster");
                     logged = Instant::now();
                 }
+                _ if backend.config.is_foreground => std::thread::sleep(FOREGROUND_SET_UP_PAUSE),
                 _ => std::thread::sleep(SET_UP_PAUSE),
             }
             has_waited = true;
@@ -203,15 +218,15 @@ impl FrontEnd {
         &mut self,
         backend: &Backend,
         events: &Events,
-        prepare: impl FnOnce(&Backend, &Services) -> Result<()>,
+        prepare: impl FnOnce(&Backend, &Services) -> Result<Option<ResetHandler>>,
     ) -> Result<()> {
         signals::notify("STATUS=Waiting for the first service cluster");
         let Some(service_clusters) = self.wait_for_set_up(backend) else { return Ok(()) };
         let services = services::start(backend, events)?;
         serving::follow(&self.monitor, backend, Arc::clone(&services.kms), service_clusters);
         self.monitor.follow_caches(services.preload(backend));
-        prepare(backend, &services)?;
-        self.router.admit_calls(backend, &services.gateway)?;
+        let reset = prepare(backend, &services)?;
+        self.router.admit_calls(backend, &services.gateway, reset)?;
         self.monitor.update(|seen| seen.phase = Phase::Serving);
         signals::notify("STATUS=Running; `casemate-cloud status` shows its health");
         let isolation = backend.driver.isolation();

@@ -1,6 +1,7 @@
 //! `casemate-cloud`: the provider's side, which serves AWS's APIs over Casemate clusters.
 //!
-//! The only `unsafe` is the call of `mallopt` in `allocator.rs`, and of `capset` in `service_user.rs`.
+//! The only `unsafe` is the call of `mallopt` in `allocator.rs`, of `capset` in `service_user.rs`, and of
+//! `pre_exec` in `tether.rs`.
 #![deny(unsafe_code)]
 
 mod allocator;
@@ -31,6 +32,7 @@ mod shared_settings;
 mod shell;
 mod store_interface;
 mod tagging;
+mod tether;
 
 use std::process::ExitCode;
 

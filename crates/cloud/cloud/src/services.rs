@@ -59,6 +59,9 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let endpoints = Endpoints::new(&config.xks_endpoints).exit(Exit::Configuration)?;
     let kms = Kms::open(database.clone(), secrets, clusters, endpoints, config.kms.clone());
     let kms = runtime.block_on(kms)?;
+    if config.is_dev {
+        kms.accept_localstack_tags();
+    }
     let kms_rate = AccountLimiter::with_quota(Quota::KmsRequests, config.kms.requests_per_second);
     gateway.register(kms.clone(), kms_rate);
 

@@ -1,6 +1,7 @@
-//! Suspending, closing, resuming and deleting an account.
+//! Suspending, closing, resuming, emptying and deleting an account.
 
 use casemate_aws_wire::{Error, Result, Timestamp, now_millis};
+use casemate_database::Transaction;
 use serde_json::json;
 
 use crate::accounts::existing;
@@ -8,7 +9,7 @@ use crate::federation::Provider;
 use crate::instance_profiles::InstanceProfile;
 use crate::records::{Account, AccountState, Entity};
 use crate::uses::LastUse;
-use crate::{Activity, Iam, quotas};
+use crate::{Activity, Credentials, Iam, quotas};
 
 fn enter(account: &mut Account, state: AccountState, now: i64) {
     match (account.is_active(), state == AccountState::Active) {
@@ -19,7 +20,23 @@ fn enter(account: &mut Account, state: AccountState, now: i64) {
     account.state = state;
 }
 
+async fn delete_identities(transaction: &mut Transaction, account: &str) -> Result<()> {
+    transaction.delete_scope::<Entity>(account).await?;
+    transaction.delete_scope::<Provider>(account).await?;
+    transaction.delete_scope::<InstanceProfile>(account).await?;
+    Ok(transaction.delete_scope::<LastUse>(account).await?)
+}
+
 impl Iam {
+    /// Leaves the account only its quotas, and a root user with `credentials`.
+    pub async fn reset_account(&self, id: &str, credentials: &Credentials) -> Result<()> {
+        existing(id, self.database.get(id).await?)?;
+        let key = self.access_key(id, id, credentials).await?;
+        let mut transaction = self.delete_credentials(id).await?;
+        delete_identities(&mut transaction, id).await?;
+        self.commit_root_key(transaction, &key, "ResetAccount").await
+    }
+
     /// Shuts the account out and ends its sessions. For a closed account, it cancels the deletion.
     pub async fn suspend_account(&self, id: &str) -> Result<Account> {
         self.change_state(id, AccountState::Suspended, Activity::operator("SuspendAccount")).await
@@ -80,10 +97,7 @@ impl Iam {
         if account.state != AccountState::Deleting {
             return Ok(());
         }
-        transaction.delete_scope::<Entity>(id).await?;
-        transaction.delete_scope::<Provider>(id).await?;
-        transaction.delete_scope::<InstanceProfile>(id).await?;
-        transaction.delete_scope::<LastUse>(id).await?;
+        delete_identities(&mut transaction, id).await?;
         quotas::delete_all(&mut transaction, id).await?;
         transaction.put(&Account { state: AccountState::Deleted, ..account }).await?;
         Ok(Activity::service("casemate", "DeleteAccount").account(id).commit(transaction).await?)

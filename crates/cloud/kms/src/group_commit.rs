@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use casemate_database::{Database, Record as _, Transaction};
 use casemate_events::PendingEvent;
 use casemate_iam::Caller;
@@ -17,7 +17,13 @@ use crate::storage;
 
 pub(crate) enum Write {
     Disposal(Disposal),
-    NewKey { key: Box<Key>, outer: Option<OuterKey>, quota: usize, caller: Box<Caller> },
+    NewKey {
+        key: Box<Key>,
+        outer: Option<OuterKey>,
+        quota: usize,
+        caller: Box<Caller>,
+        is_id_given: bool,
+    },
 }
 
 impl Write {
@@ -37,10 +43,17 @@ impl Write {
     ) -> Result<()> {
         match self {
             Self::Disposal(disposal) => Ok(tx.put(disposal).await?),
-            Self::NewKey { key, outer, quota, caller } => {
+            Self::NewKey { key, outer, quota, caller, is_id_given } => {
                 if !confirmed.iter().any(|it| it.has_same_basis(caller)) {
                     caller.confirm(tx).await?;
                     confirmed.push(caller);
+                }
+                if *is_id_given {
+                    tx.lock(&key.id()).await?;
+                    if tx.get::<Key>(&key.id()).await?.is_some() {
+                        let message = format!("A key with the id {} already exists.", key.id);
+                        return Err(Error::new(Code::AlreadyExistsException, message));
+                    }
                 }
                 let deleted = || invalid_store_state("The custom key store was deleted.");
                 if let Some(outer) = outer {

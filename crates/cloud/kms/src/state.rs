@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result, SmallString};
@@ -84,6 +84,7 @@ pub struct Kms {
     /// Its only scope is the empty one.
     pub(crate) disposals: Views<DisposalQueue>,
     policies: ParsedPolicies,
+    pub(crate) accepts_localstack_tags: AtomicBool,
     /// The session key of each service cluster's probe.
     pub(crate) probe_keys: Mutex<BTreeMap<String, casemate_sdk::SecretKey>>,
     unsaved_uses: Mutex<BTreeMap<String, LastUse>>,
@@ -142,6 +143,7 @@ impl Kms {
             aliases: Cache::new(&database, KEYS_CACHED, preload::ALIASES.rules),
             disposals: Views::new(&database, 1),
             policies: ParsedPolicies::default(),
+            accepts_localstack_tags: AtomicBool::default(),
             write_rate: AccountLimiter::with_quota(Quota::KmsWrites, quotas.writes_per_second),
             asymmetric_rate: AccountLimiter::with_quota(
                 Quota::AsymmetricOperations,

@@ -127,8 +127,8 @@ pub(super) fn record(
     invocation: &Invocation,
     run: impl FnOnce() -> Result<ExitCode>,
 ) -> Result<ExitCode> {
-    // Monitors poll it, and each run would add a file to the backup store and to the trail.
-    if invocation.name == "Status" {
+    // Monitors poll these, and each run would add a file to the backup store and to the trail.
+    if ["Status", "DevProbe"].contains(&invocation.name.as_str()) {
         return run();
     }
     let activity = Activity::operator(&invocation.name);

@@ -21,6 +21,6 @@ impl Serve {
     pub(super) fn run(self) -> Result<()> {
         let _pid_file = self.pid_file.as_deref().map(files::hold_pid_file).transpose()?;
         let config = Backend::load_config(&self.config.path)?;
-        front_end::run(config, Transport::Tls, |_, _| Ok(()), |_| Ok(()))
+        front_end::run(config, Transport::Tls, None, |_, _| Ok(None), |_| Ok(()))
     }
 }

@@ -40,25 +40,32 @@ impl Listener {
     /// Binds the configured addresses, which keeps a front end from starting beside a command.
     pub(crate) fn bind_all(backend: &Backend) -> Result<Vec<Self>> {
         let certificate = Certificate::load(&backend.config).exit(Exit::Configuration)?;
-        Self::bind(&backend.config, &backend.runtime, Some(Arc::new(certificate)))
+        Self::bind(&backend.config, &backend.runtime, Some(Arc::new(certificate)), None)
     }
 
-    /// `tls` applies to `listen`.
+    /// `tls` applies to `listen`, and `bound` is its socket if the caller has one already.
     pub(crate) fn bind(
         config: &Config,
         runtime: &Runtime,
         tls: Option<Arc<Certificate>>,
+        bound: Option<std::net::TcpListener>,
     ) -> Result<Vec<Self>> {
         let slots = Arc::new(Semaphore::new(config.limits.connections.get().into()));
-        let bind = |address: SocketAddr, tls, balancers| {
-            let socket = socket::bind(runtime, address)?;
+        let bind = |address: SocketAddr, bound: Option<std::net::TcpListener>, tls, balancers| {
+            let socket = if let Some(bound) = bound {
+                let _runtime = runtime.enter();
+                bound.set_nonblocking(true)?;
+                TcpListener::from_std(bound)?
+            } else {
+                socket::bind(runtime, address)?
+            };
             let spare_slots = Arc::new(Semaphore::new(SPARE_CONNECTIONS));
             Ok(Self { socket, tls, balancers, slots: Arc::clone(&slots), spare_slots })
         };
-        let main = bind(config.listen, tls, config.proxy_protocol_from.clone());
+        let main = bind(config.listen, bound, tls, config.proxy_protocol_from.clone());
         config
             .http_listen
-            .map(|address| bind(address, None, Vec::new()))
+            .map(|address| bind(address, None, None, Vec::new()))
             .into_iter()
             .chain([main])
             .collect()

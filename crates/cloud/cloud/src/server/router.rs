@@ -1,6 +1,7 @@
 //! Sends each request to the probes, the console or the AWS APIs.
 
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +20,16 @@ use crate::health::monitor::Monitor;
 
 /// How long a call waits for a front end that is starting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
+const RESET_PATH: &str = "/_casemate/reset";
+
+/// Answers the requests for [`RESET_PATH`]. Only `dev run` has one.
+pub(crate) type ResetHandler =
+    Box<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Response> + Send>> + Send + Sync>;
 
 pub(crate) struct Router {
     monitor: Arc<Monitor>,
     metrics: Arc<Metrics>,
-    handlers: SetOnce<(Api, Console)>,
+    handlers: SetOnce<(Api, Console, Option<ResetHandler>)>,
 }
 
 impl Router {
@@ -33,7 +39,12 @@ impl Router {
         Self { monitor: Arc::clone(monitor), metrics, handlers: SetOnce::new() }
     }
 
-    pub(crate) fn admit_calls(&self, backend: &Backend, gateway: &Arc<Gateway>) -> Result<()> {
+    pub(crate) fn admit_calls(
+        &self,
+        backend: &Backend,
+        gateway: &Arc<Gateway>,
+        reset: Option<ResetHandler>,
+    ) -> Result<()> {
         let api = Api::new(
             backend,
             Arc::clone(gateway),
@@ -41,7 +52,10 @@ impl Router {
             Arc::clone(&self.monitor),
         );
         let console = console::start(backend, Arc::clone(gateway), Arc::clone(&self.metrics))?;
-        self.handlers.set((api, console)).ok().ok_or_else(|| "calls are admitted already".into())
+        self.handlers
+            .set((api, console, reset))
+            .ok()
+            .ok_or_else(|| "calls are admitted already".into())
     }
 
     /// Serves a connection beyond the limit, so that a busy front end is not taken for dead.
@@ -59,7 +73,7 @@ impl Router {
         if !self.handlers.initialized() {
             drop(Box::pin(tokio::time::timeout(START_TIMEOUT, self.handlers.wait())).await);
         }
-        let Some((api, console)) = self.handlers.get() else {
+        let Some((api, console, reset)) = self.handlers.get() else {
             return api::unavailable(request, "The service is starting.");
         };
         match (request.method(), request.uri().path()) {
@@ -72,6 +86,7 @@ impl Router {
             (_, path) if path == "/console" || path.starts_with("/console/") => {
                 Box::pin(console::handle(console, request, peer, secure)).await
             }
+            (_, RESET_PATH) if let Some(reset) = reset => reset(request).await,
             _ => response(404, "text/plain", "Not found\n"),
         }
     }

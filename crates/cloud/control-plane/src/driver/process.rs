@@ -40,6 +40,7 @@ pub struct ProcessDriver {
     /// Computed at first use, because most commands do not need it.
     release: OnceLock<String>,
     passphrase_rounds: Option<u32>,
+    tether: fn(&mut Command),
 }
 
 impl ProcessDriver {
@@ -57,7 +58,15 @@ impl ProcessDriver {
             opened,
             release: OnceLock::new(),
             passphrase_rounds: config.passphrase_rounds,
+            tether: |_| {},
         })
+    }
+
+    /// For daemons that end with this process, which `tether` arranges in the command of each. None
+    /// can be left from another release, so the start does not wait for a hash of the program.
+    #[must_use]
+    pub fn tethered(self, tether: fn(&mut Command)) -> Self {
+        Self { tether, release: String::from("tethered").into(), ..self }
     }
 
     /// Starts a daemon that serves applications on `listen`. `command` gets the daemon's prepared
@@ -79,7 +88,7 @@ impl ProcessDriver {
         let input = File::from(OwnedFd::from(input));
         // The daemon reopens the pipe as /dev/stdin, possibly under another uid.
         input.set_permissions(Permissions::from_mode(0o644))?;
-        command.stdin(input);
+        (self.tether)(command.stdin(input));
         daemon.start_with(|_| command).map_err(io::Error::other)?;
         // Sent only after the pid is recorded. If the front end dies before that, the daemon reads
         // no passphrase and exits, so it cannot become an orphan.
@@ -93,8 +102,10 @@ impl ProcessDriver {
 
 /// The front end's environment may hold passwords, or libraries that change what time it is.
 fn is_inherited(variable: &OsStr) -> bool {
-    let is_ours =
-        |name: &str| name.starts_with("CASEMATE_") && !name.starts_with("CASEMATE_CLOUD_");
+    let is_ours = |name: &str| {
+        let rest = name.strip_prefix("CASEMATE_");
+        rest.is_some_and(|it| !it.starts_with("CLOUD_") && !it.starts_with("DEV_"))
+    };
     variable.to_str().is_some_and(|name| {
         ["PATH", "LD_LIBRARY_PATH", "RUST_BACKTRACE"].contains(&name)
             || is_ours(name) && name != "CASEMATE_PIN"

@@ -31,6 +31,8 @@ use crate::{deployment, files};
 const BACKUP_INTERVAL_MAX_SECONDS: u64 = 3_600;
 /// Set-up waits for one step after another, and the front end waits for it.
 const SET_UP_PAUSE: Duration = Duration::from_millis(25);
+/// Polling a daemon on this machine costs little.
+const LOCAL_SET_UP_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) struct Service<'a> {
     pub(super) installation: &'a Installation,
@@ -60,7 +62,10 @@ impl Service<'_> {
         {
             report.pause = Duration::ZERO;
         } else if !set_up && report.pause < IDLE_PAUSE {
-            report.pause = report.pause.min(SET_UP_PAUSE);
+            let is_local =
+                site.config.network.addr().is_loopback() && site.driver.inventory().is_none();
+            report.pause =
+                report.pause.min(if is_local { LOCAL_SET_UP_PAUSE } else { SET_UP_PAUSE });
         }
         Ok(report)
     }

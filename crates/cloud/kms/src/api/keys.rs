@@ -6,6 +6,7 @@ use casemate_aws_wire::{Error, Output, Result, Tags, Timestamp, ids};
 use casemate_iam::Quota;
 use serde_json::json;
 
+use super::given::Given;
 use super::store_requests::StoreId;
 use super::tags::{self, Tag};
 use super::{external_stores, metadata, policies, stores};
@@ -43,11 +44,16 @@ input! {
     struct UpdateDescription { key_id: KeyId, description: Text<0, 8192> }
 }
 
-pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Output> {
+pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<Output> {
+    let given = Given::take(request.kms, input.tags.as_mut());
+    if given.has_material() {
+        request.call.record_parameters(&input);
+    }
     let bypass = input.bypass_policy_lockout_safety_check;
     let policy_given = input.policy.is_some();
     let xks_key_id = input.xks_key_id.as_deref().map(str::to_owned);
     let mut key = requested_key(request, input)?;
+    let material = given.apply(&mut key)?;
     request.call.record_defaults(json!({
         "bypassPolicyLockoutSafetyCheck": false,
         "customerMasterKeySpec": key.spec,
@@ -68,7 +74,9 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     let kms = request.kms;
     let quota = request.call.caller.quota(Quota::Keys, kms.quotas.keys);
     Box::pin(storage::admit(&kms.database, &key, outer.as_ref(), quota)).await?;
-    if key.origin != Origin::External {
+    if let Some(material) = &material {
+        key.materials.push(Box::pin(kms.load_material(&key, material)).await?);
+    } else if key.origin != Origin::External {
         if key.spec.is_rsa() {
             kms.rsa_generation_rate.admit(request.call.caller)?;
         }
@@ -82,7 +90,8 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     request.call.record_result(&result);
     let caller = request.call.caller.clone().into();
     let object = key.materials.first().and_then(|it| it.object.clone());
-    let write = Write::NewKey { key: key.into(), outer, quota, caller };
+    let write =
+        Write::NewKey { key: key.into(), outer, quota, caller, is_id_given: given.has_id() };
     let store = request.call.commit_by(|events| kms.group_commit.write(write, events));
     kms.storing(request.account(), object, store).await?;
     request.reply(result)

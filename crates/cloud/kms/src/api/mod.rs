@@ -6,6 +6,7 @@ mod data_keys;
 mod deadlines;
 mod encryption;
 mod external_stores;
+mod given;
 mod grants;
 mod import;
 mod keys;

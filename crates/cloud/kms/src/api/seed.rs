@@ -1,4 +1,4 @@
-//! Keys with a given id and material, for development installations. No API operation reaches this.
+//! Keys with a given id and material, for development installations.
 
 use casemate_aws_wire::{Arn, Code, Error, Result};
 use casemate_crypto::Secret;
@@ -20,7 +20,7 @@ fn named<T: DeserializeOwned>(what: &str, name: &str) -> Result<T> {
 }
 
 /// Whether a ciphertext can name this id.
-fn is_key_id(id: &str) -> bool {
+pub(super) fn is_key_id(id: &str) -> bool {
     let (digits, lengths) =
         id.strip_prefix("mrk-").map_or((id, &[8, 4, 4, 4, 12][..]), |digits| (digits, &[32]));
     digits.split('-').map(str::len).eq(lengths.iter().copied())
@@ -85,7 +85,7 @@ impl Kms {
     }
 
     /// The material's id derives from its value, as an imported one's does.
-    async fn load_material(&self, key: &Key, value: &Secret) -> Result<Material> {
+    pub(super) async fn load_material(&self, key: &Key, value: &Secret) -> Result<Material> {
         let mut functions = keys::functions(key.spec, key.usage).to_vec();
         // A secret key's fingerprint is a MAC.
         functions.extend((key.spec == Spec::Symmetric).then_some(AttributeType::Sign));

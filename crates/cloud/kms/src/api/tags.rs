@@ -9,7 +9,7 @@ use crate::request::{Permission, Request, page};
 use crate::wire::{KeyId, Limit, Marker, Text, input};
 
 input! {
-    struct Tag { tag_key: Text<1, 128>, tag_value: Text<0, 256> }
+    struct Tag { pub(super) tag_key: Text<1, 128>, pub(super) tag_value: Text<0, 256> }
     struct Add { key_id: KeyId, tags: Vec<Tag> }
     struct Remove { key_id: KeyId, tag_keys: Vec<Text<1, 128>> }
     struct List { key_id: KeyId, marker: Marker, limit: Limit }

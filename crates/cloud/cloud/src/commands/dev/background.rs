@@ -1,17 +1,20 @@
 //! `dev up` and `dev down`: a server in the background.
 
 use std::fs;
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use casemate_control_plane::driver::Driver;
+use ipnet::Ipv4Net;
 use nix::sys::signal::{Signal, kill};
 
-use super::directory::{Directory, Options};
-use crate::backend::{Backend, START_TIMEOUT};
+use super::account::{Account, DEFAULT_REGION};
+use super::directory::{self, Directory, Options};
+use super::start::Start;
+use crate::backend::Backend;
 use crate::error::{Context as _, Result};
 use crate::files;
 use crate::front_end::Transport;
@@ -19,6 +22,7 @@ use crate::health::socket;
 
 const SERVICE_HSMS: u8 = 3;
 const POLL: Duration = Duration::from_millis(50);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn up(directory: &Directory, options: &Options) -> Result<()> {
@@ -27,14 +31,27 @@ pub(super) fn up(directory: &Directory, options: &Options) -> Result<()> {
         (files::pid_file_holder(&directory.pid_file).is_none(), directory.path.join("log"));
     if stopped {
         directory.mark()?;
-        directory.prepare(options, SERVICE_HSMS, None)?;
+        prepare(directory, options)?;
     }
     let backend = Backend::open(&directory.config_file)?;
+    let start = Start::begin(backend.config.clone());
     let server = stopped.then(|| spawn_server(directory, &log)).transpose()?;
-    wait_until_serving(&backend, server, &log)?;
-    let key = directory.provide_account(&backend, options)?;
-    println!("{}", directory.publish(&backend, &key, Transport::Tls)?);
+    wait_until_serving(&backend, &start, server, &log)?;
+    let account = Account::provide(directory, &backend, options, None, DEFAULT_REGION);
+    let account = backend.runtime.block_on(account)?;
+    println!("{}", directory.publish(&backend, &account, Transport::Tls)?);
     Ok(())
+}
+
+fn prepare(directory: &Directory, options: &Options) -> Result<()> {
+    let (listen, network) = if let Some(config) = directory.config()? {
+        (config.listen, config.hsms.network)
+    } else {
+        let listen = options.default_listen()?;
+        directory::bind(listen, "choose another --network")?;
+        (listen, Ipv4Net::new_assert(Ipv4Addr::new(127, options.network()?, 128, 0), 17))
+    };
+    directory.prepare(listen, network, SERVICE_HSMS).map(drop)
 }
 
 fn spawn_server(directory: &Directory, log: &Path) -> Result<Child> {
@@ -45,19 +62,23 @@ fn spawn_server(directory: &Directory, log: &Path) -> Result<Child> {
     Ok(server.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?)
 }
 
-fn wait_until_serving(backend: &Backend, mut server: Option<Child>, log: &Path) -> Result<()> {
-    let deadline = Instant::now() + START_TIMEOUT;
-    while Instant::now() < deadline {
-        if server.as_mut().map(Child::try_wait).transpose()?.flatten().is_some() {
-            break;
-        }
-        if TcpStream::connect(backend.config.listen).is_ok()
-            && backend.installation.wait_until_ready(Duration::from_secs(2)).is_ok()
+fn wait_until_serving(
+    backend: &Backend,
+    start: &Start,
+    mut server: Option<Child>,
+    log: &Path,
+) -> Result<()> {
+    while server.as_mut().map(Child::try_wait).transpose()?.flatten().is_none() {
+        if TcpStream::connect_timeout(&backend.config.listen, CONNECT_TIMEOUT).is_ok()
             // A running front end of version 0.3 has no status socket.
             && socket::ask(&backend.config)?.is_none_or(|seen| casemate_health::Report::of(&seen).is_healthy())
+            && backend.installation.wait_until_ready(Duration::ZERO).is_ok()
         {
             return Ok(());
         }
+        start.check().map_err(|error| {
+            format!("{error}; its server keeps trying until `casemate-cloud dev down`")
+        })?;
         std::thread::sleep(POLL);
     }
     let text = fs::read_to_string(log)?;

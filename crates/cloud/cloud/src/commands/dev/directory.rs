@@ -1,4 +1,4 @@
-//! The directory of a local cloud, and its one account.
+//! The directory of a local cloud, and the options with which it is created.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -7,33 +7,39 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use casemate_console::Sessions;
-use casemate_control_plane::{Installation, network, quoted};
+use casemate_control_plane::{Installation, quoted};
 use casemate_crypto::Secret;
+use casemate_database::Database;
 use casemate_iam::{Credentials, Origin};
 use casemate_local::{default_network, ensure_no_leftovers};
+use ipnet::Ipv4Net;
 
+use super::account::Account;
 use super::environment::{self, AccessKey};
-use super::{ACCOUNT, REGION};
 use crate::backend::Backend;
 use crate::backup::new_key::KeyOptions;
 use crate::config::{Config, DEV_MARKER};
 use crate::error::{Context as _, Exit, Result};
-use crate::files;
 use crate::front_end::Transport;
 use crate::server::tls;
-
-/// Marks a directory that `dev` created, so that `dev wipe` deletes no other.
+use crate::{files, schemas};
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// A new cloud uses the addresses 127.M.x.x [default: $CASEMATE_NETWORK, or 0]
+    /// A new cloud uses the addresses 127.M.x.x [default: $CASEMATE_NETWORK, or 0; for the HSMs of `dev run`, any]
     #[arg(long, value_name = "M")]
     network: Option<u8>,
     /// The root user's access key id [default: random]
-    #[arg(long, value_name = "ID", requires = "secret_access_key", value_parser = parse_key_id)]
+    #[arg(long, value_name = "ID", env = "CASEMATE_DEV_ACCESS_KEY_ID", requires = "secret_access_key", value_parser = parse_key_id)]
     access_key_id: Option<String>,
     /// The root user's secret access key [default: random]
-    #[arg(long, value_name = "KEY", requires = "access_key_id")]
+    #[arg(
+        long,
+        value_name = "KEY",
+        env = "CASEMATE_DEV_SECRET_ACCESS_KEY",
+        hide_env_values = true,
+        requires = "access_key_id"
+    )]
     secret_access_key: Option<String>,
 }
 
@@ -45,17 +51,38 @@ fn parse_key_id(id: &str) -> Result<String> {
     Ok(id.into())
 }
 
-/// Runs before the address is stored, so that the command can be repeated with another one.
-fn ensure_free(listen: SocketAddr) -> Result<()> {
-    match TcpListener::bind(listen) {
-        Ok(_) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::AddrInUse => Err(Exit::InUse.because(format!(
-            "{listen} is in use, perhaps by another local cloud: choose another --network"
-        ))),
-        Err(error) => Err(format!("cannot listen on {listen}: {error}").into()),
+impl Options {
+    pub(super) fn credentials(&self) -> Option<Credentials> {
+        let (access_key_id, secret) =
+            self.access_key_id.clone().zip(self.secret_access_key.clone())?;
+        Some(Credentials { access_key_id, secret: Secret::from_vec(secret.into()) })
+    }
+
+    pub(super) fn network(&self) -> Result<u8> {
+        self.network.map_or_else(default_network, Ok).exit(Exit::Configuration)
+    }
+
+    /// `None` if neither the option nor its variable is set.
+    pub(super) fn named_network(&self) -> Result<Option<u8>> {
+        let is_named = self.network.is_some() || std::env::var_os("CASEMATE_NETWORK").is_some();
+        is_named.then(|| self.network()).transpose()
+    }
+
+    pub(super) fn default_listen(&self) -> Result<SocketAddr> {
+        Ok(([127, self.network()?, 1, 1], 8443).into())
     }
 }
 
+/// Runs before the address is stored, so that the command can be repeated with another one.
+pub(super) fn bind(listen: SocketAddr, advice: &str) -> Result<TcpListener> {
+    TcpListener::bind(listen).map_err(|error| match error.kind() {
+        ErrorKind::AddrInUse => Exit::InUse
+            .because(format!("{listen} is in use, perhaps by another local cloud: {advice}")),
+        _ => format!("cannot listen on {listen}: {error}").into(),
+    })
+}
+
+#[derive(Clone)]
 pub(super) struct Directory {
     pub(super) path: PathBuf,
     pub(super) config_file: PathBuf,
@@ -88,6 +115,7 @@ impl Directory {
         self.path.join(DEV_MARKER).exists()
     }
 
+    /// Keeps `dev wipe` from deleting any other directory.
     pub(super) fn mark(&self) -> Result<()> {
         files::append(&self.path.join(DEV_MARKER), files::PUBLIC).map(drop)
     }
@@ -96,47 +124,62 @@ impl Directory {
         fs::remove_dir_all(&self.path).context(self.path.display())
     }
 
-    /// An existing cloud cannot move, because its HSMs have their addresses.
-    pub(super) fn check_network(&self, options: &Options) -> Result<()> {
-        let Some(wanted) = options.network.filter(|_| self.config_file.exists()) else {
-            return Ok(());
-        };
-        let network = Config::load(&self.config_file)?.hsms.network;
-        if network.addr().octets()[..2] == [127, wanted] {
-            return Ok(());
-        }
-        Err(Exit::Configuration.because(format!(
-            "the local cloud in {} uses {network}: start it without --network, delete it and its \
-             keys with `casemate-cloud dev wipe --dir {}`, or create another with --dir",
+    /// `None` before the first start.
+    pub(super) fn config(&self) -> Result<Option<Config>> {
+        self.config_file.exists().then(|| Config::load(&self.config_file)).transpose()
+    }
+
+    /// The message for an option that would change what an existing cloud was created with.
+    pub(super) fn conflict(&self, fact: &str, option: &str) -> String {
+        format!(
+            "the local cloud in {} {fact}: start it without {option}, delete it and its keys with \
+             `casemate-cloud dev wipe --dir {}`, or create another with --dir",
             self.path.display(),
             quoted(&self.path.to_string_lossy())
-        )))
+        )
+    }
+
+    /// An existing cloud cannot move, because its HSMs have their addresses.
+    pub(super) fn check_network(&self, options: &Options) -> Result<()> {
+        let Some(wanted) = options.network else { return Ok(()) };
+        match self.config()?.map(|it| it.hsms.network) {
+            Some(network) if network.addr().octets()[..2] != [127, wanted] => {
+                let fact = format!("uses {network}");
+                Err(Exit::Configuration.because(self.conflict(&fact, "--network")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Creates what is missing. No server may be running.
     pub(super) fn prepare(
         &self,
-        options: &Options,
+        listen: SocketAddr,
+        network: Ipv4Net,
         service_hsms: u8,
-        listen: Option<SocketAddr>,
     ) -> Result<Config> {
-        if !self.config_file.exists() {
-            let network = options.network.map_or_else(default_network, Ok);
-            let network = network.exit(Exit::Configuration)?;
-            ensure_free(listen.unwrap_or_else(|| ([127, network, 1, 1], 8443).into()))?;
-            let text = format!(
-                include_str!("cloud.toml.in"),
-                network = network,
-                service_hsms = service_hsms
-            );
-            files::write(&self.config_file, files::PRIVATE, &text)?;
-        }
-        if let Some(listen) = listen {
-            self.set_listen(listen)?;
+        match self.config()? {
+            Some(config) if config.listen == listen => {}
+            Some(_) => self.set_listen(listen)?,
+            None => {
+                let text = format!(
+                    include_str!("cloud.toml.in"),
+                    listen = listen,
+                    network = network,
+                    service_hsms = service_hsms
+                );
+                files::write(&self.config_file, files::PRIVATE, &text)?;
+            }
         }
         let config = Config::load(&self.config_file)?;
         if !Installation::exists(&config.hsms) {
-            KeyOptions::default().init(&config.hsms, &self.path.join("recovery.key"), false)?;
+            // The tables wait for the disk, and the self-tests and keys for a processor.
+            std::thread::scope(|scope| {
+                let tables = scope.spawn(|| create_tables(&config));
+                casemate_crypto::self_test::run()?;
+                KeyOptions::default().init(&config.hsms, &self.path.join("recovery.key"), false)?;
+                tables.join().unwrap_or_else(|_| Err("creating the tables panicked".into()))
+            })?;
         }
         tls::generate_if_names_are_missing(&config)?;
         Ok(config)
@@ -155,52 +198,32 @@ impl Directory {
         files::write(&self.config_file, files::PRIVATE, &others.collect::<String>())
     }
 
-    /// Creates the account, and sets its root credentials if they are new.
-    pub(super) fn provide_account(
-        &self,
-        backend: &Backend,
-        options: &Options,
-    ) -> Result<AccessKey> {
-        let chosen = options.access_key_id.clone().zip(options.secret_access_key.clone());
-        let chosen = chosen.map(|(access_key_id, secret)| Credentials {
-            access_key_id,
-            secret: Secret::from_vec(secret.into()),
-        });
-        if let (None, Some(kept)) = (&chosen, AccessKey::read(&self.env_file)?) {
-            return Ok(kept);
-        }
-        let credentials = chosen.unwrap_or_else(Credentials::generate);
-        backend.runtime.block_on(create_account(backend, &credentials))?;
-        Ok(AccessKey::of(&credentials))
-    }
-
     /// Writes `env`, and returns what to tell the user.
     pub(super) fn publish(
         &self,
         backend: &Backend,
-        key: &AccessKey,
+        account: &Account,
         transport: Transport,
     ) -> Result<String> {
         let url = environment::url(&backend.config, transport);
-        environment::write(self, &backend.config, key, transport)?;
+        environment::write(self, &backend.config, account, transport)?;
         Ok(format!(
-            "The local cloud is ready at {url}\naccount    {ACCOUNT}\nisolation  {}\nconsole    {url}{}\n\
+            "The local cloud is ready at {url}\naccount    {}\nisolation  {}\nconsole    {url}{}\n\
              To point AWS clients at it:  . {}",
+            account.id,
             backend.driver.isolation(),
-            backend.runtime.block_on(console_path(backend, key))?,
+            backend.runtime.block_on(console_path(backend, &account.key))?,
             quoted(&self.env_file.to_string_lossy()),
         ))
     }
 }
 
-async fn create_account(backend: &Backend, credentials: &Credentials) -> Result<()> {
-    if backend.iam.accounts().await?.iter().all(|account| account.id != ACCOUNT) {
-        let mut transaction = backend.database.begin().await?;
-        network::create_default_vpc(&mut transaction, ACCOUNT, REGION).await?;
-        transaction.commit().await?;
-        return Ok(backend.iam.create_account(ACCOUNT, "development", credentials).await?);
-    }
-    Ok(backend.iam.set_root_credentials(ACCOUNT, credentials).await?)
+fn create_tables(config: &Config) -> Result<()> {
+    let url = config.prepare_database_url().exit(Exit::Configuration)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(Box::pin(async {
+        Ok(Database::open(&url).await?.migrate_all(&schemas::all()).await?)
+    }))
 }
 
 /// Signs in once as the root user, if the access key is still valid.

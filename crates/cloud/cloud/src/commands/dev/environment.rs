@@ -4,10 +4,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use casemate_control_plane::quoted;
+use casemate_crypto::digest::sha256;
 use casemate_iam::Credentials;
 
+use super::account::Account;
 use super::directory::Directory;
-use super::{REGION, trust_store};
+use super::trust_store;
 use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::files;
@@ -31,6 +33,12 @@ impl AccessKey {
     pub(super) fn of(credentials: &Credentials) -> Self {
         let quoted_secret = quoted(&credentials.expose_secret());
         Self { id: credentials.access_key_id.clone(), quoted_secret }
+    }
+
+    /// Compares digests, so that the time reveals nothing about the secret.
+    pub(super) fn is(&self, credentials: &Credentials) -> bool {
+        let digest = |key: &Self| sha256(&[key.quoted_secret.as_bytes()]);
+        self.id == credentials.access_key_id && digest(self) == digest(&Self::of(credentials))
     }
 
     /// The key in an earlier script, if there is one.
@@ -71,7 +79,7 @@ fn provide_cli_wrapper(directory: &Directory) -> Result<String> {
 pub(super) fn write(
     directory: &Directory,
     config: &Config,
-    key: &AccessKey,
+    Account { key, region, .. }: &Account,
     transport: Transport,
 ) -> Result<()> {
     let path = |path: &Path| quoted(&path.to_string_lossy());
@@ -79,8 +87,8 @@ pub(super) fn write(
         format!("export AWS_ENDPOINT_URL={}", quoted(&url(config, transport))),
         format!("{ID}{}", key.id),
         format!("{SECRET}{}", key.quoted_secret),
-        format!("export AWS_DEFAULT_REGION={REGION}"),
-        format!("export AWS_REGION={REGION}"),
+        format!("export AWS_DEFAULT_REGION={region}"),
+        format!("export AWS_REGION={region}"),
         "export AWS_EC2_METADATA_DISABLED=true".into(),
         format!("export CASEMATE_CLOUD_CONFIG={}", path(&directory.config_file)),
         "unset AWS_SESSION_TOKEN".into(),

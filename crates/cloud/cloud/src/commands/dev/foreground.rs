@@ -3,54 +3,159 @@
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
+use casemate_aws_wire::validate;
 use casemate_control_plane::driver;
 
-use super::directory::{Directory, Options};
-use super::seed::Seed;
+use super::account::{self, Account, DEFAULT_REGION};
+use super::addresses::Block;
+use super::directory::{self, Directory, Options};
+use super::reset;
+use super::seed::{Planter, Seed};
+use super::start::{self, Start};
+use crate::backend::Backend;
+use crate::config::Config;
 use crate::error::{Context as _, Exit, Result};
 use crate::files;
 use crate::front_end::{self, Transport};
+use crate::services::Services;
 
 const SERVICE_HSMS: u8 = 1;
+const CHECK_PAUSE: Duration = Duration::from_millis(100);
+const HEALTH_PAUSE: Duration = Duration::from_millis(5);
+/// That of a main thread.
+const STACK_BYTES: usize = 8 << 20;
 
 #[derive(clap::Args)]
 pub(super) struct Run {
-    /// The address and port to serve on; it is kept for later runs [default: 127.M.1.1:8443]
-    #[arg(long, value_name = "ADDRESS")]
+    /// The address and port to serve on; it is kept for later runs. Port 0 takes a free one [default: 127.M.1.1:8443]
+    #[arg(long, value_name = "ADDRESS", env = "CASEMATE_DEV_LISTEN")]
     listen: Option<SocketAddr>,
     /// Serve without TLS
     #[arg(long)]
     http: bool,
     /// A TOML file of KMS keys with fixed ids, aliases and material
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "CASEMATE_DEV_SEED")]
     seed: Option<PathBuf>,
+    /// The id of a new cloud's account [default: 123456789012]
+    #[arg(long, value_name = "ID", env = "CASEMATE_DEV_ACCOUNT_ID", value_parser = account::parse_id)]
+    account_id: Option<String>,
+    /// Serve only these regions, separated by commas; the first replaces us-east-1 as the default
+    #[arg(long, value_name = "REGIONS", env = "CASEMATE_DEV_REGIONS", value_delimiter = ',', value_parser = parse_region)]
+    regions: Vec<String>,
     #[command(flatten)]
     options: Options,
 }
 
+fn parse_region(name: &str) -> Result<String> {
+    let valid = Some(name.trim()).filter(|it| validate::is_region(it));
+    Ok(valid.ok_or("a region consists of lower-case letters, digits and hyphens")?.into())
+}
+
+/// Returns the message of a front end that has become healthy, or `None` if it has ended first.
+fn wait_until_healthy(
+    start: &Start,
+    server: &JoinHandle<Result<()>>,
+    prepared: &Receiver<String>,
+) -> Result<Option<String>> {
+    let message = loop {
+        match prepared.recv_timeout(CHECK_PAUSE) {
+            Ok(message) => break message,
+            Err(RecvTimeoutError::Timeout) => start.check()?,
+            Err(RecvTimeoutError::Disconnected) => return Ok(None),
+        }
+    };
+    while start::obstacle(start.config()).is_some() {
+        if server.is_finished() {
+            return Ok(None);
+        }
+        start.check()?;
+        std::thread::sleep(HEALTH_PAUSE);
+    }
+    Ok(Some(message))
+}
+
 impl Run {
     pub(super) fn run(self, directory: &Directory) -> Result<()> {
-        let seed = self.seed.as_deref().map(Seed::read).transpose().exit(Exit::Configuration)?;
+        let seed = Seed::read(self.seed.as_deref(), self.region(), &self.regions);
+        let seed = seed.exit(Exit::Configuration)?;
         directory.check_network(&self.options)?;
         directory.mark()?;
-        let _pid_file = files::hold_pid_file(&directory.pid_file)?;
-        let config = directory.prepare(&self.options, SERVICE_HSMS, self.listen)?;
-        let transport = if self.http { Transport::Plain } else { Transport::Tls };
-        front_end::run(
-            config,
-            transport,
-            |backend, services| {
-                let key = directory.provide_account(backend, &self.options)?;
-                if let Some(seed) = &seed {
-                    backend.runtime.block_on(seed.plant(backend, services, &key.id))?;
-                }
-                let ready = directory.publish(backend, &key, transport)?;
-                // The server keeps running if nobody reads this.
-                writeln!(std::io::stdout(), "{ready}").unwrap_or_default();
-                Ok(())
-            },
-            |backend| Ok(driver::stop_all(&*backend.driver)?),
-        )
+        let _pid_file = files::hold_pid_file(&directory.pid_file).map_err(|error| {
+            Exit::of(&error).because(format!("{error}; each local cloud needs a --dir of its own"))
+        })?;
+        let existing = directory.config()?;
+        let kept = existing.as_ref().map(|it| it.listen);
+        let listen = self.listen.or(kept).map_or_else(|| self.options.default_listen(), Ok)?;
+        let socket = directory::bind(listen, "choose another --listen, or port 0")?;
+        let block = self.claim_addresses(directory, existing.as_ref())?;
+        let mut config = directory.prepare(socket.local_addr()?, block.addresses, SERVICE_HSMS)?;
+        config.is_foreground = true;
+        if !self.regions.is_empty() {
+            config.regions.clone_from(&self.regions);
+        }
+
+        let (start, directory) = (Start::begin(config.clone()), directory.clone());
+        let (sender, prepared) = mpsc::channel();
+        let serve = move || {
+            front_end::run(
+                config,
+                self.transport(),
+                Some(socket),
+                |backend, services| {
+                    let planter = self.prepare(&directory, backend, services, seed, &sender)?;
+                    Ok(Some(reset::handler(planter, backend.database.clone())))
+                },
+                |backend| Ok(driver::stop_all(&*backend.driver)?),
+            )
+        };
+        // This thread keeps the deadline, wherever the other one waits. Its error ends the process.
+        let server = std::thread::Builder::new().name("front-end".into()).stack_size(STACK_BYTES);
+        let server = server.spawn(serve)?;
+        if let Some(message) = wait_until_healthy(&start, &server, &prepared)? {
+            // The server keeps running if nobody reads this.
+            writeln!(std::io::stdout(), "{message}").unwrap_or_default();
+        }
+        server.join().unwrap_or_else(|_| Err("the front end panicked".into()))
+    }
+
+    fn region(&self) -> &str {
+        self.regions.first().map_or(DEFAULT_REGION, String::as_str)
+    }
+
+    const fn transport(&self) -> Transport {
+        if self.http { Transport::Plain } else { Transport::Tls }
+    }
+
+    fn claim_addresses(&self, directory: &Directory, existing: Option<&Config>) -> Result<Block> {
+        let Some(addresses) = existing.map(|it| it.hsms.network) else {
+            return Block::choose(self.options.named_network()?);
+        };
+        Block::claim(addresses)?.ok_or_else(|| {
+            Exit::InUse.because(format!(
+                "another local cloud runs its HSMs in {addresses}, which the one in {} needs: \
+                 stop it first",
+                directory.path.display()
+            ))
+        })
+    }
+
+    fn prepare(
+        &self,
+        directory: &Directory,
+        backend: &Backend,
+        services: &Services,
+        seed: Seed,
+        prepared: &Sender<String>,
+    ) -> Result<Planter> {
+        let id = self.account_id.as_deref();
+        let account = Account::provide(directory, backend, &self.options, id, self.region());
+        let planter = Planter::new(seed, backend.runtime.block_on(account)?, backend, services);
+        backend.runtime.block_on(planter.plant())?;
+        prepared.send(directory.publish(backend, &planter.account, self.transport())?)?;
+        Ok(planter)
     }
 }

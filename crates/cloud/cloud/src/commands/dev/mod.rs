@@ -1,10 +1,14 @@
 //! `dev`: an ordinary installation in one directory, with one account.
 
+mod account;
+mod addresses;
 mod background;
 mod directory;
 mod environment;
 mod foreground;
+mod reset;
 mod seed;
+mod start;
 mod trust_store;
 
 use std::path::PathBuf;
@@ -13,9 +17,6 @@ use casemate_control_plane::driver;
 
 use self::directory::Directory;
 use crate::error::Result;
-
-const ACCOUNT: &str = "123456789012";
-const REGION: &str = "us-east-1";
 
 #[derive(clap::Args)]
 pub(crate) struct Dev {
@@ -32,10 +33,17 @@ enum Action {
     Up(directory::Options),
     /// Run the local cloud in the foreground, for CI and containers
     Run(foreground::Run),
+    /// Exit with 0 if the local cloud serves KMS, as a container's health check
+    Probe,
     /// Stop the local cloud and keep its data
     Down,
     /// Stop the local cloud and delete it with all its keys
     Wipe,
+}
+
+fn probe(directory: &Directory) -> Result<()> {
+    let missing = || format!("there is no local cloud in {}", directory.path.display());
+    start::obstacle(&directory.config()?.ok_or_else(missing)?).map_or(Ok(()), |it| Err(it.into()))
 }
 
 impl Dev {
@@ -48,6 +56,7 @@ impl Dev {
         match self.action {
             Action::Up(options) => background::up(&directory, &options)?,
             Action::Run(run) => run.run(&directory)?,
+            Action::Probe => probe(&directory)?,
             Action::Down | Action::Wipe if !directory.exists() => {
                 println!("There is no local cloud in {}.", directory.path.display());
             }

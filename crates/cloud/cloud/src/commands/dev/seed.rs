@@ -1,22 +1,30 @@
 //! The seed file of `dev run`. KMS creates each key; the root user then makes ordinary calls.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Blob, Code, Input, Protocol, validate};
 use casemate_crypto::Secret;
-use casemate_iam::{Call, Origin};
+use casemate_iam::{Call, Gateway, Iam, Origin};
 use casemate_kms::Kms;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{ACCOUNT, REGION};
+use super::account::{Account, DEFAULT_ID};
 use crate::backend::Backend;
 use crate::error::{Context as _, Exit, Result};
 use crate::services::Services;
 
 const THROTTLED_PAUSE: Duration = Duration::from_millis(20);
+const THROTTLED_TIMEOUT: Duration = Duration::from_secs(30);
+/// The variable that names local-kms's seed file, and that file's default.
+const LOCAL_KMS_SEED: (&str, &str) = ("KMS_SEED_PATH", "/init/seed.yaml");
+const LOCAL_KMS_HINT: &str = "Casemate's seed file is TOML, with a [[keys]] table for each key: KeyId \
+    becomes `id`, the last of BackingKeys becomes `material` in Base64, PrivateKeyPem goes into a \
+    `material_file` with `spec` and `usage`, and each AliasName goes into `aliases`";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -35,25 +43,23 @@ struct Entry {
     aliases: Vec<String>,
     spec: Option<String>,
     usage: Option<String>,
-    region: Option<String>,
+    #[serde(default)]
+    region: String,
     description: Option<String>,
     policy: Option<String>,
     #[serde(default)]
     tags: BTreeMap<String, String>,
 }
 
+#[derive(Default)]
 pub(super) struct Seed {
     file: PathBuf,
     keys: Vec<(Entry, Secret)>,
 }
 
 impl Entry {
-    fn region(&self) -> &str {
-        self.region.as_deref().unwrap_or(REGION)
-    }
-
-    fn arn(&self) -> String {
-        format!("arn:aws:kms:{}:{ACCOUNT}:key/{}", self.region(), self.id)
+    fn arn(&self, account: &str) -> String {
+        format!("arn:aws:kms:{}:{account}:key/{}", self.region, self.id)
     }
 
     fn spec(&self) -> &str {
@@ -82,10 +88,11 @@ impl Entry {
             }
             _ => return Err("give either `material` or `material_file`".into()),
         };
-        if !validate::is_region(self.region()) {
+        if !validate::is_region(&self.region) {
             return Err("`region` consists of lower-case letters, digits and hyphens".into());
         }
-        Kms::check_seed(&self.arn(), self.spec(), self.usage()).map_err(|error| error.message)?;
+        Kms::check_seed(&self.arn(DEFAULT_ID), self.spec(), self.usage())
+            .map_err(|error| error.message)?;
         Ok(material)
     }
 
@@ -100,9 +107,9 @@ impl Entry {
             .description
             .iter()
             .map(|text| ("UpdateKeyDescription", json!({ "KeyId": id, "Description": text })));
-        let tags = self.tags.iter().map(|(key, value)| {
-            ("TagResource", json!({ "KeyId": id, "Tags": [{ "TagKey": key, "TagValue": value }] }))
-        });
+        let tags = self.tags.iter().map(|(key, value)| json!({ "TagKey": key, "TagValue": value }));
+        let tags = (!self.tags.is_empty())
+            .then(|| ("TagResource", json!({ "KeyId": id, "Tags": Vec::from_iter(tags) })));
         let policy = self
             .policy
             .iter()
@@ -111,14 +118,42 @@ impl Entry {
     }
 }
 
+fn is_from_local_kms(text: &str) -> bool {
+    text.lines().any(|line| line.starts_with("Keys:") || line.starts_with("Aliases:"))
+}
+
 impl Seed {
-    pub(super) fn read(file: &Path) -> Result<Self> {
-        let File { keys: entries } = crate::config::parse(file)?;
+    /// `served` is empty if all regions are.
+    pub(super) fn read(file: Option<&Path>, region: &str, served: &[String]) -> Result<Self> {
+        let Some(file) = file else {
+            let (variable, default) = LOCAL_KMS_SEED;
+            if std::env::var_os(variable).is_some() || Path::new(default).exists() {
+                tracing::warn!(
+                    "local-kms's seed file is ignored: name ours with --seed or CASEMATE_DEV_SEED. \
+                     {LOCAL_KMS_HINT}"
+                );
+            }
+            return Ok(Self::default());
+        };
+        let File { keys: entries } = crate::config::parse(file).map_err(|error| {
+            match casemate_keyfile::read_text(file).is_ok_and(|text| is_from_local_kms(&text)) {
+                true => {
+                    format!("{} is in local-kms's format. {LOCAL_KMS_HINT}", file.display()).into()
+                }
+                false => error,
+            }
+        })?;
         let (mut keys, mut names) = (Vec::new(), BTreeSet::new());
-        for entry in entries {
+        for mut entry in entries {
             let subject = format!("{}: key {}", file.display(), entry.id);
+            if entry.region.is_empty() {
+                entry.region = region.into();
+            }
+            if !served.is_empty() && !served.contains(&entry.region) {
+                return Err(format!("{subject}: --regions lacks {}", entry.region).into());
+            }
             for name in entry.aliases.iter().chain([&entry.id]) {
-                if !names.insert((entry.region().to_owned(), name.clone())) {
+                if !names.insert((entry.region.clone(), name.clone())) {
                     return Err(format!("{subject}: {name} occurs twice").into());
                 }
             }
@@ -127,74 +162,79 @@ impl Seed {
         }
         Ok(Self { file: file.into(), keys })
     }
+}
 
-    pub(super) async fn plant(
-        &self,
+/// Creates the keys of a seed, at the start and at each reset.
+pub(super) struct Planter {
+    seed: Seed,
+    pub(super) account: Account,
+    pub(super) iam: Arc<Iam>,
+    pub(super) kms: Arc<Kms>,
+    gateway: Arc<Gateway>,
+    address: IpAddr,
+}
+
+impl Planter {
+    pub(super) fn new(
+        seed: Seed,
+        account: Account,
         backend: &Backend,
         services: &Services,
-        access_key_id: &str,
-    ) -> Result<()> {
-        for (entry, material) in &self.keys {
-            let planted = async {
-                let created =
-                    services.kms.seed(&entry.arn(), entry.spec(), entry.usage(), material).await?;
-                for (operation, input) in entry.calls() {
-                    let call = |operation| {
-                        call(backend, services, access_key_id, entry.region(), operation, &input)
-                    };
-                    match call(operation).await {
-                        Err(error) if error.code == Code::AlreadyExistsException => {
-                            call("UpdateAlias").await?;
-                        }
-                        // An earlier run has locked the key, or scheduled its deletion.
-                        Err(error)
-                            if !created
-                                && [
-                                    Code::AccessDeniedException,
-                                    Code::KMSInvalidStateException,
-                                ]
-                                .contains(&error.code) => {}
-                        other => other?,
-                    }
-                }
-                Ok::<_, casemate_aws_wire::Error>(())
-            };
-            Box::pin(planted).await.map_err(|error| {
+    ) -> Self {
+        let (kms, gateway) = (Arc::clone(&services.kms), Arc::clone(&services.gateway));
+        let (iam, address) = (Arc::clone(&backend.iam), backend.config.listen.ip());
+        Self { seed, account, iam, kms, gateway, address }
+    }
+
+    pub(super) async fn plant(&self) -> Result<()> {
+        for (entry, material) in &self.seed.keys {
+            Box::pin(self.plant_key(entry, material)).await.map_err(|error| {
                 let exit = if error.status < 500 { Exit::Configuration } else { Exit::Failed };
-                exit.because(format!(
-                    "{}: key {}: {}",
-                    self.file.display(),
-                    entry.id,
-                    error.message
-                ))
+                let file = self.seed.file.display();
+                exit.because(format!("{file}: key {}: {}", entry.id, error.message))
             })?;
         }
         Ok(())
     }
-}
 
-async fn call(
-    backend: &Backend,
-    services: &Services,
-    access_key_id: &str,
-    region: &str,
-    operation: &str,
-    input: &Value,
-) -> casemate_aws_wire::Result<()> {
-    let body = input.to_string();
-    loop {
-        let origin = Origin::new(backend.config.listen.ip(), "casemate-cloud dev run", true);
-        let root = backend.iam.resume(access_key_id, &origin).await?;
-        let input = Input { protocol: Protocol::Json, body: body.as_bytes() };
-        match services
-            .gateway
-            .call("kms", &Call::new(operation, region, &root, &origin, input))
-            .await
-        {
-            Err(error) if error.code == Code::ThrottlingException => {
-                tokio::time::sleep(THROTTLED_PAUSE).await;
+    async fn plant_key(&self, entry: &Entry, material: &Secret) -> casemate_aws_wire::Result<()> {
+        let arn = entry.arn(&self.account.id);
+        let created = self.kms.seed(&arn, entry.spec(), entry.usage(), material).await?;
+        let is_locked = [Code::AccessDeniedException, Code::KMSInvalidStateException];
+        for (operation, input) in entry.calls() {
+            match self.call(&entry.region, operation, &input).await {
+                Err(error) if error.code == Code::AlreadyExistsException => {
+                    self.call(&entry.region, "UpdateAlias", &input).await?;
+                }
+                // An earlier run has locked the key, or scheduled its deletion.
+                Err(error) if !created && is_locked.contains(&error.code) => {}
+                other => other?,
             }
-            result => return result.map(drop),
+        }
+        Ok(())
+    }
+
+    async fn call(
+        &self,
+        region: &str,
+        operation: &str,
+        input: &Value,
+    ) -> casemate_aws_wire::Result<()> {
+        let (body, began) = (input.to_string(), Instant::now());
+        loop {
+            let origin = Origin::new(self.address, "casemate-cloud dev run", true);
+            let root = self.iam.resume(&self.account.key.id, &origin).await?;
+            let input = Input { protocol: Protocol::Json, body: body.as_bytes() };
+            let call = Call::new(operation, region, &root, &origin, input);
+            match self.gateway.call("kms", &call).await {
+                Err(error)
+                    if error.code == Code::ThrottlingException
+                        && began.elapsed() < THROTTLED_TIMEOUT =>
+                {
+                    tokio::time::sleep(THROTTLED_PAUSE).await;
+                }
+                result => return result.map(drop),
+            }
         }
     }
 }

@@ -1,0 +1,59 @@
+//! The account of a local cloud, and its root user's access key.
+
+use casemate_aws_wire::validate;
+use casemate_control_plane::network;
+use casemate_iam::Credentials;
+
+use super::directory::{Directory, Options};
+use super::environment::AccessKey;
+use crate::backend::Backend;
+use crate::error::{Exit, Result};
+
+pub(super) const DEFAULT_ID: &str = "123456789012";
+pub(super) const DEFAULT_REGION: &str = "us-east-1";
+const NAME: &str = "development";
+
+pub(super) struct Account {
+    pub(super) id: String,
+    /// Of the default VPC, of `env`, and of the seeded keys that name none.
+    pub(super) region: String,
+    pub(super) key: AccessKey,
+}
+
+pub(super) fn parse_id(id: &str) -> Result<String> {
+    Ok(validate::is_account(id).then(|| id.into()).ok_or("an account id has 12 digits")?)
+}
+
+impl Account {
+    /// Creates the account, and sets its root credentials if they are new.
+    pub(super) async fn provide(
+        directory: &Directory,
+        backend: &Backend,
+        options: &Options,
+        wanted_id: Option<&str>,
+        region: &str,
+    ) -> Result<Self> {
+        let accounts = backend.iam.accounts().await?;
+        let existing = accounts.iter().filter(|it| it.name == NAME).min_by_key(|it| it.created);
+        let id = existing.map(|it| it.id.as_str()).or(wanted_id).unwrap_or(DEFAULT_ID);
+        if wanted_id.is_some_and(|wanted| wanted != id) {
+            let fact = format!("has the account {id}");
+            return Err(Exit::Configuration.because(directory.conflict(&fact, "--account-id")));
+        }
+        let with = |key| Self { id: id.into(), region: region.into(), key };
+        let chosen = options.credentials();
+        if let (None, Some(kept)) = (&chosen, AccessKey::read(&directory.env_file)?) {
+            return Ok(with(kept));
+        }
+        let credentials = chosen.unwrap_or_else(Credentials::generate);
+        if existing.is_some() {
+            backend.iam.set_root_credentials(id, &credentials).await?;
+        } else {
+            let mut transaction = backend.database.begin().await?;
+            network::create_default_vpc(&mut transaction, id, region).await?;
+            transaction.commit().await?;
+            backend.iam.create_account(id, NAME, &credentials).await?;
+        }
+        Ok(with(AccessKey::of(&credentials)))
+    }
+}
