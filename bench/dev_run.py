@@ -1,12 +1,10 @@
-"""Measures the time from the start of `casemate-cloud dev run` to the first Encrypt with a seeded key.
+"""Measures how soon `casemate-cloud dev run` encrypts with a seeded key, and how long a reset takes.
 
-Exits with 1 if the median misses the target.
+Exits with 1 if a median misses its target.
 """
 
 import argparse
-import contextlib
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
@@ -14,42 +12,52 @@ import types
 from pathlib import Path
 
 import conftest  # noqa: F401  (keeps AWS clients away from real credentials)
-from botocore.exceptions import EndpointConnectionError
-from processes import BIN, loopback_network
+from dev_cloud import ROOT_KEY, DevCloud
+from processes import loopback_network
 from tenant import Account
 
-TARGET_SECONDS = 0.85
+TARGET_SECONDS = {"first start": 0.5, "start after a kill": 0.5, "reset": 0.1}
 KEY = "1234abcd-12ab-34cd-56ef-1234567890ab"
+SEED = f'[[keys]]\nid = "{KEY}"\naliases = ["alias/seeded"]\nmaterial = "{"A" * 43}="\n'
+KEYS_OF_A_TEST = 5
 
 
-def first_encrypt(directory: Path, network: int) -> float:
-    (directory / "seed.toml").write_text(f'[[keys]]\nid = "{KEY}"\nmaterial = "{"A" * 43}="\n')
-    cloud = types.SimpleNamespace(ca=directory / "unused.crt", front_end=types.SimpleNamespace(url=f"http://127.{network}.1.1:8443"))
-    kms = Account(cloud, "", {"AccessKeyId": "test", "SecretAccessKey": "test"}).kms
-    options = f"dev run --http --seed seed.toml --network {network} --access-key-id test --secret-access-key test"
-    start = time.monotonic()
-    with subprocess.Popen([BIN / "casemate-cloud", *options.split()], cwd=directory, stdout=subprocess.DEVNULL) as process:
-        try:
-            while process.poll() is None:
-                with contextlib.suppress(EndpointConnectionError):
-                    kms.encrypt(KeyId=KEY, Plaintext=b"x")
-                    return time.monotonic() - start
-                time.sleep(0.01)
-            raise RuntimeError("dev run has exited")
-        finally:
-            process.terminate()
+def measure(directory: Path, network: int) -> dict[str, float]:
+    (directory / "seed.toml").write_text(SEED)
+    address, times = f"127.{network}.1.1:4599", {}
+    # The client exists before the clock starts.
+    target = types.SimpleNamespace(ca=directory / "unused.crt", front_end=types.SimpleNamespace(url=f"http://{address}"))
+    kms = Account(target, "", dict(zip(["AccessKeyId", "SecretAccessKey"], ROOT_KEY.values(), strict=True))).kms
+    for name in ("first start", "start after a kill"):
+        start = time.monotonic()
+        with DevCloud(directory / "cloud", network, "--seed", directory / "seed.toml", listen=address) as cloud:
+            cloud.ready()
+            kms.encrypt(KeyId="alias/seeded", Plaintext=b"x")
+            times[name] = time.monotonic() - start
+            for _ in range(KEYS_OF_A_TEST):
+                kms.create_key()
+            start = time.monotonic()
+            cloud.reset()
+            times.setdefault("reset", time.monotonic() - start)
+            kms.close()
+            cloud.process.kill()
+    return times
 
 
 def main() -> int:
     parser = argparse.ArgumentParser("bench/run dev-run", description=__doc__)
     parser.add_argument("--rounds", type=int, default=9)
-    times = []
+    rounds = []
     for _ in range(parser.parse_args().rounds):
         with loopback_network() as network, tempfile.TemporaryDirectory() as directory:
-            times.append(first_encrypt(Path(directory), network))
-    median = statistics.median(times)
-    print(f"first Encrypt: median {median:.2f} s, {min(times):.2f} to {max(times):.2f} s; target {TARGET_SECONDS} s")
-    return int(median > TARGET_SECONDS)
+            rounds.append(measure(Path(directory), network))
+    missed = False
+    for name, target in TARGET_SECONDS.items():
+        times = [it[name] for it in rounds]
+        median = statistics.median(times)
+        print(f"{name}: median {median:.3f} s, {min(times):.3f} to {max(times):.3f} s; target {target} s")
+        missed |= median > target
+    return int(missed)
 
 
 if __name__ == "__main__":

@@ -135,6 +135,13 @@ def test_a_wrong_seed_file_starts_nothing(tmp_path, network, entry, fault):
     assert not (tmp_path / "cloud").exists()
 
 
+def test_the_seed_file_of_local_kms_gets_a_hint(tmp_path, network):
+    (tmp_path / "seed.yaml").write_text(f"Keys:\n  Symmetric:\n    Aes:\n      - BackingKeys: [{'ab' * 32}]\n")
+    done = run(*dev("run", tmp_path / "cloud", network, "--seed", tmp_path / "seed.yaml"), check=False)
+    assert done.returncode == 2 and "local-kms's format" in done.stderr and "[[keys]]" in done.stderr, done.stderr
+    assert "abab" not in done.stderr
+
+
 @pytest.mark.slow
 def test_the_environment_serves_each_runtime_and_follows_the_address(tmp_path, network):
     directory = tmp_path / "a cloud"
