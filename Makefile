@@ -34,12 +34,12 @@ tools:
 	tests/support/setup/install packaging/tools.txt
 	tests/support/setup/install packaging/appliance/tools.txt
 
-# Writes Debian packages, RPMs, tarballs, the jars, an OCI image, an SBOM and checksums to target/dist.
+# Writes Debian packages, RPMs, tarballs, the jars, the container images, an SBOM and checksums to target/dist.
 # `make dist FIPS=1` writes those of the FIPS build to target/dist-fips.
 dist:
 	packaging/dist
 
-# Writes only the OCI image to target/dist: for this machine, or for MACHINE=aarch64.
+# Writes only the container images to target/dist: for this machine, or for MACHINE=aarch64.
 image:
 	packaging/compile-image $(MACHINE)
 
