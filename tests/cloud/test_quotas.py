@@ -65,6 +65,7 @@ def test_every_quota_is_enforced():
             "kms.aliases_per_key": ("LimitExceededException", lambda: kms.create_alias(AliasName="alias/a", TargetKeyId=key)),
             "kms.grants_per_key": ("LimitExceededException", lambda: partner.kms.create_grant(KeyId=key, GranteePrincipal=partner.id, Operations=["Sign"])),
             "kms.custom_key_stores": ("LimitExceededException", lambda: create_store(cluster)),
+            "limits.objects_per_account": ("LimitExceededException", lambda: create(kms)),
             "quotas.clusters": ("CloudHsmServiceException", account.create_cluster),
             "quotas.hsms": ("CloudHsmServiceException", cluster.create_hsm),
             "quotas.vpcs": ("VpcLimitExceeded", lambda: account.ec2.create_vpc(CidrBlock="10.0.0.0/16")),
@@ -78,6 +79,7 @@ def test_every_quota_is_enforced():
             "kms.asymmetric_per_second": ("ThrottlingException", lambda: kms.sign(KeyId=key, Message=b"text", SigningAlgorithm="ECDSA_SHA_256")),
             "kms.rsa_generations_per_second": ("ThrottlingException", lambda: create(kms, KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")),
             "limits.requests_per_second": ("Throttling", account.sts.get_caller_identity),
+            "limits.kib_per_second": ("ThrottlingException", lambda: kms.update_key_description(KeyId=key, Description="d" * 8192)),
         }
         assert set(quotas(account)) == set(counts | rates)
         reset = []

@@ -165,8 +165,13 @@ pub(crate) struct Limits {
     pub(crate) cache_staleness_seconds: NonZeroU32,
     /// The memory of the records that are cached ahead of use.
     pub(crate) preload_mib: u16,
+    /// The memory of those that are cached on use.
+    pub(crate) on_use_mib: NonZeroU16,
     /// Up to which KMS fills a service cluster.
     pub(crate) service_cluster_objects: u64,
+    /// [`crate::usage_quotas`] has the defaults of these two. Zero means no limit.
+    pub(crate) objects_per_account: Option<u32>,
+    pub(crate) kib_per_second: Option<u32>,
 }
 
 impl Default for Limits {
@@ -176,9 +181,12 @@ impl Default for Limits {
             cpu_percent: 5,
             connections: const { NonZeroU16::new(4096).unwrap() },
             cache_staleness_seconds: const { NonZeroU32::new(30).unwrap() },
-            preload_mib: 448,
+            preload_mib: 576,
+            on_use_mib: const { NonZeroU16::new(casemate_database::ON_USE_MIB).unwrap() },
             // The rest is for merges and for the installation's own keys.
             service_cluster_objects: 990_000,
+            objects_per_account: None,
+            kib_per_second: None,
         }
     }
 }

@@ -33,6 +33,7 @@ mod shell;
 mod store_interface;
 mod tagging;
 mod tether;
+mod usage_quotas;
 
 use std::process::ExitCode;
 

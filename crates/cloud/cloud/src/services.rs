@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use casemate_control_plane::{CloudHsm, Ec2, Installation};
 use casemate_database::{Preloader, Secrets};
-use casemate_iam::{AccountLimiter, Gateway, Iam, Quota, Sts};
-use casemate_kms::{Endpoints, Kms};
+use casemate_iam::{AccountLimiter, DefaultQuota, Gateway, Iam, Quota, Sts};
+use casemate_kms::{Endpoints, Kms, Quotas};
 use casemate_oidc::Issuers;
 use casemate_trail::CloudTrail;
 
@@ -16,6 +16,7 @@ use crate::error::{Context as _, Exit, Result};
 use crate::events::Events;
 use crate::kms_clusters::KmsClusters;
 use crate::tagging::Tagging;
+use crate::usage_quotas::UsageQuotas;
 
 pub(crate) struct Services {
     pub(crate) gateway: Arc<Gateway>,
@@ -40,7 +41,10 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let staleness = Duration::from_secs(config.limits.cache_staleness_seconds.get().into());
     let mut gateway = Gateway::new(database.clone(), Arc::clone(&events.log), staleness);
 
+    let usage = UsageQuotas::of(backend);
     gateway.limit_cpu(config.limits.cpu_percent);
+    iam.limit_bytes(usage.kib_per_second);
+    database.on_use().set_limit(usize::from(config.limits.on_use_mib.get()) << 20);
     iam.permit_issuers(Issuers::new(&config.oidc_issuers).exit(Exit::Configuration)?);
     let rate = || AccountLimiter::with_quota(Quota::Requests, config.limits.requests_per_second);
     gateway.register(iam.clone(), rate());
@@ -57,7 +61,9 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));
     let endpoints = Endpoints::new(&config.xks_endpoints).exit(Exit::Configuration)?;
-    let kms = Kms::open(database.clone(), secrets, clusters, endpoints, config.kms.clone());
+    let objects = usage.objects.and_then(DefaultQuota::enforced);
+    let quotas = Quotas { objects, ..config.kms.clone() };
+    let kms = Kms::open(database.clone(), secrets, clusters, endpoints, quotas);
     let kms = runtime.block_on(kms)?;
     if config.is_dev {
         kms.accept_localstack_tags();

@@ -232,20 +232,15 @@ impl<V: Send + Sync + 'static> Cache<V> {
         &self,
         database: &Database,
         ids: &[String],
-        owner: fn(&R) -> &str,
     ) -> crate::Result<Loaded>
     where
-        V: From<R> + std::borrow::Borrow<R>,
+        V: From<R>,
     {
         let reservation = self.reserve(ids);
         for record in database.get_many::<R>(&reservation.keys()).await? {
             reservation.store(&record.id(), record.into());
         }
-        let charge = |record: &R| Charge::new(owner(record), crate::footprint::<V>(record));
-        Ok(ids
-            .iter()
-            .map(|id| Some(charge(std::borrow::Borrow::<R>::borrow(&*self.keep(id)?))))
-            .collect())
+        Ok(ids.iter().map(|id| self.keep_charged(id)).collect())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Concurrent key creations of an account share transactions, because it has one writer at a time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Code, Error, Result};
@@ -13,10 +13,12 @@ use crate::errors::invalid_store_state;
 use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::key::Key;
 use crate::model::records::{Disposal, Store};
+use crate::object_counts::{Counts, ObjectQuota};
 use crate::storage;
 
 pub(crate) enum Write {
-    Disposal(Disposal),
+    /// Precedes the creation of an object, with the account that pays for it in a service cluster.
+    Disposal(Disposal, Option<(String, ObjectQuota)>),
     NewKey {
         key: Box<Key>,
         outer: Option<OuterKey>,
@@ -29,9 +31,16 @@ pub(crate) enum Write {
 impl Write {
     fn lock_name(&self) -> &str {
         match self {
-            // It is new and depends on nothing, so all accounts can share its transaction.
-            Self::Disposal(_) => Disposal::TABLE,
+            // It depends only on the counts of objects, so all accounts can share its transaction.
+            Self::Disposal(..) => Disposal::TABLE,
             Self::NewKey { key, .. } => &key.account,
+        }
+    }
+
+    const fn claim(&self) -> Option<&(String, ObjectQuota)> {
+        match self {
+            Self::Disposal(_, claim) => claim.as_ref(),
+            Self::NewKey { .. } => None,
         }
     }
 
@@ -42,7 +51,7 @@ impl Write {
         confirmed: &mut Vec<&'a Caller>,
     ) -> Result<()> {
         match self {
-            Self::Disposal(disposal) => Ok(tx.put(disposal).await?),
+            Self::Disposal(disposal, _) => Ok(tx.put(disposal).await?),
             Self::NewKey { key, outer, quota, caller, is_id_given } => {
                 if !confirmed.iter().any(|it| it.has_same_basis(caller)) {
                     caller.confirm(tx).await?;
@@ -115,8 +124,9 @@ impl GroupCommit {
     /// Commits everything that is queued by the time it has the write lock.
     async fn flush(self, account: String) {
         let begun = self.begin(&account).await;
-        let group = self.queues().remove(&account).unwrap_or_default();
-        let outcome = match begun {
+        let mut group = self.queues().remove(&account).unwrap_or_default();
+        let counted = async { count_objects(begun?, &mut group).await }.await;
+        let outcome = match counted {
             Ok(tx) => match apply_all(tx, &group).await {
                 Ok(tx) => {
                     let events = group.iter().flat_map(|(_, events, _)| events);
@@ -143,6 +153,23 @@ impl GroupCommit {
             drop(sender.send(commit.await));
         }
     }
+}
+
+/// Charges for the group's new objects, and answers the writes that exceed their quotas.
+async fn count_objects(
+    mut tx: Transaction,
+    group: &mut Vec<Queued>,
+) -> casemate_database::Result<Transaction> {
+    let claims = group.iter().filter_map(|(write, ..)| write.claim());
+    let accounts = BTreeSet::from_iter(claims.map(|(account, _)| account.clone()));
+    let mut counts = Counts::read(&mut tx, accounts).await?;
+    for (write, events, sender) in std::mem::take(group) {
+        match write.claim().map_or(Ok(()), |(account, quota)| counts.add(account, *quota)) {
+            Ok(()) => group.push((write, events, sender)),
+            refusal => drop(sender.send(refusal)),
+        }
+    }
+    counts.write(&mut tx).await.map(|()| tx)
 }
 
 async fn apply_all(mut tx: Transaction, group: &[Queued]) -> Result<Transaction> {

@@ -12,6 +12,7 @@
 //! request              key lookup and authorization for one call
 //! material, state      creation and disposal of key material; caches
 //! group_commit         shared transactions for key creation
+//! object_counts        each account's objects in the service clusters
 //! hsm, external        calls to clusters, and to the proxies of external key stores
 //! storage              database writes
 //! model, ciphertext    records, algorithms and formats, without I/O
@@ -21,11 +22,14 @@
 
 mod api;
 mod at_risk;
+#[cfg(test)]
+mod charges;
 mod ciphertext;
 mod closing;
 mod deleted_key;
 mod errors;
 mod external;
+mod grant_scan;
 mod group_commit;
 mod hsm;
 mod inventory;
@@ -37,6 +41,7 @@ mod maintenance;
 mod material;
 mod merge;
 mod model;
+mod object_counts;
 mod parsed_policies;
 mod preload;
 mod probes;
@@ -63,6 +68,7 @@ pub use inventory::{Inventory, InventoryEntry, KeyCheck, LocationCheck, Remark};
 pub use key_types::{KeyType, key_types};
 pub use lockout::{PolicyRepair, restore_key_access, visit_locked_keys};
 pub use merge::{LostMaterial, SCHEMAS, merge_rules, migrate, prepare_merge};
+pub use object_counts::objects_by_account;
 pub use probes::StoreHealth;
 pub use references::gaps;
 pub use state::{Kms, Quotas};

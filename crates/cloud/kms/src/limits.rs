@@ -20,7 +20,7 @@ pub(crate) const XKS_RETRY_SECONDS: u64 = 10;
 pub(crate) const XKS_REPORT_SECONDS: u64 = 600;
 /// Bytes of the headers of an XKS proxy's response, and of its body.
 pub(crate) const XKS_RESPONSE_BYTES_MAX: usize = 32 * 1024;
-/// KMS keys, and aliases, that a front end caches on use, beyond those that fit in `limits.preload_mib`.
+/// KMS keys, and aliases, that a front end caches on use, beyond those that fit in `limits.preload_mib`, and within `limits.on_use_mib`.
 pub(crate) const KEYS_CACHED: usize = 32_768;
-/// Custom key stores of each type that a front end caches on use, beyond those that fit in `limits.preload_mib`.
+/// Custom key stores of each type that a front end caches on use, beyond those that fit in `limits.preload_mib`, and within `limits.on_use_mib`.
 pub(crate) const STORES_CACHED: usize = 10_000;

@@ -3,7 +3,7 @@
 
 use casemate_aws_wire::{Code, Error, Result, ids, now_millis};
 use casemate_crypto::digest::sha256;
-use casemate_database::Transaction;
+use casemate_database::{Record as _, Transaction};
 use casemate_sdk::{AttributeType, Attributes, Client};
 
 use crate::errors::{cluster_full, ensure, invalid_state, limit_exceeded};
@@ -12,6 +12,7 @@ use crate::hsm::keys::{self, Created};
 use crate::model::algorithms::Spec;
 use crate::model::key::{Key, Material, Origin, Rotation, RotationType};
 use crate::model::records::{Disposal, HsmObject, Location};
+use crate::object_counts::{self, ObjectQuota};
 use crate::state::Kms;
 use crate::storage;
 
@@ -30,9 +31,11 @@ impl Kms {
         self.hsms.room().0.insert(service_cluster.into(), objects);
     }
 
+    /// The only way to an object in a cluster, so it is where the account is charged.
     pub(crate) async fn create_material(
         &self,
         key: &Key,
+        quota: ObjectQuota,
         location: Location,
         template: Attributes,
         create: impl FnOnce(&Client, Attributes) -> casemate_sdk::Result<Created>
@@ -43,10 +46,17 @@ impl Kms {
         ensure(self.hsms.room().of(&location) > 0, cluster_full)?;
         let (id, expires) = (ids::hex("kms-", 32), Some(now_millis() + ADOPTION_MILLIS));
         let disposal = Disposal { expires, ..Disposal::at(i64::MAX, id.clone(), location.clone()) };
-        self.group_commit.write(Write::Disposal(disposal), Vec::new()).await?;
+        let is_charged = matches!(location, Location::Service(_));
+        let claim = is_charged.then(|| (key.account.clone(), quota));
+        self.group_commit.write(Write::Disposal(disposal, claim), Vec::new()).await?;
         let template = template.id(id.as_bytes());
         let created = self.hsms.call(&location, move |client| create(client, template)).await;
-        let created = created.inspect_err(|_| self.give_up(&key.account, id.clone(), None))?;
+        let created = created.inspect_err(|_| {
+            self.give_up(&key.account, id.clone(), None);
+            if is_charged {
+                self.refund(&key.account);
+            }
+        })?;
         let reference = created.key.reference();
         let reference =
             reference.ok_or_else(|| Error::internal("the HSM created a session key"))?;
@@ -87,14 +97,34 @@ impl Kms {
         });
     }
 
-    pub(crate) async fn generate_material(&self, key: &Key) -> Result<Material> {
-        self.generate(key, key.spec, keys::functions(key.spec, key.usage)).await
+    /// Otherwise the calls that fail during an outage would use up the quota.
+    fn refund(&self, account: &str) {
+        let (database, accounts) = (self.database.clone(), [account.to_owned()]);
+        let refund = async move {
+            let mut tx = database.begin_for(Disposal::TABLE).await?;
+            object_counts::release(&mut tx, &accounts).await?;
+            tx.commit().await
+        };
+        tokio::spawn(async move {
+            if let Err(error) = refund.await {
+                tracing::debug!(%error, "a failed creation counts until the next key check");
+            }
+        });
+    }
+
+    pub(crate) async fn generate_material(
+        &self,
+        key: &Key,
+        quota: ObjectQuota,
+    ) -> Result<Material> {
+        self.generate(key, quota, key.spec, keys::functions(key.spec, key.usage)).await
     }
 
     /// Generates an HSM key for `key`, in its store's cluster or in a service cluster with room.
     pub(crate) async fn generate(
         &self,
         key: &Key,
+        quota: ObjectQuota,
         spec: Spec,
         functions: &[AttributeType],
     ) -> Result<Material> {
@@ -106,7 +136,7 @@ impl Kms {
         for location in locations {
             let template = keys::template(spec, functions, &key.arn());
             let generate = move |client: &Client, template| keys::generate(client, spec, template);
-            result = self.create_material(key, location, template, generate).await;
+            result = self.create_material(key, quota, location, template, generate).await;
             if result.is_ok() {
                 break;
             }
@@ -118,12 +148,13 @@ impl Kms {
     pub(crate) async fn next_material(
         &self,
         key: &Key,
+        quota: ObjectQuota,
         kind: RotationType,
     ) -> Result<Option<Material>> {
         check_rotation(key, kind)?;
         match key.origin {
             Origin::External => Ok(None),
-            _ => self.generate_material(key).await.map(Some),
+            _ => self.generate_material(key, quota).await.map(Some),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_database::{Charge, Evict, Loaded, Preloader, Record as _, Result, Source, footprint};
+use casemate_database::{Charge, Evict, Loaded, Preloader, Record as _, Result, Source};
 
 use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::grant::Grant;
@@ -10,8 +10,8 @@ use crate::model::key::Key;
 use crate::model::records::{Alias, Store};
 use crate::state::{Kms, LoadedKey};
 
-/// The memory of a parsed policy, for each byte of its text.
-const PARSED_POLICY_FACTOR: usize = 6;
+/// A key's record can take 100 KB.
+const KEYS_PER_READ: usize = 50;
 
 const STORES: Source<Kms> = Source {
     name: "key_stores",
@@ -56,23 +56,20 @@ impl Kms {
     pub fn preload(self: &Arc<Self>, preloader: &Arc<Preloader>) {
         preloader.fill(STORES, self, load_stores);
         preloader.fill(EXTERNAL_STORES, self, |kms, ids, _| async move {
-            kms.external
-                .stores
-                .preload::<ExternalStore>(&kms.database, &ids, |it| &it.account)
-                .await
+            kms.external.stores.preload::<ExternalStore>(&kms.database, &ids).await
         });
         preloader.fill(KEYS, self, load_keys);
         preloader.fill(OUTER_KEYS, self, |kms, ids, _| async move {
-            kms.external.outer_keys.preload::<OuterKey>(&kms.database, &ids, |it| &it.store).await
+            kms.external.outer_keys.preload::<OuterKey>(&kms.database, &ids).await
         });
         preloader.fill(ALIASES, self, |kms, ids, _| async move {
-            kms.aliases.preload::<Alias>(&kms.database, &ids, |it| &it.account).await
+            kms.aliases.preload::<Alias>(&kms.database, &ids).await
         });
     }
 }
 
 async fn load_stores(kms: Arc<Kms>, ids: Vec<String>, _room: usize) -> Result<Loaded> {
-    let loaded = kms.hsms.stores.preload::<Store>(&kms.database, &ids, |it| &it.account).await?;
+    let loaded = kms.hsms.stores.preload::<Store>(&kms.database, &ids).await?;
     for id in &ids {
         if let Some(store) = kms.hsms.stores.get(id) {
             kms.hsms.remember_cluster(&store).await?;
@@ -82,40 +79,46 @@ async fn load_stores(kms: Arc<Kms>, ids: Vec<String>, _room: usize) -> Result<Lo
 }
 
 /// It checks the room after each key, because one key can have 50,000 grants.
-async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, mut room: usize) -> Result<Loaded> {
-    let reservation = kms.keys.reserve(&ids);
-    // Before the query, because a use leaves memory only once it is stored.
-    let unsaved_uses = Vec::from_iter(ids.iter().map(|id| Some(kms.unsaved_uses().get(id)?.time)));
-    let missing = reservation.keys();
-    let mut stored = kms.key_reader.query(&missing).await?;
-    missing
-        .iter()
-        .filter(|id| !stored.contains_key(*id))
-        .for_each(|id| kms.grants.release(id));
-    let mut loaded = Vec::new();
-    for (id, unsaved_use) in ids.iter().zip(unsaved_uses) {
-        if let Some(stored) = stored.remove(id)
-            && let Some(key) = kms.assemble(stored, unsaved_use).await?
-        {
-            reservation.store(id, key);
+async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, room: usize) -> Result<Loaded> {
+    let (mut loaded, mut bytes) = (Loaded::new(), 0);
+    for ids in ids.chunks(KEYS_PER_READ) {
+        let reservation = kms.keys.reserve(ids);
+        // Before the query, because a use leaves memory only once it is stored.
+        let uses = Vec::from_iter(ids.iter().map(|id| Some(kms.unsaved_uses().get(id)?.time)));
+        let missing = reservation.keys();
+        let mut stored = match kms.key_reader.query(&missing).await {
+            // What is kept must be charged. The rest is asked for again.
+            Err(_) if !loaded.is_empty() => break,
+            stored => stored?,
+        };
+        missing
+            .iter()
+            .filter(|id| !stored.contains_key(*id))
+            .for_each(|id| kms.grants.release(id));
+        for (id, unsaved_use) in ids.iter().zip(uses) {
+            if let Some(stored) = stored.remove(id) {
+                // Otherwise its grants would displace what was cached on use.
+                if stored.has_grants {
+                    kms.grants.keep(id);
+                }
+                match kms.assemble(stored, unsaved_use).await {
+                    Err(_) if !loaded.is_empty() => return Ok(loaded),
+                    key => key?.into_iter().for_each(|key| reservation.store(id, key)),
+                }
+            }
+            let key = kms.keys.keep(id);
+            match &key {
+                Some(key) if key.grants.is_empty() => kms.grants.release(id),
+                Some(_) => kms.grants.keep(id),
+                None => {}
+            }
+            let charge = key.as_deref().map(LoadedKey::charge);
+            bytes += charge.as_ref().map_or(0, Charge::total);
+            loaded.push(charge);
+            if bytes > room {
+                return Ok(loaded);
+            }
         }
-        let key = kms.keys.keep(id);
-        match &key {
-            Some(key) if key.grants.is_empty() => kms.grants.release(id),
-            Some(_) => kms.grants.keep(id),
-            None => {}
-        }
-        let bytes = key.as_deref().map_or(0, key_footprint);
-        loaded.push(key.map(|key| Charge::new(&key.account, bytes)));
-        let Some(left) = room.checked_sub(bytes) else { break };
-        room = left;
     }
     Ok(loaded)
-}
-
-/// A parsed policy is charged to its first key.
-fn key_footprint(key: &LoadedKey) -> usize {
-    let is_first = Arc::strong_count(&key.parsed_policy) == 1;
-    let policy = if is_first { PARSED_POLICY_FACTOR * key.policy.len() } else { 0 };
-    footprint::<LoadedKey>(&key.record) + policy + key.grants.footprint()
 }

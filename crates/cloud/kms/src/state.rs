@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result, SmallString};
-use casemate_database::{Cache, Database, Record, Secrets, Views};
+use casemate_database::{Cache, Charge, Database, Record, Secrets, View as _, Views, footprint};
 use casemate_iam::policy::Policy;
 use casemate_iam::{AccountLimiter, Quota};
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,9 @@ pub struct Quotas {
     pub asymmetric_per_second: u32,
     /// RSA key generations, each of which can occupy a core for a second.
     pub rsa_generations_per_second: u32,
+    /// Objects in the service clusters. It is a key of `[limits]`, and unset unless it is enforced.
+    #[serde(skip)]
+    pub objects: Option<u32>,
 }
 
 impl Default for Quotas {
@@ -60,6 +63,7 @@ impl Default for Quotas {
             writes_per_second: 200,
             asymmetric_per_second: 1_000,
             rsa_generations_per_second: 5,
+            objects: None,
         }
     }
 }
@@ -80,6 +84,8 @@ pub struct Kms {
     pub(crate) key_reader: Arc<KeyReader>,
     /// Of the keys that have any. They outlast the entries of `keys`.
     pub(crate) grants: Views<Grants>,
+    /// Held while the grants of a key that has no index are read.
+    pub(crate) grant_scan: tokio::sync::Mutex<()>,
     pub(crate) aliases: Cache<Alias>,
     /// Its only scope is the empty one.
     pub(crate) disposals: Views<DisposalQueue>,
@@ -97,8 +103,42 @@ pub(crate) struct LoadedKey {
     pub(crate) arn: String,
     pub(crate) parsed_policy: Arc<Policy>,
     pub(crate) grants: Grants,
+    /// Whether its grants are too large for the memory. `grants` is then empty.
+    pub(crate) lacks_index: bool,
     pub(crate) use_recorded_at: AtomicI64,
     pub(crate) refusal_recorded_at: AtomicI64,
+}
+
+impl LoadedKey {
+    /// `grants` is unset if their index is too large.
+    pub(crate) fn new(
+        mut record: Key,
+        parsed_policy: Arc<Policy>,
+        grants: Option<Grants>,
+        used_at: i64,
+    ) -> Self {
+        record.materials.shrink_to_fit();
+        record.imports.shrink_to_fit();
+        Self {
+            arn: record.arn(),
+            record,
+            parsed_policy,
+            lacks_index: grants.is_none(),
+            grants: grants.unwrap_or_default(),
+            use_recorded_at: used_at.into(),
+            refusal_recorded_at: 0.into(),
+        }
+    }
+
+    pub(crate) fn charge(&self) -> Charge {
+        /// What an HSM object's handle takes, once it is used.
+        const HANDLE_BYTES: usize = 96;
+        let handles = HANDLE_BYTES * (self.materials.len() + self.imports.len());
+        let bytes = footprint::<Self>(&(&self.record, &self.arn)) + self.arn.len() + handles;
+        let policy = &self.parsed_policy;
+        Charge::new(&self.account, bytes + self.grants.footprint())
+            .sharing(policy, policy.footprint())
+    }
 }
 
 impl Deref for LoadedKey {
@@ -137,10 +177,13 @@ impl Kms {
             group_commit: GroupCommit::new(database.clone()),
             hsms: Pool::new(clusters, database.clone(), secrets.clone()),
             external: External::new(endpoints, database.clone(), secrets.clone()),
-            keys: Cache::new(&database, KEYS_CACHED, preload::KEYS.rules),
+            keys: Cache::new(&database, KEYS_CACHED, preload::KEYS.rules)
+                .charging(LoadedKey::charge),
             key_reader: KeyReader::new(database.clone()),
             grants: Views::new(&database, KEYS_CACHED),
-            aliases: Cache::new(&database, KEYS_CACHED, preload::ALIASES.rules),
+            grant_scan: ().into(),
+            aliases: Cache::new(&database, KEYS_CACHED, preload::ALIASES.rules)
+                .charging(|it: &Alias| Charge::new(&it.account, footprint::<Alias>(it))),
             disposals: Views::new(&database, 1),
             policies: ParsedPolicies::default(),
             accepts_localstack_tags: AtomicBool::default(),
@@ -187,24 +230,16 @@ impl Kms {
         stored: StoredKey,
         unsaved_use: Option<i64>,
     ) -> casemate_database::Result<Option<LoadedKey>> {
-        let StoredKey { mut record, has_grants, used_at } = stored;
-        record.materials.shrink_to_fit();
+        let StoredKey { record, has_grants, used_at } = stored;
         let Some(parsed_policy) = self.policies.get(&record.policy) else {
             return Ok(None);
         };
-        let mut grants = Grants::default();
+        let mut grants = Some(Grants::default());
         if has_grants {
-            grants.clone_from(&*self.grants.latest(&record.id()).await?);
+            grants = self.grant_index(&record.id()).await?.as_deref().cloned();
         }
-        let (arn, use_recorded_at) = (record.arn(), unsaved_use.max(used_at).unwrap_or(0).into());
-        Ok(Some(LoadedKey {
-            record,
-            arn,
-            parsed_policy,
-            grants,
-            use_recorded_at,
-            refusal_recorded_at: 0.into(),
-        }))
+        let used_at = unsaved_use.max(used_at).unwrap_or(0);
+        Ok(Some(LoadedKey::new(record, parsed_policy, grants, used_at)))
     }
 
     pub(crate) async fn alias(&self, arn: &str) -> Result<Option<Arc<Alias>>> {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use casemate_iam::{Quota, limits};
+use casemate_iam::{DefaultQuota, Quota, limits};
 use serde_json::{Value, json};
 
 use crate::backend::Backend;
-use crate::config::Config;
 use crate::error::Result;
+use crate::usage_quotas::UsageQuotas;
 
 #[derive(clap::Args)]
 pub(crate) struct Quotas {
@@ -33,8 +33,9 @@ fn assignment(text: &str) -> std::result::Result<(Quota, Option<u32>), String> {
     }
 }
 
-/// The installation's value, or null for a rate without a limit.
-fn default(config: &Config, quota: Quota) -> Value {
+/// The installation's value, or null if it sets no limit.
+fn default(backend: &Backend, quota: Quota) -> Value {
+    let (config, usage) = (&backend.config, UsageQuotas::of(backend));
     let (kms, hosting) = (&config.kms, config.api_settings().quotas);
     let rate = |per_second: u32| json!((per_second > 0).then_some(per_second));
     match quota {
@@ -50,7 +51,8 @@ fn default(config: &Config, quota: Quota) -> Value {
         Quota::Hsms => hosting.hsms.into(),
         Quota::Vpcs => hosting.vpcs.into(),
         Quota::Requests => rate(config.limits.requests_per_second),
-        Quota::HsmObjects | Quota::Bytes => Value::Null,
+        Quota::HsmObjects => json!(usage.objects.and_then(DefaultQuota::enforced)),
+        Quota::Bytes => json!(usage.kib_per_second.and_then(DefaultQuota::enforced)),
         Quota::EntitiesPerKind => limits::ENTITIES_PER_KIND.into(),
         Quota::Sessions => limits::SESSIONS_PER_ACCOUNT.into(),
         Quota::SessionsPerPrincipal => limits::SESSIONS_PER_PRINCIPAL.into(),
@@ -60,7 +62,7 @@ fn default(config: &Config, quota: Quota) -> Value {
 impl Quotas {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
-        let Backend { config, iam, runtime, .. } = &backend;
+        let Backend { iam, runtime, .. } = &backend;
         if !self.set.is_empty() {
             let values = BTreeMap::from_iter(self.set);
             runtime.block_on(iam.set_account_quotas(&self.account_id, &values))?;
@@ -68,7 +70,7 @@ impl Quotas {
         }
         let own = runtime.block_on(iam.account_quotas(&self.account_id))?;
         let describe = |quota: &Quota| {
-            let (own, default) = (own.get(quota), default(config, *quota));
+            let (own, default) = (own.get(quota), default(&backend, *quota));
             let value = own.map_or_else(|| default.clone(), |value| json!(value));
             (quota.name(), json!({ "Value": value, "Default": default, "IsSet": own.is_some() }))
         };

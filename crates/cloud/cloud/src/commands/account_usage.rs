@@ -5,14 +5,17 @@ use std::path::Path;
 
 use casemate_aws_wire::Timestamp;
 use casemate_control_plane::Holdings;
+use casemate_health::User;
 use serde_json::{Value, json};
 
-use super::table::print_aligned;
+use super::table::{print_aligned, print_header};
 use crate::backend::Backend;
 use crate::error::Result;
+use crate::health::socket;
 
-/// Each column's name in JSON and CSV, and its heading in the table.
-const COLUMNS: [(&str, &str); 9] = [
+/// Each column's name in JSON and CSV, and its heading in the table. Programs read CSV by position,
+/// so a new column goes last.
+const COLUMNS: [(&str, &str); 11] = [
     ("Account", "ACCOUNT"),
     ("Keys", "KEYS"),
     ("Clusters", "CLUSTERS"),
@@ -22,13 +25,16 @@ const COLUMNS: [(&str, &str); 9] = [
     ("Month", "MONTH"),
     ("Requests", "REQUESTS"),
     ("Name", "NAME"),
+    ("HsmObjects", "HSM_OBJECTS"),
+    ("RecordedBytes", "RECORDED_BYTES"),
 ];
+const NAME_COLUMN: usize = 8;
 
 type Row = [Value; COLUMNS.len()];
 
 #[derive(clap::Args)]
 pub(crate) struct Usage {
-    /// The month whose requests are counted, in UTC [default: this month]
+    /// The month whose requests and bytes are counted, in UTC [default: this month]
     #[arg(long, value_name = "YYYY-MM", value_parser = parse_month)]
     month: Option<String>,
     /// Only this account
@@ -44,7 +50,8 @@ pub(crate) struct Usage {
 
 impl Usage {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
-        let rows = self.read(&Backend::open(config_file)?)?;
+        let backend = Backend::open(config_file)?;
+        let (rows, mut largest) = self.read(&backend)?;
         let names = COLUMNS.map(|(name, _)| name);
         if self.json {
             let object = |row: Row| Value::from_iter(names.into_iter().zip(row));
@@ -53,13 +60,22 @@ impl Usage {
             println!("{}", names.join(","));
             rows.iter().for_each(|row| println!("{}", row.each_ref().map(csv_field).join(",")));
         } else {
-            let cells = rows.iter().map(|row| row.each_ref().map(table_cell));
-            print_aligned(COLUMNS.map(|(_, heading)| heading), cells);
+            let cells = rows.iter().map(|row| name_last(row.each_ref().map(table_cell)));
+            print_aligned(name_last(COLUMNS.map(|(_, heading)| heading)), cells);
+            if self.account_id.is_none() {
+                // Only a running front end knows it.
+                let seen = socket::ask(&backend.config).unwrap_or_default();
+                largest.memory = seen.and_then(|it| it.usage.memory);
+                largest
+                    .lines()
+                    .iter()
+                    .for_each(|(name, text)| print_header(&format!("{name}: {text}")));
+            }
         }
         Ok(())
     }
 
-    fn read(&self, backend: &Backend) -> Result<Vec<Row>> {
+    fn read(&self, backend: &Backend) -> Result<(Vec<Row>, casemate_health::Usage)> {
         let Backend { database, iam, installation, runtime, .. } = backend;
         let month = self.month.clone().unwrap_or_else(|| month_of(Timestamp::now()));
         let requests = runtime.block_on(casemate_events::monthly_requests(database, &month))?;
@@ -70,11 +86,19 @@ impl Usage {
             names = [only].into();
         }
         let keys = runtime.block_on(casemate_kms::keys_by_account(database))?;
+        let objects = runtime.block_on(casemate_kms::objects_by_account(database))?;
+        let bytes = runtime.block_on(casemate_events::monthly_bytes(database, &month))?;
+        let largest = casemate_health::Usage {
+            objects: User::largest(&objects),
+            recorded_bytes: User::largest(&bytes),
+            ..Default::default()
+        };
         let holdings = installation.holdings()?;
         let row = |(id, name): (String, String)| {
             let Holdings { clusters, hsms, backups, backup_bytes } =
                 holdings.get(&id).copied().unwrap_or_default();
-            let [keys, requests] = [&keys, &requests].map(|it| it.get(&id).copied().unwrap_or(0));
+            let [keys, requests, objects, bytes] =
+                [&keys, &requests, &objects, &bytes].map(|it| it.get(&id).copied().unwrap_or(0));
             [
                 json!(id),
                 json!(keys),
@@ -85,10 +109,18 @@ impl Usage {
                 json!(month),
                 json!(requests),
                 json!(name),
+                json!(objects),
+                json!(bytes),
             ]
         };
-        Ok(names.into_iter().map(row).collect())
+        Ok((names.into_iter().map(row).collect(), largest))
     }
+}
+
+/// A name can contain spaces, so it ends a line of the table.
+fn name_last<T>(mut cells: [T; COLUMNS.len()]) -> [T; COLUMNS.len()] {
+    cells[NAME_COLUMN..].rotate_left(1);
+    cells
 }
 
 fn month_of(time: Timestamp) -> String {

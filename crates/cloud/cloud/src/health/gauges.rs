@@ -138,11 +138,12 @@ fn caches(seen: &Observation, out: &mut Output<'_>) -> Result {
         out.family((name, "cache"), help, seen.caches.iter().map(|(name, it)| (name, value(it))))
     };
     each("cache_entries", "Records that are loaded ahead of use", |it| it.entries)?;
-    each("cache_bytes", "An estimate of their memory", |it| it.bytes)?;
+    each("cache_bytes", "An upper bound on their memory", |it| it.bytes)?;
     each("cache_loading", "Whether records await loading", |it| {
         (it.filling || it.updating).into()
     })?;
-    each("cache_overflows", "Whether records do not fit", |it| it.overflows.into())
+    each("cache_overflows", "Whether records do not fit", |it| it.overflows.into())?;
+    out.gauge("cache_on_use_bytes", "The memory of what is cached on use", seen.usage.on_use_bytes)
 }
 
 fn service_clusters(seen: &Observation, out: &mut Output<'_>) -> Result {

@@ -25,3 +25,4 @@ pub(crate) mod socket;
 mod sources;
 pub(crate) mod standbys;
 mod stores;
+mod usage;

@@ -40,7 +40,7 @@ pub(crate) struct Monitor {
     pub(super) sources: OnceLock<Sources>,
     pub(super) events: OnceLock<Arc<Events>>,
     pub(super) kms: OnceLock<Arc<Kms>>,
-    preloader: OnceLock<Arc<Preloader>>,
+    pub(super) preloader: OnceLock<Arc<Preloader>>,
     max_staleness: Duration,
 }
 
@@ -86,6 +86,7 @@ impl Monitor {
             renewed.extend(state.last_commit.map(|at| (evidence::COMMIT.id, at)));
             seen.records.unverified = !sources.database.verifies_records();
             seen.records.refusals = state.refusals;
+            seen.usage.on_use_bytes = sources.database.on_use().bytes() as u64;
             incomplete_export = state.incomplete_export;
             seen.database = observation::Database {
                 open: true,

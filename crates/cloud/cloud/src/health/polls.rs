@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::monitor::{Monitor, lock};
 use super::sources::Sources;
-use super::{certificates, drills, peers, restorable, secrets, standbys, stores};
+use super::{certificates, drills, peers, restorable, secrets, standbys, stores, usage};
 use crate::backend::Backend;
 use crate::config::DriverKind;
 use crate::error::Result;
@@ -51,6 +51,8 @@ const POLLS: &[(Poll, u64, Option<Evidence>)] = &[
     (queues, 10, None),
     (keys_at_risk, 10, None),
     (damaged_backups, 10, None),
+    (usage::poll_local, 10, None),
+    (usage::poll_stored, 30, None),
     // Listing the daemons is a call to the Kubernetes API.
     (daemons, 60, None),
     // With a shared issuer, it reads all of IAM's entities.

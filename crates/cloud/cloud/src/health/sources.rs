@@ -7,6 +7,7 @@ use casemate_backup::StoreConfig;
 use casemate_control_plane::Installation;
 use casemate_control_plane::model::Cluster;
 use casemate_database::{Database, Record as _, Replication};
+use casemate_iam::Iam;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -15,11 +16,14 @@ use tokio::sync::watch;
 use crate::backend::Backend;
 use crate::config::{Config, DriverKind};
 use crate::error::Result;
+use crate::usage_quotas::UsageQuotas;
 
 pub(super) struct Sources {
     pub(super) config: Config,
     pub(super) database: Database,
     pub(super) installation: Arc<Installation>,
+    pub(super) iam: Arc<Iam>,
+    pub(super) quotas: UsageQuotas,
     pub(super) runtime: Handle,
     pub(super) store: Option<StoreConfig>,
     pub(super) driver: DriverKind,
@@ -36,13 +40,16 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    pub(super) fn of(Backend { config, database, installation, runtime, .. }: &Backend) -> Self {
+    pub(super) fn of(backend: &Backend) -> Self {
+        let Backend { config, database, installation, iam, runtime, .. } = backend;
         let mut cluster_changes = database.watch(&[Cluster::TABLE]);
         cluster_changes.mark_changed();
         Self {
             config: config.clone(),
             database: database.clone(),
             installation: Arc::clone(installation),
+            iam: Arc::clone(iam),
+            quotas: UsageQuotas::of(backend),
             runtime: runtime.handle().clone(),
             store: config.backup.clone(),
             driver: config.driver,

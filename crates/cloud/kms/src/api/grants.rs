@@ -174,7 +174,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     let (kms, scope, has_many) = (request.kms, grant.scope(), key.grants.len() >= COUNTED_MAX);
     if has_many && kms.grants.outdated(&scope).is_none() {
         // Loading them must not hold the write lock.
-        kms.grants.get(&scope).await?;
+        kms.grant_index(&scope).await?;
     }
     let mut tx = request.begin(&key.account).await?;
     storage::reload(&mut tx, &key).await?;
@@ -182,10 +182,10 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     if existing.is_none() {
         let default = kms.quotas.grants_per_key;
         let quota = request.call.caller.quota_of(&key.account, Quota::GrantsPerKey, default);
-        let count = if has_many {
-            kms.grants.latest(&scope).await?.len()
-        } else {
-            tx.count::<Grant>(&scope).await?
+        let index = if has_many { kms.grant_index(&scope).await? } else { None };
+        let count = match index {
+            Some(index) => index.len(),
+            None => tx.count::<Grant>(&scope).await?,
         };
         ensure(count < quota, || limit_exceeded(format!("A KMS key has at most {quota} grants.")))?;
     }
@@ -226,7 +226,7 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let mut grants: Vec<Grant> = match filters {
         [Some(id), ..] => Vec::from_iter(kms.database.get(id).await?),
         [_, Some(name), _] | [_, _, Some(name)] => {
-            kms.grants.latest(&key.id()).await?.to(name, &page.after).take(limit).cloned().collect()
+            kms.grants_to(&key.id(), name, &page.after, limit).await?
         }
         _ => kms.database.page(&key.id(), &page.after, limit).await?,
     };

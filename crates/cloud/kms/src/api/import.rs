@@ -13,7 +13,6 @@ use crate::model::DAY;
 use crate::model::algorithms::{Spec, WrappingAlgorithm};
 use crate::model::key::{ExpirationModel, ImportParameters, Key, KeyState, Material, Origin};
 use crate::request::{Permission, Request};
-use crate::state::Kms;
 use crate::storage;
 use crate::wire::{Data, KeyId, Text, enumeration, input};
 
@@ -54,7 +53,8 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
         unsupported(format!("{algorithm} with {spec} cannot wrap a key of spec {}.", key.spec))
     })?;
     request.kms.rsa_generation_rate.admit(request.call.caller)?;
-    let pair = request.kms.generate(&key, spec, &[AttributeType::Unwrap]).await?;
+    let quota = request.object_quota(&key);
+    let pair = request.kms.generate(&key, quota, spec, &[AttributeType::Unwrap]).await?;
     let (wrapping_key, valid_to) = (pair.hsm_object()?.clone(), now_millis() + DAY);
     let token = Blob::from(wrapping_key.id.clone().into_bytes());
 
@@ -88,7 +88,7 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     let key = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     require_importable(&key)?;
     let valid_to = expiry(model, input.valid_to)?;
-    let mut material = Material { valid_to, ..unwrap(request.kms, &key, &input).await? };
+    let mut material = Material { valid_to, ..unwrap(request, &key, &input).await? };
     material.description = input.key_material_description.as_deref().map(Into::into);
 
     let object = material.object.clone();
@@ -115,7 +115,8 @@ fn expiry(model: ExpirationModel, valid_to: Option<Timestamp>) -> Result<Option<
 }
 
 /// Material that the key has already gets no HSM object.
-async fn unwrap(kms: &Kms, key: &Key, input: &Import) -> Result<Material> {
+async fn unwrap(request: &Request<'_>, key: &Key, input: &Import) -> Result<Material> {
+    let kms = request.kms;
     // The token may have been issued by another front end a moment ago.
     let stored = kms.database.get::<Key>(&key.id()).await?;
     let mut stored = stored.ok_or_else(|| key_not_found(&key.arn()))?;
@@ -153,7 +154,7 @@ async fn unwrap(kms: &Kms, key: &Key, input: &Import) -> Result<Material> {
     if has_object(&mut stored, &material.id) {
         return Ok(material);
     }
-    kms.create_material(key, location, template, unwrap).await
+    kms.create_material(key, request.object_quota(&stored), location, template, unwrap).await
 }
 
 fn has_object(key: &mut Key, material_id: &str) -> bool {

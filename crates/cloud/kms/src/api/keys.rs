@@ -74,13 +74,14 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
     let kms = request.kms;
     let quota = request.call.caller.quota(Quota::Keys, kms.quotas.keys);
     Box::pin(storage::admit(&kms.database, &key, outer.as_ref(), quota)).await?;
+    request.call.charge_records(serde_json::to_vec(&key).map_or(0, |it| it.len()))?;
     if let Some(material) = &material {
         key.materials.push(Box::pin(kms.load_material(&key, material)).await?);
     } else if key.origin != Origin::External {
         if key.spec.is_rsa() {
             kms.rsa_generation_rate.admit(request.call.caller)?;
         }
-        key.materials.push(kms.generate_material(&key).await?);
+        key.materials.push(kms.generate_material(&key, request.object_quota(&key)).await?);
     }
     let mut result = json!({ "KeyMetadata": metadata::describe(kms, &key).await? });
     if let Some(outer) = &outer {

@@ -71,7 +71,8 @@ pub(super) async fn status(request: &Request<'_>, input: Named) -> Result<Output
 pub(super) async fn on_demand(request: &Request<'_>, input: Named) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
     require_rotatable(&key, &[Origin::Kms, Origin::External])?;
-    let material = request.kms.next_material(&key, RotationType::OnDemand).await?;
+    let quota = request.object_quota(&key);
+    let material = request.kms.next_material(&key, quota, RotationType::OnDemand).await?;
     let object = material.as_ref().and_then(|it| it.object.clone());
     let store = async {
         let mut tx = request.begin(&key.account).await?;

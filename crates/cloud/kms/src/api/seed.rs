@@ -12,6 +12,7 @@ use crate::errors::ensure;
 use crate::hsm::keys;
 use crate::model::algorithms::{Spec, Usage};
 use crate::model::key::{Key, Material, Regions};
+use crate::object_counts::ObjectQuota;
 use crate::storage;
 
 fn named<T: DeserializeOwned>(what: &str, name: &str) -> Result<T> {
@@ -104,13 +105,13 @@ impl Kms {
                 })
         };
         let location = self.hsms.service_locations().await?.swap_remove(0);
-        self.create_material(key, location, template, load).await.map_err(|error| {
-            match error.code {
+        self.create_material(key, ObjectQuota::NONE, location, template, load).await.map_err(
+            |error| match error.code {
                 Code::InvalidCiphertextException => {
                     Error::validation(format!("its material is not a {spec} key"))
                 }
                 _ => error,
-            }
-        })
+            },
+        )
     }
 }

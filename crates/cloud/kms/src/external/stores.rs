@@ -1,11 +1,10 @@
 //! The external key stores that this front end uses, and calls to their proxies.
 
-use std::borrow::Borrow;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Error, Result, Timestamp};
-use casemate_database::{Cache, Database, Evict, Record, Secrets};
+use casemate_database::{Cache, Charge, Database, Evict, Record, Secrets, footprint};
 use casemate_xks::client::reply::Reply;
 use casemate_xks::client::{Failure, Target};
 use casemate_xks::{Call, Credential, Metadata};
@@ -33,9 +32,10 @@ impl From<ExternalStore> for LoadedStore {
     }
 }
 
-impl Borrow<ExternalStore> for LoadedStore {
-    fn borrow(&self) -> &ExternalStore {
-        &self.record
+impl LoadedStore {
+    /// The decrypted credential is no larger than the record's proxy.
+    fn charge(&self) -> Charge {
+        Charge::new(&self.account, footprint::<Self>(&(&self.record, &self.proxy)))
     }
 }
 
@@ -57,8 +57,10 @@ pub(crate) struct External {
 
 impl External {
     pub(crate) fn new(endpoints: Endpoints, database: Database, secrets: Secrets) -> Self {
-        let stores = Cache::new(&database, STORES_CACHED, &[(ExternalStore::TABLE, Evict::Id)]);
-        let outer_keys = Cache::new(&database, KEYS_CACHED, &[(OuterKey::TABLE, Evict::Id)]);
+        let stores = Cache::new(&database, STORES_CACHED, &[(ExternalStore::TABLE, Evict::Id)])
+            .charging(LoadedStore::charge);
+        let outer_keys = Cache::new(&database, KEYS_CACHED, &[(OuterKey::TABLE, Evict::Id)])
+            .charging(|it: &OuterKey| Charge::new(&it.store, footprint::<OuterKey>(it)));
         Self { endpoints, database, secrets, stores, outer_keys }
     }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Code, Error, Result};
-use casemate_database::{Cache, Database, Encrypted, Evict, Record, Secrets};
+use casemate_database::{Cache, Charge, Database, Encrypted, Evict, Record, Secrets, footprint};
 use casemate_sdk::{AsyncClient, Client, Credentials, Object, Refusal};
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::spawn_blocking;
@@ -72,7 +72,8 @@ pub(crate) async fn kmsuser(
 
 impl Pool {
     pub(crate) fn new(clusters: Arc<dyn Clusters>, database: Database, secrets: Secrets) -> Self {
-        let stores = Cache::new(&database, STORES_CACHED, &[(Store::TABLE, Evict::Id)]);
+        let stores = Cache::new(&database, STORES_CACHED, &[(Store::TABLE, Evict::Id)])
+            .charging(|it: &Store| Charge::new(&it.account, footprint::<Store>(it)));
         Self {
             clusters,
             database,

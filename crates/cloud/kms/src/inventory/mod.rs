@@ -18,8 +18,10 @@ pub use self::summary::{KeyCheck, LocationCheck};
 use crate::hsm::{Clusters, Pool, cluster_state};
 use crate::model::key::Key;
 use crate::model::records::{ConnectionState, Disposal, HsmObject, Location, SCHEMA, Store};
+use crate::object_counts::account_of;
 
-const KEYS_PER_READ: usize = 1_000;
+/// A key's record can take 100 KB.
+const KEYS_PER_READ: usize = 100;
 /// A group of clusters is complete with this many objects, which take 17 bytes each.
 const GROUP_OBJECTS: usize = 4_000_000;
 
@@ -49,6 +51,8 @@ pub struct Inventory {
     pub is_service: bool,
     /// How many materials the cluster has.
     pub held: usize,
+    /// How many objects each account has there.
+    pub by_account: BTreeMap<String, u64>,
     /// How many the records name. Replicas of a key name the same ones.
     pub named: usize,
     /// A store's cluster.
@@ -173,7 +177,13 @@ impl Comparison {
             Some((ConnectionState::Failed, code)) => Err(Some(code.clone().unwrap_or_default())),
             _ => pool.call(location, fingerprints).await.map_err(|error| Some(cause(&error))),
         };
+        let mut by_account = BTreeMap::new();
+        let held = held.map(|(held, counts)| {
+            by_account = counts;
+            held
+        });
         let inventory = Inventory {
+            by_account,
             location: name(location).into(),
             is_service: matches!(location, Location::Service(_)),
             held: held.as_ref().map_or(0, Vec::len),
@@ -292,13 +302,21 @@ async fn read_materials(database: &Database, mut visit: impl FnMut(&str, HsmObje
     }
 }
 
-fn fingerprints(client: &Client) -> casemate_sdk::Result<Vec<(Fingerprint, bool)>> {
-    let mut held = Vec::new();
-    list(client, |_, entry| held.push((fingerprint(&entry.id), false)))?;
+type Listing = (Vec<(Fingerprint, bool)>, BTreeMap<String, u64>);
+
+/// Also counts the objects by account.
+fn fingerprints(client: &Client) -> casemate_sdk::Result<Listing> {
+    let (mut held, mut by_account) = Listing::default();
+    list(client, |_, entry| {
+        held.push((fingerprint(&entry.id), false));
+        if let Some(account) = account_of(&entry.arn) {
+            *by_account.entry(account.into()).or_default() += 1;
+        }
+    })?;
     held.sort_unstable();
     // Both halves of a key pair can have the id.
     held.dedup();
-    Ok(held)
+    Ok((held, by_account))
 }
 
 fn list(client: &Client, mut visit: impl FnMut(u64, InventoryEntry)) -> casemate_sdk::Result<()> {

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use casemate_aws_wire::{Result, now_millis};
 use casemate_database::Database;
 use casemate_iam::Activity;
-use casemate_sdk::{Attributes, Client};
+use casemate_sdk::{AttributeType, Attributes, Client, Search};
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::{INTERVAL, LEASE, LEASE_NAME, RETRY_MILLIS, report};
 use crate::model::records::{Disposal, Location};
+use crate::object_counts;
 use crate::state::Kms;
 
 /// Disposals that share their two transactions, which makes a destruction cheaper than a creation.
@@ -115,9 +116,10 @@ impl Kms {
             let started = self.start_disposals(ids, now).await?;
             let destructions = Vec::from_iter(started.into_iter().map(|it| self.destroy(it)));
             let results = join_all(destructions).await;
-            let destroyed = Vec::from_iter(results.iter().flatten().cloned());
+            let (destroyed, owners): (Vec<_>, Vec<_>) = results.iter().flatten().cloned().unzip();
             let mut tx = self.database.begin().await?;
             tx.delete_many::<Disposal>(&destroyed).await?;
+            object_counts::release(&mut tx, &owners.concat()).await?;
             tx.commit().await?;
             results.into_iter().try_for_each(|it| it.map(drop))?;
         }
@@ -135,25 +137,36 @@ impl Kms {
         Ok(disposals)
     }
 
-    /// Returns the id once nothing is left to do for it.
-    async fn destroy(&self, Disposal { id, location, .. }: Disposal) -> Result<String> {
+    /// Returns the id once nothing is left to do for it, and the account of each object that counted.
+    async fn destroy(
+        &self,
+        Disposal { id, location, .. }: Disposal,
+    ) -> Result<(String, Vec<String>)> {
         if let Location::Store(store) = &location
             && self.hsms.store(store).await?.is_none()
         {
             tracing::warn!(store, id, "key material remains in the cluster of a deleted key store");
-            return Ok(id);
+            return Ok((id, Vec::new()));
         }
         let filter = Attributes::new().id(id.as_bytes());
         let (Location::Service(place) | Location::Store(place)) = &location;
         let details = json!({ "backingKeyId": id, "location": place });
         let destroy = |client: &Client| {
-            let objects = client.find(filter)?;
+            let mut search = Search::new(filter).with_attributes(&[AttributeType::Label]);
+            let mut objects = Vec::new();
+            while !search.is_done() {
+                objects.extend(search.next_page(client, usize::MAX)?);
+            }
             if !objects.is_empty() {
                 // First, so that a crash cannot leave material destroyed without its event.
                 Activity::service("kms", "DestroyKeyMaterial").details(details).record();
             }
-            objects.iter().try_for_each(|object| client.destroy(object))
+            objects.iter().try_for_each(|it| client.destroy(&it.object)).map(|()| objects)
         };
-        self.hsms.call(&location, destroy).await.map(|()| id)
+        let mut destroyed = self.hsms.call(&location, destroy).await?;
+        destroyed.retain(|_| matches!(location, Location::Service(_)));
+        let labels = destroyed.iter().filter_map(|it| it.attributes.bytes(AttributeType::Label));
+        let owners = labels.filter_map(|it| object_counts::account_of(str::from_utf8(it).ok()?));
+        Ok((id, owners.map(String::from).collect()))
     }
 }

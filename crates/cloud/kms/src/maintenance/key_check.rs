@@ -1,11 +1,13 @@
 //! Compares every key's record with the HSMs: when a front end starts, and then at a bounded rate.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Error, Result};
 
 use crate::inventory::{Inventory, KeyCheck};
+use crate::object_counts::Recount;
 use crate::state::Kms;
 
 const POLL: Duration = Duration::from_secs(2);
@@ -13,6 +15,20 @@ const LEASE_NAME: &str = "key-check";
 /// A longer check may be repeated by another front end.
 const LEASE: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// The objects of each account, if every service cluster was listed.
+fn service_objects(found: &[Inventory]) -> Option<BTreeMap<String, u64>> {
+    let mut sums = BTreeMap::<String, u64>::new();
+    for inventory in found.iter().filter(|it| it.is_service) {
+        if inventory.failure.is_some() {
+            return None;
+        }
+        for (account, objects) in &inventory.by_account {
+            *sums.entry(account.clone()).or_default() += objects;
+        }
+    }
+    Some(sums)
+}
 
 impl Kms {
     pub(super) async fn keep_checking_keys(self: Arc<Self>, holder: String) {
@@ -45,7 +61,13 @@ impl Kms {
         if !database.acquire_lease(LEASE_NAME, holder, LEASE).await? && !is_first {
             return Ok(());
         }
+        let recount = Recount::begin(database).await;
         let found = Inventory::take_with(database, &self.hsms, |_| true).await?;
+        if let Some(listed) = service_objects(&found)
+            && let Err(error) = async { recount?.finish(database, &listed).await }.await
+        {
+            tracing::warn!(%error, "cannot correct the accounts' counts of objects");
+        }
         KeyCheck::publish(database, began, &found).await?;
         Ok(database.release_lease(LEASE_NAME, holder).await?)
     }

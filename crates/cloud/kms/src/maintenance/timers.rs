@@ -14,6 +14,7 @@ use super::{INTERVAL, LEASE, LEASE_NAME, RETRY_MILLIS, report};
 use crate::model::key::{Key, RotationType};
 use crate::model::records::Timer;
 use crate::model::writes;
+use crate::object_counts::ObjectQuota;
 use crate::state::Kms;
 use crate::{material, storage};
 
@@ -105,7 +106,8 @@ impl Kms {
         let events = Vec::from_iter(expired.into_iter().map(|id| expiry(id).pending()));
         PendingEvent::commit(tx, &events).await?;
         if rotate {
-            let generated = self.next_material(&key, RotationType::Automatic).await?;
+            let generated =
+                self.next_material(&key, ObjectQuota::NONE, RotationType::Automatic).await?;
             let object = generated.as_ref().and_then(|it| it.object.clone());
             let store = async {
                 let mut tx = self.database.begin_for(&key.account).await?;

@@ -20,9 +20,11 @@ use crate::model::grant::{Grant, Retirable};
 use crate::model::key::Key;
 use crate::model::records::{Alias, Disposal, KeyCount, LastUse, SCHEMA, Store, Timer};
 use crate::model::search::SearchEntry;
+use crate::object_counts::{self, ObjectCount};
 
 /// KMS's tables.
-pub const SCHEMAS: &[&Schema] = &[&SCHEMA, &EXTERNAL_SCHEMA, &remarks::SCHEMA, &deadline::SCHEMA];
+pub const SCHEMAS: &[&Schema] =
+    &[&SCHEMA, &EXTERNAL_SCHEMA, &remarks::SCHEMA, &deadline::SCHEMA, &object_counts::SCHEMA];
 
 /// Takes the lost disposals of objects that only the lost history had. Those of `shared` material
 /// follow from its key.
@@ -79,6 +81,7 @@ pub fn merge_rules(shared: BTreeSet<String>, calls: Arc<InterimCalls>) -> Vec<Ru
             Deadline::TABLE,
             RefusedCall::TABLE,
             KeyCount::TABLE,
+            ObjectCount::TABLE,
             Remarked::TABLE,
         ]),
     ]

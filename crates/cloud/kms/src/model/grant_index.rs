@@ -8,7 +8,7 @@ use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
 
-use casemate_aws_wire::Tags;
+use casemate_aws_wire::{Arn, Tags};
 use casemate_database::{View, footprint};
 use immutable_chunkmap::map::Map;
 
@@ -39,6 +39,8 @@ const OPERATIONS: [&str; 19] = [
 /// Small, because most keys have few grants and a chunk is allocated whole.
 const CHUNK: usize = 16;
 const PAIRS: usize = 8;
+/// The first chunk of a list that has several grants.
+const LIST_BYTES: usize = 640;
 
 static HASH_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
@@ -124,8 +126,9 @@ impl Summary {
     }
 
     fn footprint(&self) -> usize {
-        const LIST_ENTRY_BYTES: usize = 64;
-        footprint::<Self>(&self.grant) + LIST_ENTRY_BYTES * self.lists().count()
+        const ID_BYTES: usize = 96;
+        const LIST_ENTRY_BYTES: usize = 80;
+        footprint::<Self>(&self.grant) + ID_BYTES + LIST_ENTRY_BYTES * self.lists().count()
     }
 
     fn may_accept(&self, context: &[u32], allow_exact: bool) -> bool {
@@ -147,7 +150,9 @@ enum Members {
 }
 
 impl Members {
-    fn add(&mut self, id: Arc<str>, summary: Arc<Summary>) {
+    /// Returns the bytes of a chunk that this allocates.
+    fn add(&mut self, id: Arc<str>, summary: Arc<Summary>) -> usize {
+        let bytes = self.chunk_bytes();
         if let Self::One(first) = self {
             let (all, _) = ById::new().insert(first.grant.id.as_str().into(), Arc::clone(first));
             *self = Self::Many(all);
@@ -155,6 +160,11 @@ impl Members {
         if let Self::Many(all) = self {
             all.insert_cow(id, summary);
         }
+        self.chunk_bytes() - bytes
+    }
+
+    const fn chunk_bytes(&self) -> usize {
+        if matches!(self, Self::Many(_)) { LIST_BYTES } else { 0 }
     }
 }
 
@@ -176,12 +186,14 @@ pub(crate) struct Wanted<'a> {
 pub(crate) struct Grants {
     by_id: ById,
     lists: Map<u64, Members, CHUNK>,
-    /// The footprints of the grants.
+    /// The footprints of the grants and the lists.
     bytes: usize,
 }
 
 impl View for Grants {
     type Record = Grant;
+
+    const PAGE_ROWS: usize = 100;
 
     fn insert(&mut self, grant: Grant) {
         let (id, name) = (Arc::<str>::from(&*grant.id), hash(grantee(&grant.terms)));
@@ -193,7 +205,7 @@ impl View for Grants {
         let summary = Arc::new(Summary { filed_under, ..summary });
         for list in summary.lists() {
             match self.lists.get_mut_cow(&list) {
-                Some(members) => members.add(Arc::clone(&id), Arc::clone(&summary)),
+                Some(members) => self.bytes += members.add(Arc::clone(&id), Arc::clone(&summary)),
                 None => drop(self.lists.insert_cow(list, Members::One(Arc::clone(&summary)))),
             }
         }
@@ -208,7 +220,7 @@ impl View for Grants {
         for list in summary.lists() {
             match self.lists.get_mut_cow(&list) {
                 Some(Members::Many(all)) if all.len() > 1 => drop(all.remove_cow(&id)),
-                _ => drop(self.lists.remove_cow(&list)),
+                _ => self.bytes -= self.lists.remove_cow(&list).map_or(0, |it| it.chunk_bytes()),
             }
         }
     }
@@ -216,15 +228,19 @@ impl View for Grants {
     fn has(&self, grant: &Grant) -> bool {
         self.get(&grant.id) == Some(grant)
     }
-}
 
-impl Grants {
-    /// Estimates their memory.
-    pub(crate) const fn footprint(&self) -> usize {
+    fn footprint(&self) -> usize {
         const FIRST_CHUNKS_BYTES: usize = 1_792;
         if self.bytes == 0 { 0 } else { FIRST_CHUNKS_BYTES + self.bytes }
     }
 
+    fn owner<'a>(&'a self, scope: &'a str) -> &'a str {
+        let first = (&self.by_id).into_iter().next();
+        first.and_then(|(_, it)| Arn::parse(&it.grant.key_arn)).map_or(scope, |arn| arn.account)
+    }
+}
+
+impl Grants {
     pub(crate) fn get(&self, id: &str) -> Option<&Grant> {
         self.by_id.get(id).map(|summary| &summary.grant)
     }

@@ -30,7 +30,7 @@ macro_rules! record {
         }
     };
 }
-use record;
+pub(crate) use record;
 
 /// Joins the parts of a record's id or scope.
 pub(crate) fn path(outer: &str, inner: &str) -> String {

@@ -1,6 +1,9 @@
 //! Supplies IAM's decision with the key policy, the grants and the KMS condition keys.
 
+use std::ops::ControlFlow;
+
 use casemate_aws_wire::{Arn, Code, Error, Result, Tags};
+use casemate_database::Record as _;
 use casemate_iam::policy::{
     Access, Policy, PolicyKind, Principal, PrincipalIds, PrincipalMatch, ResourcePolicy,
     tag_context, tag_values,
@@ -11,7 +14,7 @@ use super::Request;
 use crate::errors::{ensure, limit_exceeded};
 use crate::limits::POLICY_BYTES_MAX;
 use crate::model::grant::{Grant, Terms, is_service};
-use crate::model::grant_index::Wanted;
+use crate::model::grant_index::{Grants, Wanted};
 use crate::model::key::Key;
 use crate::model::root_arn;
 use crate::state::LoadedKey;
@@ -58,7 +61,28 @@ impl Request<'_> {
     }
 
     pub(crate) fn authorize(&self, key: &LoadedKey, permission: Permission<'_>) -> Result<()> {
-        self.authorize_granted(key, permission, self.best_grant(key, &permission))
+        self.authorize_granted(key, permission, self.best_grant(key, &key.grants, &permission))
+    }
+
+    /// Like [`Self::authorize`], but reads the grants of a key that lacks their index.
+    pub(super) async fn authorize_by_scan(
+        &self,
+        key: &LoadedKey,
+        permission: Permission<'_>,
+    ) -> Result<()> {
+        let mut best = self.best_grant(key, &key.grants, &permission);
+        let visit = |page: &Grants| {
+            best = best.max(self.best_grant(key, page, &permission));
+            if best < PrincipalMatch::Exact {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        };
+        if key.lacks_index {
+            self.kms.scan_grants(&key.id(), "", visit).await?;
+        }
+        self.authorize_granted(key, permission, best)
     }
 
     pub(crate) fn authorize_granted(
@@ -103,7 +127,7 @@ impl Request<'_> {
             resource: &key.arn,
             owner: Some(&key.account),
             policy: ResourcePolicy::Required(&key.parsed_policy, &key.principal_ids),
-            grant: self.best_grant(key, &permission),
+            grant: self.best_grant(key, &key.grants, &permission),
             ..access
         });
         self.call.decide(&access).is_ok()
@@ -136,8 +160,13 @@ impl Request<'_> {
         Principal::parse(principal).map(matches).unwrap_or_default()
     }
 
-    fn best_grant(&self, key: &LoadedKey, permission: &Permission<'_>) -> PrincipalMatch {
-        if key.grants.is_empty() {
+    fn best_grant(
+        &self,
+        key: &Key,
+        grants: &Grants,
+        permission: &Permission<'_>,
+    ) -> PrincipalMatch {
+        if grants.is_empty() {
             return PrincipalMatch::None;
         }
         let operation = permission.action.unwrap_or(self.action).trim_start_matches("kms:");
@@ -155,7 +184,7 @@ impl Request<'_> {
             .into_iter()
             .chain(&self.service_names(&key.account))
             .chain([&root_arn(&caller.account)])
-            .flat_map(|name| key.grants.permitting(name, &wanted).map(move |grant| (name, grant)))
+            .flat_map(|name| grants.permitting(name, &wanted).map(move |grant| (name, grant)))
             .map(|(name, grant)| self.matches_caller(name, grant))
             .find(|closeness| *closeness != PrincipalMatch::None)
             .unwrap_or_default()

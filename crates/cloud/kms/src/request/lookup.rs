@@ -155,12 +155,15 @@ impl Request<'_> {
         let shown_as = (key.account != self.account()).then_some(name);
         let permission = Permission { alias, shown_as, ..permission };
         match self.authorize(&key, permission) {
+            Err(_) if key.lacks_index => {
+                Box::pin(self.authorize_by_scan(&key, permission)).await.map(|()| key)
+            }
             Err(denial) if !tokens.0.is_empty() => {
                 if !Box::pin(self.names_new_grant(&key, tokens)).await? {
                     return Err(denial);
                 }
                 let key = Box::pin(self.kms.load_key(&key.id())).await?.ok_or(denial)?;
-                self.authorize(&key, permission).map(|()| Arc::new(key))
+                Box::pin(self.authorize_by_scan(&key, permission)).await.map(|()| Arc::new(key))
             }
             decision => decision.map(|()| key),
         }

@@ -1,7 +1,5 @@
 //! AWS managed keys (`alias/aws/SERVICE`), which are created on their first authorized use.
 
-use std::sync::atomic::AtomicI64;
-
 use casemate_aws_wire::{Error, Result, now_millis};
 use casemate_iam::Activity;
 use casemate_iam::policy::{Policy, PolicyKind};
@@ -65,14 +63,7 @@ impl Request<'_> {
         };
         let parsed =
             Policy::parse(&record.policy, PolicyKind::Resource).map_err(Error::internal)?;
-        Ok(Some(LoadedKey {
-            arn: record.arn(),
-            parsed_policy: parsed.into(),
-            grants: Grants::default(),
-            refusal_recorded_at: 0.into(),
-            use_recorded_at: AtomicI64::new(0),
-            record,
-        }))
+        Ok(Some(LoadedKey::new(record, parsed.into(), Some(Grants::default()), 0)))
     }
 
     /// Stores a key from [`Self::future_managed_key`], unless another request was first.
@@ -80,7 +71,7 @@ impl Request<'_> {
         self.kms.write_rate.admit(self.call.caller)?;
         let mut key = future.clone();
         let alias = key.aliases.pop_first().unwrap_or_default();
-        let mut material = self.kms.generate_material(&key).await?;
+        let mut material = self.kms.generate_material(&key, self.object_quota(&key)).await?;
         let object = material.object.clone();
         let store = async {
             let mut tx = self.begin(&key.account).await?;

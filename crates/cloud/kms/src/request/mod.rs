@@ -9,16 +9,17 @@ use std::sync::atomic::Ordering;
 
 use casemate_aws_wire::{Output, PageRequest, Result};
 use casemate_database::{Record, Transaction};
-use casemate_iam::Call;
+use casemate_iam::{Call, Quota};
 use serde_json::{Value, json};
 
 pub(crate) use self::authorization::Permission;
 pub(crate) use self::lookup::{Found, KeyUse, Reach};
 pub(crate) use self::managed_keys::PREDEFINED;
 use crate::model::deadline::RefusedCall;
-use crate::model::key::Key;
+use crate::model::key::{Key, KeyState};
 use crate::model::records::LastUse;
 use crate::model::{DAY, path};
+use crate::object_counts::ObjectQuota;
 use crate::state::{Kms, LoadedKey};
 use crate::storage;
 use crate::wire::{Field, Fields, Limit, Marker};
@@ -48,6 +49,15 @@ impl Request<'_> {
     /// The scope of the caller's records in this region.
     pub(crate) fn scope(&self) -> String {
         path(self.account(), self.call.region)
+    }
+
+    /// The quota under which the call creates an object for `key`.
+    pub(crate) fn object_quota(&self, key: &Key) -> ObjectQuota {
+        let default = self.kms.quotas.objects.map_or(usize::MAX, |it| it as usize);
+        let quota = self.call.caller.quota_of(&key.account, Quota::HsmObjects, default);
+        let quota = ObjectQuota(quota as u64);
+        let has_lost_material = !key.materials.is_empty() && key.state() == KeyState::PendingImport;
+        if has_lost_material { quota.with_reserve() } else { quota }
     }
 
     /// Starts the call's transaction on the records of `account`.

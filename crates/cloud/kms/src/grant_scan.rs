@@ -1,0 +1,67 @@
+//! The grants of a key whose index would not fit in the memory. They are read for each call.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use casemate_aws_wire::{Error, Result};
+use casemate_database::{self as database, View as _};
+
+use crate::model::grant::Grant;
+use crate::model::grant_index::Grants;
+use crate::state::Kms;
+
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
+
+impl Kms {
+    /// The current index of the key with this record id, unless it is too large.
+    pub(crate) async fn grant_index(&self, key: &str) -> database::Result<Option<Arc<Grants>>> {
+        match self.grants.latest(key).await {
+            Err(database::Error::TooLarge(_)) => Ok(None),
+            index => index.map(Some),
+        }
+    }
+
+    /// Visits an index of each page of the grants whose ids sort after `after`. Scans take turns, so
+    /// that together they hold one page and one connection.
+    pub(crate) async fn scan_grants(
+        &self,
+        key: &str,
+        after: &str,
+        mut visit: impl FnMut(&Grants) -> ControlFlow<()> + Send,
+    ) -> Result<()> {
+        let turn = tokio::time::timeout(LONGEST_WAIT, self.grant_scan.lock()).await;
+        let (_turn, mut after) = (turn.map_err(|_elapsed| Error::throttled())?, after.to_owned());
+        loop {
+            let page = self.database.page::<Grant>(key, &after, Grants::PAGE_ROWS).await?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after.clone_from(&last.id);
+            let mut index = Grants::default();
+            page.into_iter().for_each(|grant| index.insert(grant));
+            if visit(&index).is_break() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Up to `limit` grants to `name` whose ids sort after `after`.
+    pub(crate) async fn grants_to(
+        &self,
+        key: &str,
+        name: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<Grant>> {
+        let mut found = Vec::new();
+        let mut add = |index: &Grants| {
+            let wanted = limit - found.len();
+            found.extend(index.to(name, after).take(wanted).cloned());
+            if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        match self.grant_index(key).await? {
+            Some(index) => add(&index).break_value().unwrap_or_default(),
+            None => self.scan_grants(key, after, add).await?,
+        }
+        Ok(found)
+    }
+}

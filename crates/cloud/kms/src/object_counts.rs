@@ -1,0 +1,175 @@
+//! How many objects each account has in the service clusters, which its quota limits.
+//!
+//! An object is counted when its creation is recorded, and until it is destroyed. Crashes, merges
+//! and earlier releases leave the counts wrong, so each key check counts the clusters' objects again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use casemate_aws_wire::{Arn, Error};
+use casemate_database::{Database, Migration, Record as _, Result, Schema, Transaction};
+use serde::{Deserialize, Serialize};
+
+use crate::errors::limit_exceeded;
+use crate::model::record;
+use crate::model::records::Disposal;
+
+pub(crate) const SCHEMA: Schema = Schema {
+    component: "kms-object-counts",
+    migrations: &[Migration::Tables(&[ObjectCount::TABLE])],
+};
+const ACCOUNTS_PER_TRANSACTION: usize = 200;
+
+/// Its writers hold the lock of the disposals.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct ObjectCount {
+    account: String,
+    objects: u64,
+    /// The sum of all additions and removals, from which a recount learns what it has missed.
+    changes: i64,
+}
+record!(ObjectCount, "kms_object_counts", |it| id: it.account.clone());
+
+/// The most objects that an account may have after a creation.
+#[derive(Clone, Copy)]
+pub(crate) struct ObjectQuota(pub(crate) u64);
+
+impl ObjectQuota {
+    /// For what KMS does by itself. The object still counts.
+    pub(crate) const NONE: Self = Self(u64::MAX);
+
+    /// Leaves room for the import tokens and the material that bring a key back into service.
+    pub(crate) const fn with_reserve(self) -> Self {
+        Self(self.0.saturating_add(self.0 / 10 + 2))
+    }
+
+    fn refusal(self) -> Error {
+        limit_exceeded(format!(
+            "An account has at most {} key materials and import tokens, in all regions together.",
+            self.0
+        ))
+    }
+}
+
+/// The account of the key whose ARN is an object's label.
+pub(crate) fn account_of(label: &str) -> Option<&str> {
+    Arn::parse(label).map(|arn| arn.account)
+}
+
+/// Some accounts' counts, as a transaction changes them.
+pub(crate) struct Counts(BTreeMap<String, ObjectCount>);
+
+impl Counts {
+    pub(crate) async fn read(tx: &mut Transaction, accounts: BTreeSet<String>) -> Result<Self> {
+        let stored = tx.get_many::<ObjectCount>(&Vec::from_iter(accounts)).await?;
+        Ok(Self(stored.into_iter().map(|it| (it.id(), it)).collect()))
+    }
+
+    fn of(&mut self, account: &str) -> &mut ObjectCount {
+        let new = || ObjectCount { account: account.into(), ..ObjectCount::default() };
+        self.0.entry(account.into()).or_insert_with(new)
+    }
+
+    pub(crate) fn add(
+        &mut self,
+        account: &str,
+        quota: ObjectQuota,
+    ) -> casemate_aws_wire::Result<()> {
+        let count = self.of(account);
+        if count.objects >= quota.0 {
+            return Err(quota.refusal());
+        }
+        (count.objects, count.changes) = (count.objects + 1, count.changes + 1);
+        Ok(())
+    }
+
+    fn remove(&mut self, account: &str) {
+        let count = self.of(account);
+        (count.objects, count.changes) = (count.objects.saturating_sub(1), count.changes - 1);
+    }
+
+    /// `listed` objects were found after the account's `changes` had been read.
+    fn correct(&mut self, account: &str, listed: u64, changes: i64) {
+        let count = self.of(account);
+        count.objects = listed.saturating_add_signed(count.changes - changes);
+    }
+
+    pub(crate) async fn write(self, tx: &mut Transaction) -> Result<()> {
+        tx.put_many(&Vec::from_iter(self.0.into_values())).await
+    }
+}
+
+/// Ends the charge for one object of each of the `accounts`, which can repeat.
+pub(crate) async fn release(tx: &mut Transaction, accounts: &[String]) -> Result<()> {
+    let mut counts = Counts::read(tx, accounts.iter().cloned().collect()).await?;
+    accounts.iter().for_each(|account| counts.remove(account));
+    counts.write(tx).await
+}
+
+/// The counts as they were before the clusters' objects were listed.
+pub(crate) struct Recount(Counts);
+
+impl Recount {
+    pub(crate) async fn begin(database: &Database) -> Result<Self> {
+        let all = database.all::<ObjectCount>().await?;
+        Ok(Self(Counts(all.into_iter().map(|it| (it.id(), it)).collect())))
+    }
+
+    /// Several front ends can do so at once. What is created or destroyed during the listing can
+    /// count twice or not at all, until the next recount.
+    pub(crate) async fn finish(
+        self,
+        database: &Database,
+        listed: &BTreeMap<String, u64>,
+    ) -> Result<()> {
+        let Self(Counts(before)) = self;
+        let found = |account: &str| listed.get(account).copied().unwrap_or(0);
+        let is_wrong = |it: &&String| before.get(*it).map_or(0, |it| it.objects) != found(it);
+        let wrong = BTreeSet::from_iter(before.keys().chain(listed.keys()).filter(is_wrong));
+        for accounts in Vec::from_iter(wrong).chunks(ACCOUNTS_PER_TRANSACTION) {
+            let mut tx = database.begin_for(Disposal::TABLE).await?;
+            let ids = accounts.iter().copied().cloned().collect();
+            let mut counts = Counts::read(&mut tx, ids).await?;
+            for &account in accounts {
+                counts.correct(
+                    account,
+                    found(account),
+                    before.get(account).map_or(0, |it| it.changes),
+                );
+            }
+            counts.write(&mut tx).await?;
+            tx.commit().await?;
+        }
+        Ok(())
+    }
+}
+
+/// The objects that count against each account's quota. KMS's tables must exist.
+pub async fn objects_by_account(database: &Database) -> Result<BTreeMap<String, u64>> {
+    Ok(database
+        .all::<ObjectCount>()
+        .await?
+        .into_iter()
+        .map(|it| (it.account, it.objects))
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_recount_keeps_what_changed_after_its_listing() {
+        let mut counts = Counts(BTreeMap::new());
+        (0..9).for_each(|_| counts.add("a", ObjectQuota(9)).unwrap());
+        assert!(
+            counts.add("a", ObjectQuota(9)).is_err() && counts.add("b", ObjectQuota(9)).is_ok()
+        );
+        let changes = counts.of("a").changes;
+        (0..2).for_each(|_| counts.add("a", ObjectQuota(9).with_reserve()).unwrap());
+        counts.remove("a");
+        for _ in 0..2 {
+            counts.correct("a", 4, changes);
+            assert_eq!(counts.of("a").objects, 5);
+        }
+    }
+}
