@@ -81,7 +81,7 @@ def test_a_keys_calls_are_counted_by_caller_and_shown_before_it_is_stopped(accou
         assert_decrypts(app.kms, blobs[0])
     assert_decrypts(account.kms, blobs[0])
     text = words(visitor.get(f"keys/{key}"))
-    assert "4 succeeded 1 failed" in text and f"app Decrypt, Encrypt 4 1 AccessDenied" in text and "root Decrypt 1 0" in text, text
+    assert "4 succeeded 1 failed" in text and "app Decrypt, Encrypt 4 1 AccessDenied" in text and "root Decrypt 1 0" in text, text
     for action in "disable", "delete":
         text = words(visitor.post(f"keys/{key}", action=action, days=7))
         assert all(it in text for it in ["was called in the last 30 days", "alias/busy", "Encrypt,", "app 4 calls (1 failed)"]), text

@@ -9,7 +9,8 @@ use casemate_backup::Store;
 use casemate_control_plane::Installation;
 use casemate_database::Database;
 use casemate_events::{
-    Archive, EventHistory, EventLog, EventStore, ExpiryClock, Relay, WhenFull, Writer,
+    Archive, ErrorCodes, EventHistory, EventLog, EventSettings, EventStore, ExpiryClock, Relay,
+    WhenFull, Writer,
 };
 use casemate_health::observation;
 use casemate_iam::Activity;
@@ -97,7 +98,11 @@ pub(crate) struct Events {
 impl Events {
     pub(crate) fn start(backend: &Backend) -> Result<Arc<Self>> {
         let Backend { config, database, runtime, .. } = backend;
-        let (directory, settings) = (config.events_directory(), &config.event_log);
+        // An upgrade must not change the codes on which an operator's rules match.
+        let is_earlier = !backend.installation.began_with_cloudtrail_error_codes();
+        let error_codes = config.event_log.error_codes.or(is_earlier.then_some(ErrorCodes::Api));
+        let settings = &EventSettings { error_codes, ..config.event_log.clone() };
+        let directory = config.events_directory();
         let history = runtime.block_on(EventHistory::open(database.clone()))?;
         let log = EventLog::open_with_history(&directory, settings, Arc::clone(&history));
         let log = log.context(directory.display()).exit(Exit::Configuration)?;

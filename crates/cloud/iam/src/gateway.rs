@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use casemate_aws_wire::{Code, Error, Output, Protocol, Result};
 use casemate_database::Database;
-use casemate_events::{ErrorCodes, EventLog};
+use casemate_events::EventLog;
 
 use crate::call::Call;
 use crate::events::CallLog;
@@ -73,18 +73,13 @@ impl Gateway {
     /// A gateway that refuses calls when its caches are unconfirmed for `max_staleness`.
     #[must_use]
     pub fn new(database: Database, events: Arc<EventLog>, max_staleness: Duration) -> Self {
-        let events = CallLog { log: events, error_codes: ErrorCodes::CloudTrail };
+        let events = CallLog(events);
         Self { services: Vec::new(), database, events, max_staleness, pacer: Pacer::new(0) }
     }
 
     /// Limits each account's expensive calls to this share of all processors. Zero means no limit.
     pub fn limit_cpu(&mut self, percent: u8) {
         self.pacer = Pacer::new(percent);
-    }
-
-    /// Sets how events spell their error codes.
-    pub const fn record_error_codes(&mut self, spelling: ErrorCodes) {
-        self.events.error_codes = spelling;
     }
 
     /// Adds a service with its limit of calls per second and account.
@@ -114,7 +109,7 @@ impl Gateway {
         if self.database.staleness() > self.max_staleness {
             return Err(Error::unavailable("The service cannot reach its database."));
         }
-        if self.events.log.is_failing() {
+        if self.events.0.is_failing() {
             return Err(Error::unavailable("The service cannot write its event log."));
         }
         Ok(())

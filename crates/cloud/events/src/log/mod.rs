@@ -63,6 +63,7 @@ pub struct EventLogState {
 pub struct EventLog {
     directory: PathBuf,
     when_full: WhenFull,
+    error_codes: ErrorCodes,
     history: Option<Arc<EventHistory>>,
     pending: Mutex<Vec<u8>>,
     output: Mutex<Output>,
@@ -111,6 +112,7 @@ impl EventLog {
         let log = Arc::new(Self {
             directory: directory.into(),
             when_full: settings.when_full,
+            error_codes: settings.error_codes.unwrap_or(ErrorCodes::CloudTrail),
             history,
             pending: Mutex::default(),
             output: Mutex::new(Output { writer, copies, backlog: Vec::new() }),
@@ -132,6 +134,12 @@ impl EventLog {
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
+    }
+
+    /// How the events of calls are to spell their error codes.
+    #[must_use]
+    pub const fn error_codes(&self) -> ErrorCodes {
+        self.error_codes
     }
 
     /// The counts of the calls that are recorded here.

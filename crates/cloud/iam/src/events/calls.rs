@@ -206,10 +206,7 @@ fn counts_as_usage(caller: &Caller, error: &Error) -> bool {
 }
 
 /// Records the calls that did not commit their own event.
-pub struct CallLog {
-    pub(crate) log: Arc<EventLog>,
-    pub(crate) error_codes: ErrorCodes,
-}
+pub struct CallLog(pub(crate) Arc<EventLog>);
 
 impl CallLog {
     /// Records a call. The gateway does so for every call of a service.
@@ -219,11 +216,11 @@ impl CallLog {
         if details.commit == Commit::Done {
             bytes = details.record_bytes + details.event_bytes;
         } else {
-            let failure = error.map(|error| (error, self.error_codes));
-            each_event(service, call, &details, failure, |it| bytes += it.append_to(&self.log));
+            let failure = error.map(|error| (error, self.0.error_codes()));
+            each_event(service, call, &details, failure, |it| bytes += it.append_to(&self.0));
         }
         if service != SIGN_IN && error.is_none_or(|it| counts_as_usage(call.caller, it)) {
-            self.log.requests().add(&call.caller.account, call.origin.time, bytes);
+            self.0.requests().add(&call.caller.account, call.origin.time, bytes);
         }
     }
 
@@ -255,9 +252,9 @@ impl CallLog {
             aws_region: signature.region(),
             read_only: effect.is_some_and(Effect::is_read_only),
             recipient_account_id: &owner.account,
-            ..event(signature.service(), operation, origin, Some((error, self.error_codes)))
+            ..event(signature.service(), operation, origin, Some((error, self.0.error_codes())))
         };
-        event.append_to(&self.log);
+        event.append_to(&self.0);
     }
 
     /// Records a failed sign-in to the console. The access key's account receives the event.
@@ -275,8 +272,8 @@ impl CallLog {
             error_message: Some("Failed authentication".into()),
             response_elements: Some(r#"{"ConsoleLogin":"Failure"}"#.into()),
             recipient_account_id: &owner.account,
-            ..event(SIGN_IN, "ConsoleLogin", origin, Some((error, self.error_codes)))
+            ..event(SIGN_IN, "ConsoleLogin", origin, Some((error, self.0.error_codes())))
         };
-        event.append_to(&self.log);
+        event.append_to(&self.0);
     }
 }
