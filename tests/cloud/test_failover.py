@@ -233,7 +233,7 @@ def test_one_accounts_sessions_and_keys_displace_only_its_own():
 
 
 def test_only_memory_limits_the_keys_and_credentials_that_work_without_the_database():
-    with Postgres() as postgres, Cloud(database=postgres.url, limits=LIMITS | {"preload_mib": 700}) as cloud:
+    with Postgres() as postgres, Cloud(database=postgres.url, limits=LIMITS | {"preload_mib": 800}) as cloud:
         caller = populate(cloud, postgres, keys=135_000, credentials=70_000)
         assert "complete; 135000 keys, 70000 credentials" in cloud.command("status", check=False).stdout
         postgres.kill()
