@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_backup::Shipper;
-use casemate_control_plane::ClusterHealth;
+use casemate_control_plane::{ClusterHealth, start_up_pause};
 use casemate_database::Database;
 use casemate_health::observation::Phase;
 use casemate_service::http::DRAIN_TIMEOUT;
@@ -30,8 +30,6 @@ use crate::services::{self, Services};
 use crate::{announcement, schemas, signals};
 
 const DATABASE_PAUSE: Duration = Duration::from_secs(1);
-const SET_UP_PAUSE: Duration = Duration::from_millis(25);
-const FOREGROUND_SET_UP_PAUSE: Duration = Duration::from_millis(5);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Kubernetes replaces a certificate's files without a signal.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
@@ -189,7 +187,8 @@ impl FrontEnd {
     /// The service clusters, once there are any. They need not answer, because the health check
     /// says so. Only `dev run` waits for that, because its `prepare` uses them.
     fn wait_for_set_up(&self, backend: &Backend) -> Option<Vec<String>> {
-        let (mut logged, mut has_waited) = (Instant::now(), false);
+        let began = Instant::now();
+        let (mut logged, mut has_waited) = (began, false);
         let may_use = || {
             let answer = |all: Vec<ClusterHealth>| all.iter().all(|it| it.has_majority);
             !backend.config.is_foreground || backend.installation.cluster_health().is_ok_and(answer)
@@ -206,8 +205,7 @@ impl FrontEnd {
                     tracing::warn!("waiting for the first service cluster");
                     logged = Instant::now();
                 }
-                _ if backend.config.is_foreground => std::thread::sleep(FOREGROUND_SET_UP_PAUSE),
-                _ => std::thread::sleep(SET_UP_PAUSE),
+                _ => std::thread::sleep(start_up_pause(began.elapsed())),
             }
             has_waited = true;
         }

@@ -29,6 +29,7 @@ pub use config::HostingConfig;
 pub use deployment::plan::ClusterKind;
 pub use deployment::reason::Obstacle;
 pub use deployment::remedy::{Remedy, quoted};
+pub use deployment::report::start_up_pause;
 pub use ec2::Ec2;
 pub use installation::abandoned::{AbandonedChain, ChainState};
 pub use installation::census::UnknownDaemon;

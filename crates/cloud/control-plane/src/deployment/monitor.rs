@@ -84,6 +84,10 @@ fn new_host(site: &Site, instance: &Instance) -> Option<Ipv4Addr> {
 }
 
 impl Monitor {
+    pub(crate) fn age(&self) -> Duration {
+        self.created.elapsed()
+    }
+
     pub(crate) fn connection(&mut self, site: &Site, to: &Instance) -> Result<&mut Connection> {
         Ok(match self.connections.entry((to.name.clone(), to.provider_ip)) {
             Entry::Occupied(entry) => entry.into_mut(),

@@ -17,6 +17,13 @@ pub(crate) const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// The step of a [`Problem`] that only repeats an [`Obstacle`].
 pub(crate) const BLOCKED: &str = "blocked";
 
+/// The pause between the polls of a start that has `waited` so long. A fast start loses little to
+/// it, and a slow one leaves the processors to what it waits for.
+#[must_use]
+pub fn start_up_pause(waited: Duration) -> Duration {
+    (waited / 100).clamp(Duration::from_millis(4), BUSY_PAUSE)
+}
+
 #[derive(PartialEq, Eq)]
 pub(crate) enum Condition {
     Ready,

@@ -19,7 +19,7 @@ use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::View;
 use crate::deployment::plan::{ClusterKind, Custodian, Plan, with_witness};
 use crate::deployment::record::Slot;
-use crate::deployment::report::{IDLE_PAUSE, Overall, Report};
+use crate::deployment::report::{IDLE_PAUSE, Overall, Report, start_up_pause};
 use crate::installation::Installation;
 use crate::installation::service_access::{
     CONTROL_PLANE_USER, FIRST_SERVICE_CLUSTER, KMS_USER, SEALING_KEY, SECRETS_KEY, ServiceCluster,
@@ -29,10 +29,6 @@ use crate::{deployment, files};
 
 /// Every KMS key depends on these backups, so they are taken more often than customers'.
 const BACKUP_INTERVAL_MAX_SECONDS: u64 = 3_600;
-/// Set-up waits for one step after another, and the front end waits for it.
-const SET_UP_PAUSE: Duration = Duration::from_millis(25);
-/// Polling a daemon on this machine costs little.
-const LOCAL_SET_UP_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) struct Service<'a> {
     pub(super) installation: &'a Installation,
@@ -62,10 +58,7 @@ impl Service<'_> {
         {
             report.pause = Duration::ZERO;
         } else if !set_up && report.pause < IDLE_PAUSE {
-            let is_local =
-                site.config.network.addr().is_loopback() && site.driver.inventory().is_none();
-            report.pause =
-                report.pause.min(if is_local { LOCAL_SET_UP_PAUSE } else { SET_UP_PAUSE });
+            report.pause = report.pause.min(start_up_pause(monitor.age()));
         }
         Ok(report)
     }

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use casemate_aws_wire::validate;
-use casemate_control_plane::driver;
+use casemate_control_plane::{driver, start_up_pause};
 
 use super::account::{self, Account, DEFAULT_REGION};
 use super::addresses::Block;
@@ -18,14 +18,15 @@ use super::seed::{Planter, Seed};
 use super::start::{self, Start};
 use crate::backend::Backend;
 use crate::config::Config;
-use crate::error::{Context as _, Exit, Result};
+use crate::error::{Context as _, Exit, Result, exit_of};
 use crate::files;
 use crate::front_end::{self, Transport};
 use crate::services::Services;
 
 const SERVICE_HSMS: u8 = 1;
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
-const HEALTH_PAUSE: Duration = Duration::from_millis(5);
+/// On an overloaded machine, a call to an HSM that has just started can time out.
+const ATTEMPTS: u8 = 4;
 /// That of a main thread.
 const STACK_BYTES: usize = 8 << 20;
 
@@ -55,6 +56,19 @@ fn parse_region(name: &str) -> Result<String> {
     Ok(valid.ok_or("a region consists of lower-case letters, digits and hyphens")?.into())
 }
 
+/// Repeats an idempotent step, unless its input is at fault.
+fn attempt<T>(what: &str, mut step: impl FnMut() -> Result<T>) -> Result<T> {
+    for _ in 1..ATTEMPTS {
+        match step() {
+            Err(error) if matches!(exit_of(&error), Exit::Failed) => {
+                tracing::warn!(%error, "cannot {what} yet");
+            }
+            result => return result,
+        }
+    }
+    step().context(format!("cannot {what}"))
+}
+
 /// Returns the message of a front end that has become healthy, or `None` if it has ended first.
 fn wait_until_healthy(
     start: &Start,
@@ -68,12 +82,13 @@ fn wait_until_healthy(
             Err(RecvTimeoutError::Disconnected) => return Ok(None),
         }
     };
+    let began = Instant::now();
     while start::obstacle(start.config()).is_some() {
         if server.is_finished() {
             return Ok(None);
         }
         start.check()?;
-        std::thread::sleep(HEALTH_PAUSE);
+        std::thread::sleep(start_up_pause(began.elapsed()));
     }
     Ok(Some(message))
 }
@@ -152,10 +167,31 @@ impl Run {
         prepared: &Sender<String>,
     ) -> Result<Planter> {
         let id = self.account_id.as_deref();
-        let account = Account::provide(directory, backend, &self.options, id, self.region());
-        let planter = Planter::new(seed, backend.runtime.block_on(account)?, backend, services);
-        backend.runtime.block_on(planter.plant())?;
+        let provide = || Account::provide(directory, backend, &self.options, id, self.region());
+        let account = attempt("set up the account", || backend.runtime.block_on(provide()))?;
+        let planter = Planter::new(seed, account, backend, services);
+        attempt("seed the keys", || backend.runtime.block_on(planter.plant()))?;
         prepared.send(directory.publish(backend, &planter.account, self.transport())?)?;
         Ok(planter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_is_repeated_unless_its_input_is_at_fault() {
+        let calls_of = |exit: fn() -> Exit, failures| {
+            let mut calls = 0;
+            let result = attempt("step", || {
+                calls += 1;
+                if calls > failures { Ok(()) } else { Err(exit().because("no")) }
+            });
+            (calls, result.is_ok())
+        };
+        assert_eq!(calls_of(|| Exit::Failed, 1), (2, true));
+        assert_eq!(calls_of(|| Exit::Failed, 9), (ATTEMPTS, false));
+        assert_eq!(calls_of(|| Exit::Configuration, 1), (1, false));
     }
 }
