@@ -27,7 +27,7 @@ pub(crate) struct Installation {
 pub(crate) struct Daemon {
     child: Child,
     pub(crate) address: String,
-    port: Connection,
+    pub(crate) port: Connection,
 }
 
 impl Drop for Daemon {
@@ -58,6 +58,10 @@ impl Installation {
 
     /// `{ip}` in `bootstrap` stands for the daemon's address.
     pub(crate) fn launch(&self, number: u8, bootstrap: &str) -> Daemon {
+        self.launch_with(Command::new(program(Build::Plain, "casemate-hsmd")), number, bootstrap)
+    }
+
+    pub(crate) fn launch_with(&self, mut command: Command, number: u8, bootstrap: &str) -> Daemon {
         let directory = self.directory.path().join(number.to_string());
         fs::create_dir(&directory).unwrap();
         let key = KeyPair::generate().unwrap();
@@ -72,7 +76,7 @@ impl Installation {
         for (name, text) in [("ca", &ca), ("leaf", &leaf), ("key", &key), ("hsmd.toml", &config)] {
             fs::write(directory.join(name), text).unwrap();
         }
-        let child = Command::new(program(Build::Plain, "casemate-hsmd"))
+        let child = command
             .arg("--config")
             .arg(directory.join("hsmd.toml"))
             .stdin(Stdio::piped())

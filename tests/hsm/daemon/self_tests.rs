@@ -1,7 +1,6 @@
 //! Self-tests with injected failures: at the start, of a new key pair, periodically, and of the program's integrity.
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -13,6 +12,8 @@ use casemate_protocol::messages::{
 use casemate_protocol::{Attribute, AttributeType, Error, Mechanism, Template};
 use casemate_sdk::Config;
 use casemate_tests::{Build, Cluster, Network, program, until};
+
+use super::provider::Installation;
 
 const FAIL: &str = "CASEMATE_FAIL_SELF_TEST";
 const FAIL_LATER: &str = "CASEMATE_FAIL_SELF_TEST_ON_DEMAND";
@@ -108,6 +109,33 @@ fn a_failed_periodic_test_causes_the_error_state() {
     let daemon = Daemon::start(&testing_daemon(), &[OFTEN, (FAIL_LATER, "ML-KEM")]);
     until("the failure", || (daemon.last().failed == "ML-KEM").then_some(()));
     expect_refusal(&daemon.client, &Ask::Random(8));
+    expect_refusal(&daemon.client, &Ask::Csr(Empty {}));
+}
+
+/// The request arrives before the test fails, so it would get its data if the reply did not wait.
+#[test]
+fn no_reply_leaves_while_the_tests_run() {
+    let environment = [("CASEMATE_DELAY_SELF_TEST_ON_DEMAND", "1"), (FAIL_LATER, "ML-KEM")];
+    let daemon = Daemon::start(&testing_daemon(), &environment);
+    until("random bytes", || daemon.client.call(Ask::Random(8)).ok());
+    std::thread::scope(|scope| {
+        scope.spawn(|| daemon.client.call(Ask::SelfTest(Empty {})).map(drop));
+        until("the tests", || daemon.log().contains("the self-tests are delayed").then_some(()));
+        expect_refusal(&daemon.client, &Ask::Random(8));
+    });
+}
+
+#[test]
+fn the_provider_gets_only_the_status_of_a_failed_hsm() {
+    let (installation, mut command) = (Installation::new(), Command::new(testing_daemon()));
+    command.envs([OFTEN, (FAIL_LATER, "ML-KEM")]);
+    let mut hsm = installation.launch_with(command, 1, "[create]");
+    until("the failure", || {
+        (hsm.port.health().ok()?.status?.hsms[0].health == "failed").then_some(())
+    });
+    let error = hsm.port.certificate_request().unwrap_err().to_string();
+    assert!(error.contains(&Error::SelfTestFailed.to_string()), "{error}");
+    hsm.port.zeroize().unwrap();
 }
 
 #[test]
@@ -146,7 +174,7 @@ fn a_failed_pairwise_test_causes_the_error_state() {
 }
 
 mod slow {
-    use casemate_sdk::{Attributes, Client, Credentials, Curve, KeyPairSpec};
+    use casemate_sdk::{Attributes, Client, Credentials, Curve, KeyPairSpec, KeySpec};
     use casemate_tests::USER_PASSWORD;
 
     use super::*;
@@ -179,6 +207,38 @@ mod slow {
     }
 
     #[test]
+    fn a_failed_hsm_stops_replicating() {
+        let mut cluster = Cluster::start_with(Build::Testing, &["--hsms", "3"]).unwrap();
+        cluster.dev(&["kill", "3"]).unwrap();
+        cluster.set_environment(FAIL_LATER, "ML-KEM");
+        cluster.dev(&["start", "3"]).unwrap();
+        let config = Config::load(&cluster.config_path()).unwrap();
+        let [first, third] = [0, 2].map(|number| {
+            casemate_client::Client::new(config.only(config.addresses[number].clone()))
+        });
+        let status = |hsm: &casemate_client::Client| match hsm.call(Ask::Status(Empty {})) {
+            Ok(Answer::Status(status)) => status,
+            _ => panic!("no status"),
+        };
+        third.call(Ask::SelfTest(Empty {})).unwrap();
+        until("the others to miss it", || {
+            status(&first)
+                .hsms
+                .iter()
+                .any(|hsm| hsm.zone == "3" && hsm.health == "away")
+                .then_some(())
+        });
+        let (user, before) = (Client::new(config), status(&third).objects);
+        user.login(&Credentials::new("app", USER_PASSWORD)).unwrap();
+        user.generate_key(KeySpec::Aes256, Attributes::new().token(true)).unwrap();
+        assert_eq!(status(&third).objects, before);
+        assert!(cluster.casemate(&["cluster", "status"]).unwrap().contains("(ML-KEM)"));
+        cluster.dev(&["kill", "3"]).unwrap();
+        cluster.dev(&["start", "3"]).unwrap();
+        until("the key after a restart", || (status(&third).objects > before).then_some(()));
+    }
+
+    #[test]
     fn a_failed_pairwise_test_of_the_hsms_own_keys_prevents_the_start() {
         for test in ["EC pairwise", "ML-KEM pairwise", "X25519 pairwise"] {
             let mut daemon = Daemon::start(&testing_daemon(), &[(FAIL, test)]);
@@ -206,13 +266,14 @@ mod slow {
             let daemon = Daemon::start(&copy, &[OFTEN, (FAIL_LATER, "integrity")]);
             until("the failure", || (daemon.last().failed == "integrity").then_some(()));
         }
+        let stamped = fs::read(&copy).unwrap();
+        let length = usize::try_from(length).unwrap();
+        let mut corrupt = stamped.clone();
         // The last byte belongs to a section header, which the loader ignores.
-        File::options()
-            .write(true)
-            .open(&copy)
-            .unwrap()
-            .write_all_at(&[0xa5], length - 1)
-            .unwrap();
-        Daemon::start(&copy, &[]).expect_no_start("integrity");
+        corrupt[length - 1] ^= 0xa5;
+        for changed in [&corrupt, &[&stamped[..], b"\n"].concat(), &stamped[..length]] {
+            fs::write(&copy, changed).unwrap();
+            Daemon::start(&copy, &[]).expect_no_start("integrity");
+        }
     }
 }

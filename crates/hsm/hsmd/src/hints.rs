@@ -14,6 +14,11 @@ const SYSTEM: [(i32, &str); 3] = [
 ];
 
 pub(crate) fn of_message(message: &str) -> Option<&'static str> {
+    if message.contains("the self-test of integrity failed") {
+        return Some(
+            "the program's file has changed since it was packaged, or /proc is not mounted: install the package again",
+        );
+    }
     let found = SYSTEM.iter().find(|(number, _)| message.contains(&format!("(os error {number})")));
     found.map(|(_, hint)| *hint)
 }

@@ -167,7 +167,9 @@ fn serve(
         if !is_admitted() {
             return Err(io::Error::other(NOT_ADMITTED));
         }
-        let taken = module.answer(request.into());
+        crate::self_tests::permit_output()?;
+        let mut taken = module.answer(request.into());
+        crate::self_tests::screen(&mut taken.reply);
         write_message(&mut stream, sequence, &taken.reply.encode_to_vec())?;
         if let Some(restored) = taken.restored {
             return completed.send(*restored).map_err(io::Error::other);

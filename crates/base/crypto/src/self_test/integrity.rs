@@ -4,6 +4,8 @@
 //! file = program ‖ "\ncasemate-gmac:" ‖ AES-256-GMAC(zero key, zero IV, program) in hexadecimal
 //! ```
 //!
+//! The script first sets a flag inside the program, so that one whose stamp was cut off or displaced fails the test.
+//!
 //! The key is public, so the test detects corruption, not an attacker who can write the file. GMAC is used because
 //! an HMAC would take several times as long as the rest of a start.
 
@@ -19,12 +21,15 @@ const MARK: &[u8] = b"\ncasemate-gmac:";
 const STAMP_BYTES: usize = MARK.len() + 2 * GCM_TAG_BYTES;
 const READ_BYTES: usize = 64 << 10;
 
+/// `packaging/stamp` finds this text in the program's file, and changes its last byte.
+static NEEDS_STAMP: [u8; 22] = *b"casemate-needs-stamp:0";
+
 /// Whether a process tests its program's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Integrity {
-    /// The file has a stamp, as in every package.
+    /// The file was stamped, as in every package.
     Checked,
-    /// The file has none, or cannot be opened.
+    /// The file was never stamped.
     Unchecked,
 }
 
@@ -37,10 +42,14 @@ impl fmt::Display for Integrity {
     }
 }
 
-/// Opens the running program, if it is stamped.
-pub(super) fn stamped_program() -> Option<File> {
-    let file = File::open("/proc/self/exe").ok()?;
-    read_stamp(&file).ok().flatten().is_some().then_some(file)
+pub(super) fn needs_stamp() -> bool {
+    // SAFETY: the pointer is to a static. The read is volatile because the compiler must not assume the value.
+    let [.., flag] = unsafe { (&raw const NEEDS_STAMP).read_volatile() };
+    flag != b'0'
+}
+
+pub(super) fn program() -> io::Result<File> {
+    File::open("/proc/self/exe")
 }
 
 /// Returns the program's length and its expected MAC.
@@ -74,13 +83,14 @@ mod tests {
     #[test]
     fn any_change_of_a_stamped_file_is_detected() {
         let path = std::env::temp_dir().join(format!("casemate-stamp-{}", std::process::id()));
-        std::fs::write(&path, vec![7; READ_BYTES + 100]).unwrap();
+        std::fs::write(&path, [&[7; READ_BYTES + 78][..], &NEEDS_STAMP].concat()).unwrap();
         let file = File::open(&path).unwrap();
         assert_eq!(read_stamp(&file).unwrap(), None);
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../packaging/stamp");
         assert!(std::process::Command::new(script).arg(&path).status().unwrap().success());
         assert!(matches_stamp(&file).unwrap());
         let stamped = std::fs::read(&path).unwrap();
+        assert_eq!(stamped[READ_BYTES + 99], b'1');
         for at in [0, READ_BYTES + 99, READ_BYTES + 100, stamped.len() - 1] {
             let mut changed = stamped.clone();
             changed[at] ^= 0x40;

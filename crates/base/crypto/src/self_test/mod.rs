@@ -26,6 +26,9 @@ static FAILURE: OnceLock<&str> = OnceLock::new();
 static REPORTER: OnceLock<fn(&str)> = OnceLock::new();
 static INJECTS_FAILURES: AtomicBool = AtomicBool::new(cfg!(feature = "testing"));
 static LAST_RUN: Mutex<Option<SystemTime>> = Mutex::new(None);
+/// Held while the tests are repeated. [`REPEATING`] spares [`await_outcome`] the lock at other times.
+static REPETITION: Mutex<()> = Mutex::new(());
+static REPEATING: AtomicBool = AtomicBool::new(false);
 /// The running program's file, if it is stamped. It stays open, because a sandbox or an upgrade takes its path away.
 static PROGRAM: OnceLock<Mutex<File>> = OnceLock::new();
 
@@ -43,15 +46,15 @@ pub fn run() -> Result<(), Error> {
     failure().map_or(Ok(()), |name| Err(Error::SelfTest(name)))
 }
 
-/// Runs a server's pre-operational tests: the known answers, then the integrity of its program if that is stamped.
+/// Runs a server's pre-operational tests: the known answers, then the integrity of its program if that was ever stamped.
 ///
 /// # Errors
 /// [`Error::SelfTest`] names the test that failed.
 pub fn run_at_start() -> Result<Integrity, Error> {
     run()?;
-    if let Some(file) = integrity::stamped_program() {
-        let program = PROGRAM.get_or_init(|| Mutex::new(file));
-        if !record(INTEGRITY, is_intact(program)) {
+    if integrity::needs_stamp() {
+        let program = integrity::program().map(|file| PROGRAM.get_or_init(|| Mutex::new(file)));
+        if !record(INTEGRITY, program.is_ok_and(is_intact)) {
             return Err(Error::SelfTest(INTEGRITY));
         }
     }
@@ -60,6 +63,13 @@ pub fn run_at_start() -> Result<Integrity, Error> {
 
 /// Runs every self-test again, and returns each name and whether it passed.
 pub fn run_on_demand() -> impl Iterator<Item = (&'static str, bool)> {
+    // Brings the file into the page cache, so that the output does not wait for a disk.
+    if let Some(program) = PROGRAM.get() {
+        is_intact(program);
+    }
+    let _repetition = REPETITION.lock().unwrap_or_else(PoisonError::into_inner);
+    REPEATING.store(true, Ordering::SeqCst);
+    delay_if_injected();
     let answers = TESTS.iter().map(|test| (test.name, test.passes()));
     let all = answers.chain(PROGRAM.get().map(|program| (INTEGRITY, is_intact(program))));
     let mut results = Vec::new();
@@ -68,7 +78,17 @@ pub fn run_on_demand() -> impl Iterator<Item = (&'static str, bool)> {
         results.push((name, record(name, passed)));
     }
     note_run();
+    REPEATING.store(false, Ordering::SeqCst);
     results.into_iter()
+}
+
+/// Waits while [`run_on_demand`] runs, and then returns [`failure`]. A server calls this before each output.
+#[must_use]
+pub fn await_outcome() -> Option<&'static str> {
+    if REPEATING.load(Ordering::SeqCst) {
+        drop(REPETITION.lock());
+    }
+    failure()
 }
 
 /// Returns the first test that failed in this process, which is then in its error state.
@@ -132,6 +152,15 @@ fn is_intact(program: &Mutex<File>) -> bool {
 fn is_injected(variable: &str, name: &str) -> bool {
     INJECTS_FAILURES.load(Ordering::Relaxed)
         && std::env::var(variable).is_ok_and(|failing| failing == name)
+}
+
+/// Lets a test of the testing build send a request while the self-tests run.
+#[expect(clippy::print_stderr, reason = "the test waits for this line")]
+fn delay_if_injected() {
+    if is_injected("CASEMATE_DELAY_SELF_TEST_ON_DEMAND", "1") {
+        eprintln!("the self-tests are delayed");
+        std::thread::sleep(std::time::Duration::from_millis(500));
+    }
 }
 
 #[cfg(test)]

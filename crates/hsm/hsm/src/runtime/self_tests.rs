@@ -7,8 +7,8 @@ use casemate_protocol::messages::SelfTestReport;
 
 use crate::entropy::Time;
 
-/// Anyone may ask for the tests, so they run at most once in this time.
-const INTERVAL_MS: u64 = 1_000;
+/// Anyone may ask for the tests, and they delay all output, so they run at most once in this time.
+const INTERVAL_MS: u64 = 10_000;
 
 /// Each test's name, and whether it passed.
 type Results = Vec<(&'static str, bool)>;

@@ -354,6 +354,7 @@ async fn connect(source: IpAddr, address: SocketAddr) -> io::Result<TcpStream> {
 }
 
 async fn dial(tls: &PeerTls, address: &str) -> Result<Stream, LinkError> {
+    crate::self_tests::permit_output().map_err(|error| unreachable(&error))?;
     let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
     for address in resolver::resolve(address).await.map_err(LinkError::Unreachable)? {
         connected = connect(tls.source, address).await.map(|stream| (stream, address));

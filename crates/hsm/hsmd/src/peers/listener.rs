@@ -101,6 +101,7 @@ async fn serve<H: Inbound>(
     (stream, peer): (TcpStream, SocketAddr),
     slot: &Slot,
 ) -> io::Result<()> {
+    crate::self_tests::permit_output()?;
     stream.set_nodelay(true)?;
     let greeting = greet(port, acceptor, stream, peer);
     let Some((stream, member)) = timeout(port.limits.greeting, greeting).await?? else {
@@ -217,6 +218,7 @@ async fn read_requests<H: Inbound>(
         let share = budget.take(announced.length, limits.memory_kib).await?;
         let payload = wire::read_payload(reader, announced);
         let message = timeout(limits.idle, payload).await??;
+        crate::self_tests::permit_output()?;
         if !port.handler.is_admitted(member) {
             return Err(io::Error::other("the peer was removed or has restarted"));
         }

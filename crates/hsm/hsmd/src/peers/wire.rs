@@ -104,6 +104,7 @@ pub(super) async fn write<S: AsyncWrite + Unpin>(
     stream: &mut S,
     message: &Message,
 ) -> io::Result<()> {
+    crate::self_tests::permit_output()?;
     let too_large = || invalid("a message is larger than allowed");
     if message.payload.len() > MESSAGE_BYTES_MAX {
         return Err(too_large());

@@ -23,6 +23,8 @@ pub(crate) use handler::{Phase, Progress};
 use prost::Message as _;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
+use crate::self_tests;
+
 const CONNECTIONS_MAX: usize = 32;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -126,9 +128,16 @@ impl Service {
             }
             match operation {
                 Ok(Some(Operation::Zeroize(_))) => zeroize::and_exit(&self.data_directory, send),
+                Ok(Some(operation))
+                    if !matches!(operation, Operation::Health(_))
+                        && self_tests::permit_output().is_err() =>
+                {
+                    send(Reply::error(Error::SelfTestFailed))?;
+                }
                 Ok(Some(operation)) => {
-                    let reply = self.progress.answer(peer.ip(), operation);
+                    let mut reply = self.progress.answer(peer.ip(), operation);
                     casemate_crypto::wipe::stack();
+                    self_tests::screen(&mut reply);
                     send(reply)?;
                 }
                 Ok(None) => send(Reply::error(Error::UnknownRequest))?,

@@ -456,6 +456,7 @@ impl Connection {
         }
         let mut reply = answered.reply;
         withhold_without_contact(&shared.reader, answered.leaves, &mut reply);
+        crate::self_tests::screen(&mut reply);
         let token = shared.reader.index_token();
         // Client threads read replies in any order, so every reply that exposes state carries its index token.
         let exposes_state = !matches!(reply.answer, Some(Answer::Data(_)));

@@ -56,6 +56,7 @@ impl Connection {
     /// Sends buffered data. Returns whether the connection stays open.
     pub(crate) fn flush(&mut self) -> bool {
         while self.session.wants_write() {
+            let _screened_before = casemate_crypto::self_test::await_outcome();
             match self.session.write_tls(&mut self.stream) {
                 Ok(0) => return false,
                 Ok(_) => {}
