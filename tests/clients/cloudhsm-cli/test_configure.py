@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import tomllib
 
 import pkcs11
@@ -49,6 +50,13 @@ def test_a_cluster_is_looked_up_with_the_aws_cli(hsm, tmp_path):
     run(f"configure-jce --cluster-id cluster-abcdefghijk --region eu-west-1 --endpoint http://127.0.0.1:1 --hsm-ca-cert {hsm.ca}", env=cli.env)
     assert '["cluster-abcdefghijk"]} --region=eu-west-1 --endpoint-url=http://127.0.0.1:1' in (tmp_path / "arguments").read_text()
     assert cli.labels("--cluster-id cluster-abcdefghijk") == []
+
+
+def test_a_missing_aws_cli_is_named(hsm, tmp_path):
+    env = {"CASEMATE_CONFIG": str(tmp_path / "casemate.toml"), "PATH": str(tmp_path)}
+    done = run(f"{shutil.which('casemate')} configure --cluster-id cluster-abcdefghijk --hsm-ca-cert {hsm.ca}", env=env, check=False)
+    assert done.returncode == 1 and b"needs the AWS CLI" in done.stderr
+    assert all(b"AWS CLI (`aws`)" in run(f"{tool} --help").stdout for tool in ("casemate configure", "configure-cli"))
 
 
 def test_several_clusters(hsm, start_hsm, tmp_path):

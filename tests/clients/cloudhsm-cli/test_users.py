@@ -59,6 +59,13 @@ def test_users_are_created_changed_and_deleted(hsm):
     assert "wrong" in hsm.cli().error("login --username carol --role crypto-user --password secondpassword")
 
 
+def test_a_repeated_set_up_fails_in_the_words_that_scripts_expect(hsm):
+    refusal = hsm.cli().error("cluster activate --password adminpassword")
+    assert refusal.startswith("Cluster has already been activated: ")
+    assert "if that was not you" in refusal
+    assert hsm.admin.error("user create --username alice --role crypto-user --password alicepassword") == "User already exists"
+
+
 def test_a_second_factor_is_signed_once_for_a_session(hsm):
     user = "--username dave --role admin"
     hsm.admin(f"user create {user} --password davepassword")

@@ -73,13 +73,22 @@ impl CliError {
     }
 
     /// The CloudHSM CLI's wording, where scripts may depend on it.
-    pub(crate) const fn cloudhsm_message(&self) -> Option<&'static str> {
+    pub(crate) fn cloudhsm_message(&self) -> Option<String> {
+        if let Self::Hinted(error, _) = self {
+            return error.cloudhsm_message();
+        }
+        // The SDK adds who activated the cluster, which is a warning and must stay.
+        if let Some(rest) = self.to_string().strip_prefix(&Refusal::AlreadyActivated.to_string()) {
+            return Some(format!("Cluster has already been activated{rest}"));
+        }
         let Self::Sdk(SdkError::Refused(refusal)) = self else { return None };
-        Some(match refusal {
+        let message = match refusal {
             Refusal::SignatureInvalid | Refusal::SignatureLength => "Signature verification failed",
             Refusal::QuorumValueInvalid => "Invalid quorum value provided.",
+            Refusal::UserExists => "User already exists",
             _ => return None,
-        })
+        };
+        Some(message.to_owned())
     }
 
     pub(crate) fn with_hint(self, hint: impl Into<String>) -> Self {

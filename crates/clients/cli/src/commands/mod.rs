@@ -55,6 +55,8 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Write or change the client configuration
+    ///
+    /// With --cluster-id and without -a, this runs the AWS CLI (`aws`) to look up the cluster.
     Configure(configure::Configure),
     /// Run commands in one session, typed at a prompt or piped in
     Interactive,

@@ -139,7 +139,7 @@ impl Output {
         }
         if self.json {
             let aws = error.cloudhsm_message().filter(|_| self.cloudhsm);
-            let message = aws.map_or_else(|| error.to_string(), str::to_owned);
+            let message = aws.unwrap_or_else(|| error.to_string());
             print(self.answer(1, &json!(message)).as_bytes());
         }
         if !self.cloudhsm {

@@ -57,7 +57,9 @@ impl Api {
             .args(self.endpoint().map(|url| format!("--endpoint-url={url}")))
             .output()
             .map_err(|error| {
-                failed(format!("cannot run `aws`: {error}; install it, or pass -a"))
+                failed(format!(
+                    "--cluster-id without -a needs the AWS CLI, but `aws` cannot be run: {error}; install it, or pass an HSM's address with -a"
+                ))
             })?;
         match serde_json::from_slice(&output.stdout) {
             Ok(Value::Null) => Err(failed(format!("this account and region have no {id}"))),

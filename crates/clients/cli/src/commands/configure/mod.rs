@@ -26,7 +26,7 @@ use crate::output::Output;
 #[derive(Debug, Parser)]
 #[command(version, max_term_width = 100)]
 pub(crate) struct ConfigureTool {
-    /// The cluster's id in the cloudhsmv2 API
+    /// The cluster's id in the cloudhsmv2 API; without -a, the AWS CLI (`aws`) must be installed to look it up
     #[arg(long, global = true, value_name = "ID")]
     cluster_id: Option<String>,
     #[command(flatten)]
