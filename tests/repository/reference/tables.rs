@@ -32,6 +32,7 @@ fn mechanisms() -> String {
          The mechanisms, as `C_GetMechanismInfo` reports them. Sizes are bits for RSA and elliptic curves, bytes for\n\
          AES and secrets, and the parameter set's number for ML-DSA and ML-KEM. In FIPS mode a mechanism works for every function\n\
          (yes), for none (no), or for those named; [further restrictions](../operate/fips.md) depend on parameter and key.\n\
+         FIPS mode also limits [keys and parameters](../operate/fips.md#what-fips-mode-allows).\n\
          A digest is computed in the client in either mode, so it is [no service of the module](../operate/fips.md#2-cryptographic-module-specification).\n\
          RSA keys are generated in steps of 256 bits. The public exponent of every RSA key is odd, at least 65,537, and below 2^32, or 2^33 if the key is imported.\n\
          A secret key that an admin trusts wraps and unwraps [by AES key wrap alone](../security/trusted-keys.md).\n\n\

@@ -289,7 +289,9 @@ pub enum Error {
     StateInvalid,
     #[error("the key has reached the AES-GCM invocation limit of FIPS mode: generate a new key")]
     InvocationLimit,
-    #[error("the key's end date has passed")]
+    #[error(
+        "the key's end date has passed or its start date has not come, and the cluster enforces them"
+    )]
     KeyExpired,
     #[error("the cluster has no backup recipients: run `casemate cluster name-recipients` first")]
     RecipientsMissing,

@@ -265,6 +265,12 @@ pub struct Settings {
     /// Whether FIPS mode refuses to sign a digest that shows an unapproved hash function.
     #[prost(bool, tag = "63")]
     pub approved_digests_only: bool,
+    /// Whether FIPS mode refuses everything that its allow-list does not name.
+    #[prost(bool, tag = "64")]
+    pub fips_allow_list: bool,
+    /// Whether a key works outside its start and end dates. An HSM that does not send this field enforces them.
+    #[prost(bool, tag = "65")]
+    pub dates_for_reference: bool,
 }
 
 /// Changes the settings that are present.
@@ -301,6 +307,12 @@ pub struct ChangeSettings {
     /// Whether FIPS mode refuses to sign a digest that shows an unapproved hash function.
     #[prost(bool, optional, tag = "63")]
     pub approved_digests_only: Option<bool>,
+    /// Whether FIPS mode refuses everything that its allow-list does not name.
+    #[prost(bool, optional, tag = "64")]
+    pub fips_allow_list: Option<bool>,
+    /// Whether a key works outside its start and end dates.
+    #[prost(bool, optional, tag = "65")]
+    pub dates_for_reference: Option<bool>,
 }
 
 /// The TPM measurements that a joining HSM's machine must show.

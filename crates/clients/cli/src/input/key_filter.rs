@@ -57,6 +57,9 @@ pub(crate) fn with_attribute(attributes: Attributes, text: &str) -> Result<Attri
             let bytes = hex_bytes(value).or_else(|| integer(value).map(big_integer));
             attributes.with_bytes(known, bytes.ok_or_else(|| expected(HEXADECIMAL))?)
         }
+        ValueForm::Date if value.len() == 8 && value.bytes().all(|it| it.is_ascii_digit()) => {
+            attributes.with_bytes(known, value)
+        }
         ValueForm::Bytes | ValueForm::Date => {
             attributes.with_bytes(known, hex_bytes(value).ok_or_else(|| expected(HEXADECIMAL))?)
         }

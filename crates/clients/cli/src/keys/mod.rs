@@ -1,5 +1,6 @@
 //! Finds and describes the keys of a session: the cluster's token keys, and its own session keys.
 
+pub(crate) mod dates;
 pub(crate) mod describe;
 mod view;
 
@@ -14,7 +15,7 @@ use crate::input::key_filter::{self, format_reference};
 pub(crate) use crate::session::Key;
 use crate::session::Session;
 
-const KEY_CLASSES: [ObjectClass; 3] =
+pub(crate) const KEY_CLASSES: [ObjectClass; 3] =
     [ObjectClass::SecretKey, ObjectClass::PublicKey, ObjectClass::PrivateKey];
 
 pub(crate) struct Keys<'a> {

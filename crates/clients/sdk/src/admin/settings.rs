@@ -18,6 +18,8 @@ use super::status::ClusterStatus;
 const WRAPPED_KEYS_LEVEL: u32 = 5;
 /// The feature level that introduced [`Settings::approved_digests_only`].
 const APPROVED_DIGESTS_LEVEL: u32 = 6;
+/// The feature level that introduced [`Settings::fips_allow_list`] and [`Settings::enforce_key_dates`].
+const ALLOW_LIST_AND_DATES_LEVEL: u32 = 7;
 
 /// The settings in effect. `None` stands for a value that this version does not know.
 #[derive(Clone, Debug)]
@@ -42,6 +44,10 @@ pub struct Settings {
     pub wrapped_keys_only: bool,
     /// Whether FIPS mode refuses to sign a digest that shows an unapproved hash function.
     pub approved_digests_only: bool,
+    /// Whether FIPS mode refuses everything that its allow-list does not name.
+    pub fips_allow_list: bool,
+    /// Whether a key only verifies, decrypts, unwraps and decapsulates outside its start and end dates.
+    pub enforce_key_dates: bool,
 }
 
 /// Changes to [`Settings`]; `None` keeps the current value.
@@ -62,6 +68,10 @@ pub struct SettingsChange {
     pub wrapped_keys_only: Option<bool>,
     /// See [`Settings::approved_digests_only`]. Changing it needs FIPS mode and feature level 6.
     pub approved_digests_only: Option<bool>,
+    /// See [`Settings::fips_allow_list`]. Changing it needs FIPS mode and feature level 7.
+    pub fips_allow_list: Option<bool>,
+    /// See [`Settings::enforce_key_dates`]. Changing it needs feature level 7.
+    pub enforce_key_dates: Option<bool>,
 }
 
 /// Values of a TPM's SHA-256 PCR bank, by index.
@@ -116,7 +126,9 @@ impl Admin {
         // An older HSM would ignore the field and report success.
         let wrapped_keys = change.wrapped_keys_only.map(|_| WRAPPED_KEYS_LEVEL);
         let approved_digests = change.approved_digests_only.map(|_| APPROVED_DIGESTS_LEVEL);
-        if let Some(needed) = wrapped_keys.max(approved_digests)
+        let newest =
+            change.fips_allow_list.or(change.enforce_key_dates).map(|_| ALLOW_LIST_AND_DATES_LEVEL);
+        if let Some(needed) = wrapped_keys.max(approved_digests).max(newest)
             && self.raw_status()?.feature_level < needed
         {
             return Err(ClientError::Refused(Error::FeatureLevel).into());
@@ -129,6 +141,8 @@ impl Admin {
             public_objects: change.public_objects,
             wrapped_keys_only: change.wrapped_keys_only,
             approved_digests_only: change.approved_digests_only,
+            fips_allow_list: change.fips_allow_list,
+            dates_for_reference: change.enforce_key_dates.map(|enforced| !enforced),
             ..ChangeSettings::default()
         }))
     }
@@ -175,6 +189,8 @@ impl Admin {
             public_users: settings.public_users,
             wrapped_keys_only: settings.wrapped_keys_only,
             approved_digests_only: settings.approved_digests_only,
+            fips_allow_list: settings.fips_allow_list,
+            enforce_key_dates: !settings.dates_for_reference,
         })
     }
 }

@@ -203,24 +203,21 @@ fn settings(change: &ChangeSettings) -> String {
     let majority = change
         .majority
         .map(|number| Majority::from_number(number).map_or("unknown", Majority::name));
+    let switch = |name: &str, on: Option<bool>| {
+        on.map(|on| format!("{name} {}", if on { "on" } else { "off" }))
+    };
     let named = [
         policy.map(|policy| format!("join policy {policy}")),
         change.measurements.as_ref().map(|good| format!("{} good machines", good.good.len())),
         majority.map(|majority| format!("majority {majority}")),
         change.isolation_limit_seconds.map(|seconds| format!("isolation limit {seconds} s")),
-        change
-            .audit_key_use
-            .map(|on| format!("audit of key use {}", if on { "on" } else { "off" })),
-        change
-            .public_objects
-            .map(|on| format!("public objects {}", if on { "on" } else { "off" })),
-        change.public_users.map(|on| format!("public users {}", if on { "on" } else { "off" })),
-        change
-            .wrapped_keys_only
-            .map(|on| format!("wrapped keys only {}", if on { "on" } else { "off" })),
-        change
-            .approved_digests_only
-            .map(|on| format!("approved digests only {}", if on { "on" } else { "off" })),
+        switch("audit of key use", change.audit_key_use),
+        switch("public objects", change.public_objects),
+        switch("public users", change.public_users),
+        switch("wrapped keys only", change.wrapped_keys_only),
+        switch("approved digests only", change.approved_digests_only),
+        switch("FIPS allow-list", change.fips_allow_list),
+        switch("enforcement of key dates", change.dates_for_reference.map(|it| !it)),
     ];
     named.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

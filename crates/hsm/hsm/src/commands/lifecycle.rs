@@ -149,6 +149,9 @@ impl LifecycleChange {
                 state.level = level;
                 state.approved_digests_only =
                     state.fips_mode() && state.supports(features::Feature::ApprovedDigestsOnly);
+                state.fips_allow_list =
+                    state.fips_mode() && state.supports(features::Feature::FipsAllowList);
+                state.dates_for_reference = state.supports(features::Feature::DatesForReference);
                 state.custody = custody;
             }
             Self::Initialize { certificate, trust_anchor } => {

@@ -1,5 +1,6 @@
 //! Which feature, and so which feature level, each command requires.
 
+use casemate_protocol::messages::ChangeSettings;
 use casemate_protocol::{AttributeType, Error, Role};
 
 use super::lifecycle::LifecycleChange;
@@ -13,7 +14,6 @@ use crate::state::features::{Feature, NEWEST};
 
 /// Returns the feature that a change needs; `None` if the first release supports it. A new kind of change does not
 /// compile until it is listed here.
-#[expect(clippy::too_many_lines, reason = "one arm for each kind of change")]
 fn needed_by(change: &Change) -> Option<Feature> {
     let flags = [
         (AttributeType::NeedsMajority, Feature::Majority),
@@ -35,26 +35,6 @@ fn needed_by(change: &Change) -> Option<Feature> {
         Change::User(UserChange::Create { role: Role::Auditor, .. }) => {
             Some(Feature::ClusterControls)
         }
-        Change::Lifecycle(LifecycleChange::Settings(settings))
-            if settings.approved_digests_only.is_some() =>
-        {
-            Some(Feature::ApprovedDigestsOnly)
-        }
-        Change::Lifecycle(LifecycleChange::Settings(settings))
-            if settings.wrapped_keys_only.is_some() =>
-        {
-            Some(Feature::WrappedKeysOnly)
-        }
-        Change::Lifecycle(LifecycleChange::Settings(settings))
-            if settings.public_objects.is_some() =>
-        {
-            Some(Feature::MutablePublicObjects)
-        }
-        Change::Lifecycle(LifecycleChange::Settings(settings))
-            if settings.public_users.is_some() =>
-        {
-            Some(Feature::ClusterControls)
-        }
         Change::Provider(change) => Some(provider::feature(change)),
         Change::Custody(change) => Some(change.feature()),
         Change::Certificate(_) => Some(Feature::CertificateChains),
@@ -70,11 +50,7 @@ fn needed_by(change: &Change) -> Option<Feature> {
         ) => Some(Feature::PasswordOverlaps),
         Change::User(UserChange::Password { from, .. }) => from.map(|_| Feature::Guesses),
         Change::Lifecycle(LifecycleChange::Activate { by, .. }) => by.map(|_| Feature::Activation),
-        Change::Lifecycle(LifecycleChange::Settings(settings)) => {
-            let decided = settings.majority.is_some() || settings.isolation_limit_seconds.is_some();
-            let audit = settings.audit_key_use.map(|_| Feature::UsageCounters);
-            decided.then_some(Feature::Majority).or(audit)
-        }
+        Change::Lifecycle(LifecycleChange::Settings(settings)) => needed_by_settings(settings),
         Change::Member(MemberChange::Admit(admission)) => {
             let witness = admission.request.as_ref().is_some_and(|request| request.witness);
             witness.then_some(Feature::Witness)
@@ -99,6 +75,21 @@ fn needed_by(change: &Change) -> Option<Feature> {
         )
         | Change::LogOut { .. } => None,
     }
+}
+
+fn needed_by_settings(change: &ChangeSettings) -> Option<Feature> {
+    let needed = [
+        change.majority.map(|_| Feature::Majority),
+        change.isolation_limit_seconds.map(|_| Feature::Majority),
+        change.audit_key_use.map(|_| Feature::UsageCounters),
+        change.public_users.map(|_| Feature::ClusterControls),
+        change.public_objects.map(|_| Feature::MutablePublicObjects),
+        change.wrapped_keys_only.map(|_| Feature::WrappedKeysOnly),
+        change.approved_digests_only.map(|_| Feature::ApprovedDigestsOnly),
+        change.fips_allow_list.map(|_| Feature::FipsAllowList),
+        change.dates_for_reference.map(|_| Feature::DatesForReference),
+    ];
+    needed.into_iter().flatten().max_by_key(|feature| feature.level())
 }
 
 impl State {

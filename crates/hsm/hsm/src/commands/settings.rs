@@ -73,7 +73,8 @@ pub(crate) fn apply(
     {
         return Err(Error::SettingInvalid);
     }
-    if change.approved_digests_only == Some(true) && !settings.fips_mode {
+    let fips_rules = [change.approved_digests_only, change.fips_allow_list];
+    if fips_rules.contains(&Some(true)) && !settings.fips_mode {
         return Err(Error::SettingInvalid);
     }
     // Escrowed backups contain the current masking key.
@@ -84,5 +85,7 @@ pub(crate) fn apply(
     state.wrapped_keys_only = change.wrapped_keys_only.unwrap_or(state.wrapped_keys_only);
     state.approved_digests_only =
         change.approved_digests_only.unwrap_or(state.approved_digests_only);
+    state.fips_allow_list = change.fips_allow_list.unwrap_or(state.fips_allow_list);
+    state.dates_for_reference = change.dates_for_reference.unwrap_or(state.dates_for_reference);
     Ok(Answer::Settings(state.wire_settings()))
 }

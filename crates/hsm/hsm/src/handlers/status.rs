@@ -224,16 +224,21 @@ fn masking_warning(left: usize) -> Option<String> {
     }
 }
 
-/// A service cluster is exempt, because only KMS uses it, and KMS offers no such hash function.
-fn digest_warning(state: &State) -> Option<String> {
+/// Names the rules of FIPS mode that are off. A service cluster is exempt, because only KMS uses it, and KMS offers
+/// nothing that they refuse.
+fn fips_warnings(state: &State) -> impl Iterator<Item = String> {
     let is_service = state.provider.as_ref().is_some_and(|binding| binding.service);
-    let first = if state.supports(Feature::ApprovedDigestsOnly) {
-        ""
-    } else {
-        "raise the feature level, then "
-    };
-    (state.fips_mode() && !state.approved_digests_only && !is_service).then(|| {
-        format!("FIPS mode, but MD5 and SHA-1 digests are still signed: {first}run `casemate cluster settings --approved-digests-only on`")
+    let digests = ("MD5 and SHA-1 digests are still signed", "--approved-digests-only");
+    let services = ("some unapproved keys and parameters still work", "--fips-allow-list");
+    let rules = [
+        (state.approved_digests_only, Feature::ApprovedDigestsOnly, digests),
+        (state.fips_allow_list, Feature::FipsAllowList, services),
+    ];
+    let off =
+        rules.into_iter().filter(move |(is_on, ..)| state.fips_mode() && !is_on && !is_service);
+    off.map(|(_, feature, (gap, option))| {
+        let first = if state.supports(feature) { "" } else { "raise the feature level, then " };
+        format!("FIPS mode, but {gap}: {first}run `casemate cluster settings {option} on`")
     })
 }
 
@@ -259,7 +264,7 @@ pub(crate) fn status(reader: &Reader, now: Time) -> Status {
     if settings.fips_mode && !fips_library {
         warnings.push("FIPS mode, but not the FIPS build".to_owned());
     }
-    warnings.extend(digest_warning(&state));
+    warnings.extend(fips_warnings(&state));
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     let cluster = state.cluster.as_ref();
     let activation = cluster.and_then(|cluster| cluster.activation);

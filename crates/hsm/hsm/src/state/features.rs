@@ -104,6 +104,10 @@ pub(crate) enum Feature {
     WrappedKeysOnly,
     /// The `approved_digests_only` setting, which a new cluster in FIPS mode starts with.
     ApprovedDigestsOnly,
+    /// The `fips_allow_list` setting, which a new cluster in FIPS mode starts with.
+    FipsAllowList,
+    /// The `dates_for_reference` setting, which a new cluster starts with.
+    DatesForReference,
 }
 
 impl Feature {
@@ -139,6 +143,7 @@ impl Feature {
             Self::PasswordOverlaps | Self::PausedWrites => 5,
             Self::WrappedKeysOnly => 5,
             Self::ApprovedDigestsOnly => 6,
+            Self::FipsAllowList | Self::DatesForReference => 7,
         }
     }
 }

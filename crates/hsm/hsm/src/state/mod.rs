@@ -55,6 +55,7 @@ const DOMAIN: &str = "casemate/state/v2";
 
 /// The state at one index of the log.
 #[derive(Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(crate) struct State {
     /// The last applied entry.
     pub(crate) index: LogIndex,
@@ -73,6 +74,10 @@ pub(crate) struct State {
     pub(crate) wrapped_keys_only: bool,
     /// Whether FIPS mode refuses to sign a digest that shows an unapproved hash function.
     pub(crate) approved_digests_only: bool,
+    /// Whether FIPS mode refuses everything that its allow-list does not name.
+    pub(crate) fips_allow_list: bool,
+    /// Whether a key works outside its start and end dates.
+    pub(crate) dates_for_reference: bool,
     /// The installation that hosts the cluster, if one does.
     pub(crate) provider: Option<Arc<Binding>>,
     /// Present under attested custody.
@@ -138,6 +143,8 @@ impl State {
             public_users: self.has_public_users(),
             wrapped_keys_only: self.wrapped_keys_only,
             approved_digests_only: self.approved_digests_only,
+            fips_allow_list: self.fips_allow_list,
+            dates_for_reference: self.dates_for_reference,
             ..self.settings().to_wire()
         }
     }

@@ -57,6 +57,8 @@ mod number {
     pub(super) const PUBLIC_USERS: u32 = 131;
     pub(super) const WRAPPED_KEYS_ONLY: u32 = 132;
     pub(super) const APPROVED_DIGESTS_ONLY: u32 = 133;
+    pub(super) const FIPS_ALLOW_LIST: u32 = 134;
+    pub(super) const DATES_FOR_REFERENCE: u32 = 135;
 }
 
 /// Encodes a setting whose part is absent while it is off.
@@ -107,6 +109,8 @@ impl State {
         });
         part(number::WRAPPED_KEYS_ONLY, &switch(self.wrapped_keys_only));
         part(number::APPROVED_DIGESTS_ONLY, &switch(self.approved_digests_only));
+        part(number::FIPS_ALLOW_LIST, &switch(self.fips_allow_list));
+        part(number::DATES_FOR_REFERENCE, &switch(self.dates_for_reference));
         part(number::FORGOTTEN_LOG_INS, &|writer| {
             if self.log_ins_forgotten_until > Time(0) {
                 writer.u64(self.log_ins_forgotten_until.0);
@@ -178,6 +182,8 @@ impl State {
                 (number::PUBLIC_USERS, _) => self.public_users = Some(part.u8()? == 1),
                 (number::WRAPPED_KEYS_ONLY, _) => self.wrapped_keys_only = part.u8()? == 1,
                 (number::APPROVED_DIGESTS_ONLY, _) => self.approved_digests_only = part.u8()? == 1,
+                (number::FIPS_ALLOW_LIST, _) => self.fips_allow_list = part.u8()? == 1,
+                (number::DATES_FOR_REFERENCE, _) => self.dates_for_reference = part.u8()? == 1,
                 (number::FORGOTTEN_LOG_INS, _) => self.log_ins_forgotten_until = Time(part.u64()?),
                 (number::MASKING, _) => self.masking = Masking::decode(&mut part)?,
                 (number::INTERNAL_COMMANDS, _) => {

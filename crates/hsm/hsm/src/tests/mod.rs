@@ -35,16 +35,17 @@ use crate::state::users::guesses::Guesses;
 use crate::state::users::verifier::Verifier;
 use crate::state::{State, features};
 
-mod approved_digests;
 mod audit_retention;
 mod certificate_renewal;
 mod confused_deputy;
+mod fips;
 mod forged_usage;
 mod forger;
 mod gcm_limit;
 mod guesser;
 mod idle_logins;
 mod key_attestation;
+mod key_dates;
 mod lagging_hsm;
 mod late_attempt;
 mod lost_reply;

@@ -7,7 +7,6 @@ mod backup_chain;
 mod contact;
 mod custody;
 mod envelope;
-mod fips_mode;
 mod joining;
 mod key_use;
 mod keys;

@@ -50,6 +50,12 @@ pub(crate) struct Settings {
     /// In FIPS mode: whether to refuse signatures over digests such as MD5 and SHA-1
     #[arg(long, value_parser = spelled::<Switch>(), value_name = "ON|OFF")]
     approved_digests_only: Option<Switch>,
+    /// In FIPS mode: whether to refuse every key size and parameter that is not approved
+    #[arg(long, value_parser = spelled::<Switch>(), value_name = "ON|OFF")]
+    fips_allow_list: Option<Switch>,
+    /// Whether a key stops signing, encrypting, wrapping and deriving outside its start and end dates
+    #[arg(long, value_parser = spelled::<Switch>(), value_name = "ON|OFF")]
+    enforce_key_dates: Option<Switch>,
     #[command(flatten)]
     approval: Approval,
 }
@@ -68,6 +74,8 @@ impl Settings {
         change.wrapped_keys_only = self.wrapped_keys_only.map(|switch| switch == Switch::On);
         change.approved_digests_only =
             self.approved_digests_only.map(|switch| switch == Switch::On);
+        change.fips_allow_list = self.fips_allow_list.map(|switch| switch == Switch::On);
+        change.enforce_key_dates = self.enforce_key_dates.map(|switch| switch == Switch::On);
         let (settings, unconfirmed) = if change == SettingsChange::default() {
             (context.anonymous()?.settings()?, Vec::new())
         } else {
@@ -81,11 +89,13 @@ impl Settings {
         let seconds = settings.isolation_limit.as_secs();
         let yes = |flag| if flag { "yes" } else { "no" };
         let text = format!(
-            "majority:         {majority}\nisolation limit:  {seconds} s\njoin policy:      {policy}\npublic objects:   {}\npublic users:     {}\nopen activation:  {}\naudit of key use: {}\nsigned digests:   {}\nkey transport:    {}",
+            "majority:         {majority}\nisolation limit:  {seconds} s\njoin policy:      {policy}\npublic objects:   {}\npublic users:     {}\nopen activation:  {}\naudit of key use: {}\nkey dates:        {}\nFIPS allow-list:  {}\nsigned digests:   {}\nkey transport:    {}",
             yes(settings.public_objects),
             yes(settings.public_users),
             yes(settings.activation_open),
             if settings.audit_key_use { "on" } else { "off" },
+            if settings.enforce_key_dates { "enforced" } else { "for reference" },
+            if settings.fips_allow_list { "on" } else { "off" },
             if settings.approved_digests_only { "approved only" } else { "any" },
             if settings.wrapped_keys_only { "wrapped only" } else { "wrapped or plaintext" },
         );
@@ -99,6 +109,8 @@ impl Settings {
             "audit-key-use": settings.audit_key_use,
             "wrapped-keys-only": settings.wrapped_keys_only,
             "approved-digests-only": settings.approved_digests_only,
+            "fips-allow-list": settings.fips_allow_list,
+            "enforce-key-dates": settings.enforce_key_dates,
         });
         Wait::default().report(context, unconfirmed, "what the change forbids", (text, data))
     }

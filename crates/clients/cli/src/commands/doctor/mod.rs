@@ -1,6 +1,7 @@
 //! `casemate doctor`: checks what a client needs, in order, and says how to fix each problem.
 
 mod cluster;
+mod dates;
 mod finding;
 mod network;
 mod openssl;
@@ -51,6 +52,8 @@ fn examine(context: &Context, file: &ConfigFile) -> Vec<Finding> {
             findings.push(Check::Credentials.ok(format!("{user} can log in")));
             if session.credentials.role() == Role::CryptoUser {
                 findings.extend(pairs::examine(&session.client));
+                let cluster = session.client.admin(session.credentials.clone());
+                findings.extend(dates::examine(&cluster, &session.client));
             }
         }
         Err(finding) => findings.push(finding),

@@ -11,8 +11,8 @@ use crate::input::key_filter::reference;
 use crate::keys::{key_identifier, public_key_bytes};
 
 /// How many keys of each class are read.
-const KEYS_MAX: usize = 20_000;
-const NAMED_MAX: usize = 20;
+pub(super) const KEYS_MAX: usize = 20_000;
+pub(super) const NAMED_MAX: usize = 20;
 
 /// A public or a private key.
 struct Half {

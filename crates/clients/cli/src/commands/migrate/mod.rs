@@ -19,6 +19,7 @@ use self::template::{Name, Template};
 use self::transport::{Transport, Wrapped};
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::keys::dates;
 use crate::output::Output;
 
 #[derive(Debug, Args)]
@@ -88,6 +89,7 @@ struct Migration<'a> {
     transport: Result<Transport<'a>, String>,
     non_extractable: bool,
     allow_plaintext: bool,
+    enforces_dates: bool,
 }
 
 /// How a private or secret key arrives.
@@ -115,6 +117,7 @@ impl Migrate {
                 transport,
                 non_extractable: self.non_extractable,
                 allow_plaintext: self.allow_plaintext,
+                enforces_dates: context.anonymous()?.settings()?.enforce_key_dates,
             };
             migration.copy_all(&objects)?.print(&context.output)
         })
@@ -152,6 +155,8 @@ impl Migration<'_> {
         let Template { class, attributes, dropped } =
             Template::read(&self.source.session, object, name)?;
         let client = self.client;
+        let restriction =
+            dates::restriction(&attributes).filter(|_| self.enforces_dates && class.is_key());
         // A key first becomes a session object, from which the cluster computes what is compared.
         if matches!(class, ObjectClass::PrivateKey | ObjectClass::SecretKey) {
             let transport =
@@ -188,6 +193,9 @@ impl Migration<'_> {
         }
         if !dropped.is_empty() {
             self.output.warning(&format!("{name} was copied without {}", dropped.join(", ")));
+        }
+        if let Some(restriction) = restriction {
+            self.output.warning(&format!("{name} {restriction}: {}", dates::REMEDY));
         }
         Ok(Outcome::Copied)
     }

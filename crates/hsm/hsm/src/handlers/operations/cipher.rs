@@ -24,7 +24,7 @@ use crate::runtime::outcome::Outcome;
 use crate::state::objects::key::OpenKey;
 
 /// The default IV of KW (RFC 3394 §2.2.3.1).
-const KW_IV: [u8; 8] = [0xa6; 8];
+pub(super) const KW_IV: [u8; 8] = [0xa6; 8];
 
 /// The constant half of the IV of KWP (RFC 5649 §3).
 pub(super) const KWP_IV: [u8; 4] = [0xa6, 0x59, 0x59, 0xa6];

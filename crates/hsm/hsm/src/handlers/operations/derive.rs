@@ -21,7 +21,7 @@ use super::generate::wanted_length;
 use super::parameters::{hash, invalid, none, required, wire_hash};
 use super::wrap::impose;
 use super::{DECAPSULATE, usable};
-use super::{DERIVE, ENCAPSULATE, Usable, approved, operation_error, secret_bytes};
+use super::{DERIVE, ENCAPSULATE, Usable, operation_error, secret_bytes};
 use crate::handlers::objects::ObjectFactory;
 use crate::handlers::objects::header::header;
 use crate::runtime::context::Context;
@@ -53,13 +53,10 @@ impl Target {
         Ok(Self { header, template, key_type, factory: ObjectFactory::new(context) })
     }
 
-    /// Builds the key from the requested number of leading bytes, or from all. ECDH also truncates this way (§6.3.19).
-    fn draft(
-        self,
-        value: &Secret,
-        base: &Header,
-        row: &MechanismRow,
-    ) -> Result<(Draft, ObjectFactory), Error> {
+    /// Builds the key from the requested number of leading bytes, or from all. For ECDH the standard keeps the trailing
+    /// bytes, but applications' data is encrypted under the keys that were derived this way.
+    fn draft(self, value: &Secret, base: &Usable) -> Result<(Draft, ObjectFactory), Error> {
+        let row = base.row;
         let length = match wanted_length(&self.template, self.key_type) {
             Ok(length) => length,
             Err(Error::TemplateIncomplete(_)) => value.len(),
@@ -76,9 +73,10 @@ impl Target {
         let value =
             value.expose().get(..length).map(Secret::from_slice).ok_or(Error::KeySizeRange)?;
         let mut draft = Draft::secret(self.header, &self.template, value)?;
+        base.approval.new_secret(length)?;
         // `C_Encrypt` with the base key yields the same value, so such a key was not always sensitive.
         draft.set_computed_attributes(
-            (!encrypts_data(row.mechanism)).then_some(base),
+            (!encrypts_data(row.mechanism)).then_some(&base.object.header()),
             row.mechanism,
         );
         Ok((draft, self.factory))
@@ -93,10 +91,6 @@ pub(super) fn derive(context: &Context<'_>, request: &DeriveKey) -> Result<Outco
     // Before the target, whose command must carry the approvals of both keys.
     let other = other_key(context, mechanism.as_ref())?;
     let mut target = Target::new(context, template, Function::Derive)?;
-    if context.state.fips_mode() {
-        let parameter = mechanism.as_ref().and_then(|mechanism| mechanism.parameter.as_ref());
-        approved::derived(base.row, parameter, target.key_type)?;
-    }
     if reveals_base_key(base.row.mechanism) {
         inherit(&mut target.header, &base.object.header());
         if let Some(other) = &other {
@@ -106,7 +100,7 @@ pub(super) fn derive(context: &Context<'_>, request: &DeriveKey) -> Result<Outco
     Ok(Outcome::offload(move || {
         let derived = value(&base, other.as_ref(), mechanism.as_ref(), &target);
         let made = derived.and_then(|value| {
-            let (draft, factory) = target.draft(&value, &base.object.header(), base.row)?;
+            let (draft, factory) = target.draft(&value, &base)?;
             factory.one(draft)
         });
         made.into()
@@ -223,6 +217,8 @@ fn agree(base: &Usable, ecdh: &Ecdh, target: &Target) -> Result<Secret, Error> {
         _ => return Err(Error::KeyTypeInconsistent(row.mechanism.number())),
     };
     let length = || wanted_length(&target.template, target.key_type);
+    let is_whole = !length().is_ok_and(|length| length < shared.len());
+    base.approval.shared_secret(ecdh.kdf, target.key_type, is_whole)?;
     match ecdh.kdf {
         1 if ecdh.shared.is_empty() => Ok(shared),
         1 => Err(invalid(row)),
@@ -344,7 +340,7 @@ pub(super) fn encapsulate(context: &Context<'_>, request: &DeriveKey) -> Result<
         };
         let made = key.encapsulate().map_err(|error| operation_error(error, public.row));
         let made = made.and_then(|(ciphertext, shared)| {
-            let (draft, factory) = target.draft(&shared, &public.object.header(), public.row)?;
+            let (draft, factory) = target.draft(&shared, &public)?;
             let rest = Encapsulated { ciphertext: ciphertext.into(), made: None };
             factory.one_with(draft, Answer::Encapsulated(rest))
         });
@@ -370,7 +366,7 @@ pub(super) fn decapsulate(context: &Context<'_>, request: &UnwrapKey) -> Result<
             }
         });
         let made = made.and_then(|shared| {
-            let (draft, factory) = target.draft(&shared, &private.object.header(), private.row)?;
+            let (draft, factory) = target.draft(&shared, &private)?;
             factory.one(draft)
         });
         made.into()

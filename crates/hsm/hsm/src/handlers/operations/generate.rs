@@ -13,6 +13,7 @@ use crate::handlers::objects::ObjectFactory;
 use crate::handlers::objects::header::header;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
+use crate::state::objects::key::OpenKey;
 use crate::state::objects::material::{Draft, generate_pair};
 use crate::state::objects::rules::Function;
 
@@ -32,7 +33,7 @@ pub(super) fn wanted_length(template: &Template, key_type: KeyType) -> Result<us
 }
 
 pub(super) fn key(context: &Context<'_>, request: &GenerateKey) -> Result<Outcome, Error> {
-    let row = row_for(context, request.mechanism.as_ref(), Functions::GENERATE)?;
+    let (row, approval) = row_for(context, request.mechanism.as_ref(), Functions::GENERATE)?;
     let template = request.template.clone().unwrap_or_default();
     template.check()?;
     let default = row.key_types.first().copied().unwrap_or(KeyType::GenericSecret);
@@ -48,6 +49,7 @@ pub(super) fn key(context: &Context<'_>, request: &GenerateKey) -> Result<Outcom
     let factory = ObjectFactory::new(context);
     let finish = move |value: Secret| {
         let mut draft = Draft::secret(header, &template, value)?;
+        approval.new_secret(length)?;
         draft.set_computed_attributes(None, row.mechanism);
         factory.one(draft)
     };
@@ -81,7 +83,8 @@ fn pbkdf2(
 }
 
 pub(super) fn pair(context: &Context<'_>, request: &GenerateKeyPair) -> Result<Outcome, Error> {
-    let row = row_for(context, request.mechanism.as_ref(), Functions::GENERATE_KEY_PAIR)?;
+    let (row, approval) =
+        row_for(context, request.mechanism.as_ref(), Functions::GENERATE_KEY_PAIR)?;
     none(request.mechanism.as_ref(), row)?;
     let key_type = row.key_types.first().copied();
     let template = |template: &Option<Template>| template.clone().unwrap_or_default();
@@ -99,6 +102,7 @@ pub(super) fn pair(context: &Context<'_>, request: &GenerateKeyPair) -> Result<O
     let factory = ObjectFactory::new(context);
     Ok(Outcome::offload(move || {
         let made = generate_pair(public, private).and_then(|(mut public, mut private)| {
+            approval.key(&OpenKey::new(&public.header, &[])?)?;
             public.set_computed_attributes(None, row.mechanism);
             private.set_computed_attributes(None, row.mechanism);
             factory.pair(public, private)

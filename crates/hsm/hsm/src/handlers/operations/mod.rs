@@ -4,11 +4,11 @@
 //! the cluster's mode, that the caller may use the key, and that its type and attributes permit the operation. Short
 //! operations run inline. Those that take longer than about 100 µs go to the thread pool.
 
-pub(crate) mod approved;
 pub(crate) mod cipher;
 pub(crate) mod derive;
 pub(crate) mod disclosure;
 pub(crate) mod envelope;
+mod fips;
 pub(crate) mod generate;
 pub(crate) mod parameters;
 pub(crate) mod sign;
@@ -23,6 +23,7 @@ use casemate_protocol::{
     AttributeType, Error, KeyType, Mechanism, ObjectClass, limits as wire, template,
 };
 
+use self::fips::Approval;
 use super::login::password;
 use super::objects::access;
 use crate::commands::quorum::table::KeyAction;
@@ -128,7 +129,7 @@ fn row_for(
     context: &Context<'_>,
     mechanism: Option<&MechanismUse>,
     function: Functions,
-) -> Result<&'static MechanismRow, Error> {
+) -> Result<(&'static MechanismRow, Approval), Error> {
     let mechanism = mechanism.ok_or(Error::Malformed)?;
     let number = mechanism.mechanism;
     let invalid = Error::MechanismInvalid(number);
@@ -136,15 +137,11 @@ fn row_for(
     if !row.functions.contains(function) {
         return Err(invalid);
     }
-    if context.state.fips_mode() && !row.approved.allows(function) {
-        return Err(Error::MechanismNotApproved(number));
-    }
+    let approval = Approval::of(context.state, row, function)?;
     let parameter = mechanism.parameter.as_ref();
     parameters::fits(parameter, row)?;
-    if context.state.fips_mode() {
-        approved::parameter(row, function, parameter)?;
-    }
-    Ok(row)
+    approval.parameter(parameter)?;
+    Ok((row, approval))
 }
 
 /// An unsealed key that the caller may use with a mechanism.
@@ -152,6 +149,7 @@ struct Usable {
     object: Arc<Object>,
     key: Arc<OpenKey>,
     row: &'static MechanismRow,
+    approval: Approval,
 }
 
 /// An operation's usage attribute and mechanism function.
@@ -180,7 +178,7 @@ fn usable(
     mechanism: Option<&MechanismUse>,
     need: Need,
 ) -> Result<Usable, Error> {
-    let row = row_for(context, mechanism, need.function)?;
+    let (row, approval) = row_for(context, mechanism, need.function)?;
     let object = access::find(context, reference, Error::KeyHandleInvalid)?;
     let user = context.log_in.ok_or(Error::LogInRequired)?.user;
     let public = object.class() == ObjectClass::PublicKey;
@@ -213,14 +211,16 @@ fn usable(
         return Err(Error::PasswordRequired);
     }
     if object.is_restricted() {
-        check_restrictions(&object.header(), row.mechanism, need, context.now)?;
+        let header = object.header();
+        check_allowed_mechanisms(&header, row.mechanism)?;
+        if !context.state.dates_for_reference {
+            check_dates(&header, need, context.now)?;
+        }
         check_quorum(context, &object, row.mechanism, need)?;
     }
     let key = access::open(context, &object)?;
-    if context.state.fips_mode() {
-        approved::key(row, need.function, &key)?;
-    }
-    Ok(Usable { object, key, row })
+    approval.key(&key)?;
+    Ok(Usable { object, key, row, approval })
 }
 
 /// Checks the approval for a key that has a quorum.
@@ -238,19 +238,17 @@ fn check_quorum(
     context.require(if wraps { KeyAction::Export } else { KeyAction::Use }, key)
 }
 
-/// Checks `CKA_ALLOWED_MECHANISMS` and the validity dates. Verifying, decrypting and unwrapping are allowed outside
-/// those dates.
-fn check_restrictions(
-    header: &Header,
-    mechanism: Mechanism,
-    need: Need,
-    now: Time,
-) -> Result<(), Error> {
+fn check_allowed_mechanisms(header: &Header, mechanism: Mechanism) -> Result<(), Error> {
     let allowed = header.value(AttributeType::AllowedMechanisms).unwrap_or_default();
     if !allowed.is_empty() && !template::allowed_mechanisms(allowed).any(|known| known == mechanism)
     {
         return Err(Error::MechanismInvalid(mechanism.number()));
     }
+    Ok(())
+}
+
+/// Verifying, decrypting and unwrapping are allowed outside a key's dates. A date of zeros is none.
+fn check_dates(header: &Header, need: Need, now: Time) -> Result<(), Error> {
     let protects_new_data = !matches!(
         need.flag,
         AttributeType::Verify
@@ -259,7 +257,8 @@ fn check_restrictions(
             | AttributeType::Decapsulate
     );
     let today = date(now);
-    let date_of = |attribute| header.value(attribute).filter(|value| !value.is_empty());
+    let date_of =
+        |attribute| header.value(attribute).filter(|it| it.iter().any(|digit| *digit != b'0'));
     let early = date_of(AttributeType::StartDate).is_some_and(|start| today.as_bytes() < start);
     let late = date_of(AttributeType::EndDate).is_some_and(|end| today.as_bytes() > end);
     if protects_new_data && (early || late) { Err(Error::KeyExpired) } else { Ok(()) }

@@ -17,8 +17,8 @@ use casemate_protocol::messages::{
 use casemate_protocol::{AttributeType, Error, Mechanism};
 
 use super::parameters::{hash, invalid, mac_length, none, pss};
+use super::usable;
 use super::{LONG_DATA_BYTES, SIGN, Usable, VERIFY, is_slow, operation_error, run, run_confirmed};
-use super::{approved, usable};
 use crate::handlers::objects::binding;
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
@@ -39,9 +39,7 @@ pub(super) fn sign(context: &Context<'_>, operation: &Operation) -> Result<Outco
         return cmac(context, usable, operation, None);
     }
     expect_single_part(operation)?;
-    if context.state.approved_digests_only {
-        approved::signed_data(usable.row, &operation.data)?;
-    }
+    usable.approval.signed_data(context.state, &operation.data)?;
     let slow = is_slow(&usable.key) || operation.data.len() > LONG_DATA_BYTES;
     let (mechanism, data) = (operation.mechanism.clone(), operation.data.clone());
     let wants = usable.object.has(AttributeType::AlwaysAuthenticate);
@@ -60,6 +58,7 @@ pub(super) fn verify(context: &Context<'_>, verify: &Verify) -> Result<Outcome, 
         return cmac(context, usable, operation, Some(verify.signature.clone()));
     }
     expect_single_part(operation)?;
+    usable.approval.signed_data(context.state, &operation.data)?;
     let slow = is_slow(&usable.key) || operation.data.len() > LONG_DATA_BYTES;
     let (mechanism, data) = (operation.mechanism.clone(), operation.data.clone());
     let signature = verify.signature.clone();

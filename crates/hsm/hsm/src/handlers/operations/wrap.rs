@@ -8,7 +8,7 @@
     reason = "variants of other families, including future ones, are all handled alike"
 )]
 
-use casemate_crypto::{Secret, aes, ec, ed25519, ml_dsa, rsa};
+use casemate_crypto::{Secret, aes, des3, ec, ed25519, ml_dsa, rsa};
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
 use casemate_protocol::messages::{MechanismUse, Parameter, UnwrapKey, WrapKey};
 use casemate_protocol::quorum::EC_OR_EDWARDS;
@@ -20,7 +20,7 @@ use prost::Message as _;
 use super::cipher::{KWP_IV, aes_decrypt, aes_encrypt, count_gcm};
 use super::parameters::{gcm, invalid, none, oaep, required};
 use super::usable;
-use super::{UNWRAP, Usable, WRAP, operation_error};
+use super::{UNWRAP, Usable, WRAP, operation_error, zero_padding};
 use crate::commands::quorum::table::KeyAction;
 use crate::handlers::objects::header::header;
 use crate::handlers::objects::{ObjectFactory, access};
@@ -38,7 +38,10 @@ pub(super) fn wrap(context: &Context<'_>, request: &WrapKey) -> Result<Outcome, 
     let target = access::find(context, request.key.as_ref(), Error::KeyHandleInvalid)?;
     check_wrappable(context, &wrapping.object, &target)?;
     context.require(KeyAction::Export, &target)?;
-    let payload = payload(&*access::open(context, &target)?)?;
+    let mut payload = payload(&*access::open(context, &target)?)?;
+    if target.class() == ObjectClass::SecretKey {
+        payload = zero_padding::add(payload, wrapping.row.mechanism);
+    }
     count_gcm(context, &wrapping)?;
     Ok(Outcome::offload(move || {
         let wrapped = wrap_bytes(&wrapping.key, wrapping.row, mechanism.as_ref(), &payload);
@@ -231,17 +234,18 @@ pub(super) fn unwrap(context: &Context<'_>, request: &UnwrapKey) -> Result<Outco
     let factory = ObjectFactory::new(context);
     let wrapped = request.wrapped.clone();
     // Success shows that a secret ends in zeros, which a trusted key must not reveal.
-    let stated =
-        template.number(AttributeType::ValueLen)?.filter(|_| !by.flags.is_or_was_trusted());
+    let fixed = (key_type == KeyType::Des3).then_some(des3::KEY_BYTES as u64);
+    let stated = template.number(AttributeType::ValueLen)?.or(fixed);
+    let stated = stated.filter(|_| !by.flags.is_or_was_trusted());
     Ok(Outcome::offload(move || {
         let value = unwrap_bytes(&unwrapping.key, unwrapping.row, mechanism.as_ref(), &wrapped);
         let made = value.and_then(|value| {
             let length = if class == ObjectClass::PrivateKey {
-                super::zero_padding::sequence_length(value.expose())
+                zero_padding::sequence_length(value.expose())
             } else {
                 stated.and_then(|length| usize::try_from(length).ok())
             };
-            let value = super::zero_padding::strip(value, length);
+            let value = zero_padding::strip(value, length, unwrapping.row.mechanism);
             if or_edwards && ed25519::PrivateKey::from_pkcs8(value.expose()).is_ok() {
                 header.key_type = Some(KeyType::EcEdwards);
             }

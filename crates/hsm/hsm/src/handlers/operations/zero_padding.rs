@@ -1,8 +1,24 @@
-//! Removes the zeros with which some tokens, such as SoftHSM 2.6, fill a key to whole blocks before wrapping it.
+//! The zeros that fill a key to whole blocks before it is wrapped.
+//!
+//! They are added only for AES-ECB and AES-CBC. KMIP and the JCE use AES key wrap without carrying the key's length, so
+//! there they would become part of the key. They are removed for every mechanism, because other tokens add them.
 
-use casemate_crypto::Secret;
+use casemate_crypto::{Secret, aes};
+use casemate_protocol::Mechanism;
 
-const BLOCK: usize = 8;
+const SEMIBLOCK_BYTES: usize = 8;
+
+const fn pads(mechanism: Mechanism) -> bool {
+    matches!(mechanism, Mechanism::AesEcb | Mechanism::AesCbc)
+}
+
+pub(super) fn add(value: Secret, mechanism: Mechanism) -> Secret {
+    if !pads(mechanism) {
+        return value;
+    }
+    let zeros = value.len().next_multiple_of(aes::BLOCK_BYTES).saturating_sub(value.len());
+    Secret::from_vec([value.expose(), &vec![0; zeros]].concat())
+}
 
 /// The length of the DER SEQUENCE that starts `bytes`, with its header.
 pub(super) fn sequence_length(bytes: &[u8]) -> Option<usize> {
@@ -15,11 +31,12 @@ pub(super) fn sequence_length(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Cuts `value` to `length` if the rest is exactly such padding, and otherwise returns it unchanged.
-pub(super) fn strip(value: Secret, length: Option<usize>) -> Secret {
+pub(super) fn strip(value: Secret, length: Option<usize>, mechanism: Mechanism) -> Secret {
+    let block = if pads(mechanism) { aes::BLOCK_BYTES } else { SEMIBLOCK_BYTES };
     let parts = length.and_then(|length| value.expose().split_at_checked(length));
     match parts {
         Some((key, padding))
-            if value.expose().len() == key.len().next_multiple_of(BLOCK)
+            if value.expose().len() == key.len().next_multiple_of(block)
                 && padding.iter().fold(0, |bits, byte| bits | byte) == 0 =>
         {
             Secret::from_slice(key)
@@ -34,7 +51,9 @@ mod tests {
 
     #[test]
     fn only_zeros_that_complete_the_last_block_are_removed() {
-        let kept = |bytes: &[u8], length| strip(Secret::from_slice(bytes), length).expose().len();
+        let kept = |bytes: &[u8], length| {
+            strip(Secret::from_slice(bytes), length, Mechanism::AesKeyWrap).expose().len()
+        };
         let padded = [0x30, 1, 7, 0, 0, 0, 0, 0];
         assert_eq!(kept(&padded, sequence_length(&padded)), 3);
         assert_eq!(kept(&padded, None), 8);

@@ -122,8 +122,10 @@ pub(crate) fn new_flags(
             return Err(Error::AttributeReadOnly(entry.number));
         }
         if !attribute.row().classes.contains(class) {
-            // Applications often set a flag to false that the class does not have.
-            if value {
+            // Applications often set a flag to false that the class does not have, and call a public key extractable.
+            let is_implied =
+                attribute == AttributeType::Extractable && class == ObjectClass::PublicKey;
+            if value && !is_implied {
                 return Err(Error::TemplateInconsistent(entry.number));
             }
             continue;

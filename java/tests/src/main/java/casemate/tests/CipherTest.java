@@ -214,6 +214,16 @@ class CipherTest {
   }
 
   @ParameterizedTest
+  @CsvSource({"AES/CBC/NoPadding", "AES/ECB/NoPadding"})
+  void noPaddingWrapsOnlyWholeBlocks(String name) throws Exception {
+    Cipher ours = cipher(name, HSM, WRAP_MODE, imported(AES, Attribute.WRAP), null);
+    SecretKey target = new SecretKeySpec(bytes(24), "AES");
+    for (SecretKey key : new SecretKey[] {target, imported(target, Attribute.EXTRACTABLE)}) {
+      assertThrows(IllegalBlockSizeException.class, () -> ours.wrap(key));
+    }
+  }
+
+  @ParameterizedTest
   @MethodSource("oaepPaddings")
   @ValueSource(strings = "PKCS1Padding")
   void rsaWrapping(String padding) throws Exception {

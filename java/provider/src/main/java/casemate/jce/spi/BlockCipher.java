@@ -1,5 +1,7 @@
 package casemate.jce.spi;
 
+import casemate.jce.hsm.Attribute;
+import casemate.jce.hsm.HsmObject;
 import casemate.jce.hsm.Mechanism;
 import casemate.jce.key.KeyAlgorithm;
 import casemate.jce.key.Token;
@@ -79,6 +81,15 @@ final class BlockCipher extends HsmCipher {
   @Override
   Mechanism mechanism() {
     return padded ? Mechanism.AES_CBC_PAD.withIv(iv) : unpadded(iv);
+  }
+
+  /** The HSM would fill the last block with zeros, and the JCA cannot pass on the key's length. */
+  @Override
+  void checkWrappable(HsmObject target) throws IllegalBlockSizeException {
+    boolean secret = target.attributes().has(Attribute.VALUE_LEN);
+    if (!padded && secret && target.attributes().number(Attribute.VALUE_LEN) % block != 0) {
+      throw new IllegalBlockSizeException("the key is not a multiple of " + block + " bytes");
+    }
   }
 
   @Override

@@ -60,6 +60,9 @@ abstract class HsmCipher extends CipherSpi {
 
   abstract Mechanism mechanism();
 
+  /** Refuses a key that would not come back unchanged from unwrapping. */
+  void checkWrappable(HsmObject target) throws IllegalBlockSizeException {}
+
   /** Whether a Cipher mode, such as WRAP_MODE, is available. */
   boolean supports(int mode) {
     return true;
@@ -218,6 +221,7 @@ abstract class HsmCipher extends CipherSpi {
   protected byte[] engineWrap(Key target) throws IllegalBlockSizeException, InvalidKeyException {
     HsmObject object =
         token.translate(importable(target), Template.flags(Attribute.EXTRACTABLE)).object();
+    checkWrappable(object);
     try {
       return accept(token.connection().wrap(key.object(), mechanism(), object));
     } catch (HsmException e) {
