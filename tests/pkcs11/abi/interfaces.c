@@ -41,6 +41,14 @@ static void every_pointer(struct function_list_3_2 *list, CK_VERSION version) {
     }
 }
 
+static void reports(CK_C_GetInfo get_info, struct CK_FUNCTION_LIST_3_0 *p11, CK_VERSION version) {
+    CK_INFO info;
+    OK(initialize(p11));
+    OK(get_info(&info));
+    THAT(memcmp(&info.cryptokiVersion, &version, sizeof version) == 0);
+    OK(p11->C_Finalize(NULL));
+}
+
 /* What our own header says is what the module says. */
 static void header(struct CK_FUNCTION_LIST_3_0 *p11) {
     CK_TOKEN_INFO token;
@@ -102,8 +110,13 @@ int main(void) {
         CK_INTERFACE_PTR fork_safe = NULL;
         WANT(get(NULL, &version, &fork_safe, CKF_INTERFACE_FORK_SAFE), CKR_FUNCTION_FAILED);
         every_pointer(found->pFunctionList, version);
+        reports(((CK_FUNCTION_LIST_PTR)found->pFunctionList)->C_GetInfo, p11, version);
     }
     free(interfaces);
+    CK_C_GetInfo exported;
+    *(void **)&exported = dlsym(library, "C_GetInfo");
+    reports(exported, p11, versions[2]);
+    reports(functions->C_GetInfo, p11, versions[0]);
 
     CK_INTERFACE_PTR found = NULL;
     OK(get(NULL, NULL, &found, 0));

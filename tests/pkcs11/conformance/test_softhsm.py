@@ -6,7 +6,7 @@ from pathlib import Path
 
 import PyKCS11 as p11
 import pytest
-from cryptoki import Refused, Token, gcm, mechanism, template, words
+from cryptoki import P256, Refused, Token, gcm, mechanism, template, words
 
 IV = bytes(range(1, 17))
 SHA256, CMAC, ECB, ECDSA, KW, AES = map(
@@ -170,8 +170,21 @@ def wrapping(t):
         "an unknown key": (key, ABSENT),
     }.items():
         yield f"wrapping {name}", outcome(t.output, "WrapKey", KW, *keys)
+    yield "AES key wrap of a 20-byte key", outcome(lambda: t.output("WrapKey", KW, key, t.secret(KEY_TYPE=p11.CKK_GENERIC_SECRET, VALUE=bytes(20))) and None)
     for name, handle, length in [("garbage", key, 24), ("5 bytes", key, 5), ("under an unknown key", ABSENT, 24)]:
         yield f"unwrapping {name}", outcome(t.new, "UnwrapKey", KW, handle, bytes(length), **AES_KEY)
+
+
+def derivation(t):
+    private = t.new("CreateObject", CLASS=p11.CKO_PRIVATE_KEY, KEY_TYPE=p11.CKK_EC, EC_PARAMS=P256, VALUE=b"\1", DERIVE=True)
+    # With the scalar 1, the secret is the generator's x.
+    generator = bytes.fromhex(
+        "046b17d1f2e12c4247f8bce6e563a440f277037d812deb33a0f4a13945d898c2964fe342e2fe1a7f9b8ee7eb4a7c0f9e162bce33576b315ececbb6406837bf51f5"
+    )
+    ecdh = mechanism("ECDH1_DERIVE", words(1, 0, 0, len(generator), generator))
+    key = t.new("DeriveKey", ecdh, private, **AES_KEY, VALUE_LEN=16, SENSITIVE=False, EXTRACTABLE=True)
+    ends = {generator[1:17]: "first bytes", generator[17:33]: "last bytes"}
+    yield "a key that is shorter than ECDH's secret", ends[t.get(key, "VALUE")]
 
 
 def sessions(t):
@@ -199,7 +212,7 @@ def sessions(t):
 
 
 @pytest.mark.parametrize(
-    "sequence", [state_rules, ciphers, signatures, attributes, templates, searches, wrapping, sessions]
+    "sequence", [state_rules, ciphers, signatures, attributes, templates, searches, wrapping, derivation, sessions]
 )
 def test_results_match_or_the_difference_is_documented(sequence):
     with Token() as casemate, Token(os.environ["SOFTHSM2_MODULE"]) as softhsm:

@@ -6,7 +6,8 @@ import subprocess
 
 import PyKCS11 as p11
 import pytest
-from cryptoki import Refused, Token, mechanism, words
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptoki import P256, Refused, Token, mechanism, template, words
 
 
 @pytest.fixture(scope="module")
@@ -57,6 +58,47 @@ def test_crypto11_falls_back_from_a_vendors_hmac_key_generation(t, key_type):
     for unknown, attributes in ((nshield, generic), (sha256_key_gen, hmac)):
         with pytest.raises(Refused, match="MECHANISM_INVALID"):
             t.new("GenerateKey", unknown, **attributes)
+
+
+def test_dates_are_for_reference(t):
+    key = t.secret(START_DATE=b"99990101", END_DATE=b"19991231")
+    assert len(t.once("Encrypt", mechanism("AES_ECB"), key, bytes(16))) == 16
+    assert t.get(key, "END_DATE") == b"19991231"
+
+
+@pytest.mark.parametrize("empty", [b"", bytes(8), b"00000000"])
+def test_zeros_clear_a_date(t, empty):
+    key = t.secret(END_DATE=b"19991231")
+    t.set(key, END_DATE=empty)
+    assert t.get(key, "END_DATE") == b""
+
+
+def test_any_boolean_but_zero_is_true(t):
+    assert t.flags(t.secret(DERIVE=b"\xff", SIGN=b"\0"), "DERIVE SIGN") == "DERIVE"
+
+
+def test_a_public_key_may_be_called_extractable(t):
+    public, private = words(0), words(0)
+    t.GenerateKeyPair(mechanism("EC_KEY_PAIR_GEN"), *template(EC_PARAMS=P256, EXTRACTABLE=True), *template(), public, private)
+    assert t.flags(private[0], "EXTRACTABLE") == ""
+    key = {"CLASS": p11.CKO_PUBLIC_KEY, "KEY_TYPE": p11.CKK_EC, "EC_PARAMS": P256, "EC_POINT": t.get(public[0], "EC_POINT")}
+    t.new("CreateObject", EXTRACTABLE=True, **key)
+    with pytest.raises(Refused, match="TEMPLATE_INCONSISTENT"):
+        t.new("CreateObject", SENSITIVE=True, **key)
+
+
+@pytest.mark.parametrize("iv", [None, b"sixteen bytes.iv"])
+@pytest.mark.parametrize(("key_type", "length"), [("AES", 24), ("DES3", 24), ("GENERIC_SECRET", 17), ("AES", 32)])
+def test_ecb_and_cbc_wrap_a_key_with_zeros(t, iv, key_type, length):
+    algorithm, by, value = mechanism("AES_CBC" if iv else "AES_ECB", iv), t.secret(), bytes(range(1, length + 1))
+    key = {"CLASS": p11.CKO_SECRET_KEY, "KEY_TYPE": getattr(p11, f"CKK_{key_type}"), "SENSITIVE": False, "EXTRACTABLE": True}
+    wrapped = t.output("WrapKey", algorithm, by, t.secret(VALUE=value, **key))
+    assert Cipher(algorithms.AES(bytes(range(32))), modes.CBC(iv) if iv else modes.ECB()).decryptor().update(wrapped) == value.ljust(32, b"\0")
+    stated = {} if key_type == "DES3" else {"VALUE_LEN": length}
+    assert t.get(t.new("UnwrapKey", algorithm, by, wrapped, **key, **stated), "VALUE") == value
+    # A shorter key could be guessed, and would give away the first bytes.
+    with pytest.raises(Refused, match="TEMPLATE_INCONSISTENT"):
+        t.new("UnwrapKey", algorithm, by, wrapped, **key, VALUE_LEN=16)
 
 
 def test_a_message_needs_an_iv(t):

@@ -67,6 +67,10 @@ unsafe fn read_value(entry: &ck::CK_ATTRIBUTE) -> Result<Vec<u8>> {
         ValueForm::Number if bytes.len() == ULONG_BYTES => Ok(numbers_to_wire(bytes)),
         ValueForm::Mechanisms if bytes.len() % ULONG_BYTES == 0 => Ok(numbers_to_wire(bytes)),
         ValueForm::Number | ValueForm::Mechanisms => Err(invalid),
+        // Any `CK_BBOOL` but zero is true.
+        ValueForm::Flag if bytes.len() == 1 => Ok(vec![u8::from(bytes != [0])]),
+        // Older programs write an empty `CK_DATE` as zeros.
+        ValueForm::Date if bytes == [0; 8] || bytes == b"00000000" => Ok(Vec::new()),
         ValueForm::Flag
         | ValueForm::Bytes
         | ValueForm::Text

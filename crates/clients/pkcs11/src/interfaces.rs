@@ -1,6 +1,6 @@
 //! The function lists, and the interfaces through which an application finds them (PKCS#11 3.2 §5.4.4 to §5.4.6).
 //!
-//! Each older list is a prefix of the 3.2 list, and copies its entries.
+//! Each older list is a prefix of the 3.2 list, and copies its entries, except that `C_GetInfo` reports the list's version.
 
 use std::cell::UnsafeCell;
 use std::ffi::CStr;
@@ -127,7 +127,7 @@ static LIST_3_0: ck::CK_FUNCTION_LIST_3_0 = ck::CK_FUNCTION_LIST_3_0 {
     version: VERSION_3_0,
     C_Initialize: LIST_3_2.C_Initialize,
     C_Finalize: LIST_3_2.C_Finalize,
-    C_GetInfo: LIST_3_2.C_GetInfo,
+    C_GetInfo: Some(general::get_info::<3, 0>),
     C_GetFunctionList: LIST_3_2.C_GetFunctionList,
     C_GetSlotList: LIST_3_2.C_GetSlotList,
     C_GetSlotInfo: LIST_3_2.C_GetSlotInfo,
@@ -223,7 +223,7 @@ static LIST_2_40: ck::CK_FUNCTION_LIST = ck::CK_FUNCTION_LIST {
     version: VERSION_2_40,
     C_Initialize: LIST_3_2.C_Initialize,
     C_Finalize: LIST_3_2.C_Finalize,
-    C_GetInfo: LIST_3_2.C_GetInfo,
+    C_GetInfo: Some(general::get_info::<2, 40>),
     C_GetFunctionList: LIST_3_2.C_GetFunctionList,
     C_GetSlotList: LIST_3_2.C_GetSlotList,
     C_GetSlotInfo: LIST_3_2.C_GetSlotInfo,

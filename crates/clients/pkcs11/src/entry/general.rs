@@ -41,7 +41,16 @@ pub(crate) unsafe extern "C" fn C_Finalize(reserved: ck::CK_VOID_PTR) -> ck::CK_
 
 pub(crate) unsafe extern "C" fn C_GetInfo(info: ck::CK_INFO_PTR) -> ck::CK_RV {
     // SAFETY: the caller's contract.
-    enter(|_| unsafe { Place::new(info) }.map(|place| place.set(general::info())))
+    unsafe { get_info::<3, 2>(info) }
+}
+
+/// `C_GetInfo` of the function list with this version. Programs choose the layout of the list by the answer.
+pub(crate) unsafe extern "C" fn get_info<const MAJOR: u8, const MINOR: u8>(
+    info: ck::CK_INFO_PTR,
+) -> ck::CK_RV {
+    let interface = ck::CK_VERSION { major: MAJOR, minor: MINOR };
+    // SAFETY: the caller's contract.
+    enter(|_| unsafe { Place::new(info) }.map(|place| place.set(general::info(interface))))
 }
 
 /// Writes a list, or only its length if `list` is NULL.

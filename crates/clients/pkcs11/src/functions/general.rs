@@ -10,9 +10,6 @@ use crate::sessions::SESSIONS_MAX;
 use crate::token::Token;
 use crate::ulong::{narrow, widen};
 
-/// The version of PKCS#11 that the library implements.
-const CRYPTOKI: ck::CK_VERSION = ck::CK_VERSION { major: 3, minor: 2 };
-
 /// The version of Casemate.
 const VERSION: ck::CK_VERSION = ck::CK_VERSION {
     major: number(env!("CARGO_PKG_VERSION_MAJOR")),
@@ -35,9 +32,9 @@ fn padded<const N: usize>(text: &str) -> [u8; N] {
 const MANUFACTURER: &str = "Casemate";
 
 /// `C_GetInfo`
-pub(crate) fn info() -> ck::CK_INFO {
+pub(crate) fn info(interface: ck::CK_VERSION) -> ck::CK_INFO {
     ck::CK_INFO {
-        cryptokiVersion: CRYPTOKI,
+        cryptokiVersion: interface,
         manufacturerID: padded(MANUFACTURER),
         flags: 0,
         libraryDescription: padded("Casemate PKCS#11 module"),
