@@ -95,13 +95,17 @@ pub(crate) struct Events {
     configured: observation::Events,
 }
 
+/// An upgrade must not change the codes on which an operator's rules match.
+fn event_settings(backend: &Backend) -> EventSettings {
+    let is_earlier = !backend.installation.began_with_cloudtrail_error_codes();
+    let (configured, default) = (&backend.config.event_log, is_earlier.then_some(ErrorCodes::Api));
+    EventSettings { error_codes: configured.error_codes.or(default), ..configured.clone() }
+}
+
 impl Events {
     pub(crate) fn start(backend: &Backend) -> Result<Arc<Self>> {
         let Backend { config, database, runtime, .. } = backend;
-        // An upgrade must not change the codes on which an operator's rules match.
-        let is_earlier = !backend.installation.began_with_cloudtrail_error_codes();
-        let error_codes = config.event_log.error_codes.or(is_earlier.then_some(ErrorCodes::Api));
-        let settings = &EventSettings { error_codes, ..config.event_log.clone() };
+        let settings = &event_settings(backend);
         let directory = config.events_directory();
         let history = runtime.block_on(EventHistory::open(database.clone()))?;
         let log = EventLog::open_with_history(&directory, settings, Arc::clone(&history));

@@ -166,10 +166,11 @@ impl Permissions {
             (Holder { kind, name: name.into() }, Vec::new(), Vec::new());
         match described {
             Ok(identity) => {
-                sources.extend(identity.boundary().map(|arn| Source::Boundary(arn.into())))
+                sources.extend(identity.boundary().map(|arn| Source::Boundary(arn.into())));
             }
             Err(error) => {
-                unlisted.push(Unread { error: error.clone(), permission: format!("iam:Get{kind}") })
+                let permission = format!("iam:Get{kind}");
+                unlisted.push(Unread { error: error.clone(), permission });
             }
         }
         sources.extend(own.sources(cx, &mut unlisted).await);
