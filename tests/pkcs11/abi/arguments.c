@@ -211,7 +211,7 @@ static void objects(void) {
     CK_ATTRIBUTE huge[] = {{CKA_CLASS, &data, sizeof data}, {CKA_VALUE, "abc", HUGE_LENGTH - 7}};
     CK_ATTRIBUTE alien[] = {{CKA_CLASS, &data, sizeof data}, {0x7ffffff1, "abc", 3}};
     CK_ATTRIBUTE twice[] = {{CKA_CLASS, &data, sizeof data}, {CKA_LABEL, "a", 1}, {CKA_LABEL, "b", 1}};
-    CK_ATTRIBUTE half_a_truth[] = {{CKA_CLASS, &data, sizeof data}, {CKA_TOKEN, "\x02", 1}};
+    CK_ATTRIBUTE long_boolean[] = {{CKA_CLASS, &data, sizeof data}, {CKA_TOKEN, "\x01\x01", 2}};
     WANT(p11->C_CreateObject(session, NULL, 3, &object), BAD);
     WANT(p11->C_CreateObject(session, good, 3, NULL), BAD);
     WANT(p11->C_CreateObject(session, NULL, 0, &object), CKR_TEMPLATE_INCOMPLETE, BAD);
@@ -223,7 +223,7 @@ static void objects(void) {
     WANT(p11->C_CreateObject(session, huge, 2, &object), CKR_ATTRIBUTE_VALUE_INVALID, BAD);
     WANT(p11->C_CreateObject(session, alien, 2, &object), CKR_ATTRIBUTE_TYPE_INVALID);
     WANT(p11->C_CreateObject(session, twice, 3, &object), CKR_TEMPLATE_INCONSISTENT);
-    WANT(p11->C_CreateObject(session, half_a_truth, 2, &object), CKR_ATTRIBUTE_VALUE_INVALID);
+    WANT(p11->C_CreateObject(session, long_boolean, 2, &object), CKR_ATTRIBUTE_VALUE_INVALID);
     OK(p11->C_CreateObject(session, good, 3, &object));
 
     CK_BYTE value[3];
