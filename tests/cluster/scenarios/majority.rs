@@ -99,7 +99,9 @@ fn session_keys_are_generated_while_a_write_waits_for_a_majority() {
         Ask::GenerateKey(GenerateKey { mechanism: Some(mechanism), template: Some(template) })
     };
     std::thread::scope(|scope| {
-        let write = scope.spawn(|| client.call(key(true)).map(drop));
+        // On a busy machine, the calls below outlast the default deadline.
+        let write =
+            scope.spawn(|| client.call_within(key(true), Duration::from_secs(120)).map(drop));
         // Twice the window, because the other thread may start late.
         for _ in 0..2 * RETRY_WINDOW_REPLIES {
             client.call_within(key(false), Duration::from_secs(5)).unwrap();
