@@ -212,9 +212,10 @@ impl<'a> Executor<'a> {
                 Err(error) => tracing::warn!(instance = %name, %error, "cannot zeroize"),
             }
         }
-        // A pool host deletes its data itself, and is now restarting.
-        if !zeroized || self.site.driver.inventory().is_none() {
-            self.site.driver.destroy(name)?;
+        match self.site.driver.inventory().filter(|_| zeroized) {
+            // A pool host deletes its data itself, and is now restarting.
+            Some(pool) => pool.await_standby(name, instance.provider_ip),
+            None => self.site.driver.destroy(name)?,
         }
         let details = json!({ "hsmId": instance.slot.id, "zeroized": zeroized });
         self.record_event("DestroyHsmData", instance, details);

@@ -14,8 +14,8 @@ use crate::seal_report::SealReport;
 pub trait Inventory: Reachability {
     /// Prepares a connection that reaches only the daemon `name`.
     fn connect(&self, name: &str, address: Ipv4Addr) -> io::Result<Connection>;
-    /// Zeroizes the daemon `name`, and waits a short time for its host to be in standby again.
-    fn free_host(&self, name: &str, address: Ipv4Addr) -> io::Result<()>;
+    /// Waits a short time for the host of the zeroized daemon `name` to be in standby again.
+    fn await_standby(&self, name: &str, address: Ipv4Addr);
     /// The hosts that are in standby and could serve an attested cluster with these terms, or
     /// without terms any other cluster. Some may be reserved.
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;

@@ -100,7 +100,9 @@ impl Installation {
                 "{address} does not report {daemon}: see `casemate-cloud pool list`"
             )));
         }
-        Ok(pool.free_host(daemon, address)?)
+        pool.connect(daemon, address)?.zeroize()?;
+        pool.await_standby(daemon, address);
+        Ok(())
     }
 
     /// Deals with the hosts that have come back. A removed member's copy is kept while its cluster

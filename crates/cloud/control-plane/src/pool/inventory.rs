@@ -77,10 +77,8 @@ impl Inventory for PoolDriver {
         self.hosts.connect(address, name)
     }
 
-    fn free_host(&self, name: &str, address: Ipv4Addr) -> io::Result<()> {
-        self.hosts.connect(address, name)?.zeroize().map_err(io::Error::other)?;
+    fn await_standby(&self, name: &str, address: Ipv4Addr) {
         self.await_restart(&Order { task: Task::Zeroize, daemon: name.to_owned(), address });
-        Ok(())
     }
 
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy> {
