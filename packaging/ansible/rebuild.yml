@@ -1,4 +1,4 @@
-# Rebuilds casemate_machine from its peers (docs/operate/ansible-failures.md).
+# Rebuilds casemate_machine from its peers (docs/operate/runbook.md).
 
 - name: Discard the machine's copy of the database
   hosts: casemate

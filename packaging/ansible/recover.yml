@@ -1,4 +1,4 @@
-# Continues from the survivors and the backup store after the loss of most machines (docs/operate/ansible-failures.md).
+# Continues from the survivors and the backup store after the loss of most machines (docs/operate/runbook.md).
 
 - name: Check that a recovery is needed
   hosts: casemate

@@ -1,4 +1,4 @@
-# Makes the disk of the lost casemate_machine useless, and does not contact that machine (docs/operate/ansible-failures.md).
+# Makes the disk of the lost casemate_machine useless, and does not contact that machine (docs/operate/runbook.md).
 
 - name: Replace the keys that would unlock the disk
   hosts: casemate:!{{ casemate_machine | default('') or 'localhost' }}

@@ -1,4 +1,4 @@
-"""docs/operate/front-ends.md: front ends that are missing, or whose settings, hosts or certificates differ."""
+"""docs/reference/status.md: front ends that are missing, or whose settings, hosts or certificates differ."""
 
 import json
 import shutil

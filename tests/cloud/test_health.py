@@ -41,7 +41,7 @@ def test_a_healthy_front_end_says_so(sqlite_cloud):
     assert "WARNING: There is no backup store" in sqlite_cloud.command("status").stdout
     metrics = front_end.metrics()
     assert metrics["healthy"] == metrics['service_cluster_up{cluster="service-1"}'] == metrics["database_up"] == 1
-    page = (ROOT / "docs/operate/monitoring.md").read_text()
+    page = (ROOT / "docs/reference/status.md").read_text()
     names = {name.split("{")[0] for name in metrics if not name.startswith("request_duration")}
     assert [name for name in names if f"`{name}`" not in page] == []
 

@@ -1,4 +1,4 @@
-"""docs/operate/backup.md: what an S3 server must support, and what its Object Lock saves."""
+"""docs/reference/backups.md: what an S3 server must support, and what its Object Lock saves."""
 
 import configparser
 import datetime

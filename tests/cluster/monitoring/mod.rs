@@ -99,7 +99,7 @@ fn prometheus_reports_each_hsms_health() {
     assert!(healthy.trim_end().ends_with("# EOF"), "{healthy}");
     let rules = read("packaging/prometheus/casemate.rules.yml");
     let dashboard = read("packaging/grafana/casemate.json");
-    let page = read("docs/operate/monitoring.md");
+    let page = read("docs/reference/status.md");
     // Every metric in an alert or panel is exported, and every exported metric is documented.
     let (exported, used) = (names(&healthy), names(&(rules + &dashboard)));
     assert!(used.len() > 10, "{used:?}");

@@ -82,7 +82,7 @@ fn page() -> String {
     page.push_str("\n## Gateway\n\n");
     table("crates/clients/gateway/src/limits.rs", &mut page);
     page.push_str(
-        "\nIts connection limits and idle times are keys of [gateway.toml](../operate/gateway.md#gatewaytoml).\n\
+        "\nIts connection limits and idle times are keys of [gateway.toml](../operate/configuration.md#gatewaytoml).\n\
          \n## KMIP\n\n",
     );
     table("crates/clients/kmip/src/limits.rs", &mut page);

@@ -1,4 +1,4 @@
-//! The pages of `docs/reference` are generated from the code's own tables. A page that differs fails its test.
+//! Many pages of `docs/reference` are generated from the code's own tables. A page that differs fails its test.
 //!
 //! `UPDATE=1 make test-file FILE=tests/repository/reference/mod.rs` writes them.
 #![forbid(unsafe_code)]

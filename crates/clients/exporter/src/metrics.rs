@@ -1,4 +1,4 @@
-//! The metrics: which there are, and what each is of a survey. docs/operate/monitoring.md lists them.
+//! The metrics: which there are, and what each is of a survey. docs/reference/status.md lists them.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
