@@ -70,13 +70,18 @@ impl Seal {
     }
 }
 
-/// The seals of the pool's machines that have no front end, by host name.
-pub(crate) fn of_other_machines(seen: &Observation) -> BTreeMap<&str, Seal> {
+/// The seals of the pool's machines that have no front end, by host name, or else by address.
+pub(crate) fn of_other_machines(seen: &Observation) -> BTreeMap<String, Seal> {
     let front_ends = all(seen).map(|it| it.0).chain(seen.missing_front_ends.keys().map(|it| &**it));
     let covered = BTreeSet::from_iter(front_ends.filter_map(|name| name.split('/').next()));
     let reports = seen.hosts.iter().flatten().filter_map(|it| it.seal.as_ref());
     let reports = reports.filter(|it| !covered.contains(it.machine.as_str()));
-    reports.map(|it| (it.machine.as_str(), Seal::of(it.clone(), seen.time))).collect()
+    let unread = seen.hosts.iter().flatten().filter_map(|it| {
+        let cause = format!("its report cannot be read: {}", it.seal_failure.as_ref()?);
+        Some((it.address.to_string(), Seal { report_failure: Some(cause), ..Seal::default() }))
+    });
+    let read = reports.map(|it| (it.machine.clone(), Seal::of(it.clone(), seen.time)));
+    read.chain(unread).collect()
 }
 
 /// This front end and the other running ones, by name, with what is known of their secrets.

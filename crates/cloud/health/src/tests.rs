@@ -556,6 +556,10 @@ fn a_machine_without_a_front_end_reports_its_bindings_through_a_host() {
     assert!(!has_finding(judged("e", now, json!({}))));
     // Its front end reports for it.
     assert!(!has_finding(judged("b", now, locked_out())));
+    let unread = json!({ "hosts": [
+        { "address": "10.0.2.1", "zone": "a", "attested": false, "state": "free", "seal_failure": "timed out" },
+    ] });
+    assert!(text(&unread).contains("key of 10.0.2.1 is not being checked"));
 }
 
 #[test]

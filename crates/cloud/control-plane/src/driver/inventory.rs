@@ -124,6 +124,9 @@ pub struct HostReport {
     /// Absent unless its machine is sealed. Only one host of a machine has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal: Option<SealReport>,
+    /// Why the host has not passed that report on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seal_failure: Option<String>,
 }
 
 impl HostReport {

@@ -157,7 +157,8 @@ impl Inventory for PoolDriver {
                 declined: declined.filter(|it| !it.is_empty()),
                 drained,
                 set_aside: false,
-                seal: seals.get(&address).cloned(),
+                seal: seals.get(&address).and_then(|it| it.clone().ok()),
+                seal_failure: seals.get(&address).and_then(|it| it.clone().err()),
             }
         };
         Ok(survey.iter().map(report).collect())

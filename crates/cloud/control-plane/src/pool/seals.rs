@@ -6,13 +6,26 @@ use std::net::Ipv4Addr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use casemate_sdk::provider::ProviderError;
+
 use super::hosts::{Hosts, Survey, ask_each};
 use crate::seal_report::SealReport;
 
 /// A machine tests its bindings every few minutes.
 const AGE_MAX: Duration = Duration::from_secs(30);
 
-type Reports = BTreeMap<Ipv4Addr, SealReport>;
+/// A machine without a seal has no entry.
+type Reports = BTreeMap<Ipv4Addr, Result<SealReport, String>>;
+
+fn parse(reply: Result<Vec<u8>, ProviderError>) -> io::Result<Option<SealReport>> {
+    match reply {
+        Ok(report) if report.is_empty() => Ok(None),
+        Ok(report) => Ok(Some(serde_json::from_slice(&report)?)),
+        // Machines had no report before release 0.8.0, whose hosts never refuse.
+        Err(ProviderError::Refused(_)) => Ok(None),
+        Err(error) => Err(io::Error::other(error)),
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Seals(Mutex<Option<(Instant, Reports)>>);
@@ -21,18 +34,32 @@ impl Seals {
     /// By the address of the host that has passed the report on.
     pub(super) fn reports(&self, hosts: &Hosts, survey: &Survey) -> Reports {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, reports)) = last.as_ref().filter(|(at, _)| at.elapsed() < AGE_MAX) {
+        if let Some((at, reports)) = last.as_ref()
+            && at.elapsed() < AGE_MAX
+            && reports.values().all(Result::is_ok)
+        {
             return reports.clone();
         }
         let mut machines = BTreeSet::new();
         let answering = survey.iter().filter(|(_, host)| host.is_ok()).map(|(entry, _)| entry);
         let asked = answering.filter(|it| it.machine.as_ref().is_none_or(|it| machines.insert(it)));
         let answers = ask_each(&Vec::from_iter(asked.cloned()), |address| {
-            let report = hosts.connect(address, "")?.seal_report().map_err(io::Error::other)?;
-            Ok(serde_json::from_slice::<SealReport>(&report)?)
+            parse(hosts.connect(address, "")?.seal_report())
         });
         let reports =
-            answers.into_iter().filter_map(|(it, report)| Some((it.address, report.ok()?)));
+            answers.into_iter().filter_map(|(it, report)| Some((it.address, report.transpose()?)));
         last.insert((Instant::now(), reports.collect())).1.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_empty_reply_means_that_a_current_machine_has_no_seal() {
+        assert!(parse(Ok(Vec::new())).unwrap().is_none());
+        assert!(parse(Ok(br#"{"machine": "cut of"#.to_vec())).is_err());
+        assert!(parse(Err(ProviderError::UnexpectedReply)).is_err());
     }
 }

@@ -60,7 +60,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
         secrets.seal.iter().for_each(|seal| judge_bindings(seen, name, seal, found));
     }
     for (name, seal) in secrets::of_other_machines(seen) {
-        judge_bindings(seen, name, &seal, found);
+        judge_bindings(seen, &name, &seal, found);
     }
     if !seen.is_dev {
         judge_plaintext(seen, found);
