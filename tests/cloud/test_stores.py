@@ -3,6 +3,7 @@
 import contextlib
 import re
 import shutil
+import signal
 import time
 from unittest import mock
 
@@ -164,6 +165,37 @@ def test_writes_stay_open_if_a_rolled_back_machine_starts_before_its_share_is_mo
     wait_until_shipped(cloud)
     restore(cloud, "--merge")
     cloud.command("backup", "move", "--give-up")
+    wait_for_ids(cloud)
+    assert state(kms, revoked) == "Disabled"
+    for blob in blobs:
+        assert_decrypts(kms, blob)
+
+
+@pytest.mark.parametrize("later_writes", [1, 2, 4])
+def test_writes_stay_open_if_a_rolled_back_machine_starts_on_a_replica_of_the_store(cloud, later_writes):
+    kms, path = cloud.create_account().kms, store_directory(cloud)
+    revoked = create(kms)
+    wait_until_shipped(cloud)
+    snapshot = Snapshot(cloud, "machine")
+    replica = shutil.copytree(path, path.with_name("replica"))
+    cloud.front_end.start()
+    kms.disable_key(KeyId=revoked)
+    blobs = [ship_key(cloud, kms) for _ in range(2)]
+    snapshot.roll_back()
+    original = path.rename(path.with_name("original"))
+    replica.rename(path)
+    cloud.front_end.start()
+    blobs += [ship_key(cloud, kms) for _ in range(later_writes)]
+
+    # Both have the same claim. The front end is frozen, so that it never sees the path without a store.
+    cloud.front_end.process.send_signal(signal.SIGSTOP)
+    path.rename(replica)
+    original.rename(path)
+    cloud.front_end.process.send_signal(signal.SIGCONT)
+    blobs.append(encrypt(kms, create(kms)))
+    wait_for_ids(cloud, "database_lost_writes")
+    wait_until_shipped(cloud)
+    restore(cloud, "--merge")
     wait_for_ids(cloud)
     assert state(kms, revoked) == "Disabled"
     for blob in blobs:

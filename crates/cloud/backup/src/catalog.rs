@@ -52,6 +52,11 @@ pub(crate) fn has_gap(listing: &Listing) -> bool {
     !listing.keys().copied().eq(0..listing.len() as u64)
 }
 
+/// The end of the header, if that is beyond `start`.
+fn longer_header(start: &Bytes) -> Option<u64> {
+    object::header_end(start).filter(|end| *end > start.len()).map(|end| end as u64)
+}
+
 impl Catalog {
     pub(crate) fn new(store: Store, runtime: Handle, signer: Signer) -> Self {
         Self { store, runtime, signer, endorsement: Arc::default() }
@@ -160,9 +165,8 @@ impl Catalog {
 
     async fn read_header(&self, object: &Listed, endorsement: &Endorsement) -> Result<Checked> {
         let mut start = self.store.fetch(object, FIRST_READ_BYTES).await?;
-        let longer = |start: &Bytes| object::header_end(start).filter(|end| *end > start.len());
-        if let Some(end) = start.as_ref().ok().and_then(longer) {
-            start = self.store.fetch(object, end as u64).await?;
+        if let Some(end) = start.as_ref().ok().and_then(longer_header) {
+            start = self.store.fetch(object, end).await?;
         }
         Ok(start.and_then(|it| self.verify(&object.name, &it, endorsement)))
     }
@@ -223,6 +227,16 @@ impl Catalog {
         let mut checked = bytes.and_then(|it| self.verify(name, &it, endorsement));
         endorsement.limit(std::slice::from_mut(&mut checked));
         Ok(checked)
+    }
+
+    /// The same for one of any size. It reads only the header.
+    pub(crate) fn find_header(&self, name: &str) -> Result<Checked> {
+        let fetch = |limit| self.runtime.block_on(self.store.fetch_named(name, limit));
+        let mut start = fetch(FIRST_READ_BYTES)?;
+        if let Some(end) = start.as_ref().ok().and_then(longer_header) {
+            start = fetch(end)?;
+        }
+        Ok(start.and_then(|it| object::verify(name, &it, self.signer)))
     }
 
     /// Whether a generation was claimed with retired credentials after their rotation.

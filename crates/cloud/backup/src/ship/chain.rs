@@ -12,8 +12,8 @@ use zeroize::Zeroizing;
 use super::permit::Permit;
 use crate::catalog::{Catalog, has_gap};
 use crate::contents::Reference;
-use crate::layout::{self, CONTENTS, METADATA, Place, Stream};
-use crate::object::{Base, CONTENT_BYTES_MAX, End, Header, Identity, Needs};
+use crate::layout::{CONTENTS, METADATA, Place, Stream};
+use crate::object::{Base, CONTENT_BYTES_MAX, End, Fault, Header, Identity, Needs};
 use crate::{Error, Result};
 
 /// Below this size a new chain would save nothing worth the requests.
@@ -50,15 +50,12 @@ impl Writer {
     }
 
     /// Ends the term if another store has taken this one's place, in which a write would supersede
-    /// a history that nothing has compared. Within a chain, the claim's name has to do.
-    fn check_store(&self, begins_chain: bool) -> Result<()> {
+    /// a history that nothing has compared.
+    fn check_store(&self) -> Result<()> {
         let claim = self.claim.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let is_same = match claim {
-            Some(claim) if begins_chain => self.catalog.signer_of(&claim)?.is_some(),
-            Some(claim) => self.catalog.has(&layout::claim(claim.generation))?,
-            None => true,
-        };
-        if !is_same {
+        if let Some(claim) = claim
+            && self.catalog.signer_of(&claim)?.is_none()
+        {
             self.permit.revoke();
             return Err(Error::Store("it no longer has this generation's claim".into()));
         }
@@ -71,6 +68,15 @@ impl Writer {
         }
         self.catalog.runtime.block_on(self.catalog.store.put(name, bytes))
     }
+}
+
+/// An object that the store may not have yet.
+#[derive(Clone)]
+struct Unconfirmed {
+    name: String,
+    bytes: Bytes,
+    /// The digest of the object before it.
+    previous: Option<String>,
 }
 
 pub(crate) struct Chain {
@@ -94,7 +100,7 @@ pub(crate) struct Chain {
     needs: Needs,
     /// The last object, until the store has confirmed it. It is the whole backlog: nothing more is
     /// read from the source meanwhile.
-    unconfirmed: Option<(String, Bytes)>,
+    unconfirmed: Option<Unconfirmed>,
 }
 
 impl Chain {
@@ -207,8 +213,7 @@ impl Chain {
         self.checked < self.length()
     }
 
-    /// Whether the store still has the objects written since the previous call, and the one before
-    /// them: a store that returns from a snapshot loses that one, and accepts the later ones.
+    /// Whether the store still has the objects written since the previous call, and the one before.
     pub(crate) fn has_newest(&mut self) -> Result<bool> {
         let (catalog, length) = (&self.writer.catalog, self.length());
         for sequence in self.checked.min(length).saturating_sub(1)..length {
@@ -221,13 +226,40 @@ impl Chain {
         Ok(true)
     }
 
+    /// Fails unless the store has the last confirmed object, with this digest. A replica of
+    /// the store has the same claim, but may continue the chain with other writes, which an object
+    /// after them would hide.
+    fn check_last(&mut self, digest: &str) -> Result<()> {
+        let sequence = self.length() - 1;
+        let name = self.stream.object(Place { sequence, ..self.next });
+        let found = self.writer.catalog.find_header(&name)?;
+        if found.as_ref().is_ok_and(|it| it.digest == digest) {
+            return Ok(());
+        }
+        self.writer.check_store()?;
+        match found {
+            Ok(_) => Err(Error::Diverged(format!("another writer has created {name}"))),
+            Err(Fault::Missing) => {
+                // The next check of the newest objects replaces the chain.
+                self.checked = self.checked.min(sequence);
+                Err(Error::Store(format!("{name} {}", Fault::Missing)))
+            }
+            // Reading back replaces a damaged chain, and until then it goes on.
+            Err(_) => Ok(()),
+        }
+    }
+
     /// Uploads the last object if that has failed before.
     pub(crate) fn confirm(&mut self) -> Result<()> {
-        if let Some((name, bytes)) = &self.unconfirmed {
-            self.writer.check_store(self.length() == 0)?;
-            self.writer.put(name, bytes.clone())?;
-            self.unconfirmed = None;
+        let Some(Unconfirmed { name, bytes, previous }) = self.unconfirmed.clone() else {
+            return Ok(());
+        };
+        match previous {
+            Some(digest) => self.check_last(&digest)?,
+            None => self.writer.check_store()?,
         }
+        self.writer.put(&name, bytes)?;
+        self.unconfirmed = None;
         Ok(())
     }
 
@@ -260,9 +292,10 @@ impl Chain {
         }
         self.next.sequence += 1;
         self.needs.extend(needs);
-        (self.previous, self.point, self.base) = (Some(sealed.digest), point, base);
+        let previous = self.previous.replace(sealed.digest);
+        (self.point, self.base) = (point, base);
         self.ended = end == End::Stream;
-        self.unconfirmed = Some((name, sealed.bytes.into()));
+        self.unconfirmed = Some(Unconfirmed { name, bytes: sealed.bytes.into(), previous });
         self.confirm()
     }
 }

@@ -171,7 +171,8 @@ fn a_rollback_of_the_store_is_noticed_even_after_later_writes() {
         assert!(site.followers.get_mut(CLUSTER).unwrap().chain().has_newest().unwrap());
         site.write(CLUSTER, "b");
         fs::remove_file(site.root().join(site.object(CLUSTER, 1, 2))).unwrap();
-        site.write(CLUSTER, later);
+        site.log(CLUSTER).bytes.extend(later.bytes());
+        assert_eq!(site.ship(CLUSTER).is_ok(), later.is_empty());
         let follower = site.followers.get_mut(CLUSTER).unwrap();
         assert!(!follower.chain().has_newest().unwrap());
         follower.replace_chain().unwrap();
@@ -190,7 +191,8 @@ fn a_new_object_does_not_hide_the_loss_of_one_that_was_checked() {
             site.restart(CLUSTER);
         }
         fs::remove_file(site.root().join(site.object(CLUSTER, 1, 1))).unwrap();
-        site.write(CLUSTER, "b");
+        site.log(CLUSTER).bytes.push(b'b');
+        assert!(site.ship(CLUSTER).is_err());
         assert!(!site.followers.get_mut(CLUSTER).unwrap().chain().has_newest().unwrap());
     }
 }

@@ -28,10 +28,33 @@ fn nothing_is_written_to_a_store_that_has_taken_the_place_of_ours() {
         if begins_chain {
             site.claim(1);
             site.log(CLUSTER).overflowed = true;
+        } else {
+            fs::remove_file(site.root().join(site.object(CLUSTER, 1, 1))).unwrap();
         }
         site.log(CLUSTER).bytes.push(b'b');
         assert!(site.ship(CLUSTER).is_err() && !site.writer.permit.is_valid());
-        assert_eq!(site.latest()[1], "a");
+        assert_eq!(site.latest()[1], if begins_chain { "a" } else { "" });
+    }
+}
+
+#[test]
+fn nothing_follows_the_other_writes_of_a_replica_that_has_our_claim() {
+    for theirs in 1..=3 {
+        let mut site = Site::new();
+        let paths = Vec::from_iter((1..=3).map(|it| site.root().join(site.object(CLUSTER, 1, it))));
+        (0..theirs).for_each(|_| _ = site.write(CLUSTER, "x"));
+        let replica = Vec::from_iter(paths.iter().filter_map(|it| fs::read(it).ok()));
+        paths[..theirs].iter().for_each(|it| fs::remove_file(it).unwrap());
+        site.log(CLUSTER).bytes.clear();
+        site.restart(CLUSTER);
+        ["a", "b"].into_iter().for_each(|it| _ = site.write(CLUSTER, it));
+
+        paths[..2].iter().for_each(|it| fs::remove_file(it).unwrap());
+        paths.iter().zip(replica).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+        site.log(CLUSTER).bytes.push(b'c');
+        let error = site.ship(CLUSTER).unwrap_err();
+        assert_eq!(matches!(error, Error::Diverged(_)), theirs > 1, "{error}");
+        assert_eq!(site.latest()[1], "x".repeat(theirs));
     }
 }
 
