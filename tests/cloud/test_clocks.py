@@ -157,20 +157,21 @@ def test_a_backup_that_a_fast_clock_dated_does_not_stay_the_newest():
 def test_material_is_destroyed_only_after_its_deletion_has_shipped():
     with directory_store() as backup, Cloud(backup=backup) as cloud:
         kms = cloud.create_account().kms
-        key, later = create(kms), create(kms)
+        key, later, imported = create(kms), create(kms), create(kms, Origin="EXTERNAL")
+        import_material(kms, imported, os.urandom(32))
         for it in key, later:
             kms.schedule_key_deletion(KeyId=it)
         wait_until_shipped(cloud)
         store = store_directory(cloud)
         away = store.rename(store.with_name("away"))
+        kms.delete_imported_key_material(KeyId=imported)
         make_due(cloud, key, "$.deletion.at")
-        wait_for(lambda: service_events(cloud, "DeleteKey"))
         assert all(rotates(cloud, kms) for _ in range(3))
         # After a restart, the database may be an older copy that lacks a cancellation.
         stop(cloud)
         make_due(cloud, later, "$.deletion.at")
         cloud.front_end.start()
         assert all(rotates(cloud, kms) for _ in range(3))
-        assert (len(service_events(cloud, "DeleteKey")), service_events(cloud, "DestroyKeyMaterial")) == (1, [])
+        assert (service_events(cloud, "DeleteKey"), service_events(cloud, "DestroyKeyMaterial")) == ([], [])
         away.rename(store)
-        wait_for(lambda: len(service_events(cloud, "DestroyKeyMaterial")) == 2)
+        wait_for(lambda: len(service_events(cloud, "DestroyKeyMaterial")) == 3)

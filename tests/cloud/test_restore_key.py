@@ -4,7 +4,7 @@ import os
 import time
 
 import pytest
-from backup_store import directory_store, drill, wait_until_shipped
+from backup_store import directory_store, drill, store_directory, wait_until_shipped
 from daemons import running
 from disasters import query
 from event_history import records
@@ -86,6 +86,23 @@ def test_a_deleted_key_returns_disabled_with_all_its_material_while_the_service_
     cloud.command("check", "records")
     wait_until_shipped(cloud)
     drill(cloud, key=cloud.directory / "new.key")
+
+
+def test_a_withdrawal_during_an_outage_of_the_store_is_not_undone(cloud):
+    kms, store = cloud.create_account().kms, store_directory(cloud)
+    key = create(kms, Origin="EXTERNAL")
+    import_material(kms, key, os.urandom(32))
+    kms.schedule_key_deletion(KeyId=key)
+    wait_until_shipped(cloud)
+    away = store.rename(store.with_name("away"))
+    kms.delete_imported_key_material(KeyId=key)
+    make_due(cloud, key, "$.deletion.at")
+    time.sleep(5)
+    assert state(kms, key) == "PendingDeletion"
+    away.rename(store)
+    wait_for(lambda: key not in str(kms.list_keys()))
+    wait_until_shipped(cloud)
+    assert "withdrawn" in refusal(cloud, key)
 
 
 def test_what_must_not_return_is_refused_and_nothing_changes(cloud):

@@ -7,6 +7,7 @@
 mod deadlines;
 mod disposals;
 mod key_check;
+mod last_records;
 pub(crate) mod stores;
 mod timers;
 mod uses;

@@ -10,6 +10,7 @@ use casemate_iam::{Account, Activity};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+use super::last_records::{LastRecords, digest};
 use super::{INTERVAL, LEASE, LEASE_NAME, RETRY_MILLIS, report};
 use crate::model::key::{Key, RotationType};
 use crate::model::records::Timer;
@@ -29,11 +30,14 @@ fn event(name: &str, key: &Key, details: Value) -> Activity {
 impl Kms {
     pub(super) async fn keep_running_timers(self: Arc<Self>, holder: &str) {
         let (mut after, mut pause) = (String::new(), INTERVAL);
+        let last_records = Arc::<LastRecords>::default();
         loop {
             tokio::time::sleep(pause).await;
-            let (began, result) = (Instant::now(), self.run_timers(holder, &mut after).await);
+            let (began, waiting) = (Instant::now(), last_records.count());
+            let result = self.run_timers(holder, &mut after, &last_records).await;
+            let has_advanced = matches!(result, Ok(true)) || last_records.count() > waiting;
             // A backlog is worked off at once, with pauses that leave the database to calls.
-            let has_backlog = matches!(result, Ok(true)) && !after.is_empty();
+            let has_backlog = has_advanced && !after.is_empty();
             pause = if has_backlog { INTERVAL.min(began.elapsed() / 2) } else { INTERVAL };
             report(result.map(drop));
         }
@@ -41,16 +45,24 @@ impl Kms {
 
     /// Runs a batch of the due timers, and returns whether any has ended. The next batch begins
     /// `after` it, so that held deletions do not hide later rotations.
-    async fn run_timers(self: &Arc<Self>, holder: &str, after: &mut String) -> Result<bool> {
+    async fn run_timers(
+        self: &Arc<Self>,
+        holder: &str,
+        after: &mut String,
+        last_records: &Arc<LastRecords>,
+    ) -> Result<bool> {
         let mut timers = self.database.page::<Timer>("", after, BATCH).await?;
         timers.retain(|timer| timer.due <= now_millis());
+        if timers.is_empty() && after.is_empty() {
+            last_records.clear();
+        }
         *after = timers.get(BATCH - 1).map(Timer::id).unwrap_or_default();
         if timers.is_empty() || !self.database.acquire_lease(LEASE_NAME, holder, LEASE).await? {
             return Ok(false);
         }
         let (time, mut has_ended) = (self.deletion_time().await, false);
-        let mut tasks =
-            JoinSet::from_iter(timers.into_iter().map(|it| Arc::clone(self).run_timer(it, time)));
+        let run = |timer| Arc::clone(self).run_timer(timer, time, Arc::clone(last_records));
+        let mut tasks = JoinSet::from_iter(timers.into_iter().map(run));
         while let Some(result) = tasks.join_next().await {
             report(result.map_err(Error::internal).flatten().map(|ended| has_ended |= ended));
         }
@@ -58,7 +70,12 @@ impl Kms {
     }
 
     /// Returns whether the timer has ended. Without a `deletion_time`, it only rotates.
-    async fn run_timer(self: Arc<Self>, timer: Timer, deletion_time: Option<i64>) -> Result<bool> {
+    async fn run_timer(
+        self: Arc<Self>,
+        timer: Timer,
+        deletion_time: Option<i64>,
+        last_records: Arc<LastRecords>,
+    ) -> Result<bool> {
         let now = now_millis();
         let must_rotate = |key: &Key| key.next_rotation().is_some_and(|time| time <= now);
         let is_over =
@@ -76,14 +93,22 @@ impl Kms {
         if key.deletion.is_some() && is_held(self.database.get(&key.account).await?) {
             return Ok(false);
         }
+        let must_delete = |key: &Key| is_over(key.deletion.and_then(|deletion| deletion.at));
+        if must_delete(&key)
+            && self.hsms.requires_shipping()
+            && !last_records.has_shipped(&self.database, &key).await?
+        {
+            return Ok(false);
+        }
+        let checked = digest(&key)?;
         let mut tx = self.database.begin_for(&key.account).await?;
         tx.delete::<Timer>(&timer.id()).await?;
         let Some(mut key) = tx.get::<Key>(&timer.key).await? else {
             tx.commit().await?;
             return Ok(true);
         };
-        if is_over(key.deletion.and_then(|deletion| deletion.at)) {
-            if is_held(tx.get(&key.account).await?) {
+        if must_delete(&key) {
+            if digest(&key)? != checked || is_held(tx.get(&key.account).await?) {
                 return Ok(false);
             }
             let (arn, deleted) = (key.arn(), event("DeleteKey", &key, json!({ "keyId": key.id })));
