@@ -137,10 +137,15 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         def assert_only_root_reads(key):
             assert (key.stat().st_uid, key.stat().st_mode & 0o077) == (0, 0)
 
-        assert as_root("casemate-cloud installation init").returncode == 0
+        under_systemd = "mount -t tmpfs none /run && mkdir -p /run/systemd/system && "
+        assert "systemctl enable --now casemate-cloud" in as_root(f"{under_systemd}casemate-cloud installation init").stdout
         assert_only_root_reads(cloud.recovery_key)
-        assert_the_service_owns_everything()
+        # The unit starts them under its own limits.
+        assert not running(installed)
+        assert as_root("casemate-cloud installation stop-hsms").returncode == 0
+        assert "systemctl start casemate-cloud" in as_root("timeout 3 casemate-cloud account create").stderr
         front_end.start()
+        assert_the_service_owns_everything()
         kms = cloud.create_account().kms
         blob = encrypt(kms, create(kms))
         wait_until_shipped(cloud)

@@ -15,6 +15,7 @@ use super::arguments::Configured;
 use super::exec::Exec;
 use crate::backend::{Backend, START_TIMEOUT};
 use crate::error::Result;
+use crate::health::socket;
 
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 /// Front ends hear of a change within this time. They cache access keys that were never used, too.
@@ -121,11 +122,25 @@ impl Configured<Group> {
     }
 }
 
+/// The front end may be starting, or may run on another machine, so its absence is no error.
+fn wait_for_service_cluster(backend: &Backend) -> Result<()> {
+    if matches!(socket::ask(&backend.config), Ok(None)) {
+        let daemons = backend.driver.list().unwrap_or_default();
+        if !daemons.iter().any(|name| backend.driver.find(name).is_ok_and(|it| it.running)) {
+            tracing::warn!(
+                "waiting for the HSMs, which a front end starts; if none runs, start it with \
+                 `systemctl start casemate-cloud` or `casemate-cloud serve`"
+            );
+        }
+    }
+    Ok(backend.installation.wait_until_ready(START_TIMEOUT)?)
+}
+
 impl Action {
     fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
         if matches!(self, Self::Create { .. }) {
-            backend.installation.wait_until_ready(START_TIMEOUT)?;
+            wait_for_service_cluster(&backend)?;
         }
         // A slow clock must not shorten the waiting period.
         let closes = matches!(self, Self::Close { .. });

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use casemate_backup::{Store, StoreConfig};
-use casemate_control_plane::Installation;
+use casemate_control_plane::{Installation, driver};
 use tokio::runtime::Runtime;
 
 use crate::backend::{Backend, START_TIMEOUT};
@@ -37,9 +37,9 @@ impl Init {
             check_unclaimed(store)?;
         }
         println!("{}", self.key.init(&config.hsms, &self.recovery_key, self.fips)?);
+        let shell = Shell::of(config_file);
         if config.driver == DriverKind::Pool {
             tls::acceptor(&config).context("cannot set up the API's certificate")?;
-            let shell = Shell::of(config_file);
             for address in config.pool()?.hosts.iter().map(|host| host.address) {
                 let advice = format!(
                     "Give {address} the output of `casemate-cloud pool host-config {address}`."
@@ -48,10 +48,15 @@ impl Init {
             }
             println!("The first front end then creates the service cluster.");
         } else {
-            Self::create_service_cluster(config_file).context(
-                "the service cluster is not ready; fix this and run `casemate-cloud serve`",
-            )?;
-            println!("The service cluster is ready.");
+            let is_for_unit = shell.has_unit && config.driver != DriverKind::Kubernetes;
+            let start = match is_for_unit {
+                true => "`systemctl enable --now casemate-cloud`",
+                false => "`casemate-cloud serve`",
+            };
+            Self::create_service_cluster(config_file, is_for_unit)
+                .context(format!("the service cluster is not ready; fix this and run {start}"))?;
+            let next = format!("The service cluster is ready. Start the front end with {start}.");
+            println!("{}", shell.complete(&next));
         }
         if config.tls.certificate.is_none() {
             println!("Clients must trust {}.", tls::generated_ca(&config).display());
@@ -59,13 +64,17 @@ impl Init {
         Ok(())
     }
 
-    fn create_service_cluster(config_file: &Path) -> Result<()> {
+    /// An HSM keeps the cgroup and the limits of the process that started it, so the systemd unit
+    /// must start its own. Elsewhere they keep running, and `account create` needs no front end.
+    fn create_service_cluster(config_file: &Path, is_for_unit: bool) -> Result<()> {
         let backend = Backend::open(config_file)?;
         let _addresses = Listener::bind_all(&backend)?;
         let reconciler = backend.start_reconciler()?;
         let ready = backend.installation.wait_until_ready(START_TIMEOUT);
         reconciler.stop();
-        Ok(ready?)
+        let stopped = if is_for_unit { driver::stop_all(&*backend.driver) } else { Ok(()) };
+        ready?;
+        stopped.context("cannot stop its HSMs")
     }
 }
 
