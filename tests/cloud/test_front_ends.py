@@ -75,10 +75,12 @@ def test_a_configuration_from_windows_is_read(sqlite_cloud, encoding):
     [
         ("lisen = 1", "line 1: unknown field `lisen`"),
         ('database = "postgres://u:hunter2@', "line 1"),
-        ('database = "mysql:hunter2"', "sqlite: or postgres://"),
+        ('database = "mysql:hunter2"', "`database` must be a URL that begins with sqlite: or postgres://"),
+        ('http_listen = ""', "line 1: `http_listen` must be an IP address and a port"),
+        ('backup.url = ""', "`backup.url`: a backup URL is"),
         ('http_listen = "192.0.2.1:80"', "loopback"),
         ('proxy_protocol_from = ["0.0.0.0/0"]', "only the balancers"),
-        ('proxy_protocol_from = ["balancer"]', "line 1"),
+        ('proxy_protocol_from = ["balancer"]', "line 1: each entry of `proxy_protocol_from` must be an address block"),
         ('tls.key = "k"', "together"),
     ],
 )

@@ -34,7 +34,12 @@ fn daemon_reports_the_cause_of_an_invalid_configuration() {
         ("a number for a string", format!("{listen}data_directory = 5\n"), 2, "line 2"),
         ("a limit of zero", format!("{both}[limits]\nconnections = 0\n"), 2, "limits.connections"),
         ("a negative limit", format!("{both}[limits]\nidle_seconds = -1\n"), 2, "line 4"),
-        ("an unknown provider", format!("{both}[sealing]\nprovider = 'tpm9'\n"), 2, "tpm9"),
+        (
+            "an unknown provider",
+            format!("{both}[sealing]\nprovider = 'tpm9'\n"),
+            2,
+            "`sealing.provider` must be one of \"file\"",
+        ),
         (
             "an unknown user",
             format!("{both}user = 'no-such-user-here'\n[create]\n"),

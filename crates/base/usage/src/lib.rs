@@ -6,9 +6,7 @@
 
 pub mod secrets;
 mod spelling;
-mod system;
 mod tips;
 
 pub use spelling::{Spelled, is_same_name, spelled, variant};
-pub use system::{system_hint, with_system_hint};
 pub use tips::{Vocabulary, parse, with_tips};

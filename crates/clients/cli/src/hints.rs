@@ -16,7 +16,7 @@ pub(crate) fn of_error(error: &CliError) -> Option<String> {
         CliError::Sdk(SdkError::Config(ConfigError::NotFound { .. })) if cfg!(unix) => {
             "`casemate dev up` creates a local cluster and its configuration"
         }
-        _ => casemate_usage::system_hint(&error.to_string())?,
+        _ => casemate_config::hint(&error.to_string())?,
     };
     Some(hint.to_owned())
 }

@@ -40,7 +40,7 @@ pub(crate) fn pinned_in(path: &Path) -> Result<Option<String>> {
     if !path.is_file() {
         return Ok(None);
     }
-    let table = casemate_keyfile::read_text(path)?.parse::<toml::Table>();
+    let table = casemate_config::parse::<toml::Table>(&casemate_keyfile::read_text(path)?);
     let table = table.map_err(|error| file_error(path, error))?;
     let pin = table.get("cluster").and_then(|cluster| cluster.get("cluster_key_sha256"));
     Ok(pin.and_then(toml::Value::as_str).map(str::to_owned))

@@ -83,7 +83,8 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let wrong_configuration = matches!(error, ExporterError::Config(_));
-            tracing::error!("{error}");
+            let hint = casemate_config::hint(&error.to_string());
+            tracing::error!(hint, "{error}");
             ExitCode::from(if wrong_configuration { 2 } else { 1 })
         }
     }

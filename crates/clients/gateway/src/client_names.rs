@@ -53,7 +53,7 @@ impl TryFrom<String> for Fingerprint {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let digits = text.replace([':', ' '], "").to_ascii_lowercase();
         let valid = digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-        valid.then_some(Self(digits)).ok_or("`sha256` must have 64 hexadecimal digits")
+        valid.then_some(Self(digits)).ok_or("expected 64 hexadecimal digits")
     }
 }
 
@@ -90,7 +90,7 @@ mod tests {
     fn user(entries: &[&str]) -> Option<String> {
         let (common_name, dns_names) = (Some("db".to_owned()), vec!["db.example.com".to_owned()]);
         let names = ClientNames { common_name, dns_names, sha256: "ab".repeat(32) };
-        let parse = |entry: &&str| toml::from_str(&entry.replace(", ", "\n")).unwrap();
+        let parse = |entry: &&str| casemate_config::parse(&entry.replace(", ", "\n")).unwrap();
         let patterns: Vec<Pattern> = entries.iter().map(parse).collect();
         user_of(&patterns, &names).ok().map(str::to_owned)
     }

@@ -31,14 +31,24 @@ pub(crate) struct Config {
     pub(crate) xks: Option<Interface>,
 }
 
-/// A table of `users`.
 #[derive(Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(from = "User")]
 pub(crate) enum Password {
-    #[serde(rename = "password_file")]
     File(PathBuf),
-    #[serde(skip)]
     Given(Credentials),
+}
+
+/// A table of `users`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct User {
+    password_file: PathBuf,
+}
+
+impl From<User> for Password {
+    fn from(user: User) -> Self {
+        Self::File(user.password_file)
+    }
 }
 
 /// The table `kmip` or `xks`.
@@ -217,8 +227,14 @@ mod tests {
     "#;
 
     fn parse(text: &str) -> Result<Config> {
-        let config: Config = toml::from_str(text)?;
+        let config: Config = casemate_config::parse(text)?;
         config.check().map(|()| config)
+    }
+
+    #[test]
+    fn every_key_is_named_with_its_form() {
+        let keys = casemate_config::survey::<Config>().unwrap();
+        assert!(keys.contains(&"users.example.password_file".to_owned()), "{keys:?}");
     }
 
     #[test]

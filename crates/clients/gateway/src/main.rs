@@ -92,7 +92,7 @@ fn main() -> ExitCode {
     done.map_or_else(
         |error| {
             let exit = Exit::of(&error);
-            LOG.fatal(&casemate_usage::with_system_hint(&error).into(), exit);
+            LOG.fatal(&casemate_config::with_hint(&error).into(), exit);
             ExitCode::from(exit as u8)
         },
         |()| ExitCode::SUCCESS,

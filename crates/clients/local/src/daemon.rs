@@ -378,15 +378,8 @@ impl Daemon {
     fn config(&self) -> Result<Table, Error> {
         let path = self.path(CONFIG);
         let text = casemate_keyfile::read_text(&path)?;
-        text.parse().map_err(|error: toml::de::Error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            Error::Invalid(format!(
-                "{}, line {}: {}",
-                path.display(),
-                before.matches('\n').count() + 1,
-                error.message()
-            ))
-        })
+        casemate_config::parse(&text)
+            .map_err(|error| Error::Invalid(format!("{}, {error}", path.display())))
     }
 
     fn setting(&self, key: &str) -> Result<String, Error> {

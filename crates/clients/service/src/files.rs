@@ -17,12 +17,7 @@ pub const PUBLIC: u32 = 0o644;
 /// Reads a TOML file.
 pub fn parse<T: DeserializeOwned>(path: &Path) -> Result<T> {
     let text = casemate_keyfile::read_text(path)?;
-    // The parser's own rendering quotes the line, which may hold a password.
-    let parsed = toml::from_str(&text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        format!("line {}: {}", before.split('\n').count(), error.message())
-    });
-    parsed.context(path.display())
+    casemate_config::parse(&text).context(path.display())
 }
 
 /// Opens a file for appending, and creates it and its directory if necessary.

@@ -233,6 +233,11 @@ impl Config {
         config.xks_endpoints.iter_mut().for_each(|endpoint| endpoint.resolve_paths(&base));
         if let Some(backup) = &mut config.backup {
             backup.resolve_paths(&base);
+            // Its messages also serve `--from`, so that about the URL names no key.
+            StoreConfig::new(&backup.url)
+                .check()
+                .context("`backup.url`")
+                .context(path.display())?;
             backup.check().context(path.display())?;
         }
         if let Some(trail) = &mut config.trail {
@@ -314,6 +319,11 @@ impl Config {
             self.database.is_none() || self.database_file.is_none(),
             "`database` and `database_file` exclude each other",
         )?;
+        let schemes = ["sqlite:", "postgres://", "postgresql://"];
+        require(
+            self.database.as_ref().is_none_or(|url| schemes.iter().any(|it| url.starts_with(it))),
+            "`database` must be a URL that begins with sqlite: or postgres://",
+        )?;
         require(
             self.kubernetes.is_some() == (self.driver == DriverKind::Kubernetes),
             "`[kubernetes]` and `driver = \"kubernetes\"` must be set together",
@@ -389,7 +399,20 @@ impl Config {
 
 #[cfg(test)]
 mod tests {
-    use super::{has_password, host_of};
+    use casemate_config::survey;
+
+    use super::{Config, has_password, host_of};
+
+    #[test]
+    fn every_key_is_named_with_its_form() {
+        let keys = survey::<Config>().unwrap();
+        // The trail repeats the keys that reach a store.
+        for key in keys.iter().filter_map(|key| key.strip_prefix("backup.")).chain(["url"]) {
+            assert!(keys.contains(&format!("trail.{key}")), "{key}");
+        }
+        let keys = survey::<casemate_relay::RelayConfig>().unwrap();
+        assert!(keys.contains(&"provider.key".to_owned()));
+    }
 
     #[test]
     fn a_password_is_found_in_the_login_and_in_the_parameters() {

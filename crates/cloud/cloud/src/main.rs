@@ -46,7 +46,7 @@ fn main() -> ExitCode {
     let command = commands::Command::of_this_process();
     LOG.start(command.log_filter()).and_then(|()| command.run()).unwrap_or_else(|error| {
         let exit = error::exit_of(&error);
-        LOG.fatal(&casemate_usage::with_system_hint(&error).into(), exit);
+        LOG.fatal(&casemate_config::with_hint(&error).into(), exit);
         ExitCode::from(exit as u8)
     })
 }

@@ -49,7 +49,11 @@ type Parsed = (Arc<RootCertStore>, Vec<CertificateDer<'static>>, PrivateKeyDer<'
 
 impl Identity {
     fn parse(&self) -> io::Result<Parsed> {
-        let invalid = |key| io::Error::other(format!("`provider.{key}` is not valid PEM"));
+        let invalid = |key| {
+            io::Error::other(format!(
+                "`provider.{key}` is not valid PEM: write the file again with `casemate-cloud pool relay-config` on a front end"
+            ))
+        };
         let certificate = |key, text: &str| {
             CertificateDer::from_pem_slice(text.as_bytes()).ok().ok_or_else(|| invalid(key))
         };

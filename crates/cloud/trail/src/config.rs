@@ -1,10 +1,10 @@
 //! The `[trail]` table of `cloud.toml`.
 
 use std::num::NonZeroU16;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use casemate_backup::StoreConfig;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de};
 
 use crate::Result;
 use crate::store::reworded;
@@ -14,28 +14,56 @@ const DIGEST_SECONDS_MAX: NonZeroU16 = NonZeroU16::new(3600).unwrap();
 
 /// Where the trail goes. The keys that reach the store are those of `[backup]`.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(try_from = "toml::Table")]
+#[serde(from = "Section")]
 pub struct TrailConfig {
     pub(crate) store: StoreConfig,
     pub(crate) digest_seconds: NonZeroU16,
 }
 
-impl TryFrom<toml::Table> for TrailConfig {
-    type Error = String;
+/// With `flatten`, an error could not name its key.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Section {
+    url: String,
+    endpoint: Option<String>,
+    #[serde(default)]
+    allow_http: bool,
+    region: Option<String>,
+    ca_file: Option<PathBuf>,
+    credentials_file: Option<PathBuf>,
+    #[serde(default)]
+    instance_credentials: bool,
+    #[serde(default, deserialize_with = "digest_seconds")]
+    digest_seconds: Option<NonZeroU16>,
+    #[serde(default, rename = "retention_days", deserialize_with = "no_retention")]
+    _refused: (),
+}
 
-    fn try_from(mut table: toml::Table) -> std::result::Result<Self, String> {
-        if table.contains_key("retention_days") {
-            return Err("`[trail]` has no `retention_days`: expire its files in the store".into());
-        }
-        let digest_seconds = match table.remove("digest_seconds") {
-            None => DIGEST_SECONDS_MAX,
-            Some(value) => (value.try_into().ok())
-                .filter(|seconds| *seconds <= DIGEST_SECONDS_MAX)
-                .ok_or("`trail.digest_seconds` must be 1 to 3600")?,
+fn digest_seconds<'de, D: Deserializer<'de>>(
+    input: D,
+) -> std::result::Result<Option<NonZeroU16>, D::Error> {
+    let seconds = NonZeroU16::deserialize(input).ok().filter(|it| *it <= DIGEST_SECONDS_MAX);
+    seconds
+        .map(Some)
+        .ok_or_else(|| de::Error::custom("expected a whole number from 1 to 3600"))
+}
+
+fn no_retention<'de, D: Deserializer<'de>>(_input: D) -> std::result::Result<(), D::Error> {
+    Err(de::Error::custom("remove this key from the trail, and expire its files in the store"))
+}
+
+impl From<Section> for TrailConfig {
+    fn from(section: Section) -> Self {
+        let store = StoreConfig {
+            endpoint: section.endpoint,
+            allow_http: section.allow_http,
+            region: section.region,
+            ca_file: section.ca_file,
+            credentials_file: section.credentials_file,
+            instance_credentials: section.instance_credentials,
+            ..StoreConfig::new(section.url)
         };
-        let store =
-            table.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
-        Ok(Self { store, digest_seconds })
+        Self { store, digest_seconds: section.digest_seconds.unwrap_or(DIGEST_SECONDS_MAX) }
     }
 }
 
@@ -62,6 +90,8 @@ impl TrailConfig {
 
     /// Rejects malformed settings, and a place that overlaps the backups. It reads no file.
     pub fn check(&self, backup: Option<&StoreConfig>) -> Result<()> {
+        let url = StoreConfig::new(&self.store.url).check();
+        url.map_err(|error| format!("`trail.url`: {}", reworded(error)))?;
         self.store.check().map_err(reworded)?;
         let folder = |store: &StoreConfig| format!("{}/", store.url.trim_end_matches('/'));
         let own = folder(&self.store);

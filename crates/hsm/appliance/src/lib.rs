@@ -30,13 +30,8 @@ pub enum ConfigurationError {
     #[error("it is neither UTF-8 nor UTF-16")]
     Encoding,
     /// The syntax, a key or a value is wrong.
-    #[error("line {line}: {cause}")]
-    Invalid {
-        /// Counted from 1.
-        line: usize,
-        /// Has no control characters.
-        cause: String,
-    },
+    #[error(transparent)]
+    Invalid(#[from] casemate_config::Error),
     /// The gateway is not a neighbor.
     #[error("`network.gateway` must be another address in the subnet of `network.address`")]
     Gateway,
@@ -126,12 +121,7 @@ impl Configuration {
         }
         let decoded = casemate_keyfile::decode_text(&bytes);
         let text = str::from_utf8(decoded.expose()).or(Err(ConfigurationError::Encoding))?;
-        let configuration: Self = toml::from_str(text).map_err(|error| {
-            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-            let line = before.filter(|byte| *byte == b'\n').count() + 1;
-            let cause = error.message().replace(char::is_control, " ");
-            ConfigurationError::Invalid { line, cause }
-        })?;
+        let configuration: Self = casemate_config::parse(text)?;
         if configuration.network.gateway.is_some_and(|ip| !configuration.network.reaches(ip)) {
             return Err(ConfigurationError::Gateway);
         }
@@ -225,9 +215,15 @@ address = "192.0.2.11/24"
     }
 
     #[test]
+    fn every_key_is_named_with_its_form() {
+        let keys = casemate_config::survey::<Configuration>().unwrap();
+        assert!(keys.contains(&"provider.key".to_owned()));
+    }
+
+    #[test]
     fn a_path_is_not_taken_for_pem() {
         let text = VALID.replace("-----BEGIN PRIVATE KEY-----", "/data/hsm/module.sealed");
-        assert_eq!(refusal(&text), "line 5: expected PEM text");
+        assert_eq!(refusal(&text), "line 5: `provider.key`: expected PEM text");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::{memory_lock, seccomp};
 /// Why the process could not be hardened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HardeningError {
-    #[error("`user`: the user {0} does not exist")]
+    #[error("`user`: the user {0} does not exist: create it, or name another")]
     UnknownUser(String),
     #[error("failed to drop privileges")]
     System(#[from] nix::Error),

@@ -153,11 +153,7 @@ impl File {
         if text.len() > TEXT_BYTES_MAX {
             return Err(format!("the file exceeds {TEXT_BYTES_MAX} bytes"));
         }
-        let text = text.trim_start_matches('\u{feff}');
-        toml::from_str(text).map_err(|error: toml::de::Error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            format!("line {}: {}", before.matches('\n').count() + 1, error.message())
-        })
+        casemate_config::parse(text).map_err(|error| error.to_string())
     }
 
     fn parse_included(text: &str) -> Result<Self, String> {
@@ -360,5 +356,14 @@ impl Draft {
             warnings.push(SNP_WARNING.to_owned());
         }
         warnings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_key_is_named_with_its_form() {
+        let keys = casemate_config::survey::<super::File>().unwrap();
+        assert!(keys.iter().any(|key| key == "processor.minimum_firmware.tee"), "{keys:?}");
     }
 }

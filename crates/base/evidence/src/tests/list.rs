@@ -85,7 +85,10 @@ fn each_mistake_is_named() {
     let host = &tables()[..tables().find("[[firmware]]").unwrap()];
     for (text, expected) in [
         (tpm.replace("pcr7", "pcr8"), "line 11: unknown field `pcr8`"),
-        (tpm.replace("\"0202", "\"02"), "line 10: expected 64 hexadecimal digits, found 62"),
+        (
+            tpm.replace("\"0202", "\"02"),
+            "line 10: `firmware.pcr2`: expected 64 hexadecimal digits, found 62",
+        ),
         (tpm.replace("\"0303", "\"zz03"), "found other characters"),
         (tpm.replace("\"0707", "\"07"), "`endorsement_key`: expected 64 hexadecimal digits"),
         (tpm.replace("pcr4", "# pcr4"), "needs all of `pcr4`, `pcr9` and `pcr11`"),
@@ -101,7 +104,7 @@ fn each_mistake_is_named() {
         (format!("{tpm}{}", host.repeat(1_100)), "the limit is 49152"),
         (format!("{snp}{processor}"), "repeats the certificates of another"),
         (format!("{snp}chips = []"), "`chips` is empty"),
-        (snp.replace("tee = 0, ", ""), "missing field `tee`"),
+        (snp.replace("tee = 0, ", ""), "missing field `processor.minimum_firmware.tee`"),
         (snp.replacen("CERTIFICATE", "OTHER", 2), "expected AMD's root (ARK) and intermediate"),
     ] {
         let message = read_with(&text, HEAD).unwrap_err().to_string();

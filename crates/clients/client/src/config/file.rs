@@ -15,6 +15,7 @@ use super::settings::{Config, Trust};
 const POLLING_US: u64 = 40;
 const DEFAULT_TOKEN_LABEL: &str = "casemate";
 const TOKEN_LABEL_BYTES: usize = 32;
+const NO_TRUST: &str = "`cluster.id` and `cluster.ca` are needed: `casemate configure` writes them";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -232,9 +233,11 @@ impl Config {
         let wrong = |cause: String| ConfigError::Wrong { path: name.clone(), cause };
         let text = decode_text(bytes);
         let text = std::str::from_utf8(text.expose()).map_err(|error| wrong(error.to_string()))?;
-        let file: File = toml::from_str(text).map_err(|error| wrong(locate_error(text, &error)))?;
-        if file.cluster.addresses.is_empty() {
-            return Err(wrong("`cluster.addresses` names no HSM".to_owned()));
+        let file: File = casemate_config::parse(text).map_err(|error| wrong(error.to_string()))?;
+        // One usable address is enough to discover the others.
+        if !file.cluster.addresses.iter().any(|address| has_port(address)) {
+            let form = "it must list hosts with their ports, such as [\"192.0.2.10:2223\"]";
+            return Err(wrong(format!("`cluster.addresses` names no HSM: {form}")));
         }
         let directory = path.parent().unwrap_or_else(|| Path::new(""));
         let mut files = key_reader(file.client.passphrase_file.map(|file| directory.join(file)));
@@ -255,7 +258,7 @@ impl Config {
                 let pin = pin.map(|pin| pin.ok_or_else(|| wrong(invalid.to_owned())));
                 Some(Trust { cluster, ca, key_sha256: pin.transpose()? })
             }
-            _ => return Err(wrong("`cluster.id` and `cluster.ca` are needed".to_owned())),
+            _ => return Err(wrong(NO_TRUST.to_owned())),
         };
         let identity = match (file.client.certificate, file.client.key) {
             (certificate, Some(key)) => {
@@ -301,6 +304,10 @@ impl Config {
     }
 }
 
+fn has_port(address: &str) -> bool {
+    address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+}
+
 fn deadline(configured_ms: Option<u64>) -> Result<Duration, String> {
     match configured_ms.unwrap_or(limits::DEADLINE_MS) {
         ms @ ..=limits::DEADLINE_MS_MAX => Ok(Duration::from_millis(ms)),
@@ -330,16 +337,6 @@ fn read(file: &Path) -> Result<Vec<u8>, ConfigError> {
         }),
         Ok(_) => Ok(bytes),
         Err(cause) => Err(ConfigError::Unreadable { path: file.display().to_string(), cause }),
-    }
-}
-
-/// Formats a TOML error as one line with its line number.
-fn locate_error(text: &str, error: &toml::de::Error) -> String {
-    let cause = error.message().replace('\n', ", ");
-    let before = error.span().and_then(|span| text.get(..span.start));
-    match before {
-        Some(before) => format!("line {}: {cause}", before.matches('\n').count() + 1),
-        None => cause,
     }
 }
 
@@ -394,10 +391,16 @@ mod tests {
     }
 
     #[test]
+    fn every_key_is_named_with_its_form() {
+        assert!(casemate_config::survey::<File>().unwrap().contains(&"client.profile".to_owned()));
+    }
+
+    #[test]
     fn errors_name_their_cause() {
         for (text, cause) in [
             ("", "missing field `cluster`"),
             ("[cluster]\naddresses = []", "names no HSM"),
+            ("[cluster]\naddresses = ['', 'hsm1']", "hosts with their ports"),
             ("[cluster]\naddresses = ['a:1']\nport = 3", "port"),
             ("[cluster]\naddresses = ['a:1']", "`cluster.id` and `cluster.ca`"),
             ("[cluster]\naddresses = ['a:1']\nid = 'x'\nca = 'y'", "cluster-aaaaaaaaaaaaaaaa"),

@@ -10,7 +10,9 @@ pub(crate) type Result<T> = std::result::Result<T, HostingError>;
 #[non_exhaustive]
 pub enum HostingError {
     /// The credentials file exists.
-    #[error("this installation is already initialized")]
+    #[error(
+        "this installation is already initialized: `casemate-cloud status` says what it needs; a second one needs its own `hsms.directory`"
+    )]
     AlreadyInitialized,
     /// The configuration, the credentials or the state rule the operation out.
     #[error("{0}")]

@@ -36,7 +36,7 @@ impl TryFrom<Section> for CustodyTerms {
                 .unwrap_or_default(),
             accept_list: list.map(|list| list.expose().to_vec()).unwrap_or_default(),
             cluster_key_sha256: hex::decode(section.cluster_key_sha256)
-                .map_err(|error| format!("`cluster_key_sha256`: {error}"))?,
+                .or(Err("`cluster_key_sha256` must be 64 hexadecimal digits"))?,
         }))
     }
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use casemate_cluster::{Config, Timers};
+use casemate_keyfile::Cause;
 use serde::Deserialize;
 
 pub(crate) use self::address::Address;
@@ -259,13 +260,13 @@ fn default_zone() -> String {
 impl Configuration {
     /// Reads and validates a file. `witness` forces witness mode.
     pub(crate) fn load(path: &Path, witness: bool) -> Result<Self, ConfigurationError> {
-        let unreadable = |cause| ConfigurationError::Unreadable { path: path.to_owned(), cause };
-        let text = std::fs::read_to_string(path).map_err(unreadable)?;
-        let invalid = |error| ConfigurationError::Invalid {
-            path: path.to_owned(),
-            cause: describe_error(&text, &error),
-        };
-        let mut configuration: Self = toml::from_str(&text).map_err(invalid)?;
+        let invalid = |cause| ConfigurationError::Invalid { path: path.to_owned(), cause };
+        let text = casemate_keyfile::read_text(path).map_err(|error| match error.cause {
+            Cause::Io(cause) => ConfigurationError::Unreadable { path: error.path, cause },
+            other => invalid(other.to_string()),
+        })?;
+        let mut configuration: Self =
+            casemate_config::parse(&text).map_err(|error| invalid(error.to_string()))?;
         configuration.witness |= witness;
         configuration.check(path)?;
         Ok(configuration)
@@ -442,21 +443,6 @@ impl Configuration {
             0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
             workers => workers,
         }
-    }
-}
-
-/// Formats a TOML error on one line, with its line number and key.
-fn describe_error(text: &str, error: &toml::de::Error) -> String {
-    let cause = error.message().replace('\n', ", ");
-    match error.span().and_then(|span| text.get(..span.start)) {
-        Some(before) => {
-            let line = before.matches('\n').count() + 1;
-            // The parser names no key when it rejects a value.
-            let key = before.rsplit('\n').next().and_then(|start| start.split_once('='));
-            let key = key.map(|(key, _)| format!("`{}`: ", key.trim())).unwrap_or_default();
-            format!("line {line}: {key}{cause}")
-        }
-        None => cause,
     }
 }
 

@@ -8,12 +8,13 @@ use serde::{Deserialize, Deserializer, de};
 
 use super::Configuration;
 
-/// How the HSM's secrets are protected on disk. The empty braces make serde reject extra keys.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case", tag = "provider")]
+/// How the HSM's secrets are protected on disk.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(try_from = "Section")]
 pub(crate) enum Sealing {
     /// File permissions only: a stolen disk reveals them.
-    File {},
+    #[default]
+    File,
     /// Encrypted under a passphrase from a file, such as a systemd credential or a pipe. `rounds` are PBKDF2's
     /// iterations.
     Passphrase { file: PathBuf, rounds: Option<u32> },
@@ -25,37 +26,103 @@ pub(crate) enum Sealing {
     Pkcs11(Box<Device>),
 }
 
-impl Default for Sealing {
-    fn default() -> Self {
-        Self::File {}
-    }
-}
-
 /// A key in a PKCS#11 device.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug)]
 pub(crate) struct Device {
     /// The path of the vendor's library.
     pub(crate) module: String,
-    #[serde(deserialize_with = "key_uri")]
     pub(crate) key: KeyUri,
     /// Absent for a token that needs no login.
     pub(crate) pin_file: Option<PathBuf>,
     /// Variables for the library, in addition to the daemon's.
-    #[serde(default)]
     pub(crate) environment: BTreeMap<String, String>,
     /// Bounds the helper's whole life.
-    #[serde(default = "default_timeout_seconds")]
     pub(crate) timeout_seconds: u64,
 }
 
 /// A move between two devices must fit into the unit's start timeout of 120 s.
-const fn default_timeout_seconds() -> u64 {
-    50
+const TIMEOUT_SECONDS: u64 = 50;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Provider {
+    File,
+    Passphrase,
+    Tpm,
+    Measured,
+    Pkcs11,
 }
 
-fn key_uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<KeyUri, D::Error> {
-    String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+/// The keys of all providers. With a tagged enum, an error could not name its key.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Section {
+    provider: Provider,
+    file: Option<PathBuf>,
+    rounds: Option<u32>,
+    credential: Option<String>,
+    device: Option<PathBuf>,
+    module: Option<String>,
+    #[serde(default, deserialize_with = "key_uri")]
+    key: Option<KeyUri>,
+    pin_file: Option<PathBuf>,
+    environment: Option<BTreeMap<String, String>>,
+    timeout_seconds: Option<u64>,
+}
+
+fn key_uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<KeyUri>, D::Error> {
+    String::deserialize(deserializer)?.parse().map(Some).map_err(de::Error::custom)
+}
+
+impl TryFrom<Section> for Sealing {
+    type Error = String;
+
+    fn try_from(section: Section) -> Result<Self, String> {
+        let Section {
+            provider,
+            file,
+            rounds,
+            credential,
+            device,
+            module,
+            key,
+            pin_file,
+            environment,
+            timeout_seconds,
+        } = section;
+        let owners = [
+            ("file", file.is_some(), Provider::Passphrase),
+            ("rounds", rounds.is_some(), Provider::Passphrase),
+            ("credential", credential.is_some(), Provider::Tpm),
+            ("device", device.is_some(), Provider::Measured),
+            ("module", module.is_some(), Provider::Pkcs11),
+            ("key", key.is_some(), Provider::Pkcs11),
+            ("pin_file", pin_file.is_some(), Provider::Pkcs11),
+            ("environment", environment.is_some(), Provider::Pkcs11),
+            ("timeout_seconds", timeout_seconds.is_some(), Provider::Pkcs11),
+        ];
+        let foreign = owners.iter().find(|(_, is_set, owner)| *is_set && *owner != provider);
+        if let Some((name, _, owner)) = foreign {
+            let owner = format!("{owner:?}").to_lowercase();
+            return Err(format!("`{name}` needs `provider = \"{owner}\"`"));
+        }
+        Ok(match provider {
+            Provider::File => Self::File,
+            Provider::Passphrase => Self::Passphrase {
+                file: file.ok_or("this provider needs `file`, the path of the passphrase")?,
+                rounds,
+            },
+            Provider::Tpm => Self::Tpm { credential },
+            Provider::Measured => Self::Measured { device },
+            Provider::Pkcs11 => Self::Pkcs11(Box::new(Device {
+                module: module.ok_or("this provider needs `module`, the path of the library")?,
+                key: key.ok_or("this provider needs `key`, a PKCS#11 URI")?,
+                pin_file,
+                environment: environment.unwrap_or_default(),
+                timeout_seconds: timeout_seconds.unwrap_or(TIMEOUT_SECONDS),
+            })),
+        })
+    }
 }
 
 /// Each key, whether it is valid, and what it must be.

@@ -13,7 +13,7 @@ fn load(text: &str) -> Result<Configuration, ConfigurationError> {
 fn the_minimal_configuration_has_two_lines() {
     let configuration = load("data_directory = '/d'\nlisten = '127.0.0.1:2223'").unwrap();
     assert_eq!(configuration.limits.connections, 8_192);
-    assert!(matches!(configuration.sealing, Sealing::File {}));
+    assert!(matches!(configuration.sealing, Sealing::File));
 }
 
 #[test]
@@ -35,6 +35,28 @@ fn errors_name_the_key_and_line() {
     let absent = Configuration::load(Path::new("/nowhere/hsmd.toml"), false).map(drop).unwrap_err();
     let absent = absent.to_string();
     assert!(absent.contains("/nowhere/hsmd.toml"), "{absent}");
+}
+
+#[test]
+fn every_key_is_named_with_its_form() {
+    let keys = casemate_config::survey::<Configuration>().unwrap();
+    assert!(keys.contains(&"sealing.environment.example".to_owned()), "{keys:?}");
+}
+
+#[test]
+fn a_sealing_provider_takes_only_its_own_keys() {
+    for (table, cause) in [
+        ("provider = 'tpm', file = 'f'", "`file` needs `provider = \"passphrase\"`"),
+        (
+            "provider = 'file', timeout_seconds = 1",
+            "`timeout_seconds` needs `provider = \"pkcs11\"`",
+        ),
+        ("provider = 'passphrase'", "this provider needs `file`"),
+        ("provider = 'pkcs11', key = 'pkcs11:token=a;object=b'", "this provider needs `module`"),
+    ] {
+        let refusal = load(&format!("{MINIMAL}sealing = {{ {table} }}")).unwrap_err().to_string();
+        assert!(refusal.contains(&format!("line 3: `sealing`: {cause}")), "{refusal}");
+    }
 }
 
 #[test]

@@ -23,7 +23,9 @@ pub(crate) enum SealingError {
     OtherProvider,
     #[error("the passphrase is wrong")]
     WrongPassphrase,
-    #[error("`sealing.file`: the passphrase file {path} cannot be read or is empty")]
+    #[error(
+        "`sealing.file`: the passphrase file {path} cannot be read or is empty: name a file that holds the passphrase and that the daemon can read"
+    )]
     NoPassphrase { path: PathBuf },
     #[error("systemd provided no credential `{0}`: seal one to the TPM and load it in the unit")]
     NoCredential(String),

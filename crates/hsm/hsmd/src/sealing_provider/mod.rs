@@ -388,7 +388,7 @@ mod tests {
             std::fs::write(&file, text).unwrap();
             open(directory.path(), &Sealing::Passphrase { file, rounds: None })
         };
-        let file = open(directory.path(), &Sealing::File {}).unwrap();
+        let file = open(directory.path(), &Sealing::File).unwrap();
         let right = phrase("right", "open sesame\n").unwrap();
         let wrong = phrase("wrong", "open barley").unwrap();
         assert!(file.read().unwrap().is_none());
@@ -420,7 +420,7 @@ mod tests {
     #[test]
     fn any_bit_flip_or_truncation_is_reported_as_corruption() {
         let directory = tempfile::tempdir().unwrap();
-        let provider = open(directory.path(), &Sealing::File {}).unwrap();
+        let provider = open(directory.path(), &Sealing::File).unwrap();
         provider.write(&Secret::from_slice(b"pebble")).unwrap();
         let path = directory.path().join(FILE);
         let right = std::fs::read(&path).unwrap();

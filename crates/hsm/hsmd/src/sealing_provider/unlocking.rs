@@ -51,7 +51,7 @@ impl LockedProvider {
     /// Reads the passphrase or PIN, or opens the TPM, because the sandbox later blocks all three.
     pub(crate) fn new(directory: &Path, sealing: &Sealing) -> Result<Self, SealingError> {
         let source = match sealing {
-            Sealing::File {} => Source::Ready("file", Protection::Plain),
+            Sealing::File => Source::Ready("file", Protection::Plain),
             Sealing::Passphrase { file, rounds } => {
                 Source::Ready("passphrase", read_passphrase(file, *rounds)?)
             }
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn a_move_that_stopped_between_two_files_is_completed() {
         let directory = tempfile::tempdir().unwrap();
-        let (directory, plain) = (directory.path(), Sealing::File {});
+        let (directory, plain) = (directory.path(), Sealing::File);
         let file = directory.join("passphrase");
         std::fs::write(&file, "open sesame").unwrap();
         let sealed = Sealing::Passphrase { file, rounds: None };

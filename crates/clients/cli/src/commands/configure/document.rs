@@ -30,7 +30,7 @@ impl Document {
     /// Reads the file, or starts a new one that `./casemate.toml` cannot shadow.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let table = if path.exists() {
-            read_text(path)?.parse().map_err(|error| file_error(path, error))?
+            casemate_config::parse(&read_text(path)?).map_err(|error| file_error(path, error))?
         } else {
             Table::from_iter([(SEARCH.to_owned(), false.into())])
         };

@@ -238,3 +238,12 @@ impl Planter {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_key_is_named_with_its_form() {
+        let keys = casemate_config::survey::<super::File>().unwrap();
+        assert!(keys.contains(&"keys.material".to_owned()));
+    }
+}
