@@ -38,7 +38,9 @@ use crate::{memory_lock, probe, restore};
 pub(crate) enum StartError {
     #[error("the data directory {path} cannot be used")]
     Directory { path: String, source: io::Error },
-    #[error("the data directory {path} is in use by another daemon")]
+    #[error(
+        "the data directory {path} is in use by another daemon, which `sudo lslocks` shows: stop that one, or give this one its own `data_directory`"
+    )]
     InUse { path: String },
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -53,7 +55,7 @@ pub(crate) enum StartError {
     )]
     LogMissing,
     #[error(
-        "the data directory {path} is empty, and the configuration has no [create]: nothing to start"
+        "the data directory {path} is empty, and the configuration has no [create]: nothing to start; mount the disk that has the data, or add [create] for a new cluster or [join] for an existing one"
     )]
     Empty { path: String },
     #[error(

@@ -19,7 +19,8 @@ pub(crate) struct Serve {
 
 impl Serve {
     pub(super) fn run(self) -> Result<()> {
-        let _pid_file = self.pid_file.as_deref().map(files::hold_pid_file).transpose()?;
+        let remedy = "a front end already runs; stop it, or give this one another --pid-file";
+        let _pid_file = self.pid_file.map(|it| files::hold_pid_file(&it, remedy)).transpose()?;
         let config = Backend::load_config(&self.config.path)?;
         front_end::run(config, Transport::Tls, None, |_, _| Ok(None), |_| Ok(()))
     }

@@ -4,7 +4,7 @@
 //! file, runs the daemon, and then removes the previous provider. If the daemon fails, it does the same
 //! in the other direction. At every instant, the file names the provider that seals the secrets.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -125,14 +125,20 @@ impl<'a> Daemon<'a> {
     /// Keeps a second command from removing a provider that this one moves to.
     fn lock(&self) -> Result<File> {
         let directory = File::open(self.path.with_file_name("."))?;
-        let locked = directory.try_lock();
-        locked.map_err(|_error| file_error(&self.path, "another command is resealing this HSM"))?;
+        directory.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => file_error(
+                &self.path,
+                "another command is resealing this HSM: wait until it has finished",
+            ),
+            TryLockError::Error(cause) => file_error(&self.path, format!("cannot lock: {cause}")),
+        })?;
         Ok(directory)
     }
 
     fn read(&self) -> Result<(String, Table)> {
         let text = read_text(&self.path)?;
-        let config: Table = text.parse().map_err(|cause| file_error(&self.path, cause))?;
+        let config: Table =
+            casemate_config::parse(&text).map_err(|cause| file_error(&self.path, cause))?;
         if config.contains_key("standby") || config.contains_key("custody") {
             let cause = "neither a pool host nor an HSM under attested custody can be resealed";
             return Err(file_error(&self.path, cause));

@@ -135,7 +135,7 @@ impl BackupFollower {
         let lock = lock.map_err(AdminError::io(&path))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => AdminError::Conflict(format!(
-                "another process already follows this cluster in {}",
+                "another process already follows this cluster in {}: stop it, or choose another directory",
                 directory.display()
             )),
             TryLockError::Error(cause) => AdminError::Io { path, cause },

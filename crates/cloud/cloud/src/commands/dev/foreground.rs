@@ -99,9 +99,9 @@ impl Run {
         let seed = seed.exit(Exit::Configuration)?;
         directory.check_network(&self.options)?;
         directory.mark()?;
-        let _pid_file = files::hold_pid_file(&directory.pid_file).map_err(|error| {
-            Exit::of(&error).because(format!("{error}; each local cloud needs a --dir of its own"))
-        })?;
+        let remedy = "a local cloud already runs there; use it or stop it, because each local cloud \
+                      needs a --dir of its own";
+        let _pid_file = files::hold_pid_file(&directory.pid_file, remedy)?;
         let existing = directory.config()?;
         let kept = existing.as_ref().map(|it| it.listen);
         let listen = self.listen.or(kept).map_or_else(|| self.options.default_listen(), Ok)?;

@@ -47,7 +47,10 @@ impl RotateCredentials {
             });
         }
         let backend = Backend::open(config_file)?;
-        let _lock = hold_pid_file(&backend.config.hsms.directory.join("rotate-credentials.pid"))?;
+        let _lock = hold_pid_file(
+            &backend.config.hsms.directory.join("rotate-credentials.pid"),
+            "a rotation is in progress; wait for it, or stop it and continue with --resume",
+        )?;
         let operation = if self.catch_up { Operation::RotatePart } else { Operation::Rotate };
         outcome::run(config_file, operation, |report| {
             let steps =
