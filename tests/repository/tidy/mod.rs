@@ -14,6 +14,7 @@ mod markdown;
 mod messages;
 mod names;
 mod reach;
+mod releases;
 mod size;
 mod slow_tests;
 mod test_targets;
