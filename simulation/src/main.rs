@@ -6,7 +6,6 @@ mod queue;
 mod tally;
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -41,23 +40,10 @@ struct Arguments {
     #[cfg(feature = "planted")]
     #[arg(long)]
     planted: bool,
-    /// Put the numbers into this document, between its markers
-    #[arg(long, value_name = "FILE")]
-    write: Option<PathBuf>,
 }
 
 /// The least number of replacement seeds allowed.
 const SPARE_MIN: u64 = 10;
-
-#[derive(Debug, thiserror::Error)]
-enum Error {
-    #[error(transparent)]
-    Customer(#[from] SigningError),
-    #[error("{0} cannot be read or written")]
-    Document(PathBuf, #[source] std::io::Error),
-    #[error("{0} has no lines `{BEGIN}` and `{END}`")]
-    NoMarkers(PathBuf),
-}
 
 fn range(text: &str) -> Result<Range<u64>, String> {
     let parts = text.split_once("..").map(|(from, to)| (from.parse(), to.parse()));
@@ -92,7 +78,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn replay(seed: u64) -> Result<bool, Error> {
+fn replay(seed: u64) -> Result<bool, SigningError> {
     let report = play(seed, &Arc::new(Customer::new()?));
     print!("{}", report.log);
     println!("{report}");
@@ -138,7 +124,7 @@ const fn wanted(arguments: &Arguments) -> (u64, u64) {
     }
 }
 
-fn play_all(arguments: &Arguments) -> Result<bool, Error> {
+fn play_all(arguments: &Arguments) -> Result<bool, SigningError> {
     let customer = Arc::new(Customer::new()?);
     let (least, spare) = wanted(arguments);
     let queue = Mutex::new(Queue::new(arguments.seeds.clone(), spare));
@@ -164,31 +150,13 @@ fn play_all(arguments: &Arguments) -> Result<bool, Error> {
         }
     });
     let tally = tally.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let text = tally.describe(arguments.seeds.start, start.elapsed());
-    println!("{text}");
+    println!("{}", tally.describe(arguments.seeds.start, start.elapsed()));
     for seed in tally.failed() {
         println!("replay: make simulate SEED={seed}");
-    }
-    if let Some(path) = &arguments.write {
-        write(path, &text)?;
     }
     let enough = tally.counted() >= least;
     if !enough {
         println!("too few: {} seeds counted, {least} required", tally.counted());
     }
     Ok(enough && tally.failed().is_empty())
-}
-
-const BEGIN: &str = "<!-- simulation:begin -->";
-const END: &str = "<!-- simulation:end -->";
-
-fn write(path: &Path, text: &str) -> Result<(), Error> {
-    let failed = |error| Error::Document(path.to_owned(), error);
-    let before = std::fs::read_to_string(path).map_err(failed)?;
-    let parts = before.split_once(BEGIN).and_then(|(front, rest)| {
-        let (_, back) = rest.split_once(END)?;
-        Some(format!("{front}{BEGIN}\n\n{text}\n\n{END}{back}"))
-    });
-    let after = parts.ok_or_else(|| Error::NoMarkers(path.to_owned()))?;
-    std::fs::write(path, after).map_err(failed)
 }
