@@ -17,13 +17,17 @@ from backup_store import (
 )
 from daemons import running
 from installation import Cloud
-from kms import PLAINTEXT, Load, signed
+from kms import PLAINTEXT, Load, idle_ms_per_second, signed
 from kms_keys import assert_decrypts, create, encrypt
 from processes import wait_for
 from tenant import Account
+from turns import ROUNDS, in_turn, rounds_line
+from verdict import exit_code
 
 # A signature is valid for a few minutes only.
 KEYS_PER_BATCH = 20_000
+# The CPU time of the front end and its HSMs below which their start is over.
+SETTLED_MS_PER_SECOND = 150
 
 
 def load(account: Account, operation: str, request: dict) -> Load:
@@ -65,20 +69,30 @@ def full_backup(cloud: Cloud) -> tuple[float, float]:
     return memory_mebibytes(cloud, "VmHWM") - before, time.monotonic() - start
 
 
-def encrypt_rate(account: Account, key: str, backup: dict[str, str], rounds: int) -> tuple[float, float]:
-    """The rate and the CPU time per request with backup on, relative to off. The rounds alternate."""
+def settle(cloud: Cloud, seconds_max: int) -> None:
+    """A front end that has just started fills its caches and checks its keys, which would slow down whichever side starts sooner."""
+    wait_for(lambda: not cloud.front_end.metrics()['cache_loading{cache="keys"}'], timeout=600)
+    deadline = time.monotonic() + seconds_max
+    while idle_ms_per_second(cloud, 1) > SETTLED_MS_PER_SECOND and time.monotonic() < deadline:
+        pass
+
+
+def encrypt_loads(account: Account, key: str, backup: dict[str, str], rounds: int) -> tuple[Load, Load]:
+    """Encrypt with backup on, and with it off. Backup is on afterwards."""
     samples: dict[bool, list[dict[str, float]]] = {False: [], True: []}
-    for is_on in [False, True] * rounds:
+    # The last turn must be one with backup on.
+    for is_on in in_turn([False, True] if rounds % 2 else [True, False], rounds):
         restart(account.cloud, backup if is_on else None)
+        settle(account.cloud, seconds_max=60 if rounds > 1 else 0)
         requests = load(account, "Encrypt", {"KeyId": key, "Plaintext": PLAINTEXT})
         requests.samples = samples[is_on]
         requests.wrk(1)
         requests.measure(seconds=4)
-    off, on = (Load("", Path(), [], samples[is_on]) for is_on in (False, True))
-    return on["rate"] / off["rate"], on["cpu"] / off["cpu"]
+    return Load("", Path(), [], samples[True]), Load("", Path(), [], samples[False])
 
 
-def measure(cloud: Cloud, key_count: int, rounds: int) -> list[tuple[str, str, bool]]:
+def measure(cloud: Cloud, key_count: int, rounds: int) -> tuple[list[tuple[str, str, bool]], str]:
+    """The targets, and the rounds of Encrypt."""
     account, backup = cloud.create_account(), cloud.settings["backup"]
     restart(cloud, None)
     for done in range(0, key_count, KEYS_PER_BATCH):
@@ -90,7 +104,8 @@ def measure(cloud: Cloud, key_count: int, rounds: int) -> list[tuple[str, str, b
     blob = encrypt(account.kms, key)
     wait_until_shipped(cloud)
     added = store_bytes(cloud) - before
-    rate, cpu = encrypt_rate(account, key, backup, rounds)
+    on, off = encrypt_loads(account, key, backup, rounds)
+    rate, cpu = on["rate"] / off["rate"], on["cpu"] / off["cpu"]
 
     kill_everything(cloud)
     delete_state(cloud)
@@ -104,7 +119,7 @@ def measure(cloud: Cloud, key_count: int, rounds: int) -> list[tuple[str, str, b
         ("Encrypt keeps 0.95 of its rate", f"{rate:.2f}, at {cpu:.2f} of the CPU time per request", rate >= 0.95),
         ("restore takes under 60 s, up to 100,000 keys", f"{seconds:.0f} s", seconds < 60 or key_count > 100_000),
         ("a full backup adds under 100 MiB", f"{mebibytes:.0f} MiB, for {backup_seconds:.0f} s", mebibytes < 100),
-    ]
+    ], rounds_line("backup on against off", on.rounds("rate"), off.rounds("rate"))
 
 
 def main() -> int:
@@ -113,18 +128,19 @@ def main() -> int:
     parser.add_argument("--hsms", type=int, default=3, help="the size of the service cluster")
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")
     options = parser.parse_args()
-    keys, rounds = (300, 1) if options.quick else (options.keys, 5)
+    keys, rounds = (300, 1) if options.quick else (options.keys, ROUNDS)
     quotas = {"keys": keys * 2 + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
     with (
         contextlib.redirect_stdout(sys.stderr),
         directory_store() as backup,
         Cloud(hsms={"service_hsms": options.hsms}, kms=quotas, backup=backup) as cloud,
     ):
-        targets = measure(cloud, keys, rounds)
+        targets, encrypt_rounds = measure(cloud, keys, rounds)
     print(f"| target, with {keys:,} keys | measured | met |\n| --- | ---: | --- |")
     for target, measured, met in targets:
         print(f"| {target} | {measured} | {'yes' if met else 'no'} |")
-    return 0 if options.quick or all(met for _, _, met in targets) else 1
+    print(f"\n{encrypt_rounds}")
+    return exit_code(options.quick or all(met for _, _, met in targets))
 
 
 if __name__ == "__main__":

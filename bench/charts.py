@@ -1,7 +1,6 @@
 """Draws the charts of docs/performance.md from its tables, so that each figure is written once.
 
 A line `<!-- chart: NAME COLUMNS -->` draws the first COLUMNS figures of each row of the next table into docs/charts/NAME.svg.
-Each bar also states its multiple of the first bar in its group, which is the baseline.
 """
 
 import re
@@ -23,7 +22,7 @@ def groups(table: str, columns: int) -> list[Group]:
 
 
 def draw(chart: list[Group], unit: str) -> str:
-    shapes, y = [f"<text x='12' y='22' font-size='15'>{escape(unit)}, and the multiple of each group's first bar</text>"], 24
+    shapes, y = [f"<text x='12' y='22' font-size='15'>{escape(unit)}</text>"], 24
     for title, bars in chart:
         values = [float(text.replace(",", "")) for _, text in bars]
         y += 30
@@ -32,10 +31,8 @@ def draw(chart: list[Group], unit: str) -> str:
             y, width = y + 19, round(BAR_WIDTH * value / max(values))
             color = "#afb8c1" if label.startswith(PEERS) else "#1f6feb"
             bar = f"<rect x='{LABEL_WIDTH}' y='{y - 12}' width='{width}' height='15' fill='{color}'/>"
-            ratio = value / values[0]
-            figure = f"{text} ({ratio:.2g}×)" if ratio < 10 else f"{text} ({ratio:,.0f}×)"
-            shapes.append(f"<text x='12' y='{y}'>{escape(label)}</text>{bar}<text x='{LABEL_WIDTH + width + 6}' y='{y}'>{figure}</text>")
-    size = f"width='{LABEL_WIDTH + BAR_WIDTH + 140}' height='{y + 16}'"
+            shapes.append(f"<text x='12' y='{y}'>{escape(label)}</text>{bar}<text x='{LABEL_WIDTH + width + 6}' y='{y}'>{text}</text>")
+    size = f"width='{LABEL_WIDTH + BAR_WIDTH + 80}' height='{y + 16}'"
     head = f"<svg xmlns='http://www.w3.org/2000/svg' {size} font-family='sans-serif' font-size='13'>"
     return "\n".join([head, "<rect width='100%' height='100%' fill='white'/>", *shapes, "</svg>\n"])
 

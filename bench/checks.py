@@ -11,6 +11,7 @@ from installation import Cloud
 from kms import Load, cpu_micros, server_pids, signed
 from processes import wait_for
 from remedies import status
+from verdict import exit_code
 
 SHARE_TARGET = 0.02
 READ_BACK_SECONDS = 45 * 60
@@ -70,7 +71,7 @@ def main() -> int:
     print(f"{keys:,} keys: both checks complete {elapsed:.0f} s after the start, with {cpu:.1f} s of CPU")
     print(f"the next key check, {pause:.0f} s later, takes {again:.1f} s of CPU")
     print(f"share of a core: {share:.1%} (target {SHARE_TARGET:.0%})")
-    return int(not is_quick and share >= SHARE_TARGET)
+    return exit_code(is_quick or share < SHARE_TARGET)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ import conftest  # noqa: F401  (keeps AWS clients away from real credentials)
 from application import application
 from daemons import instances, lose, wait_for_replacement
 from installation import Cloud
+from verdict import exit_code
 
 GRACE_SECONDS = 5
 
@@ -67,7 +68,7 @@ def main() -> int:
     print("| what | measured | target |\n| --- | --- | --- |")
     for name, value, limit, unit in figures:
         print(f"| {name} | {value:.1f} {unit} | under {limit} {unit} |")
-    return int(any(value >= limit for _, value, limit, _ in figures))
+    return exit_code(all(value < limit for _, value, limit, _ in figures))
 
 
 if __name__ == "__main__":

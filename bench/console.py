@@ -12,6 +12,7 @@ from installation import Cloud
 from kms import Load, signed
 from records import editor
 from tenant import Account
+from verdict import exit_code
 from visitor import BASE, Visitor, visit
 
 TARGET_MS = 200
@@ -119,7 +120,7 @@ def main() -> int:
         responses, load = [response for response, _ in pairs], median(load for _, load in pairs)
         print(f"| {name} | {median(responses):.0f} | {max(responses):.0f} | {load:.0f} | {'yes' if load <= TARGET_MS else 'no'} |")
         slowest = max(slowest, load)
-    return 0 if slowest <= TARGET_MS or options.quick else 1
+    return exit_code(slowest <= TARGET_MS or options.quick)
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ import conftest  # noqa: F401  (keeps AWS clients away from real credentials)
 from dev_cloud import ROOT_KEY, DevCloud
 from processes import loopback_network
 from tenant import Account
+from verdict import exit_code
 
 TARGET_SECONDS = {"first start": 0.5, "start after a kill": 0.5, "reset": 0.1}
 KEY = "1234abcd-12ab-34cd-56ef-1234567890ab"
@@ -57,7 +58,7 @@ def main() -> int:
         median = statistics.median(times)
         print(f"{name}: median {median:.3f} s, {min(times):.3f} to {max(times):.3f} s; target {target} s")
         missed |= median > target
-    return int(missed)
+    return exit_code(not missed)
 
 
 if __name__ == "__main__":

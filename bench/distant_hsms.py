@@ -17,6 +17,7 @@ from installation import Cloud
 from kms import QUOTAS, server_pids, signing
 from processes import run
 from signing_worker import signer
+from verdict import exit_code
 from zones import ISOLATED
 
 ROUND_TRIP_SECONDS = 0.002
@@ -119,4 +120,4 @@ if __name__ == "__main__":
     if not arguments.isolated:
         os.execvp(ISOLATED[0], [*ISOLATED, sys.executable, *sys.argv, "--isolated"])
     is_met = measure(1, 1) if arguments.quick else measure(7, 2)
-    sys.exit(0 if is_met or arguments.quick else 1)
+    sys.exit(exit_code(is_met or arguments.quick))

@@ -9,6 +9,7 @@ from gateways import CREDENTIALS, Cluster, Gateway
 from installation import Cloud
 from kms import CONTEXT, PLAINTEXT, Load, server_pids, signed
 from kms_keys import create
+from verdict import exit_code
 
 ORDINARY, EXTERNAL = "Encrypt, ordinary key", "Encrypt, external key store"
 TARGET = 0.4
@@ -53,7 +54,7 @@ def main() -> int:
         Cloud(hsms={"service_hsms": 3}, kms=quotas, xks_endpoints=[gateway_endpoint(gateway)]) as cloud,
     ):
         loads = compare(gateway, cloud, 1 if options.quick else 5)
-    return 0 if report(loads) or options.quick else 1
+    return exit_code(report(loads) or options.quick)
 
 
 if __name__ == "__main__":

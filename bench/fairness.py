@@ -20,6 +20,7 @@ from postgres import Postgres
 from processes import wait_for
 from remedies import status
 from tenant import Account
+from verdict import exit_code
 
 CPU_TARGET_MS = 20
 SLOWDOWN_TARGET = 3
@@ -178,7 +179,7 @@ def main() -> int:
     print("\n| target | measured | met |\n| --- | ---: | --- |")
     for target, figure, met in targets:
         print(f"| {target} | {figure} | {'yes' if met else 'no'} |")
-    return 0 if options.quick or all(met for _, _, met in targets) else 1
+    return exit_code(options.quick or all(met for _, _, met in targets))
 
 
 if __name__ == "__main__":

@@ -1,12 +1,22 @@
-"""Turns the benchmarks' outputs into the tables of docs/performance.md and the README's headlines. It does no I/O."""
+"""Turns the benchmarks' outputs into the tables of docs/performance.md and docs/scaling.md, and the README's headlines. It does no I/O."""
 
+import math
 import re
 from collections.abc import Callable
+from statistics import median
 
 BLOCK = re.compile(r"(<!-- bench:begin ([\w-]+) -->).*?(<!-- bench:end -->)", re.DOTALL)
 CASEMATE, SOFTHSM = "Casemate over TLS", "SoftHSM2 in process"
 SYSTEMS = ["AWS-LC in process", CASEMATE, SOFTHSM, "SoftHSM2 behind p11-kit"]
+AGAINST_SOFTHSM, AGAINST_VAULT = "P-256 sign against SoftHSM2", "cpu of Encrypt with 64"
 Rows = list[list[str]]
+# The lowest and the highest of five rounds enclose the true median with a probability of 15/16.
+ROUNDS_MIN = 5
+# Rounds agree if none is further than this from their median.
+AGREEMENT = 0.1
+INCONCLUSIVE = "inconclusive"
+# The installation that docs/scaling.md projects.
+KEYS, TENANTS, BACKUPS_KEPT = 100_000_000, 1000, 48
 
 
 class Missing(Exception):
@@ -29,15 +39,48 @@ def numbers(output: str, pattern: str) -> list[float]:
     return [float(it.replace(",", "")) for it in found.groups()]
 
 
+def ratio(rounds: list[float], limit: float = math.inf) -> str | None:
+    """What the ratios of alternating rounds support, if anything. `limit` is the highest ratio that is possible."""
+    if len(rounds) < ROUNDS_MIN or min(rounds) > limit:
+        return None
+    low, middle, high = min(rounds), median(rounds), max(rounds)
+    spread = max(middle - low, high - middle)
+    agree = spread <= AGREEMENT * middle
+    for mark in 1, limit:
+        if low <= mark <= high:
+            return f"about {mark:g}" if agree else None
+    scale = 100 if middle < 2 else 10
+    digits = round(math.log10(scale))
+
+    def outward(bound: Callable[[float], int], value: float) -> str:
+        return f"{bound(round(value * scale, 6)) / scale:.{digits}f}"
+
+    return f"{middle:.{digits}f} ± {outward(math.ceil, spread)}" if agree else f"{outward(math.floor, low)} to {outward(math.ceil, high)}"
+
+
+def read_ratio(output: str, name: str, limit: float = math.inf) -> str | None:
+    """The `ratio` of a line such as `NAME, rounds: 20/10 21/11`."""
+    found = re.search(rf"{re.escape(name)}, rounds:((?: [\d.]+/[\d.]+)+)", output)
+    if not found:
+        raise Missing(f"there are no rounds of '{name}'")
+    pairs = [[float(it) for it in pair.split("/")] for pair in found[1].split()]
+    return ratio([value / baseline for value, baseline in pairs], limit) if all(map(all, pairs)) else None
+
+
+def ratio_cell(output: str, name: str, limit: float = math.inf) -> str:
+    return read_ratio(output, name, limit) or INCONCLUSIVE
+
+
 def table(rows: Rows, chart: str = "") -> str:
     header, *body = rows
     lines = [f"| {' | '.join(row)} |" for row in [header, ["---"] + ["---:"] * (len(header) - 1), *body]]
     return (f"<!-- chart: {chart} -->\n\n" if chart else "") + "\n".join(lines)
 
 
-def results(output: str, *rows: tuple[str, str, str]) -> str:
-    """Each row has a name, a pattern for `numbers`, and the format of those numbers."""
-    return table([["measurement", "result"], *([name, form.format(*numbers(output, pattern))] for name, pattern, form in rows)])
+def results(output: str, *rows: tuple[str, ...]) -> str:
+    """Each row has a name, and then either its result, or a pattern for `numbers` and the format of those numbers."""
+    cells = ([name, rest[1].format(*numbers(output, rest[0])) if rest[1:] else rest[0]] for name, *rest in rows)
+    return table([["measurement", "result"], *cells])
 
 
 def best_rate(output: str, operation: str, system: str) -> float:
@@ -47,6 +90,7 @@ def best_rate(output: str, operation: str, system: str) -> float:
 def pkcs11(output: str) -> str:
     if f"{CASEMATE}:" in output or not all(best_rate(output, "P-256 sign", it) for it in SYSTEMS):
         raise Missing("a measurement failed")
+    read_ratio(output, AGAINST_SOFTHSM)
     rows = [["operation", *SYSTEMS, "latency, µs", "client + HSM CPU, µs"]]
     for operation in dict.fromkeys(row[0] for row in read_table(output, "operation")[1:]):
         rates = [best_rate(output, operation, it) for it in SYSTEMS]
@@ -60,8 +104,9 @@ def hsms(output: str) -> str:
     rows = [["load", "one HSM", "three HSMs", "ratio"]]
     for key in "RSA-2048", "P-256":
         for load in "one process of 32 threads", "12 single-threaded processes", "short-lived processes":
-            three, one = numbers(output, f"{key} sign, three HSMs against one, {load}: # and # per second")
-            rows.append([f"{key}, {load}", f"{one:,.0f}", f"{three:,.0f}", f"{three / one:.1f}"])
+            name = f"{key} sign, three HSMs against one, {load}"
+            three, one = numbers(output, f"{name}, rounds: …; # and # per second")
+            rows.append([f"{key}, {load}", f"{one:,.0f}", f"{three:,.0f}", ratio_cell(output, name, limit=3)])
     return table(rows, "hsms 2")
 
 
@@ -85,12 +130,11 @@ def java(output: str) -> str:
 
 
 def kms(output: str) -> str:
-    (encrypt,) = numbers(output, "| Encrypt | # |")
-    others = [it for it in read_table(output, "operation")[1:] if it[0] not in ("Encrypt", "a fixed reply")]
-    rows = [[it[0], f"{numbers(it[1], '#')[0] / encrypt:.2f}", it[5]] for it in others]
+    others = [name for name, *_ in read_table(output, "operation")[1:] if name not in ("Encrypt", "a fixed reply")]
+    rows = [[it, ratio_cell(output, f"rate of {it}"), ratio_cell(output, f"cpu of {it}")] for it in others]
     further = results(
         output,
-        ("`Encrypt` rate with [the trail](security/trail.md) against without", "rate with the trail…| # |", "{:.2f}"),
+        ("`Encrypt` rate with [the trail](security/trail.md) against without", ratio_cell(output, "the trail against without", limit=1)),
         ("the front end's peak memory with 100,000 keys", "peak memory…| # MiB", "{:.0f} MiB"),
         ("CPU time of an idle front end and three HSMs", "idle CPU…| # ms", "{:.0f} ms per second"),
     )
@@ -108,10 +152,42 @@ def backup(output: str) -> str:
     return results(
         output,
         ("growth of the store by one new key", "one new key…| # kB", "{:.1f} kB"),
-        ("`Encrypt` rate with backup on against off", "of its rate | #, at", "{:.2f}"),
+        ("`Encrypt` rate with backup on against off", ratio_cell(output, "backup on against off", limit=1)),
         ("restore, including the check of all keys", "restore takes…| # s", "{:.0f} s"),
         ("a full backup: time, and added front-end memory", "a full backup…| # MiB, for # s", "{1:.0f} s, {0:.0f} MiB"),
     )
+
+
+def vault(output: str) -> str:
+    read_ratio(output, AGAINST_VAULT)
+    return table(read_table(output, "operation"), "kms 1")
+
+
+def front_ends(output: str) -> str:
+    return results(output, ("`Encrypt` rate of two front ends against one", ratio_cell(output, "two against one", limit=2)))
+
+
+def scaling(output: str) -> str:
+    return "\n\n".join(table(read_table(output, it)) for it in ("operation", "HSMs"))
+
+
+def footprint(output: str) -> str:
+    (database,), (stored,) = (numbers(output, f"per symmetric KMS key: {it}, bytes: #") for it in ("database", "service cluster's backup"))
+    sizes = {
+        "database, with indexes": database,
+        "one backup of each service cluster, taken hourly": stored,
+        f"the {BACKUPS_KEPT} backups that are kept": stored * BACKUPS_KEPT,
+    }
+    keys = [[name, f"{size / 1e3:,.1f} kB", f"{size * KEYS / 1e9:,.0f} GB"] for name, size in sizes.items()]
+    tenants = []
+    for name, who in ("reconciler", "front end"), ("HSMs", "HSMs"):
+        (cpu,), (memory,) = (numbers(output, f"per idle cluster of three: {who}, {it}: #") for it in ("CPU ms/s", "private bytes"))
+        for resource, cost, units in ("CPU", cpu, ("ms per second", "cores")), ("private memory", memory / 1e6, ("MB", "GB")):
+            # Each is a difference of two measurements, which noise can make negative.
+            cells = [f"{cost:.1f} {units[0]}", f"{cost * TENANTS / 1e3:.1f} {units[1]}"] if cost > 0 else [INCONCLUSIVE] * 2
+            tenants.append([f"{resource} of the {name}", *cells])
+    headers = ["resource", "per key", f"at {KEYS / 1e6:.0f} million keys"], ["resource", "per cluster", f"at {TENANTS:,} tenants"]
+    return "\n\n".join(table([header, *rows]) for header, rows in zip(headers, (keys, tenants), strict=True))
 
 
 TABLES: dict[str, Callable[[str], str]] = {
@@ -119,28 +195,40 @@ TABLES: dict[str, Callable[[str], str]] = {
     "hsms": hsms,
     "cluster": cluster,
     "java": java,
-    "vault": lambda output: table(read_table(output, "operation"), "kms 1"),
+    "vault": vault,
     "kms": kms,
-    "front-ends": lambda output: results(output, ("`Encrypt` rate of two front ends against one", "ratio: #", "{:.1f}")),
+    "front-ends": front_ends,
     "kmip": lambda output: "\n\n".join(table(read_table(output, it)) for it in ("Get", "Locate")),
     "fairness": fairness,
     "backup": backup,
+    "scaling": scaling,
+    "footprint": footprint,
 }
+# The other parts are in docs/performance.md.
+ON_SCALING_PAGE = ["scaling", "footprint"]
 
 
 def headlines(outputs: dict[str, str], description: str) -> str:
-    ours, softhsm = (best_rate(outputs["pkcs11"], "P-256 sign", it) for it in (CASEMATE, SOFTHSM))
-    (rate, cpu), (_, vault_cpu) = (numbers(outputs["vault"], f"| {it}, Encrypt | # | # |") for it in ("Casemate KMS", "Vault"))
+    signatures, (encryptions,) = best_rate(outputs["pkcs11"], "P-256 sign", CASEMATE), numbers(outputs["vault"], "| Casemate KMS, Encrypt | # |")
+    speedup, cost = read_ratio(outputs["pkcs11"], AGAINST_SOFTHSM), read_ratio(outputs["vault"], AGAINST_VAULT)
+    against_softhsm = f", {speedup} times as many as SoftHSM2" if speedup else ""
+    against_vault = f", each at {cost} times the CPU time of Vault's transit engine" if cost else ""
     return (
         f"Measured with {description}, which clients and HSMs share:\n\n"
-        f"- {round(ours, -2):,.0f} P-256 signatures per second through PKCS#11, {ours / softhsm:.1f} times as many as SoftHSM2.\n"
-        f"- {round(rate, -2):,.0f} KMS encryptions per second, each at {cpu / vault_cpu:.0%} of the CPU time of Vault's transit engine."
+        f"- {round(signatures, -2):,.0f} P-256 signatures per second through PKCS#11{against_softhsm}.\n"
+        f"- {round(encryptions, -2):,.0f} KMS encryptions per second{against_vault}."
     )
 
 
-def blocks(outputs: dict[str, str], description: str) -> dict[str, str]:
-    origin = f"Except for [the build times](#building), all figures are from one run of {description}."
-    return {part: render(outputs[part]) for part, render in TABLES.items()} | {"run": origin, "headlines": headlines(outputs, description)}
+def pages(outputs: dict[str, str], description: str) -> dict[str, dict[str, str]]:
+    """The blocks of each page."""
+    tables = {part: render(outputs[part]) for part, render in TABLES.items()}
+    of_scaling = {part: tables.pop(part) for part in ON_SCALING_PAGE}
+    return {
+        "README.md": {"headlines": headlines(outputs, description)},
+        "docs/performance.md": tables | {"run": f"Except for [the build times](#building), all figures are from one run of {description}."},
+        "docs/scaling.md": of_scaling | {"run": f"The measured figures are from one run of {description}."},
+    }
 
 
 def fill(page: str, contents: dict[str, str]) -> str:

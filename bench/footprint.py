@@ -13,7 +13,6 @@ from installation import Cloud
 from postgres import Postgres
 from processes import run
 
-IDLE_SECONDS = 30
 Figures = dict[str, float]
 
 
@@ -49,7 +48,7 @@ def per_key(cloud: Cloud, postgres: Postgres, count: int) -> Figures:
     return difference(create(count // 10), create(count), count)
 
 
-def per_cluster(cloud: Cloud, count: int) -> Figures:
+def per_cluster(cloud: Cloud, count: int, seconds: int) -> Figures:
     def idle() -> Figures:
         front_end, daemons = cloud.front_end.process.pid, [pid(it) for it in instances(cloud, "hsm-")]
 
@@ -59,9 +58,11 @@ def per_cluster(cloud: Cloud, count: int) -> Figures:
                 "HSMs, CPU ms/s": sum(map(cpu_ms, daemons)),
             }
 
+        # The work of the start, or of the last cluster's creation, is not idle time.
+        time.sleep(seconds / 2)
         start = counters()
-        time.sleep(IDLE_SECONDS)
-        return difference(start, counters(), IDLE_SECONDS) | {
+        time.sleep(seconds)
+        return difference(start, counters(), seconds) | {
             "front end, private bytes": private_bytes(front_end),
             "HSMs, private bytes": sum(map(private_bytes, daemons)),
         }
@@ -76,11 +77,14 @@ def main() -> None:
     parser = argparse.ArgumentParser("bench/run footprint", description=__doc__)
     parser.add_argument("--keys", type=int, default=4000)
     parser.add_argument("--clusters", type=int, default=4)
+    parser.add_argument("--quick", action="store_true", help="50 keys and one cluster")
     options = parser.parse_args()
+    if options.quick:
+        options.keys, options.clusters = 50, 1
     quotas = {"clusters": options.clusters, "hsms": 3 * options.clusters}
     with contextlib.redirect_stdout(io.StringIO()), Postgres() as postgres, Cloud(database=postgres.url, quotas=quotas) as cloud:
         results = {
-            "idle cluster of three": per_cluster(cloud, options.clusters),
+            "idle cluster of three": per_cluster(cloud, options.clusters, seconds=1 if options.quick else 30),
             "symmetric KMS key": per_key(cloud, postgres, options.keys),
         }
     for unit, figures in results.items():

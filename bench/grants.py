@@ -13,6 +13,7 @@ from kms_keys import create, encrypt
 from processes import wait_for
 from records import editor
 from tenant import Account
+from verdict import exit_code
 
 COST_TARGET = 1.5
 FEW = 10
@@ -79,7 +80,7 @@ def main() -> int:
     print(f"| µs of CPU per call | {FEW} grants | {many:,} grants | ratio (target {COST_TARGET}) |\n| --- | ---: | ---: | ---: |")
     for operation, (base, cost) in costs.items():
         print(f"| `{operation}` | {base:,.0f} | {cost:,.0f} | {cost / base:.2f} |")
-    return int(not options.quick and any(cost > COST_TARGET * base for base, cost in costs.values()))
+    return exit_code(options.quick or all(cost <= COST_TARGET * base for base, cost in costs.values()))
 
 
 if __name__ == "__main__":

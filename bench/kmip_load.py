@@ -18,6 +18,7 @@ from fairness import cpu_ms
 from gateways import Cluster, Gateway
 from kmip_wire import Kmip, attribute, creation, decode, exchange, named, payload_of, request, uid
 from processes import wait_for
+from verdict import exit_code
 
 CONNECTIONS, FEW = 8, 100
 GET_TARGET, LOCATE_TARGET = 10, 2
@@ -141,7 +142,7 @@ def main() -> int:
     print("\n| target | measured | met |\n| --- | ---: | --- |")
     for target, ratio, met in targets:
         print(f"| {target} | {ratio:.2f} | {'yes' if met else 'no'} |")
-    return 0 if options.quick or all(met for _, _, met in targets) else 1
+    return exit_code(options.quick or all(met for _, _, met in targets))
 
 
 if __name__ == "__main__":

@@ -18,6 +18,8 @@ from statistics import median
 from installation import Cloud
 from processes import run, wait_for
 from tenant import REGION, Account
+from turns import ROUNDS, in_turn, rounds_line
+from verdict import exit_code
 
 CONNECTIONS = 64
 CONTEXT = {"EncryptionContext": {"purpose": "benchmark"}}
@@ -86,8 +88,11 @@ class Load:
         rate = totals["requests"] * 1e6 / totals["micros"]
         self.samples.append({"rate": rate, "p50": totals["p50"], "p99": totals["p99"] / 1000, "hsms": sum(cpu[1:]), "cpu": sum(cpu)})
 
+    def rounds(self, figure: str) -> list[float]:
+        return [sample[figure] for sample in self.samples]
+
     def __getitem__(self, figure: str) -> float:
-        return median(sample[figure] for sample in self.samples)
+        return median(self.rounds(figure))
 
 
 def server_pids(cloud: Cloud) -> list[int]:
@@ -152,8 +157,8 @@ def fixed_reply(cloud: Cloud) -> Load:
     return Load(address, file, [cloud.front_end.process.pid])
 
 
-def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> float:
-    """Encrypt's rate with the trail, relative to that without it."""
+def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> tuple[Load, Load]:
+    """Encrypt with the trail, and without it."""
 
     def encrypt(cloud: Cloud) -> Load:
         return kms_loads(cloud, CONNECTIONS)["Encrypt"]
@@ -168,14 +173,13 @@ def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> float:
         cloud(trail={"url": f"file://{store}", "digest_seconds": seconds}) as signed,
     ):
         without, with_trail = encrypt(plain), encrypt(signed)
-        for _ in range(rounds):
-            for load in without, with_trail:
-                # The last segment's work counts, and must not slow down the next round.
-                load.measure(seconds, settle=4)
+        for load in in_turn([without, with_trail], rounds):
+            # The last segment's work counts, and must not slow down the next round.
+            load.measure(seconds, settle=4)
         wait_for(lambda: signed.command("verify-trail", check=False).returncode == 0, lambda: signed.command("verify-trail", check=False))
     for name, load in [("without the trail", without), ("with the trail", with_trail)]:
         print(f"{name}:", "; ".join(f"{it['rate']:,.0f} requests/s at {it['cpu']:.0f} µs of CPU" for it in load.samples), file=sys.stderr)
-    return with_trail["rate"] / without["rate"]
+    return with_trail, without
 
 
 def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) -> bool:
@@ -186,6 +190,10 @@ def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) 
     for name, it in loads.items():
         share = it["cpu"] / baseline["cpu"]
         print(f"| {name} | {it['rate']:,.0f} | {it['p99']:.1f} | {it['cpu']:.0f} | {it['hsms']:.0f} | {share:.2f} |")
+    print()
+    for name, it in loads.items():
+        if it is not baseline:
+            print(*(rounds_line(f"{figure} of {name}", it.rounds(figure), baseline.rounds(figure)) for figure in ("rate", "cpu")), sep="\n")
     rate = many["rate"] / baseline["rate"]
     print(f"\nEncrypt takes {loads['Encrypt']['cpu'] / loads[FIXED]['cpu']:.1f} times the CPU of a fixed reply through the same listener.")
     targets = [
@@ -206,21 +214,23 @@ def main() -> int:
     parser.add_argument("--quick", action="store_true", help="one round with 300 keys, which is not judged")
     parser.add_argument("--trail", action="store_true", help="measure only what the trail costs Encrypt")
     options = parser.parse_args()
-    keys, rounds = (300, 1) if options.quick else (options.keys, 3)
+    keys, rounds = (300, 1) if options.quick else (options.keys, ROUNDS)
     quotas = QUOTAS | {"keys": keys + 1000}
     with contextlib.redirect_stdout(sys.stderr):
-        trail = measure_trail(quotas, rounds, seconds=3 if options.quick else 15)
+        with_trail, without = measure_trail(quotas, rounds, seconds=3 if options.quick else 10)
+    print(rounds_line("rate with the trail against without", with_trail.rounds("rate"), without.rounds("rate")), end="\n\n")
+    trail = with_trail["rate"] / without["rate"]
     if options.trail:
         print(f"Encrypt's rate with the trail is {trail:.3f} of that without. The target is {TRAIL_TARGET}.")
-        return 0 if trail >= TRAIL_TARGET or options.quick else 1
+        return exit_code(trail >= TRAIL_TARGET or options.quick)
     with contextlib.redirect_stdout(sys.stderr), Cloud(hsms={"service_hsms": 3}, kms=quotas) as cloud:
         idle = idle_ms_per_second(cloud, 1 if options.quick else 20)
         loads = {FIXED: fixed_reply(cloud)} | kms_loads(cloud, keys)
-        for load in [*loads.values()] * rounds:
+        for load in in_turn([*loads.values()], rounds):
             load.measure(seconds=3)
         mebibytes = peak_mib(cloud.front_end.process.pid)
     met = report(loads, mebibytes, idle, trail)
-    return 0 if met or options.quick else 1
+    return exit_code(met or options.quick)
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ from kms import Load, kms_loads, peak_mib
 from postgres import Postgres
 from processes import BIN, run, wait_for
 from records import postgres_insert
+from verdict import exit_code
 
 RATE_TARGET, MEMORY_TARGET_MIB, MAC_COST_TARGET = 0.4, 1024, 0.05
 KEYS_CACHED_ON_USE = 32_768
@@ -90,7 +91,7 @@ def main() -> int:
     print(f"front end's peak memory, also while listing all keys: {front_end_mib:.0f} MiB (target {MEMORY_TARGET_MIB})")
     print(f"cost of the records' MACs for an uncached Encrypt: {cost:.1%} (target {MAC_COST_TARGET:.0%})")
     print(f"check-keys: {check_seconds:.0f} s, {check_mib:.0f} MiB")
-    return 0 if options.quick or (ratio >= RATE_TARGET and front_end_mib < MEMORY_TARGET_MIB and cost <= MAC_COST_TARGET) else 1
+    return exit_code(options.quick or (ratio >= RATE_TARGET and front_end_mib < MEMORY_TARGET_MIB and cost <= MAC_COST_TARGET))
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from pool import Host
 from processes import wait_for
 from signing_worker import signer
 from tenant import Cluster
+from verdict import exit_code
 from zones import ISOLATED, Customer, Site
 
 RATIO_MIN, CHANGE_SECONDS_MAX = 0.7, 3
@@ -58,4 +59,4 @@ if __name__ == "__main__":
     if not arguments.isolated:
         os.execvp(ISOLATED[0], [*ISOLATED, sys.executable, *sys.argv, "--isolated"])
     is_met = measure(1, 200) if arguments.quick else measure(5, 2000)
-    sys.exit(0 if is_met or arguments.quick else 1)
+    sys.exit(exit_code(is_met or arguments.quick))

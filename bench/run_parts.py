@@ -1,7 +1,7 @@
 """Runs benchmarks. Without a PART, it completes the recorded run, and generates the manual's figures from it.
 
 Other options go to each PART, and `bench/run PART --help` lists them. If CASEMATE_BIN is set, a PART uses those programs.
-Exits with 1 if a part fails or misses a target, and with 2 if it refuses to record.
+A missed target is only reported. Exits with 1 if a part fails or `regression` finds one, and with 2 if it refuses to record.
 """
 
 import argparse
@@ -15,12 +15,14 @@ from pathlib import Path
 import charts
 import figures
 from run_record import Record, Refused, identify, wait_until_quiet
+from turns import ROUNDS
+from verdict import MISSED
 
 ROOT = Path(__file__).resolve().parents[1]
 PAGE = "docs/performance.md"
 # The parts in figures.TABLES are published. The others only check their targets.
 PARTS = {
-    "pkcs11": "casemate-bench --threads 1,2,32 --seconds 0.5 --no-scenarios",
+    "pkcs11": f"casemate-bench --threads 1,2,32 --seconds 0.5 --rounds {ROUNDS} --no-scenarios",
     "hsms": "casemate-bench --no-cells --scenarios quotas",
     "cluster": "casemate-bench --no-cells --scenarios log-in,connections,many-keys,durable",
     "java": "bench/java",
@@ -30,6 +32,8 @@ PARTS = {
     "kmip": "python bench/kmip_load.py",
     "fairness": "python bench/fairness.py --only isolation",
     "backup": "python bench/backup.py",
+    "scaling": "casemate-bench --scaling",
+    "footprint": "python bench/footprint.py",
     "regression": "python bench/regression.py",
     "core": "casemate-bench",
     "nginx": "bench/nginx",
@@ -46,7 +50,6 @@ PARTS = {
     "tenants": "python bench/tenants.py",
     "grants": "python bench/grants.py",
     "writers": "python bench/writers.py",
-    "footprint": "python bench/footprint.py",
 }
 # The lists of Debian packages that a part needs beyond those of the tests.
 PACKAGES = {"console": "tests/cloud/packages.txt", "regression": "bench/packages.txt"}
@@ -82,20 +85,19 @@ def environment(part: str) -> dict[str, str]:
     return os.environ | {"PATH": ":".join(path)} | (PYTHON_ENVIRONMENT if PARTS[part].startswith("python ") else {})
 
 
-def measure(part: str, arguments: list[str]) -> tuple[str, bool]:
-    """Returns the part's output, and whether it passed."""
+def measure(part: str, arguments: list[str]) -> tuple[str, int]:
+    """Returns the part's output and its exit code."""
     print(f"== {part}", flush=True)
     start = time.monotonic()
     done = subprocess.run([*PARTS[part].split(), *arguments], env=environment(part), stdout=subprocess.PIPE, text=True, check=False)
     print(f"{done.stdout}== {part} took {time.monotonic() - start:.0f} s", flush=True)
-    return done.stdout, done.returncode == 0
+    return done.stdout, done.returncode
 
 
 def publish(record: Record, root: Path) -> None:
     """A quick run's pages go beside its record, never into the manual."""
     destination = record.file.parent if record.identity["quick"] else root
-    blocks = figures.blocks(record.outputs, record.description)
-    pages = {"README.md": {"headlines": blocks.pop("headlines")}, PAGE: blocks}
+    pages = figures.pages(record.outputs, record.description)
     files = {name: figures.fill((root / name).read_text(), own) for name, own in pages.items()}
     files |= {f"docs/charts/{name}.svg": picture for name, picture in charts.of_page(files[PAGE]).items()}
     for name, text in files.items():
@@ -104,8 +106,8 @@ def publish(record: Record, root: Path) -> None:
         print(f"wrote {destination / name}")
 
 
-def complete_run(programs: Path, quick: bool, again: list[str]) -> list[str]:
-    """Returns the parts that failed or missed a target."""
+def complete_run(programs: Path, quick: bool, again: list[str]) -> dict[str, int]:
+    """Returns the exit code of each part that failed or missed a target."""
     record = Record(programs.parent / ("bench-quick" if quick else "bench") / "run.json", identify(programs, quick))
     failed = []
     for part in figures.TABLES:
@@ -114,17 +116,16 @@ def complete_run(programs: Path, quick: bool, again: list[str]) -> list[str]:
             continue
         if not quick:
             wait_until_quiet()
-        output, passed = measure(part, ["--quick"] if quick else [])
-        # A missed target and a crash have the same exit code, but only the first leaves all figures.
-        if has_figures(part, output):
-            record.add(part, output, passed, identify(programs, quick))
+        output, code = measure(part, ["--quick"] if quick else [])
+        if code in (0, MISSED) and has_figures(part, output):
+            record.add(part, output, code == 0, identify(programs, quick))
         else:
             failed.append(part)
     if failed:
         print(f"No page was written. Repeat the command to measure: {' '.join(failed)}")
     else:
         publish(record, ROOT)
-    return failed + record.missed
+    return dict.fromkeys(record.missed, MISSED) | dict.fromkeys(failed, 1)
 
 
 def has_figures(part: str, output: str) -> bool:
@@ -135,9 +136,18 @@ def has_figures(part: str, output: str) -> bool:
         return False
 
 
-def passes(part: str, arguments: list[str]) -> bool:
-    output, passed = measure(part, arguments)
-    return passed and (arguments != ["--quick"] or has_figures(part, output))
+def run_alone(part: str, arguments: list[str]) -> int:
+    output, code = measure(part, arguments)
+    return code or int(arguments == ["--quick"] and not has_figures(part, output))
+
+
+def report(codes: dict[str, int]) -> int:
+    """Names the parts that missed a target or failed, and returns the run's exit code."""
+    if missed := [part for part, code in codes.items() if code == MISSED]:
+        print(f"Missed a target: {' '.join(missed)}")
+    if failed := [part for part, code in codes.items() if code not in (0, MISSED)]:
+        print(f"Failed: {' '.join(failed)}")
+    return int(bool(failed))
 
 
 def main() -> int:
@@ -160,15 +170,11 @@ def main() -> int:
     os.environ["CASEMATE_BIN"] = str(programs)
     if parts:
         arguments = options.arguments + others + ["--quick"] * options.quick + ["--help"] * options.help
-        failed = [it for it in parts if not passes(it, arguments)]
-    else:
-        try:
-            failed = complete_run(programs, options.quick, options.again)
-        except Refused as error:
-            parser.exit(2, f"{error}\n")
-    if failed:
-        print(f"Failed, or missed a target: {' '.join(failed)}")
-    return int(bool(failed))
+        return report({it: run_alone(it, arguments) for it in parts})
+    try:
+        return report(complete_run(programs, options.quick, options.again))
+    except Refused as error:
+        parser.exit(2, f"{error}\n")
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ from memory_s3 import MemoryS3
 from postgres import Postgres
 from processes import run, wait_for
 from tenant_load import Requests, create_tenant
+from verdict import exit_code
 
 STORE_DELAY, RATIO_TARGET, RECOVERY_POINT = 0.03, 0.7, 10
 # In seconds of waiting: a queue has not grown if it ends within the slack of its start, and never exceeds the peak.
@@ -205,7 +206,10 @@ def main() -> int:
         parts, targets = measure(Site(cloud, postgres, store), accounts, seconds)
     rows = [[target, measured, "yes" if met else "no"] for target, measured, met in targets]
     print(*parts, table([f"target, with {accounts:,} accounts for {seconds} s", "measured", "met"], rows), sep="\n", end="")
-    return 0 if options.quick or all(met for _, _, met in targets) else 1
+    # The last two do not depend on the machine's speed, so a miss is an error.
+    if not options.quick and not all(met for _, _, met in targets[-2:]):
+        return 1
+    return exit_code(options.quick or all(met for _, _, met in targets))
 
 
 if __name__ == "__main__":

@@ -13,6 +13,8 @@ from statistics import median
 from installation import Cloud
 from kms import CONNECTIONS, PLAINTEXT, QUOTAS, Load, kms_loads, post, signing
 from processes import run, wait_for
+from turns import ROUNDS, in_turn, rounds_line
+from verdict import exit_code
 
 LATENCY_TARGET, CPU_TARGET = 0.7, 0.22
 KMS, VAULT, AUDITED = "Casemate KMS", "Vault", "Vault with its audit log"
@@ -59,7 +61,7 @@ def measure(rounds: int, seconds: int) -> Loads:
         }
         for system in systems.values():
             system[ENCRYPT].wrk(1)
-        for load in [*loads.values()] * rounds:
+        for load in in_turn([*loads.values()], rounds):
             load.measure(seconds)
     return loads
 
@@ -74,9 +76,11 @@ def report(loads: Loads) -> bool:
             print(f"| {name}, {operation} | {many['rate']:,.0f} | {many['cpu']:.0f} | {one['rate']:,.0f} | {one['p50']:.0f} | {one['p99']:.1f} |")
 
     def ratio(operation: str, callers: int, figure: str) -> float:
-        rounds = zip(loads[operation, KMS, callers].samples, loads[operation, VAULT, callers].samples, strict=True)
-        return median(ours[figure] / theirs[figure] for ours, theirs in rounds)
+        ours, theirs = (loads[operation, it, callers].rounds(figure) for it in (KMS, VAULT))
+        print(rounds_line(f"{figure} of {operation} with {callers}", ours, theirs))
+        return median(our / their for our, their in zip(ours, theirs, strict=True))
 
+    print()
     targets = [(f"{it}, median latency of one caller", ratio(it, 1, "p50"), LATENCY_TARGET) for it in (ENCRYPT, SIGN)]
     targets.append((f"{ENCRYPT}, CPU with {CONNECTIONS} callers", ratio(ENCRYPT, CONNECTIONS, "cpu"), CPU_TARGET))
     print("\n| against Vault without its audit log | measured | target |\n| --- | ---: | ---: |")
@@ -90,5 +94,5 @@ if __name__ == "__main__":
     parser.add_argument("--quick", action="store_true", help="run once, without judging")
     is_quick = parser.parse_args().quick
     with contextlib.redirect_stdout(sys.stderr):
-        measured = measure(1, 1) if is_quick else measure(5, 2)
-    sys.exit(0 if report(measured) or is_quick else 1)
+        measured = measure(1, 1) if is_quick else measure(ROUNDS, 2)
+    sys.exit(exit_code(report(measured) or is_quick))

@@ -29,6 +29,7 @@ from postgres import Postgres
 from processes import run
 from records import editor, postgres_insert
 from tenant import REGION, Account, policy
+from verdict import exit_code
 
 ENGINES = ["SQLite", "PostgreSQL"]
 THROTTLED, OK = "throttled", "OK"
@@ -225,7 +226,7 @@ def main() -> int:
     for name in results[0]:
         cells = (text + (" (missed)" if met is False else "") for text, met in (rows[name] for rows in results))
         print(f"| {name} | {' | '.join(cells)} |")
-    return int(not options.quick and any(met is False for rows in results for _, met in rows.values()))
+    return exit_code(options.quick or all(met is not False for rows in results for _, met in rows.values()))
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from gateways import Cluster, Gateway
 from installation import Cloud
 from kms import Load, kms_loads, post
 from processes import wait_for
+from verdict import exit_code
 from xks_load import durations_around_kill
 
 KMS, PLAIN, CHECKED = "KMS Encrypt", "XKS encrypt", "XKS encrypt with an integrity value"
@@ -82,7 +83,7 @@ def main() -> int:
     with contextlib.redirect_stdout(sys.stderr), Cluster() as cluster, Gateway(cluster) as gateway:
         key = cluster.aes("bench")
         loads, durations = compare(gateway, key, rounds), kill_leaders(gateway, key, rounds)
-    return 0 if report(loads, durations) or options.quick else 1
+    return exit_code(report(loads, durations) or options.quick)
 
 
 if __name__ == "__main__":

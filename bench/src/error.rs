@@ -61,9 +61,6 @@ pub(crate) enum Error {
     /// It ran, and is slower than it must be.
     #[error("{0} of the goals were not met")]
     NotMet(usize),
-    /// The document has no place for the table.
-    #[error("{0} has no pair of lines <!-- bench:begin --> and <!-- bench:end -->: add them")]
-    NoMarkers(PathBuf),
     /// Reading or writing failed.
     #[error("{what}: {cause}")]
     Io {

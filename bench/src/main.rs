@@ -10,7 +10,6 @@
 #[expect(unsafe_code, reason = "calls AWS-LC directly, as an application would")]
 mod aws_lc;
 mod changes;
-mod document;
 mod echo;
 mod error;
 mod goals;
@@ -40,6 +39,9 @@ use crate::results::Results;
 use crate::scenarios::{Scenario, Size};
 use crate::systems::{Name, System};
 use crate::table::Circumstances;
+
+/// The exit code of a missed goal, which `bench/run` only reports.
+const MISSED: u8 = 3;
 
 /// Measures Casemate beside raw AWS-LC and SoftHSM2, and prints one table.
 #[derive(Parser)]
@@ -75,9 +77,9 @@ struct Arguments {
     /// Also compare client CPU with this build of the PKCS#11 module, such as the previous release's
     #[arg(long, value_name = "MODULE")]
     baseline: Option<PathBuf>,
-    /// Only measure what changes and signatures cost each HSM, and put what follows for larger clusters into this document
-    #[arg(long, value_name = "FILE")]
-    scaling: Option<PathBuf>,
+    /// Only measure what writes and signatures cost each HSM, and project larger clusters
+    #[arg(long)]
+    scaling: bool,
     #[command(subcommand)]
     part: Option<Part>,
 }
@@ -111,7 +113,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("casemate-bench: {error}");
-            ExitCode::FAILURE
+            if matches!(error, Error::NotMet(_)) { MISSED.into() } else { ExitCode::FAILURE }
         }
     }
 }
@@ -119,10 +121,9 @@ fn main() -> ExitCode {
 fn drive(arguments: &Arguments) -> Result<(), Error> {
     let how = circumstances(arguments);
     let size = if arguments.quick { Size::QUICK } else { Size::FULL };
-    if let Some(path) = &arguments.scaling {
-        let text = scaling::measure(size)?;
-        print!("{text}");
-        return document::write(path, &text);
+    if arguments.scaling {
+        print!("{}", scaling::measure(size)?);
+        return Ok(());
     }
     let mut results = Results::default();
     let mut goals = Vec::new();
@@ -145,9 +146,7 @@ fn drive(arguments: &Arguments) -> Result<(), Error> {
     }
     let text = table::render(&results, &goals, &how);
     print!("{text}");
-    if arguments.quick {
-        ours_worked(&results)?;
-    }
+    ours_worked(&results)?;
     match goals.iter().filter(|goal| goal.met == Some(false)).count() {
         0 => Ok(()),
         missed => Err(Error::NotMet(missed)),
@@ -180,6 +179,8 @@ fn measure_cells(
             eprintln!("round {round} of {}: {}", how.rounds, operation.name());
             measure_row(&mut systems, operation, how, results)?;
         }
+        // So that going first favors no system.
+        systems.reverse();
     }
     Ok(())
 }

@@ -60,6 +60,14 @@ impl Results {
         rates.max_by(f64::total_cmp)
     }
 
+    /// Returns the rate of each round, at the thread count where their median is best.
+    pub(crate) fn best_rounds(&self, operation: Operation, name: Name) -> Option<Vec<f64>> {
+        let (place, best) = (place(operation), self.best_rate(operation, name)?);
+        let of_it = self.measured.iter().filter(|(key, _)| key.0 == place && key.2 == name);
+        let mut rates = of_it.map(|(_, rounds)| Vec::from_iter(rounds.iter().map(|it| it.rate)));
+        rates.find(|rates| median(rates.clone()).total_cmp(&best).is_eq())
+    }
+
     /// Returns the cells that failed, with the cause.
     pub(crate) fn failures(&self) -> impl Iterator<Item = (Operation, usize, Name, &str)> {
         self.failed.iter().filter_map(|(&(place, threads, name), cause)| {
@@ -76,6 +84,12 @@ fn place(operation: Operation) -> usize {
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)
+}
+
+/// Formats each round's figure and its baseline, as `figures.py` reads them.
+pub(crate) fn rounds_text(rounds: impl IntoIterator<Item = (f64, f64)>) -> String {
+    let pairs = rounds.into_iter().map(|(value, baseline)| format!("{value:.1}/{baseline:.1}"));
+    format!("rounds: {}", Vec::from_iter(pairs).join(" "))
 }
 
 #[cfg(test)]
@@ -104,6 +118,8 @@ mod tests {
         results.add(Operation::SignP256, 8, Name::Limit, round(7.0));
         assert_eq!(results.get(Operation::SignP256, 2, Name::Limit).unwrap().rate, 5.0);
         assert_eq!(results.best_rate(Operation::SignP256, Name::Limit), Some(7.0));
+        results.add(Operation::SignP256, 32, Name::Limit, round(6.0));
+        assert_eq!(results.best_rounds(Operation::SignP256, Name::Limit), Some(vec![7.0]));
         assert!(results.get(Operation::SignP384, 2, Name::Limit).is_none());
     }
 

@@ -13,12 +13,11 @@ use crate::error::Error;
 use crate::goals::GOAL_THREADS;
 use crate::load::Shape;
 use crate::operation::Operation;
-use crate::process;
 use crate::scenarios::Size;
 use crate::scenarios::durable::make_keys;
 use crate::systems::casemate::Cluster;
 
-/// The machine that each HSM is given in the calculation.
+/// The machine that each HSM is given in the calculation, which docs/scaling.md states.
 const CORES: f64 = 8.0;
 const NETWORK_BITS: f64 = 10e9;
 /// HSMs in a cluster, and how many zones they are in.
@@ -26,9 +25,6 @@ const CLUSTERS: [(u8, &str); 3] = [(1, "one"), (3, "three"), (28, "three or more
 
 /// How the names of threads begin that do the same beside each other: the cores bound them. All threads of another name count as one core.
 const POOLS: [&str; 3] = ["casemate-worke", "casemate-pool", "casemate-pass"];
-
-/// What the page says of its third column.
-const ONE_CORE: &str = "The serial part, labelled with its thread, does not scale with cores. Both Raft threads count as one core, so the projected write rates are conservative.";
 
 /// What was measured, in microseconds and bytes.
 struct Measured {
@@ -97,16 +93,13 @@ fn busiest(cost: &Cost) -> (&str, f64) {
 }
 
 fn text(measured: &Measured) -> String {
-    let (model, _) = process::machine();
     let Measured { signature, alone, leader, follower } = measured;
     let mut text = String::new();
     let mut line = |content: String| {
         // Writing to a string does not fail.
         let _written = writeln!(text, "{content}").is_ok();
     };
-    line(format!("Measured on {model}, CPU time of the daemon:"));
-    line(String::new());
-    line("| operation | µs | serial part, µs | bytes to disk and network |".to_owned());
+    line("| operation | CPU time, µs | serial part, µs | bytes to disk and network |".to_owned());
     line("| --- | ---: | ---: | ---: |".to_owned());
     for (what, cost) in [
         ("a new key, single HSM", alone),
@@ -117,13 +110,6 @@ fn text(measured: &Measured) -> String {
         let bytes = cost.bytes;
         line(format!("| {what} | {:.1} | {busiest:.1} (`{name}`) | {bytes:.0} |", cost.cpu));
     }
-    line(String::new());
-    line(ONE_CORE.to_owned());
-    line(String::new());
-    line(format!(
-        "Projected for HSMs with {CORES:.0} such cores and {:.0} Gbit/s each, and clients that keep them busy:",
-        NETWORK_BITS / 1e9
-    ));
     line(String::new());
     line(
         "| HSMs | zones | P-256 signatures per second | bound by | writes per second | bound by |"

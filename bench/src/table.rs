@@ -3,7 +3,7 @@
 use crate::goals::{GOAL_THREADS, Goal, unit};
 use crate::operation::Operation;
 use crate::process;
-use crate::results::Results;
+use crate::results::{Results, rounds_text};
 use crate::systems::Name;
 
 /// How the run was made; printed above the table.
@@ -21,6 +21,7 @@ pub(crate) fn render(results: &Results, goals: &[Goal], how: &Circumstances) -> 
     let mut text = String::new();
     header(&mut text, results, how);
     cells(&mut text, results, how);
+    headline(&mut text, results);
     verdicts(&mut text, goals);
     failures(&mut text, results);
     text
@@ -78,6 +79,15 @@ fn cells(text: &mut String, results: &Results, how: &Circumstances) {
         }
     }
     line(text, "");
+}
+
+/// The rounds of the README's comparison.
+fn headline(text: &mut String, results: &Results) {
+    let rounds = |name| results.best_rounds(Operation::SignP256, name);
+    if let Some((ours, theirs)) = rounds(Name::Casemate).zip(rounds(Name::Softhsm)) {
+        let rounds = rounds_text(ours.into_iter().zip(theirs));
+        line(text, &format!("- P-256 sign against SoftHSM2, {rounds}\n"));
+    }
 }
 
 fn verdicts(text: &mut String, goals: &[Goal]) {

@@ -10,10 +10,13 @@ use crate::load::Shape;
 use crate::operation::Operation;
 use crate::process::Pids;
 use crate::quota::Quota;
+use crate::results::{median, rounds_text};
 use crate::systems::casemate::Cluster;
 use crate::worker::Worker;
 
 const RATIO: f64 = 2.6;
+/// As in `turns.py`.
+const ROUNDS: usize = 6;
 /// Of one core. Three HSMs and their clients must fit on two.
 const PERCENT: u32 = 24;
 const SHORT_LIVED_AT_ONCE: usize = 9;
@@ -95,12 +98,25 @@ impl Limited {
     }
 }
 
-fn scales(operation: Operation, clients: &str, [one, three]: [f64; 2]) -> Goal {
-    let text = format!(
-        "{}, three HSMs against one, {clients}: {three:.0} and {one:.0} per second",
-        operation.name()
-    );
-    Goal::at_least(&text, Some(three / one), RATIO, " ×")
+/// Compares the rates of one HSM and of three, which take turns at going first.
+fn scales(
+    name: &str,
+    [one, three]: [&mut Limited; 2],
+    size: Size,
+    rate: impl Fn(&mut Limited) -> Result<f64, Error>,
+) -> Result<Goal, Error> {
+    let (mut ones, mut threes) = (Vec::new(), Vec::new());
+    let mut sides = [(one, &mut ones), (three, &mut threes)];
+    for _ in 0..size.rounds(ROUNDS) {
+        for (cluster, rates) in &mut sides {
+            rates.push(rate(cluster)?);
+        }
+        sides.reverse();
+    }
+    let rounds = rounds_text(threes.iter().copied().zip(ones.iter().copied()));
+    let (one, three) = (median(ones), median(threes));
+    let text = format!("{name}, {rounds}; {three:.0} and {one:.0} per second");
+    Ok(Goal::at_least(&text, Some(three / one), RATIO, " ×"))
 }
 
 pub(super) fn run(size: Size) -> Result<Vec<Goal>, Error> {
@@ -110,19 +126,13 @@ pub(super) fn run(size: Size) -> Result<Vec<Goal>, Error> {
     one.limit(PERCENT)?;
     three.limit(PERCENT)?;
     for operation in OPERATIONS {
-        for (name, clients) in loads {
-            let mut rounds = Vec::new();
-            for _ in 0..size.rounds(3) {
-                rounds.push([
-                    one.sign(operation, clients, size)?,
-                    three.sign(operation, clients, size)?,
-                ]);
-            }
-            rounds.sort_by(|a, b| (a[1] / a[0]).total_cmp(&(b[1] / b[0])));
-            goals.push(scales(operation, name, rounds[rounds.len() / 2]));
+        let name = |load| format!("{}, three HSMs against one, {load}", operation.name());
+        for (load, clients) in loads {
+            let rate = |side: &mut Limited| side.sign(operation, clients, size);
+            goals.push(scales(&name(load), [&mut one, &mut three], size, rate)?);
         }
-        let rates = [one.short_lived(operation, size)?, three.short_lived(operation, size)?];
-        goals.push(scales(operation, "short-lived processes", rates));
+        let rate = |side: &mut Limited| side.short_lived(operation, size);
+        goals.push(scales(&name("short-lived processes"), [&mut one, &mut three], size, rate)?);
     }
     for (name, clients) in loads {
         let text = format!("requests to an HSM with a quarter of the others' quota, {name}");
