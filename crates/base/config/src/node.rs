@@ -9,8 +9,11 @@ use crate::fault::{Fault, Kind, Place};
 use crate::forms;
 
 /// An empty path is usually a variable that was not set. For these keys it has always meant the
-/// file's own directory, or no file.
-const MAY_BE_EMPTY: [&str; 7] = [
+/// file's own directory or no file, or some released configurations never read the file.
+const MAY_BE_EMPTY: [&str; 11] = [
+    "bearer_token_file",
+    "ca_file",
+    "credentials_file",
     "data_directory",
     "database_machines_file",
     "directory",
@@ -18,6 +21,7 @@ const MAY_BE_EMPTY: [&str; 7] = [
     "log_file",
     "passphrase_file",
     "probe_socket",
+    "program",
 ];
 
 /// A table, and a key that it lacks. The key is added with a value of no type.
