@@ -43,7 +43,7 @@ ACCEPTED = [
 # The command, its exit code, and a part of its error output.
 ANSWERED = [
     # Values
-    (f"{EC} --curve brainpoolP256r1", 2, "prime256v1, secp384r1"),
+    (f"{EC} --curve brainpoolP320r1", 2, "prime256v1, secp384r1"),
     (f"{ML_DSA} --mldsa-algorithm dilithium3", 2, "ML-DSA-44, ML-DSA-65"),
     (f"{AES} --key-length-bytes 256", 1, "16, 24 or 32"),
     ("casemate key generate-symmetric generic-secret --label new --key-length-bytes 2048", 1, "1 to 1024"),

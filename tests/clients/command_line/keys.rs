@@ -112,6 +112,46 @@ fn public_keys_are_imported() {
 }
 
 #[test]
+fn brainpool_keys_are_generated_attested_and_imported() {
+    let shell = Shell::start();
+    shell.write("message", b"a message");
+    for (curve, bytes) in
+        [("brainpoolP256r1", 32), ("brainpoolP384r1", 48), ("brainpoolP512r1", 64)]
+    {
+        let labels = "--public-label new.pub --private-label new";
+        let pair = shell.json(&format!("key generate-asymmetric-pair ec --curve {curve} {labels}"));
+        assert_eq!(pair["private_key"]["attributes"]["curve"], curve);
+        let [new, public] =
+            ["new", "new.pub"].map(|it| format!("attr.label={it} attr.curve={curve}"));
+        shell
+            .run(&format!("key generate-file --encoding pem --path {curve}.pub --filter {public}"))
+            .done();
+        let text = shell.openssl(&format!("pkey -pubin -in {curve}.pub -noout -text"));
+        assert!(String::from_utf8(text).unwrap().contains(curve));
+        shell.run(&format!("key attest --path {curve}.json --filter {new}")).done();
+        let facts = shell.run(&format!("key verify-attestation --path {curve}.json")).done();
+        assert!(facts.contains(curve), "{facts}");
+
+        shell.openssl(&format!("ecparam -name {curve} -genkey -noout -out key.pem"));
+        shell.openssl("ec -in key.pem -pubout -out key.pub");
+        shell.run(&format!("key import private-key --path key.pem --label {curve}")).done();
+        shell.run(&format!("key import pem --path key.pub --label {curve}.pub")).done();
+        let crypto = |verb: &str, label: &str, option: &str| {
+            let key = format!("--key-filter attr.label={curve}{label}");
+            shell
+                .run(&format!("crypto {verb} ecdsa {key} --data-path message {option} signature"))
+                .done()
+        };
+        crypto("sign", "", "--output-path");
+        crypto("verify", ".pub", "--signature-path");
+        let signature = std::fs::read(shell.file("signature")).unwrap();
+        assert_eq!(signature.len(), 2 * bytes);
+        shell.write("der", &casemate_sdk::ecdsa_signature_to_der(&signature).unwrap());
+        shell.openssl("dgst -sha256 -verify key.pub -signature der message");
+    }
+}
+
+#[test]
 fn filters_and_attributes_are_checked() {
     let shell = Shell::start();
     let aes = "key generate-symmetric aes --label x --key-length-bytes 16 --attributes";

@@ -1,11 +1,13 @@
 //! Clusters that mix the previous release with this one, and upgrades under load.
 
+use std::process::Command;
 use std::time::Duration;
 
 use casemate_client::Client;
 use casemate_protocol::Role;
 use casemate_protocol::messages::Status;
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
+use serde_json::Value;
 
 use crate::scenarios::load::Load;
 use crate::scenarios::members::remover;
@@ -214,4 +216,73 @@ fn a_cluster_with_a_witness_reaches_the_new_feature_level() {
     let raised = until("the raise", || cluster.casemate(&["cluster", "raise-feature-level"]).ok());
     assert!(raised.contains("the feature level is 7"), "{raised}");
     wait_for_convergence(&cluster, &[1, 2]);
+}
+
+/// Runs a release's CLI as the crypto user, and returns its data.
+fn as_user(cluster: &mut Cluster, build: Build, line: &str) -> Result<Value, String> {
+    cluster.use_build(build);
+    cluster.become_user("crypto-user", &format!("app:{USER_PASSWORD}"));
+    let arguments: Vec<_> = ["--json"].into_iter().chain(line.split_whitespace()).collect();
+    let output = cluster.run(&arguments).unwrap();
+    cluster.use_build(Build::Plain);
+    cluster.become_admin();
+    let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
+    if output.status.success() { Ok(printed["data"].clone()) } else { Err(printed.to_string()) }
+}
+
+/// Runs pkcs11-tool on the previous release's library; it must succeed.
+fn older_library(cluster: &Cluster, line: &str) -> String {
+    let mut tool = Command::new("pkcs11-tool");
+    tool.current_dir(cluster.work()).env("CASEMATE_CONFIG", cluster.config_path());
+    tool.arg("--module").arg(program(Build::Previous, "libcasemate_pkcs11.so"));
+    tool.args(["--login", "--pin", &format!("app:{USER_PASSWORD}")]);
+    let output = tool.args(line.split_whitespace()).output().unwrap();
+    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn an_older_client_keeps_its_keys_beside_a_brainpool_key() {
+    let mut cluster = older_cluster();
+    let generate = |curve: &str, label: &str| {
+        let labels = format!("--public-label {label} --private-label {label}");
+        format!("key generate-asymmetric-pair ec --curve {curve} {labels}")
+    };
+    as_user(&mut cluster, Build::Previous, &generate("prime256v1", "by-cli")).unwrap();
+    older_library(&cluster, "--keypairgen --key-type EC:secp384r1 --id 01 --label by-library");
+
+    // Upgraded HSMs answer like the older ones until the level is raised.
+    let brainpool = generate("brainpoolP256r1", "brainpool");
+    let by_older = as_user(&mut cluster, Build::Plain, &brainpool).unwrap_err();
+    assert!(by_older.contains("the curve is not supported"), "{by_older}");
+    cluster.dev(&["upgrade"]).unwrap();
+    assert_eq!(as_user(&mut cluster, Build::Plain, &brainpool), Err(by_older));
+    until("the raise", || cluster.casemate(&["cluster", "raise-feature-level"]).ok());
+    wait_for_convergence(&cluster, &[1, 2, 3]);
+    as_user(&mut cluster, Build::Plain, &brainpool).unwrap();
+    wait_for_convergence(&cluster, &[1, 2, 3]);
+
+    let mut older = |line: &str| as_user(&mut cluster, Build::Previous, line).unwrap();
+    let labels = |listed: Value| -> Vec<String> {
+        let keys = listed["matched_keys"].as_array().unwrap().iter();
+        keys.map(|key| key["attributes"]["label"].as_str().unwrap().to_owned()).collect()
+    };
+    let all = ["by-cli", "by-cli", "by-library", "by-library", "brainpool", "brainpool"];
+    assert_eq!(labels(older("key list --verbose")), all);
+    assert_eq!(labels(older("key list --filter attr.key-type=ec")), all);
+    assert_eq!(labels(older("key list --filter attr.curve=prime256v1")), ["by-cli"; 2]);
+    let data = "ecdsa --key-filter attr.label=by-cli --data YQ==";
+    let signed = older(&format!("crypto sign {data}"));
+    older(&format!("crypto verify {data} --signature {}", signed["signature"].as_str().unwrap()));
+    older(&generate("prime256v1", "later"));
+
+    let listed = older_library(&cluster, "--list-objects");
+    for label in ["by-cli", "by-library", "brainpool", "later"] {
+        assert_eq!(listed.lines().filter(|line| line.ends_with(label)).count(), 2, "{listed}");
+    }
+    std::fs::write(cluster.work().join("message"), "a message").unwrap();
+    let data = "--mechanism ECDSA-SHA384 --id 01 --input-file message";
+    older_library(&cluster, &format!("--sign {data} --output-file signature"));
+    let verdict = older_library(&cluster, &format!("--verify {data} --signature-file signature"));
+    assert!(verdict.contains("Signature is valid"), "{verdict}");
 }

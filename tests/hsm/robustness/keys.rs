@@ -122,7 +122,8 @@ fn invalid_ec_points_scalars_and_curves_are_rejected() {
     let error = connection
         .expect_error("a curve of another type", create(Curve::P256, KeyType::EcEdwards, &good));
     assert_eq!(error, Error::TemplateInconsistent(AttributeType::EcParams.number()));
-    for params in [&[][..], &[6, 1, 0], &[0x30, 0], &[6, 9, 0x2b, 0x24, 3, 3, 2, 8, 1, 1, 7]] {
+    // The last is brainpoolP256t1.
+    for params in [&[][..], &[6, 1, 0], &[0x30, 0], &[6, 9, 0x2b, 0x24, 3, 3, 2, 8, 1, 1, 8]] {
         let template = key_template(ObjectClass::PublicKey, KeyType::Ec)
             .with(Attribute::new(AttributeType::EcParams, params))
             .with(Attribute::new(AttributeType::EcPoint, good.clone()));

@@ -15,6 +15,7 @@
 
 pub mod attributes;
 pub mod canonical;
+mod curves;
 pub mod error;
 pub mod feature_levels;
 pub mod frame;
@@ -29,6 +30,7 @@ pub mod template;
 pub mod tpm;
 
 pub use attributes::AttributeType;
+pub use curves::NamedCurve;
 pub use error::{Error, ErrorCode, Retry};
 pub use mechanisms::Mechanism;
 pub use objects::{Curve, Hash, KeyType, ObjectClass, Role};

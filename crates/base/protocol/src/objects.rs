@@ -2,6 +2,8 @@
 //!
 //! Numbers follow PKCS#11 (`CKO_*`, `CKK_*`). Curves are identified by the DER in `CKA_EC_PARAMS`.
 
+use crate::NamedCurve;
+
 /// A user's role. `hsm::permissions` defines what each may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
@@ -93,7 +95,7 @@ impl ObjectClass {
 pub enum KeyType {
     /// `CKK_RSA`
     Rsa = 0x00,
-    /// `CKK_EC`: ECDSA and ECDH on a [`Curve`].
+    /// `CKK_EC`: ECDSA and ECDH on a [`NamedCurve`].
     Ec = 0x03,
     /// `CKK_GENERIC_SECRET`
     GenericSecret = 0x10,
@@ -250,6 +252,8 @@ impl Hash {
 }
 
 /// A named curve. Edwards and Montgomery curves have key types of their own in PKCS#11.
+///
+/// [`NamedCurve`] has these and the Brainpool curves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(missing_docs, reason = "each is named as its standard names it")]
 pub enum Curve {
@@ -277,78 +281,38 @@ impl Curve {
     /// Returns `CKA_EC_PARAMS`: the DER of the curve's object identifier.
     #[must_use]
     pub const fn ec_params(self) -> &'static [u8] {
-        match self {
-            Self::P224 => &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x21],
-            Self::P256 => &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07],
-            Self::P384 => &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22],
-            Self::P521 => &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x23],
-            Self::Secp256k1 => &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x0a],
-            // RFC 8410
-            Self::Ed25519 => &[0x06, 0x03, 0x2b, 0x65, 0x70],
-            Self::X25519 => &[0x06, 0x03, 0x2b, 0x65, 0x6e],
-        }
+        NamedCurve::of(self).ec_params()
     }
 
-    /// Reads `CKA_EC_PARAMS`: the object identifier, or the `curveName` of PKCS#11 3.0 §2.3.3 as a
-    /// DER PrintableString, or (for Ed25519) GnuPG's old object identifier.
+    /// Reads `CKA_EC_PARAMS` like [`NamedCurve::from_ec_params`]. `None` also for a Brainpool curve.
     #[must_use]
     pub fn from_ec_params(params: &[u8]) -> Option<Self> {
-        const EDWARDS25519: &[u8] = b"\x13\x0cedwards25519";
-        const CURVE25519: &[u8] = b"\x13\x0acurve25519";
-        const GNU_ED25519: &[u8] =
-            &[0x06, 0x09, 0x2b, 0x06, 0x01, 0x04, 0x01, 0xda, 0x47, 0x0f, 0x01];
-        match params {
-            EDWARDS25519 | GNU_ED25519 => Some(Self::Ed25519),
-            CURVE25519 => Some(Self::X25519),
-            _ => Self::ALL.into_iter().find(|curve| curve.ec_params() == params),
-        }
+        let named = NamedCurve::from_ec_params(params)?;
+        Self::ALL.into_iter().find(|curve| NamedCurve::of(*curve) == named)
     }
 
     /// Returns the key type of keys on this curve.
     #[must_use]
     pub const fn key_type(self) -> KeyType {
-        match self {
-            Self::Ed25519 => KeyType::EcEdwards,
-            Self::X25519 => KeyType::EcMontgomery,
-            Self::P224 | Self::P256 | Self::P384 | Self::P521 | Self::Secp256k1 => KeyType::Ec,
-        }
+        NamedCurve::of(self).key_type()
     }
 
     /// Returns the bits of the field, as `CK_MECHANISM_INFO` counts them.
     #[must_use]
     pub const fn bits(self) -> u64 {
-        match self {
-            Self::P224 => 224,
-            Self::P256 | Self::Secp256k1 => 256,
-            Self::Ed25519 | Self::X25519 => 255,
-            Self::P384 => 384,
-            Self::P521 => 521,
-        }
+        NamedCurve::of(self).bits()
     }
 
     /// Returns the bytes of one coordinate or scalar.
     #[must_use]
     pub const fn field_bytes(self) -> usize {
-        match self {
-            Self::P224 => 28,
-            Self::P256 | Self::Secp256k1 | Self::Ed25519 | Self::X25519 => 32,
-            Self::P384 => 48,
-            Self::P521 => 66,
-        }
+        NamedCurve::of(self).field_bytes()
     }
 
     /// Returns the name that the command line uses.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::P224 => "secp224r1",
-            Self::P256 => "prime256v1",
-            Self::P384 => "secp384r1",
-            Self::P521 => "secp521r1",
-            Self::Secp256k1 => "secp256k1",
-            Self::Ed25519 => "ed25519",
-            Self::X25519 => "x25519",
-        }
+        NamedCurve::of(self).name()
     }
 }
 

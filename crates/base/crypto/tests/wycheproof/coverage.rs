@@ -6,6 +6,9 @@ use crate::wycheproof::files::{FORMS, SKIPPED, all};
 const RUN: &[&str] = &[
     "aead/AesGcm",
     "cipher/AesCbcPkcs5",
+    "ecdh/EcdhBrainpool256r1",
+    "ecdh/EcdhBrainpool384r1",
+    "ecdh/EcdhBrainpool512r1",
     "ecdh/EcdhSecp224r1Ecpoint",
     "ecdh/EcdhSecp256r1Ecpoint",
     "ecdh/EcdhSecp384r1Ecpoint",

@@ -13,7 +13,8 @@ pub(crate) const SKIPPED: &[(&str, &str)] = &[
     ("Aegis", "no such cipher in PKCS#11"),
     ("Aria", "not in AWS-LC"),
     ("Ascon", "not in AWS-LC"),
-    ("Brainpool", "not in AWS-LC"),
+    ("Brainpool224", "a curve that we do not offer"),
+    ("Brainpool320", "a curve that we do not offer"),
     ("CbcHmacSha", "no such mechanism in PKCS#11"),
     ("Camellia", "not in AWS-LC"),
     ("AesCcm", "a mechanism that we do not offer"),
@@ -52,6 +53,13 @@ pub(crate) const FORMS: &[(&str, &str)] = &[
         "ecdh/EcdhSecp",
         "points inside a SubjectPublicKeyInfo; the files named Ecpoint have them bare",
     ),
+];
+
+/// The ECDH files of the Brainpool curves, which have their points only inside a SubjectPublicKeyInfo.
+pub(crate) const BRAINPOOL_ECDH: [ecdh::TestName; 3] = [
+    ecdh::TestName::EcdhBrainpool256r1,
+    ecdh::TestName::EcdhBrainpool384r1,
+    ecdh::TestName::EcdhBrainpool512r1,
 ];
 
 /// Returns every file, as family/name.

@@ -108,6 +108,8 @@ pub(crate) enum Feature {
     FipsAllowList,
     /// The `dates_for_reference` setting, which a new cluster starts with.
     DatesForReference,
+    /// Keys can be on Brainpool curves.
+    BrainpoolCurves,
 }
 
 impl Feature {
@@ -143,7 +145,7 @@ impl Feature {
             Self::PasswordOverlaps | Self::PausedWrites => 5,
             Self::WrappedKeysOnly => 5,
             Self::ApprovedDigestsOnly => 6,
-            Self::FipsAllowList | Self::DatesForReference => 7,
+            Self::FipsAllowList | Self::DatesForReference | Self::BrainpoolCurves => 7,
         }
     }
 }

@@ -36,6 +36,7 @@ use crate::state::users::verifier::Verifier;
 use crate::state::{State, features};
 
 mod audit_retention;
+mod brainpool;
 mod certificate_renewal;
 mod confused_deputy;
 mod fips;

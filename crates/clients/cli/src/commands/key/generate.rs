@@ -67,7 +67,8 @@ pub(crate) enum Pair {
     Ec {
         #[command(flatten)]
         pair: PairArgs,
-        /// prime256v1, secp224r1, secp384r1, secp521r1, secp256k1, ed25519 or x25519
+        /// prime256v1, secp224r1, secp384r1, secp521r1, secp256k1, brainpoolP256r1, brainpoolP384r1,
+        /// brainpoolP512r1, ed25519 or x25519
         #[arg(long)]
         curve: String,
     },
@@ -122,13 +123,17 @@ fn with_common_id(halves: [Attributes; 2]) -> [Attributes; 2] {
     halves.map(|half| if half.bytes(AttributeType::Id).is_some() { half } else { half.id(&id[..]) })
 }
 
-/// Names the accepted values if an RSA key's size or exponent was refused.
-pub(super) fn with_rsa_limits(error: CliError) -> CliError {
+/// Names the accepted values if an RSA key's size or exponent, or a curve, was refused.
+pub(super) fn with_key_limits(error: CliError) -> CliError {
     let hint = || {
         Some("an RSA key has 2048 to 4096 bits (generated in steps of 256), and an odd public exponent from 65537 to 2^32".to_owned())
     };
     let exponent = Refusal::AttributeValueInvalid(AttributeType::PublicExponent.number());
-    error.hint_if(Refusal::KeySizeRange, hint).hint_if(exponent, hint)
+    let curves = || {
+        Some("a Brainpool curve needs feature level 7, and neither FIPS mode nor the FIPS build; see `casemate cluster status`".to_owned())
+    };
+    let error = error.hint_if(Refusal::KeySizeRange, hint).hint_if(exponent, hint);
+    error.hint_if(Refusal::CurveNotSupported, curves)
 }
 
 impl Pair {
@@ -146,7 +151,7 @@ impl Pair {
             [public, private] = with_common_id([public, private]);
         }
         let spec = match &self {
-            Self::Ec { curve: name, .. } => KeyPairSpec::Ec(curve(name)?),
+            Self::Ec { curve: name, .. } => KeyPairSpec::NamedCurve(curve(name)?),
             Self::Rsa { modulus_size_bits, public_exponent, .. } => {
                 public =
                     public.with_bytes(AttributeType::PublicExponent, big_integer(*public_exponent));
@@ -158,7 +163,7 @@ impl Pair {
             keys.client.generate_key_pair(spec, public, private)
         });
         let KeyPair { public, private } =
-            generated.map_err(|error| with_rsa_limits(error.into()))?;
+            generated.map_err(|error| with_key_limits(error.into()))?;
         let (public, private) = (keys.keep(public), keys.keep(private));
         output.result(
             &format!("generated public key {public} and private key {private}"),

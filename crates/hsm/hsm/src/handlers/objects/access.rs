@@ -20,9 +20,9 @@ use crate::state::features::Feature;
 use crate::state::login::LogIn;
 use crate::state::objects::form::Form;
 use crate::state::objects::key::OpenKey;
-use crate::state::objects::legacy_form;
 use crate::state::objects::material::Draft;
 use crate::state::objects::object::{Header, Object};
+use crate::state::objects::{curve, legacy_form};
 
 /// Whether a token object is visible to the caller.
 pub(crate) fn may_see(state: &State, log_in: Option<&LogIn>, object: &Object) -> bool {
@@ -196,6 +196,8 @@ pub(crate) fn seal_session(
 
 /// Encodes header and material in a form that the cluster's feature level allows.
 fn encode(state: &State, draft: &Draft) -> Result<(Vec<u8>, Secret), Error> {
+    // An unwrapped or replicated key has brought its own curve.
+    curve::check_allowed(state, &draft.header)?;
     if state.supports(Feature::ShortObjects) {
         Ok((draft.header.encode(Form::Short), Secret::from_slice(draft.material.expose())))
     } else {

@@ -7,6 +7,7 @@ use super::sharing;
 use crate::entropy::random_bytes;
 use crate::runtime::context::Context;
 use crate::state::features::Feature;
+use crate::state::objects::curve;
 use crate::state::objects::object::{Header, Origin};
 use crate::state::objects::rules::{Function, new_attributes, new_flags};
 use crate::state::users::restriction::forbidden_attribute;
@@ -49,6 +50,8 @@ pub(crate) fn header(
         flags: new_flags(template, class, key_type, function)?,
         attributes: new_attributes(template, class, function)?,
     };
+    // Sealing checks this too, but FIPS mode must not compute on the curve before that.
+    curve::check_allowed(context.state, &header)?;
     sharing::complete(context.state, &mut header)?;
     if context.is_restricted()
         && let Some(attribute) = forbidden_attribute(&header)

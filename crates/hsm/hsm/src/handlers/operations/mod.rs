@@ -17,6 +17,7 @@ mod zero_padding;
 
 use std::sync::Arc;
 
+use casemate_crypto::weierstrass::Curve;
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
 use casemate_protocol::messages::{Answer, Ask, Data, MechanismUse, ObjectReference};
 use casemate_protocol::{
@@ -303,11 +304,8 @@ fn is_slow(key: &OpenKey) -> bool {
         | OpenKey::MlKem(_)
         | OpenKey::MlDsaPublic(_)
         | OpenKey::MlKemPublic(_) => true,
-        OpenKey::Ec(key) => !matches!(
-            key.curve(),
-            casemate_crypto::ec::Curve::P256 | casemate_crypto::ec::Curve::P384
-        ),
-        OpenKey::EcPublic(key) => key.curve() != casemate_crypto::ec::Curve::P256,
+        OpenKey::Ec(key) => !matches!(key.curve(), Curve::P256 | Curve::P384),
+        OpenKey::EcPublic(key) => key.curve() != Curve::P256,
         OpenKey::Aes(_)
         | OpenKey::Secret(_)
         | OpenKey::RsaPublic(_)

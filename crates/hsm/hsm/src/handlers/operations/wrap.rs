@@ -8,7 +8,7 @@
     reason = "variants of other families, including future ones, are all handled alike"
 )]
 
-use casemate_crypto::{Secret, aes, des3, ec, ed25519, ml_dsa, rsa};
+use casemate_crypto::{Secret, aes, des3, ed25519, ml_dsa, rsa, weierstrass};
 use casemate_protocol::mechanisms::{Functions, MechanismRow};
 use casemate_protocol::messages::{MechanismUse, Parameter, UnwrapKey, WrapKey};
 use casemate_protocol::quorum::EC_OR_EDWARDS;
@@ -26,6 +26,7 @@ use crate::handlers::objects::header::header;
 use crate::handlers::objects::{ObjectFactory, access};
 use crate::runtime::context::Context;
 use crate::runtime::outcome::Outcome;
+use crate::state::objects::curve::ec_params;
 use crate::state::objects::key::{OpenKey, ml_dsa_set};
 use crate::state::objects::material::Draft;
 use crate::state::objects::object::{Header, Object};
@@ -318,8 +319,8 @@ fn draft(mut header: Header, template: &Template, value: Secret) -> Result<Draft
             key.to_short().map_err(damaged)?
         }
         KeyType::Ec => {
-            let key = ec::PrivateKey::from_pkcs8(value.expose()).map_err(damaged)?;
-            let params = curve_params(key.curve());
+            let key = weierstrass::PrivateKey::from_pkcs8(value.expose()).map_err(damaged)?;
+            let params = ec_params(key.curve()).ok_or(Error::WrappedKeyInvalid)?;
             if header.value(AttributeType::EcParams).is_some_and(|given| given != params) {
                 return Err(Error::TemplateInconsistent(AttributeType::EcParams.number()));
             }
@@ -358,17 +359,6 @@ fn draft(mut header: Header, template: &Template, value: Secret) -> Result<Draft
         }
     };
     Draft::pair_half(header, material)
-}
-
-const fn curve_params(curve: ec::Curve) -> &'static [u8] {
-    use casemate_protocol::Curve;
-    match curve {
-        ec::Curve::P224 => Curve::P224.ec_params(),
-        ec::Curve::P256 => Curve::P256.ec_params(),
-        ec::Curve::P384 => Curve::P384.ec_params(),
-        ec::Curve::P521 => Curve::P521.ec_params(),
-        ec::Curve::Secp256k1 => Curve::Secp256k1.ec_params(),
-    }
 }
 
 fn unwrap_bytes(

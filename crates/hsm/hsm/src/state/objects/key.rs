@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use casemate_crypto::{Secret, aes, ec, ed25519, ml_dsa, ml_kem, rsa, x25519};
+use casemate_crypto::{Secret, aes, ed25519, ml_dsa, ml_kem, rsa, weierstrass, x25519};
 use casemate_protocol::identity::ObjectId;
 use casemate_protocol::objects::{MlDsaParameterSet, MlKemParameterSet};
-use casemate_protocol::{AttributeType, Curve, Error, KeyType, ObjectClass};
+use casemate_protocol::{AttributeType, Error, KeyType, ObjectClass};
 
+use super::curve::ec_curve;
 use super::material::{octet_string, point_of, read_number};
 use super::object::{Header, Object};
 use super::public_key;
@@ -22,8 +23,8 @@ pub(crate) enum OpenKey {
     Secret(Secret),
     Rsa(rsa::PrivateKey),
     RsaPublic(rsa::PublicKey),
-    Ec(ec::PrivateKey),
-    EcPublic(ec::PublicKey),
+    Ec(weierstrass::PrivateKey),
+    EcPublic(weierstrass::PublicKey),
     Ed25519(ed25519::PrivateKey),
     Ed25519Public([u8; 32]),
     X25519(x25519::PrivateKey),
@@ -34,20 +35,6 @@ pub(crate) enum OpenKey {
     MlKemPublic(ml_kem::PublicKey),
     /// A data object or certificate.
     None,
-}
-
-/// Maps `CKA_EC_PARAMS` to the library's curve.
-pub(crate) fn ec_curve(header: &Header) -> Result<ec::Curve, Error> {
-    let missing = Error::TemplateIncomplete(AttributeType::EcParams.number());
-    let params = header.value(AttributeType::EcParams).ok_or(missing)?;
-    match Curve::from_ec_params(params) {
-        Some(Curve::P224) => Ok(ec::Curve::P224),
-        Some(Curve::P256) => Ok(ec::Curve::P256),
-        Some(Curve::P384) => Ok(ec::Curve::P384),
-        Some(Curve::P521) => Ok(ec::Curve::P521),
-        Some(Curve::Secp256k1) => Ok(ec::Curve::Secp256k1),
-        Some(Curve::Ed25519 | Curve::X25519) | None => Err(Error::CurveNotSupported),
-    }
 }
 
 pub(crate) fn ml_dsa_set(header: &Header) -> Result<ml_dsa::ParameterSet, Error> {
@@ -132,7 +119,11 @@ impl OpenKey {
                     let modulus = header.value(AttributeType::Modulus).unwrap_or_default();
                     rsa::PrivateKey::from_short(modulus, material).map(Self::Rsa)
                 }
-                KeyType::Ec => ec::PrivateKey::from_pkcs8(material).map(Self::Ec),
+                KeyType::Ec => {
+                    // The parser would report a curve that this build lacks as a damaged key.
+                    ec_curve(header)?;
+                    weierstrass::PrivateKey::from_pkcs8(material).map(Self::Ec)
+                }
                 KeyType::EcEdwards => {
                     Ok(Self::Ed25519(ed25519::PrivateKey::from_seed(fixed_32(material)?)))
                 }
@@ -176,7 +167,7 @@ impl OpenKey {
             .map(Self::RsaPublic),
             KeyType::Ec => {
                 let point = point_of(value(AttributeType::EcPoint)?);
-                ec::PublicKey::from_point(ec_curve(header)?, point).map(Self::EcPublic)
+                weierstrass::PublicKey::from_point(ec_curve(header)?, point).map(Self::EcPublic)
             }
             KeyType::EcEdwards => {
                 Ok(Self::Ed25519Public(*fixed_32(point_of(value(AttributeType::EcPoint)?))?))

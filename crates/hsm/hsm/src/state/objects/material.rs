@@ -4,12 +4,13 @@
     reason = "variants of other families, including future ones, are all handled alike"
 )]
 
-use casemate_crypto::{Hash, Secret, aes, des3, digest, ec, ed25519, ml_dsa, ml_kem, rsa, x25519};
-use casemate_protocol::{
-    AttributeType, Curve, Error, KeyType, Mechanism, ObjectClass, Template, limits,
+use casemate_crypto::{
+    Hash, Secret, aes, des3, digest, ed25519, ml_dsa, ml_kem, rsa, weierstrass, x25519,
 };
+use casemate_protocol::{AttributeType, Error, KeyType, Mechanism, ObjectClass, Template, limits};
 
-use super::key::{ED25519_SPKI_PREFIX, OpenKey, ec_curve, key_error, ml_dsa_set, ml_kem_set};
+use super::curve::{check_curve, ec_curve, is_brainpool};
+use super::key::{ED25519_SPKI_PREFIX, OpenKey, key_error, ml_dsa_set, ml_kem_set};
 use super::object::{Header, Origin};
 
 /// A new object that is not sealed yet.
@@ -41,11 +42,11 @@ pub(crate) fn point_of(bytes: &[u8]) -> &[u8] {
 
 /// Reads a caller's point, bare or in DER. The bare form comes first, because one in 256 also looks like DER.
 pub(crate) fn ec_public_key(
-    curve: ec::Curve,
+    curve: weierstrass::Curve,
     bytes: &[u8],
-) -> Result<ec::PublicKey, casemate_crypto::Error> {
-    ec::PublicKey::from_point(curve, bytes)
-        .or_else(|_error| ec::PublicKey::from_point(curve, point_of(bytes)))
+) -> Result<weierstrass::PublicKey, casemate_crypto::Error> {
+    weierstrass::PublicKey::from_point(curve, bytes)
+        .or_else(|_error| weierstrass::PublicKey::from_point(curve, point_of(bytes)))
 }
 
 /// Wraps a point in a DER OCTET STRING.
@@ -214,7 +215,8 @@ fn private_material(header: &Header, template: &Template) -> Result<Secret, Erro
         }
         KeyType::Ec => {
             let scalar = value(AttributeType::Value)?;
-            let key = ec::PrivateKey::from_scalar(ec_curve(header)?, scalar).map_err(key_error)?;
+            let key = weierstrass::PrivateKey::from_scalar(ec_curve(header)?, scalar)
+                .map_err(key_error)?;
             key.into_short_pkcs8().map_err(key_error)
         }
         KeyType::EcEdwards | KeyType::EcMontgomery => {
@@ -234,19 +236,6 @@ fn private_material(header: &Header, template: &Template) -> Result<Secret, Erro
         | KeyType::HmacSha384
         | KeyType::HmacSha512
         | KeyType::Hkdf => Err(Error::TemplateInconsistent(AttributeType::KeyType.number())),
-    }
-}
-
-/// Checks that `CKA_EC_PARAMS` names the curve of the key type.
-pub(crate) fn check_curve(header: &Header, key_type: KeyType) -> Result<Curve, Error> {
-    let params = header.value(AttributeType::EcParams);
-    let params =
-        params.ok_or_else(|| Error::TemplateIncomplete(AttributeType::EcParams.number()))?;
-    let curve = Curve::from_ec_params(params).ok_or(Error::CurveNotSupported)?;
-    if curve.key_type() == key_type {
-        Ok(curve)
-    } else {
-        Err(Error::TemplateInconsistent(AttributeType::EcParams.number()))
     }
 }
 
@@ -327,7 +316,13 @@ fn complete(header: &mut Header, key: &OpenKey) -> Result<(), Error> {
             let info = key.public_key().and_then(|public| public.to_spki()).map_err(key_error)?;
             header.set(AttributeType::PublicKeyInfo, info);
         }
-        OpenKey::EcPublic(_) => header.size = check_curve(header, KeyType::Ec)?.bits(),
+        OpenKey::EcPublic(key) => {
+            header.size = check_curve(header, KeyType::Ec)?.bits();
+            // The FIPS build cannot compute it, and every HSM must give the same replies.
+            if is_brainpool(header) {
+                header.set(AttributeType::PublicKeyInfo, key.to_spki().map_err(key_error)?);
+            }
+        }
         OpenKey::Ed25519(key) => {
             header.size = 255;
             header.set(
@@ -406,7 +401,7 @@ pub(crate) fn generate_pair(
     let material = match key_type {
         KeyType::Rsa => generate_rsa(&mut public)?,
         KeyType::Ec => {
-            let key = ec::PrivateKey::generate(ec_curve(&public)?).map_err(key_error)?;
+            let key = weierstrass::PrivateKey::generate(ec_curve(&public)?).map_err(key_error)?;
             let point = key.public_key().and_then(|public| public.point()).map_err(key_error)?;
             public.set(AttributeType::EcPoint, octet_string(&point));
             key.into_short_pkcs8().map_err(key_error)?

@@ -1,5 +1,6 @@
 //! Keys, certificates and data objects: their stored form, attribute rules and indexes.
 
+pub(crate) mod curve;
 pub(crate) mod dual_control;
 pub(crate) mod flags;
 pub(crate) mod form;

@@ -11,7 +11,7 @@ use casemate_usage::spelled;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
-use super::generate::with_rsa_limits;
+use super::generate::with_key_limits;
 use crate::error::{Result, file_error};
 use crate::keys::Keys;
 use crate::output::Output;
@@ -59,7 +59,7 @@ impl Import {
         // A private key is sent wrapped, and the HSM does not say why it rejects a wrapped key.
         let hint = "the HSM rejected the key in the file: an RSA key needs 2048 to 4096 bits and a public exponent of at least 65537, and an EC key needs a supported curve";
         imported.map_err(|error| {
-            with_rsa_limits(error).hint_if(Refusal::WrappedKeyInvalid, || Some(hint.to_owned()))
+            with_key_limits(error).hint_if(Refusal::WrappedKeyInvalid, || Some(hint.to_owned()))
         })
     }
 }

@@ -1,7 +1,8 @@
 //! The sets of keys and of parameters that the allow-list names. `policy.rs` describes each in words.
 #![expect(clippy::wildcard_enum_match_arm, reason = "everything else is refused")]
 
-use casemate_crypto::{Secret, constant_time_eq, des3, ec};
+use casemate_crypto::weierstrass::Curve;
+use casemate_crypto::{Secret, constant_time_eq, des3};
 use casemate_protocol::Hash;
 use casemate_protocol::messages::{Gcm, Parameter, Pss};
 
@@ -66,12 +67,13 @@ impl Keys {
         }
     }
 
-    const fn allow_curve(self, curve: ec::Curve) -> bool {
+    const fn allow_curve(self, curve: Curve) -> bool {
         match curve {
-            ec::Curve::P224 | ec::Curve::P256 | ec::Curve::P384 | ec::Curve::P521 => {
+            Curve::P224 | Curve::P256 | Curve::P384 | Curve::P521 => {
                 matches!(self, Self::NistCurve | Self::NistCurveOrSecp256k1)
             }
-            ec::Curve::Secp256k1 => matches!(self, Self::NistCurveOrSecp256k1),
+            Curve::Secp256k1 => matches!(self, Self::NistCurveOrSecp256k1),
+            _ => false,
         }
     }
 }

@@ -152,9 +152,9 @@ final class Fixtures {
   }
 
   private static KeyPair generate(String kind, Provider provider) throws Exception {
-    KeyPairGenerator generator =
-        KeyPairGenerator.getInstance(kind.startsWith("secp") ? "EC" : kind, provider);
-    if (kind.startsWith("secp")) {
+    boolean isCurve = kind.startsWith("secp") || kind.startsWith("brainpool");
+    KeyPairGenerator generator = KeyPairGenerator.getInstance(isCurve ? "EC" : kind, provider);
+    if (isCurve) {
       generator.initialize(new ECGenParameterSpec(kind));
     } else if (kind.equals("RSA")) {
       generator.initialize(2048);

@@ -104,6 +104,24 @@ class KeyTest {
   }
 
   @ParameterizedTest
+  @ValueSource(strings = {"brainpoolP256r1", "brainpoolP384r1", "brainpoolP512r1"})
+  void generatedAndImportedBrainpoolKeysAgree(String curve) throws Exception {
+    KeyPair pair = hsmPair(curve);
+    KeyPair software = softwarePair(curve);
+    KeyAgreement theirs = KeyAgreement.getInstance("ECDH", BC);
+    theirs.init(software.getPrivate());
+    theirs.doPhase(pair.getPublic(), true);
+    byte[] secret = theirs.generateSecret();
+    KeyAgreement ours = KeyAgreement.getInstance("ECDH", HSM);
+    ours.init(pair.getPrivate());
+    ours.doPhase(software.getPublic(), true);
+    assertArrayEquals(secret, ours.generateSecret());
+    ours.init(imported(software.getPrivate()));
+    ours.doPhase(pair.getPublic(), true);
+    assertArrayEquals(secret, ours.generateSecret());
+  }
+
+  @ParameterizedTest
   @ValueSource(strings = {"SHA1", "SHA224", "SHA256", "SHA384", "SHA512"})
   void ecdhWithX963(String digest) throws Exception {
     KeyPair pair = hsmPair("secp256r1");

@@ -25,7 +25,15 @@ import java.util.Objects;
 /** Generates key pairs. The defaults are RSA-3072, P-256, ML-DSA-65 and ML-KEM-768. */
 final class HsmKeyPairGenerator extends KeyPairGeneratorSpi {
   private static final List<String> CURVES =
-      List.of("secp224r1", "secp256r1", "secp384r1", "secp521r1", "secp256k1");
+      List.of(
+          "secp224r1",
+          "secp256r1",
+          "secp384r1",
+          "secp521r1",
+          "secp256k1",
+          "brainpoolP256r1",
+          "brainpoolP384r1",
+          "brainpoolP512r1");
 
   private final Token token;
   private final KeyAlgorithm algorithm;
