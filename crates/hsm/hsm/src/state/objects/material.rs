@@ -12,6 +12,7 @@ use casemate_protocol::{AttributeType, Error, KeyType, Mechanism, ObjectClass, T
 use super::curve::{check_curve, ec_curve, is_brainpool};
 use super::key::{ED25519_SPKI_PREFIX, OpenKey, key_error, ml_dsa_set, ml_kem_set};
 use super::object::{Header, Origin};
+use super::public_key;
 
 /// A new object that is not sealed yet.
 pub(crate) struct Draft {
@@ -111,6 +112,7 @@ impl Draft {
     /// Builds a public or private key: validates it and completes its header.
     pub(crate) fn pair_half(mut header: Header, material: Secret) -> Result<Self, Error> {
         let key = OpenKey::new(&header, material.expose())?;
+        check_public_key_info(&header, &key)?;
         complete(&mut header, &key)?;
         Ok(Self { header, material })
     }
@@ -187,6 +189,16 @@ fn set_check_value(header: &mut Header, encrypted: &[u8]) -> Result<(), Error> {
         return Err(Error::AttributeValueInvalid(AttributeType::CheckValue.number()));
     }
     header.set(AttributeType::CheckValue, value);
+    Ok(())
+}
+
+/// PKCS#11 requires the token to verify a private key's `CKA_PUBLIC_KEY_INFO`, which may also be empty.
+fn check_public_key_info(header: &Header, key: &OpenKey) -> Result<(), Error> {
+    let given = header.value(AttributeType::PublicKeyInfo).unwrap_or_default();
+    let is_checked = header.class == ObjectClass::PrivateKey && !given.is_empty();
+    if is_checked && !public_key::belongs_to(given, key) {
+        return Err(Error::AttributeValueInvalid(AttributeType::PublicKeyInfo.number()));
+    }
     Ok(())
 }
 

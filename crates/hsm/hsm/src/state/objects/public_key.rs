@@ -1,6 +1,6 @@
 //! The SubjectPublicKeyInfo of every kind of key pair.
 
-use casemate_crypto::{ml_dsa, ml_kem};
+use casemate_crypto::{ml_dsa, ml_kem, rsa, weierstrass};
 
 use super::key::{ED25519_SPKI_PREFIX, OpenKey};
 
@@ -24,6 +24,19 @@ pub(crate) fn of_private(key: &OpenKey) -> Option<Vec<u8>> {
         OpenKey::MlKem(key) => ml_kem(key.parameter_set(), &key.public_key().ok()?),
         _ => None,
     }
+}
+
+/// Whether `spki` is the public key of a private key. An EC or RSA key has several encodings, such as a compressed point.
+pub(super) fn belongs_to(spki: &[u8], key: &OpenKey) -> bool {
+    let Some(own) = of_private(key) else { return false };
+    let point = |spki| {
+        let key = weierstrass::PublicKey::from_spki(spki).ok()?;
+        Some((key.curve(), key.point().ok()?))
+    };
+    let numbers = |spki| rsa::PublicKey::numbers_from_spki(spki).ok();
+    own == spki
+        || point(spki).is_some_and(|given| point(&own) == Some(given))
+        || numbers(spki).is_some_and(|given| numbers(&own) == Some(given))
 }
 
 pub(super) fn x25519(point: &[u8]) -> Vec<u8> {
