@@ -49,6 +49,17 @@ fn disk_explains(seen: &Observation, machine: &str, effect: &Finding) -> bool {
     }
 }
 
+/// Whether the zone's relay is on this machine, and nothing there answers.
+fn is_down_with(seen: &Observation, machine: &str, zone: char) -> bool {
+    let relay = seen.network.as_ref().and_then(|it| it.relays.get(&zone));
+    let address = relay.filter(|it| it.fault.is_some()).and_then(|it| it.address);
+    let mut machines = seen.database_machines.iter().flat_map(|it| &it.machines);
+    address.is_some_and(|address| {
+        machines
+            .any(|it| it.name == machine && it.is_silent() && it.address == Some(address.into()))
+    })
+}
+
 fn explains(seen: &Observation, cause: &Finding, effect: &Finding) -> bool {
     match (&cause.subject, &effect.subject) {
         (_, Some(Subject::Binding)) => false,
@@ -59,6 +70,9 @@ fn explains(seen: &Observation, cause: &Finding, effect: &Finding) -> bool {
         (Some(Subject::Machine(name)), Some(Subject::Host(address))) => {
             let mut hosts = seen.hosts.iter().flatten().filter(|it| is_down(it) || is_fenced(it));
             hosts.any(|it| it.address == *address && it.machine.as_ref() == Some(name))
+        }
+        (Some(Subject::Machine(name)), Some(Subject::Relay(zone))) => {
+            is_down_with(seen, name, *zone)
         }
         (Some(Subject::Playbook), own) => effect.id != "certificate_expires" || own.is_some(),
         (Some(own), Some(other)) => own == other,

@@ -590,6 +590,19 @@ fn a_failed_disk_comes_first_and_explains_only_its_own_machines_faults() {
 }
 
 #[test]
+fn a_silent_machine_explains_only_the_relay_that_it_runs() {
+    let causes_with = |third: &str, address: &str| {
+        let relay = json!({ "address": address, "interfaces": 1, "fault": "refused" });
+        let all = machines(["healthy primary", "healthy replicating", third]);
+        let patch = json!({ "database_machines": all, "network": { "relays": { "c": relay } } });
+        causes(&report(&patch)).join(" ")
+    };
+    assert_eq!(causes_with("silent silent", "10.0.1.3"), "machine_fault");
+    assert_eq!(causes_with("silent silent", "10.0.1.2"), "relay_fault machine_fault");
+    assert_eq!(causes_with("silent detached", "10.0.1.3"), "relay_fault machine_fault");
+}
+
+#[test]
 fn a_failing_clients_address_does_not_make_a_front_end_unfit_to_hold_it() {
     let report = report(&json!({ "clients_address_failure": "timed out" }));
     assert!(report.findings.iter().all(|it| it.severity == Severity::Critical));

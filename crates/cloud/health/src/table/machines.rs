@@ -57,7 +57,8 @@ section! {
     MACHINE_FAULT("machine_fault", Warning, Ticket("MachineFault", "5m")) {
         summary: "The machine {of a database server} has a fault.",
         action: "Start, rebuild or replace it.",
-        explains: &[&["standby_missing", "host_fault", "front_end_missing", "binding_fails"]],
+        explains: &[&["standby_missing", "host_fault", "front_end_missing", "binding_fails",
+            "relay_fault", "idle_relay_fault"]],
     } example { "database_machines": machines(["healthy primary", "healthy replicating", "silent detached"]) }
     FAILOVER_PAUSED("failover_paused", Warning, Ticket("NoFailover", "30m")) {
         summary: "Patroni is paused, and would promote no standby.",
