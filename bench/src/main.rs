@@ -46,6 +46,7 @@ const MISSED: u8 = 3;
 /// Measures Casemate beside raw AWS-LC and SoftHSM2, and prints one table.
 #[derive(Parser)]
 #[command(name = "casemate-bench")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 struct Arguments {
     /// Run every benchmark once, judge nothing: shows that all of them work
     #[arg(long)]

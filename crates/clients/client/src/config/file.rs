@@ -234,11 +234,7 @@ impl Config {
         let text = decode_text(bytes);
         let text = std::str::from_utf8(text.expose()).map_err(|error| wrong(error.to_string()))?;
         let file: File = casemate_config::parse(text).map_err(|error| wrong(error.to_string()))?;
-        // One usable address is enough to discover the others.
-        if !file.cluster.addresses.iter().any(|address| has_port(address)) {
-            let form = "it must list hosts with their ports, such as [\"192.0.2.10:2223\"]";
-            return Err(wrong(format!("`cluster.addresses` names no HSM: {form}")));
-        }
+        check_addresses(&file.cluster.addresses).map_err(wrong)?;
         let directory = path.parent().unwrap_or_else(|| Path::new(""));
         let mut files = key_reader(file.client.passphrase_file.map(|file| directory.join(file)));
         let unusable_ca = |error: casemate_keyfile::Error| match error.cause {
@@ -304,8 +300,14 @@ impl Config {
     }
 }
 
-fn has_port(address: &str) -> bool {
-    address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+/// One usable address is enough to discover the others.
+fn check_addresses(addresses: &[String]) -> Result<(), String> {
+    let mut ports = addresses.iter().filter_map(|address| address.rsplit_once(':'));
+    if ports.any(|(_, port)| port.parse::<u16>().is_ok()) {
+        return Ok(());
+    }
+    let form = "it must list hosts with their ports, such as [\"192.0.2.10:2223\"]";
+    Err(format!("`cluster.addresses` names no HSM: {form}"))
 }
 
 fn deadline(configured_ms: Option<u64>) -> Result<Duration, String> {
