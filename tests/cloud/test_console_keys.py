@@ -5,6 +5,7 @@ import json
 import os
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -170,6 +171,31 @@ def test_an_open_policy_tab_does_not_undo_a_change_that_its_user_has_not_seen(ro
             encrypt(app.kms, key)
     visitor.submit(path, action="save", policy=text, **page.hidden("base"))
     encrypt(app.kms, key)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tab", ["policy", "access"])
+def test_no_change_that_was_reported_as_saved_is_overwritten_by_a_simultaneous_one(root, tab):
+    key, visitors = create_key(root), [visit(root) for _ in range(4)]
+    path, arns = f"keys/{key}/{tab}", [root.create_user(f"user-{number}-").identity[0] for number in range(60)]
+
+    def form(visitor, arn):
+        if tab == "access":
+            return {"action": "add-user", "principal": arn}
+        opened = visitor.get(path)
+        document = json.loads(opened.contents("textarea"))
+        document["Statement"].append({"Effect": "Allow", "Principal": {"AWS": arn}, "Action": "kms:Encrypt", "Resource": "*"})
+        return {"action": "save", "policy": json.dumps(document), **opened.hidden("base")}
+
+    def add(visitor, first):
+        for arn in arns[first :: len(visitors)]:
+            while (page := visitor.post(path, **form(visitor, arn))).status != 303:
+                assert re.search("policy (was )?changed", page.text), page.text
+
+    with ThreadPoolExecutor(len(visitors)) as pool:
+        list(pool.map(add, visitors, range(len(visitors))))
+    stored = root.kms.get_key_policy(KeyId=key)["Policy"]
+    assert [arn for arn in arns if arn not in stored] == []
 
 
 @pytest.mark.parametrize("with_cli", [False, pytest.param(True, marks=pytest.mark.slow)])

@@ -83,6 +83,7 @@ pub(crate) struct Action {
     service: &'static str,
     operation: &'static str,
     input: Value,
+    replaced_policy: Option<String>,
     confirmation: Option<Confirmation>,
     afterwards: Afterwards,
 }
@@ -96,7 +97,13 @@ pub(crate) enum Outcome {
 
 impl Action {
     pub(crate) const fn new(service: &'static str, operation: &'static str, input: Value) -> Self {
-        Self { service, operation, input, confirmation: None, afterwards: Afterwards::Reload }
+        let afterwards = Afterwards::Reload;
+        Self { service, operation, input, replaced_policy: None, confirmation: None, afterwards }
+    }
+
+    /// Makes it fail if `policy` has been changed since it was read.
+    pub(crate) fn replacing(self, policy: String) -> Self {
+        Self { replaced_policy: Some(policy), ..self }
     }
 
     pub(crate) fn confirm(self, verb: &'static str, subject: &str, consequence: &str) -> Self {
@@ -140,13 +147,14 @@ impl Action {
     }
 
     pub(crate) async fn perform(self, cx: &Context<'_>) -> Result<Outcome> {
-        let Self { service, operation, input, confirmation, afterwards } = self;
+        let Self { service, operation, input, replaced_policy, confirmation, afterwards } = self;
         let answer = cx.form.text("confirm");
         let open = |it: &Confirmation| answer != if it.typed { "delete" } else { "yes" };
         if let Some(confirmation) = confirmation.filter(open) {
             return Ok(Outcome::Ask(confirmation));
         }
-        let reply: Value = cx.call(service, operation, input).await?;
+        let reply: Value =
+            cx.call_replacing(service, operation, input, replaced_policy.as_deref()).await?;
         Ok(Outcome::Redirect(match afterwards {
             Afterwards::Stay => return Ok(Outcome::Reply(reply)),
             Afterwards::Reload => cx.url(&[], &[("done", operation)]),

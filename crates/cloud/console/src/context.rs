@@ -57,7 +57,18 @@ impl<'a> Context<'a> {
         operation: &str,
         input: Value,
     ) -> Result<T> {
-        let output = Box::pin(self.send(service, operation, input)).await?;
+        self.call_replacing(service, operation, input, None).await
+    }
+
+    /// The call fails if its resource no longer has `policy`.
+    pub(crate) async fn call_replacing<T: DeserializeOwned>(
+        &self,
+        service: &'static str,
+        operation: &str,
+        input: Value,
+        policy: Option<&str>,
+    ) -> Result<T> {
+        let output = Box::pin(self.send(service, operation, input, policy)).await?;
         serde_json::from_slice(&output).map_err(Error::internal)
     }
 
@@ -66,6 +77,7 @@ impl<'a> Context<'a> {
         service: &'static str,
         operation: &str,
         mut input: Value,
+        replaced_policy: Option<&str>,
     ) -> Result<Output> {
         if let Some(members) = input.as_object_mut() {
             members.retain(|_, member| !member.is_null());
@@ -73,7 +85,8 @@ impl<'a> Context<'a> {
         let body = Output::new(input.to_string().into());
         let input = Input { protocol: Protocol::Json, body: &body };
         let Origin { source_ip, user_agent, secure, .. } = *self.origin;
-        let origin = Origin { console: true, ..Origin::new(source_ip, user_agent, secure) };
+        let origin = Origin::new(source_ip, user_agent, secure);
+        let origin = Origin { console: true, replaced_policy, ..origin };
         let call = Call::new(operation, self.region, &self.caller, &origin, input);
         self.services.call(service, &call).await
     }

@@ -28,6 +28,8 @@ pub struct Origin<'a> {
     pub request_id: ids::Uuid,
     /// Whether the console makes the call. Only the console can call operations that AWS lacks.
     pub console: bool,
+    /// The policy that the console's user has seen, and which the call must find unchanged.
+    pub replaced_policy: Option<&'a str>,
 }
 
 impl<'a> Origin<'a> {
@@ -46,6 +48,7 @@ impl<'a> Origin<'a> {
             time,
             request_id,
             console: false,
+            replaced_policy: None,
         }
     }
 }

@@ -107,7 +107,8 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let principal = cx.form.optional("principal").xor(cx.form.optional("arn"));
     let principal = principal
         .ok_or_else(|| Error::validation("Either choose a user or role, or enter an ARN."))?;
-    let mut document = Document::parse(&policy::read(cx, id).await?)?;
+    let stored = policy::read(cx, id).await?;
+    let mut document = Document::parse(&stored)?;
     let mut consequences = Vec::new();
     let question = match verb {
         "add" if !principal.starts_with("arn:") => {
@@ -148,8 +149,8 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
             gone.join(", ")
         ));
     }
-    let action =
-        Action::new(KMS, "PutKeyPolicy", json!({ "KeyId": id, "Policy": document.into_text() }));
+    let input = json!({ "KeyId": id, "Policy": document.into_text() });
+    let action = Action::new(KMS, "PutKeyPolicy", input).replacing(stored);
     Ok(if consequences.is_empty() {
         action
     } else {

@@ -78,8 +78,11 @@ pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {
     let reply: Value = cx.call(KMS, "ValidateKeyPolicy", input.clone()).await?;
     let is_accepted =
         reply["Warnings"] == json!([]) || cx.form.text("seen") == digest(&reply.to_string());
-    if saves && is_accepted && cx.form.text("base") == digest(&read(cx, id).await?) {
-        return Action::new(KMS, "PutKeyPolicy", input).perform(cx).await;
+    if saves && is_accepted {
+        let stored = read(cx, id).await?;
+        if cx.form.text("base") == digest(&stored) {
+            return Action::new(KMS, "PutKeyPolicy", input).replacing(stored).perform(cx).await;
+        }
     }
     Ok(Outcome::Reply(reply))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Output, Result};
+use casemate_aws_wire::{Code, Error, Output, Result};
 use casemate_iam::policy::{Policy, PolicyKind, PrincipalIds};
 use casemate_iam::principals;
 use serde_json::json;
@@ -51,8 +51,17 @@ fn check_name(name: Option<&str>) -> Result<()> {
 pub(super) async fn get(request: &Request<'_>, input: Get) -> Result<Output> {
     let key = request.key_with(&input.key_id, Permission::with(NAME_CONDITION)).await?;
     check_name(input.policy_name.as_deref())?;
+    request.reply(json!({ "Policy": as_shown(request, &key).await?, "PolicyName": NAME }))
+}
+
+async fn as_shown(request: &Request<'_>, key: &Key) -> Result<String> {
     let deleted = principals::deleted(&request.kms.database, &key.principal_ids).await?;
-    request.reply(json!({ "Policy": deleted.substitute_in(&key.policy), "PolicyName": NAME }))
+    Ok(deleted.substitute_in(&key.policy))
+}
+
+fn changed_meanwhile() -> Error {
+    let message = "The key policy was changed meanwhile, so your change is not saved. Try again.";
+    Error::new(Code::ConflictException, message)
 }
 
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
@@ -82,6 +91,10 @@ pub(super) async fn put(request: &Request<'_>, input: Put) -> Result<Output> {
     let defaults = json!({ "bypassPolicyLockoutSafetyCheck": false, "policyName": "default" });
     request.call.record_defaults(defaults);
     let (key, ids) = check_put(request, &input).await?;
+    // The update fails if the policy changes after this check.
+    if let Some(replaced) = request.call.origin.replaced_policy {
+        ensure(replaced == as_shown(request, &key).await?, changed_meanwhile)?;
+    }
     let change = |key: &mut Key| {
         (key.policy, key.principal_ids) = (input.policy.0, ids);
         Ok(())
