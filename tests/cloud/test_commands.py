@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 from backup_store import directory_store, kill_everything, store_directory, wait_until_shipped
 from daemons import instance, running
+from disasters import stop
 from installation import Cloud, toml
 from kms_keys import assert_decrypts, create, encrypt
 from processes import BIN, loopback_network, run
@@ -140,12 +141,21 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         under_systemd = "mount -t tmpfs none /run && mkdir -p /run/systemd/system && "
         assert "systemctl enable --now casemate-cloud" in as_root(f"{under_systemd}casemate-cloud installation init").stdout
         assert_only_root_reads(cloud.recovery_key)
-        # The unit starts them under its own limits.
-        assert not running(installed)
+        assert_the_service_owns_everything()
+        assert "AccessKeyId" in as_root("casemate-cloud account create").stdout
+        of_init = set(running(installed))
+        # Only the unit's first start restarts them, under its own limits.
+        front_end.start()
+        assert_the_service_owns_everything()
+        of_unit = set(running(installed))
+        assert of_unit.isdisjoint(of_init)
+        stop(cloud)
+        front_end.start()
+        assert set(running(installed)) == of_unit
+        stop(cloud)
         assert as_root("casemate-cloud installation stop-hsms").returncode == 0
         assert "systemctl start casemate-cloud" in as_root("timeout 3 casemate-cloud account create").stderr
         front_end.start()
-        assert_the_service_owns_everything()
         kms = cloud.create_account().kms
         blob = encrypt(kms, create(kms))
         wait_until_shipped(cloud)

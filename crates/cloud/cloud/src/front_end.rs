@@ -27,7 +27,7 @@ use crate::server::listener::Listener;
 use crate::server::router::{ResetHandler, Router};
 use crate::server::tls::Certificate;
 use crate::services::{self, Services};
-use crate::{announcement, schemas, signals};
+use crate::{announcement, first_start, schemas, signals};
 
 const DATABASE_PAUSE: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -83,6 +83,9 @@ pub(crate) fn run(
         )));
     }
     backend.runtime.block_on(Box::pin(schemas::prepare_for_backup(&backend.database)))?;
+    if let Err(error) = first_start::stop_hsms_of_init(&backend) {
+        tracing::warn!(%error, "HSMs that run outside this service stay there");
+    }
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
     polls::follow(&front_end.monitor, &backend, &events)?;

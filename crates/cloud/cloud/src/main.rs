@@ -15,6 +15,7 @@ mod error;
 mod event_gaps;
 mod events;
 mod files;
+mod first_start;
 mod front_end;
 mod front_ends;
 mod health;

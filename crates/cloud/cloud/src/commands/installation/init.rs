@@ -4,13 +4,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use casemate_backup::{Store, StoreConfig};
-use casemate_control_plane::{Installation, driver};
+use casemate_control_plane::Installation;
 use tokio::runtime::Runtime;
 
 use crate::backend::{Backend, START_TIMEOUT};
 use crate::backup::new_key::KeyOptions;
 use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Exit, Result};
+use crate::first_start;
 use crate::server::listener::Listener;
 use crate::server::tls;
 use crate::shell::Shell;
@@ -64,17 +65,16 @@ impl Init {
         Ok(())
     }
 
-    /// An HSM keeps the cgroup and the limits of the process that started it, so the systemd unit
-    /// must start its own. Elsewhere they keep running, and `account create` needs no front end.
     fn create_service_cluster(config_file: &Path, is_for_unit: bool) -> Result<()> {
         let backend = Backend::open(config_file)?;
         let _addresses = Listener::bind_all(&backend)?;
+        if is_for_unit {
+            first_start::request_restart(&backend)?;
+        }
         let reconciler = backend.start_reconciler()?;
         let ready = backend.installation.wait_until_ready(START_TIMEOUT);
         reconciler.stop();
-        let stopped = if is_for_unit { driver::stop_all(&*backend.driver) } else { Ok(()) };
-        ready?;
-        stopped.context("cannot stop its HSMs")
+        Ok(ready?)
     }
 }
 

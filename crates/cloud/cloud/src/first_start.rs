@@ -1,0 +1,27 @@
+//! Moves the HSMs that `installation init` has started into the systemd unit.
+//!
+//! An HSM keeps the cgroup and the limits of the process that started it. They still run after
+//! `init`, so that commands such as `account create` work before the service's first start.
+
+use casemate_control_plane::driver;
+
+use crate::backend::Backend;
+use crate::error::{Context as _, Result};
+
+const NOTE: &str = "hsms-of-init";
+
+/// Asks the next front end to restart the HSMs.
+pub(crate) fn request_restart(backend: &Backend) -> Result<()> {
+    Ok(backend.runtime.block_on(backend.database.set_note(NOTE, Some("")))?)
+}
+
+/// Stops the HSMs if that was asked for. The reconciler then starts them again.
+pub(crate) fn stop_hsms_of_init(backend: &Backend) -> Result<()> {
+    if backend.runtime.block_on(backend.database.note(NOTE))?.is_none() {
+        return Ok(());
+    }
+    // First, so that no failure can make a later start interrupt HSMs that are in use.
+    backend.runtime.block_on(backend.database.set_note(NOTE, None))?;
+    tracing::info!("restarting the HSMs of `installation init` under this service's limits");
+    driver::stop_all(&*backend.driver).context("cannot stop the HSMs of `installation init`")
+}
