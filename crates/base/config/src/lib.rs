@@ -12,6 +12,7 @@ mod fault;
 mod forms;
 mod hints;
 mod node;
+mod origins;
 mod survey;
 mod syntax;
 
@@ -23,6 +24,7 @@ use toml::de::{DeTable, DeValue};
 use crate::fault::{Fault, Kind};
 pub use crate::hints::{hint, with_hint};
 use crate::node::Node;
+pub use crate::origins::with_keys;
 pub use crate::survey::survey;
 
 /// A mistake in a file. The caller adds the file's name.

@@ -147,3 +147,17 @@ fn a_wrong_path_gets_a_hint_for_its_cause() {
     }
     assert_eq!(hint("Too many open files (os error 24)"), None);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn an_unusable_file_is_traced_to_the_keys_that_name_it() {
+    let text = "tls = { certificate = './a.pem', key = 'a.pem' }\nzone = ''\n\
+                [[stores]]\nfile = '/run/b'\n[[stores]]\nfile = '/run/b'\nuser = 'c'";
+    let added = |message: &str| crate::with_keys(message, text).split_off(message.len());
+    let both = "; see `tls.certificate` and `tls.key` in the configuration";
+    assert_eq!(added("/etc/a.pem cannot be read: (os error 2)"), both);
+    assert_eq!(added("/run/b: (os error 13)"), "; see `stores.file` in the configuration");
+    for other in ["/etc/ca.pem: (os error 2)", "`stores.file`: /run/b: (os error 2)", "c: locked"] {
+        assert_eq!(added(other), "", "{other}");
+    }
+}

@@ -25,7 +25,7 @@ mod xks;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use casemate_service::{Context as _, Exit, Log, Result, signals};
+use casemate_service::{Context as _, Exit, Log, Result, files, signals};
 use clap::Parser;
 
 use crate::config::Config;
@@ -76,8 +76,10 @@ impl Command {
         }
         match self {
             Self::Serve { config } => {
-                let load = move || Config::load(&config);
-                Server::bind(load().exit(Exit::Configuration)?)?.run(load, || ())
+                let file = config.clone();
+                let load = move || Config::load(&file);
+                let server = load().exit(Exit::Configuration).and_then(Server::bind);
+                server.map_err(|error| files::with_keys(error, &config))?.run(load, || ())
             }
             Self::Dev(options) => options.run(),
             Self::Issue(options) => options.run(),

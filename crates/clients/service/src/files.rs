@@ -7,7 +7,7 @@ use std::path::Path;
 use casemate_keyfile::PendingFile;
 use serde::de::DeserializeOwned;
 
-use crate::{Context as _, Result};
+use crate::{Context as _, Error, Exit, Result};
 
 /// The mode of a file that only its owner reads.
 pub const PRIVATE: u32 = 0o600;
@@ -18,6 +18,18 @@ pub const PUBLIC: u32 = 0o644;
 pub fn parse<T: DeserializeOwned>(path: &Path) -> Result<T> {
     let text = casemate_keyfile::read_text(path)?;
     casemate_config::parse(&text).context(path.display())
+}
+
+/// Adds the keys of the configuration at `path` that name what the error is about.
+#[must_use]
+pub fn with_keys(error: Error, path: &Path) -> Error {
+    // A pipe cannot be read again.
+    match path.is_file().then(|| casemate_keyfile::read_text(path)) {
+        Some(Ok(text)) => {
+            Exit::of(&error).because(casemate_config::with_keys(&error.to_string(), &text))
+        }
+        _ => error,
+    }
 }
 
 /// Opens a file for appending, and creates it and its directory if necessary.

@@ -1,6 +1,15 @@
 //! What the operator can do about a failed start.
 
+use std::path::Path;
+
 use crate::configuration::ConfigurationError;
+
+/// Adds the keys of the configuration at `path` that name what the message is about.
+pub(crate) fn with_keys(message: &str, path: &Path) -> String {
+    // A pipe cannot be read again.
+    let text = path.is_file().then(|| casemate_keyfile::read_text(path).ok()).flatten();
+    casemate_config::with_keys(message, text.as_deref().unwrap_or_default())
+}
 
 pub(crate) fn of_message(message: &str) -> Option<&'static str> {
     if message.contains("the self-test of integrity failed") {

@@ -165,7 +165,7 @@ fn main() -> ExitCode {
     let configuration = match Configuration::load(&path, witness) {
         Ok(configuration) => configuration,
         Err(error) => {
-            report(&error.to_string(), hints::of_configuration(&error));
+            report(&hints::with_keys(&error.to_string(), &path), hints::of_configuration(&error));
             return ExitCode::from(2);
         }
     };
@@ -192,7 +192,7 @@ fn main() -> ExitCode {
             if !reseal {
                 tracing::error!("{chain}");
             }
-            report(&chain, hints::of_message(&chain));
+            report(&hints::with_keys(&chain, &path), hints::of_message(&chain));
             ExitCode::from(StartError::exit_code(&error))
         }
     }

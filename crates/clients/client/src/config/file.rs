@@ -239,6 +239,8 @@ impl Config {
         let mut files = key_reader(file.client.passphrase_file.map(|file| directory.join(file)));
         let unusable_ca = |error: casemate_keyfile::Error| match error.cause {
             Cause::Io(cause) => {
+                let named = format!("{cause}; see `cluster.ca` in {name}");
+                let cause = std::io::Error::new(cause.kind(), named);
                 ConfigError::Unreadable { path: error.path.display().to_string(), cause }
             }
             _ => wrong(format!("no certificate in `cluster.ca`: {error}")),

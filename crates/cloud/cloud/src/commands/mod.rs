@@ -130,7 +130,10 @@ impl Command {
         let mut invocation = audit::Invocation::of(command_line());
         invocation.config_file = invocation.config_file.filter(|_| self.has_installation());
         self.run_as(&invocation).map_err(|error| match &invocation.config_file {
-            Some(file) => error::exit_of(&error).because(Shell::of(file).complete(&error)),
+            Some(file) => {
+                let completed = error::exit_of(&error).because(Shell::of(file).complete(&error));
+                casemate_service::files::with_keys(completed, file)
+            }
             None => error,
         })
     }
