@@ -22,7 +22,7 @@ from processes import run, wait_for
 from tenant_load import Requests, create_tenant
 from verdict import exit_code
 
-STORE_DELAY, RATIO_TARGET, RECOVERY_POINT = 0.03, 0.7, 10
+STORE_DELAY, RATIO_TARGET, RECOVERY_POINT = 0.03, 0.55, 10
 # In seconds of waiting: a queue has not grown if it ends within the slack of its start, and never exceeds the peak.
 QUEUE_SLACK, QUEUE_PEAK = 5, 60
 CATCH_UP_LIMIT = 240

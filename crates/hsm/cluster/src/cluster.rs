@@ -142,8 +142,9 @@ impl Cluster {
         drop(executor.spawner().spawn(work_beside(witness, heads.clone(), context)));
         drop(executor.spawner().spawn(log.clone().note_commits(raft.clone())));
         drop(executor.spawner().spawn(log.clone().compact(raft.clone(), config)));
-        let (granted, rounds) = (Arc::default(), Arc::default());
-        let propagator = Propagator { me, raft: raft.clone(), transport, applied, granted, rounds };
+        let (granted, rounds, lease) = (Arc::default(), Arc::default(), Lease::begin());
+        let propagator =
+            Propagator { me, raft: raft.clone(), transport, applied, granted, rounds, lease };
         let tasks = Tasks::start(&executor.spawner(), Arc::clone(&health), &propagator);
         let elections = Elections::new(&config, witness, raft.clone(), log.clone(), pacing);
         let rejections = RejectionLog::default();

@@ -22,6 +22,8 @@ use crate::storage::writer::WriteHealth;
 use crate::types::Committed;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval once this HSM has had a lease and no new entry for a second.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// After this long without a majority, the status shows no leader. An election takes less.
 const LEADERLESS: Duration = Duration::from_secs(2);
 /// The interval for checking free space and this HSM's member record.
@@ -70,14 +72,14 @@ pub async fn follow(reader: &Reader, cluster: &Weak<Cluster>, host: &impl Host) 
         leader: None,
         disk: None,
         level: None,
+        unchanged: None,
         second: Every::new(SECOND),
         save: Every::new(SAVE_INTERVAL),
         targets: Targets::new(host.lost_after()),
         reconfiguration: Arc::default(),
     };
     loop {
-        let hurries = state.reconfiguration.changed.load(Ordering::Relaxed);
-        runtime::pause(if hurries { POLL_INTERVAL / 10 } else { POLL_INTERVAL }).await;
+        runtime::pause(state.pause()).await;
         let cluster = cluster.upgrade()?;
         if let Err(exit) = state.round(reader, &cluster, host) {
             return Some(exit);
@@ -97,6 +99,8 @@ struct Loop {
     disk: Option<(u64, u64)>,
     /// The feature level.
     level: Option<u32>,
+    /// The log's last index and since when it has been that, while this HSM holds a lease.
+    unchanged: Option<(u64, Instant)>,
     second: Every,
     save: Every,
     targets: Targets,
@@ -104,8 +108,22 @@ struct Loop {
 }
 
 impl Loop {
+    fn pause(&self) -> Duration {
+        if self.reconfiguration.changed.load(Ordering::Relaxed) {
+            POLL_INTERVAL / 10
+        } else if self.unchanged.is_some_and(|(_, since)| Instant::now() - since >= SECOND) {
+            IDLE_POLL_INTERVAL
+        } else {
+            POLL_INTERVAL
+        }
+    }
+
     fn round(&mut self, reader: &Reader, cluster: &Cluster, host: &impl Host) -> Result<(), Exit> {
-        let status = without_stale_leader(cluster.status(), cluster.lease().lost_for());
+        let lease_lost_for = cluster.lease().lost_for();
+        let status = without_stale_leader(cluster.status(), lease_lost_for);
+        let unchanged = self.unchanged.filter(|(index, _)| *index == status.last_index);
+        let unchanged = unchanged.unwrap_or_else(|| (status.last_index, Instant::now()));
+        self.unchanged = lease_lost_for.is_none().then_some(unchanged);
         if let Some(index) = status.parted {
             return Err(Exit::Diverged(index));
         }

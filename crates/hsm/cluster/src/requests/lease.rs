@@ -37,6 +37,8 @@ const DRIFT: Duration = Duration::from_millis(50);
 const GRACE: Duration = Duration::from_millis(100);
 /// The renewal interval, which tolerates three late messages.
 pub(crate) const RENEWAL: Duration = Duration::from_millis(200);
+/// The leader runs no round of its own while those for other members follow each other this closely.
+const SHARED_RENEWAL: Duration = Duration::from_millis(250);
 /// After this long without a lease, the cause is not an election: the majority is unreachable.
 const MAJORITY_LOST_AFTER: Duration = Duration::from_secs(3);
 
@@ -49,6 +51,8 @@ struct Known {
     begun: Duration,
     /// When the last answered request was sent, in microseconds; 0 if there was none.
     asked_us: AtomicU64,
+    /// The same, for the rounds that this member has run for another.
+    shared_us: AtomicU64,
     /// A sole voter is its own majority, and needs no lease.
     alone: AtomicBool,
     /// When it was last seen to be the sole voter, in microseconds.
@@ -62,8 +66,8 @@ impl Lease {
     }
 
     fn since(begun: Duration) -> Self {
-        let (asked_us, alone_us) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self(Arc::new(Known { begun, asked_us, alone: AtomicBool::new(false), alone_us }))
+        let (asked_us, shared_us, alone, alone_us) = Default::default();
+        Self(Arc::new(Known { begun, asked_us, shared_us, alone, alone_us }))
     }
 
     /// Returns how long this member has been without a lease, or `None` if it holds one. State that is read *after* a
@@ -96,6 +100,17 @@ impl Lease {
     /// Renews the lease: all that was committed at `asked`, by [`since_boot`], is applied.
     pub(crate) fn renew(&self, asked: Duration) {
         self.0.asked_us.fetch_max(self.micros(asked), Ordering::AcqRel);
+    }
+
+    /// Like [`Self::renew`], after a round that this member has run as the leader, for another member's lease.
+    pub(crate) fn renew_with_another(&self, asked: Duration) {
+        self.renew(asked);
+        self.0.shared_us.fetch_max(self.micros(asked), Ordering::AcqRel);
+    }
+
+    pub(crate) fn is_renewed_by_others(&self) -> bool {
+        let shared = Duration::from_micros(self.0.shared_us.load(Ordering::Acquire));
+        !shared.is_zero() && since_boot() < self.0.begun + shared + SHARED_RENEWAL
     }
 
     /// Records whether this member is the sole voter.
@@ -189,6 +204,18 @@ mod tests {
         old.renew(asked);
         old.renew(asked - LEASE * 2);
         assert_eq!(old.lost_for(), None);
+    }
+
+    #[test]
+    fn only_a_recent_round_for_another_member_spares_the_leader_its_own() {
+        assert!(!Lease::begin().is_renewed_by_others());
+        let now = since_boot();
+        let lease = Lease::since(now - LEASE * 3);
+        lease.renew_with_another(now - SHARED_RENEWAL);
+        lease.renew(now);
+        assert!(!lease.is_renewed_by_others());
+        lease.renew_with_another(now + LEASE * 100);
+        assert!(lease.is_renewed_by_others());
     }
 
     #[test]

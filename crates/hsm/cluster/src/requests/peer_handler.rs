@@ -95,8 +95,7 @@ impl PeerHandler {
             }
             Request::Renew(node) => {
                 validation::asker(node, from)?;
-                let known = (&*self.propagator.granted, &*self.propagator.rounds);
-                let committed = renew_for(&self.raft, transport, known, node).await;
+                let committed = renew_for(&self.propagator, node).await;
                 Some(committed.map_or_else(not_leader, Reply::ReadIndex))
             }
             Request::Applied(index) => {

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use crate::member::Member;
 use crate::raft::elections::ask_leader;
 use crate::raft::metrics::{leading_hsm, others};
-use crate::requests::lease::{Granted, leading_term};
+use crate::requests::lease::{Granted, Lease, leading_term};
 use crate::requests::rounds::Rounds;
 use crate::runtime::{self, Instant, Runtime};
 use crate::transport::interface::Transport;
@@ -46,6 +46,7 @@ pub(crate) struct Propagator {
     pub(crate) applied: watch::Receiver<Applied>,
     pub(crate) granted: Arc<Granted>,
     pub(crate) rounds: Arc<Rounds>,
+    pub(crate) lease: Lease,
 }
 
 impl Propagator {

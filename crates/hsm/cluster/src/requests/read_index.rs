@@ -1,7 +1,7 @@
 //! Linearizable reads (Raft's ReadIndex): gets the commit index from the leader, and waits until it is applied here.
 //!
 //! Concurrent requests share one round to a majority. Each round renews the [lease](crate::requests::lease), and an
-//! idle member runs rounds for that alone.
+//! idle member runs rounds for that alone. A round that the leader runs for another member also renews its own lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use crate::raft::elections::ask_leader;
 use crate::raft::leadership::confirmed_commit;
 use crate::raft::metrics::{is_alone, leading_hsm};
 use crate::requests::lease::{Granted, Lease, RENEWAL, leading_term};
+use crate::requests::propagation::Propagator;
 use crate::requests::rounds::Rounds;
 use crate::runtime;
 use crate::transport::interface::{RPC_TIMEOUT, Transport};
@@ -56,7 +57,7 @@ impl Confirmer {
             let timeout = if self.lease.is_majority_away() { NO_MAJORITY_TIMEOUT } else { TIMEOUT };
             let confirmed = runtime::timeout(timeout, self.confirm()).await;
             let confirmed = confirmed.unwrap_or(Err(ProposeError::NoLeader));
-            waiting.into_iter().for_each(|done| done(confirmed));
+            runtime::blocking(|| waiting.into_iter().for_each(|done| done(confirmed)));
         }
     }
 
@@ -72,8 +73,9 @@ impl Confirmer {
                 if let Some(term) = leading_term(&self.raft).await {
                     self.granted.note(term, self.me);
                 }
-                let renewed = runtime::timeout(TIMEOUT, self.confirm()).await;
-                if matches!(renewed, Ok(Err(_stopping))) {
+                if !self.lease.is_renewed_by_others()
+                    && matches!(runtime::timeout(TIMEOUT, self.confirm()).await, Ok(Err(_stopping)))
+                {
                     return;
                 }
             }
@@ -142,12 +144,13 @@ pub(crate) async fn committed_here(
 }
 
 /// Like [`committed_here`], for a member that takes the result as its lease.
-pub(crate) async fn renew_for(
-    raft: &Raft<TypeConfig>,
-    transport: &dyn Transport,
-    (granted, rounds): (&Granted, &Rounds),
-    node: u64,
-) -> Option<Option<LogId<u64>>> {
+pub(crate) async fn renew_for(leader: &Propagator, node: u64) -> Option<Option<LogId<u64>>> {
+    let Propagator { raft, transport, applied, granted, rounds, lease, .. } = leader;
     granted.note(leading_term(raft).await?, node);
-    committed_here(raft, transport, rounds).await
+    let asked = runtime::since_boot();
+    let committed = committed_here(raft, &**transport, rounds).await?;
+    if applied.borrow().log_id >= committed {
+        lease.renew_with_another(asked);
+    }
+    Some(committed)
 }

@@ -23,8 +23,8 @@ pub(crate) struct Tasks {
 
 impl Tasks {
     pub(crate) fn start(spawner: &Spawner, health: Arc<Health>, propagator: &Propagator) -> Self {
-        let Propagator { me, raft, transport, applied, granted, rounds } = propagator.clone();
-        let lease = Lease::begin();
+        let Propagator { me, raft, transport, applied, granted, rounds, lease } =
+            propagator.clone();
         lease.set_alone(is_alone(&raft, me));
         let (proposals, proposed) = mpsc::channel(PROPOSALS_MAX);
         let proposer = Proposer {

@@ -127,7 +127,7 @@ pub(crate) fn advance(outcome: Outcome, route: ReplyRoute, urgency: Urgency) {
     }
 }
 
-/// Takes the voters of a status reply straight from Raft. The module's copy is refreshed every 100 ms, so one HSM would still report the
+/// Takes the voters of a status reply straight from Raft. The module's copy is refreshed only a few times a second, so one HSM would still report the
 /// old voters after another has confirmed a membership change.
 fn with_current_voters(mut outcome: Outcome, cluster: &Cluster) -> Outcome {
     if let Outcome::Reply(answered) = &mut outcome
