@@ -249,7 +249,7 @@ impl Worker {
     fn serve(&mut self, number: u64, reading: Reading) -> u64 {
         self.needs_wipe = true;
         let Some(connection) = self.connections.get_mut(&number) else { return 0 };
-        let before = connection.requests();
+        let (before, began) = (connection.requests(), Instant::now());
         if !connection.serve(&self.shared, &self.inbox, &mut self.received, reading) {
             self.close(number);
             return 0;
@@ -261,7 +261,7 @@ impl Worker {
         if taken > 0 {
             self.shared.reader.activity().took(taken);
             let now = Instant::now();
-            if self.streak.record(number, taken, now) {
+            if self.streak.record(number, taken, began..now) {
                 self.shared.pool.reserve_a_core(now);
             }
         }
