@@ -3,8 +3,8 @@
 //! Keys are used by every HSM alone, so the rates add up. A change goes through the leader, which sends it to every other: its
 //! cores, its network, or work that more cores would not make faster is the end, whichever comes first.
 //!
-//! Raft runs on one thread at a time, and entries are applied on another of the same name. How much of that overlaps is not measured, so
-//! both together count as one core: the rate is then too low rather than too high.
+//! Raft has two threads, but openraft's core is one task, which moves from one to the other. How much of the rest runs beside it is not
+//! measured, so both together count as one core: the rate is then too low rather than too high.
 
 use std::fmt::Write as _;
 

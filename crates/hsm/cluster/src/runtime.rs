@@ -79,12 +79,11 @@ pub(crate) enum Executor {
 }
 
 impl Executor {
-    /// Starts a dedicated tokio runtime. A second worker would be woken for each message, to no
-    /// purpose, so all long work must go through [`blocking`].
+    /// Starts a dedicated tokio runtime.
     pub(crate) fn threads() -> std::io::Result<Self> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         builder
-            .worker_threads(1)
+            .worker_threads(2)
             .thread_name("casemate-raft")
             .enable_all()
             .build()

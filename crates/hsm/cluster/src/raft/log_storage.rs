@@ -114,8 +114,7 @@ impl LogStorage {
                 && metrics.snapshot != covered
             {
                 covered = metrics.snapshot;
-                let name = snapshot_name(newest.index);
-                let length = runtime::blocking(|| self.disk.length(&name)).unwrap_or(0);
+                let length = self.disk.length(&snapshot_name(newest.index)).unwrap_or(0);
                 due = config.due(length);
                 // For a member that lacks more than the snapshot's size, the snapshot is cheaper.
                 let kept = length.max(KEPT_BYTES_MIN).min(config.kept_bytes);

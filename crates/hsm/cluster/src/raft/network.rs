@@ -132,7 +132,7 @@ impl Link {
         let name = snapshot.snapshot.name();
         let mut offset = 0;
         loop {
-            let read = runtime::blocking(|| self.disk.read_at(name, offset, PIECE_BYTES));
+            let read = self.disk.read_at(name, offset, PIECE_BYTES);
             if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
                 // A newer snapshot replaced this one, and is sent next.
                 return Err(unreachable(&io::Error::from(io::ErrorKind::NotFound)).into());

@@ -115,27 +115,6 @@ impl<R: Replica> StateMachine<R> {
         Arc::clone(&self.unreadable)
     }
 
-    fn apply_entry(&mut self, entry: Entry) -> Result<Replies, ReplicaError> {
-        self.last = Some(entry.log_id);
-        match entry.payload {
-            EntryPayload::Blank => Ok(Replies::default()),
-            EntryPayload::Membership(membership) => {
-                let first = self.membership.log_id().is_none();
-                if first || !hooks::has(Bug::StaleMembership) {
-                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                }
-                Ok(Replies::default())
-            }
-            EntryPayload::Normal(batch) => self.apply_batch(&batch).inspect_err(|unreadable| {
-                let index = entry.log_id.index;
-                tracing::error!(index, error = %unreadable, "an entry cannot be read");
-                // Only the first is recorded, because nothing after it is applied.
-                let newer = self.replica.met_newer();
-                let _first = self.unreadable.set(Unreadable { index, newer }).is_ok();
-            }),
-        }
-    }
-
     fn apply_batch(&mut self, batch: &Batch) -> Result<Replies, ReplicaError> {
         let apply = |command: &Arc<[u8]>| {
             let index = self.replica.index().saturating_add(1);
@@ -249,7 +228,7 @@ impl Writing {
                 Err(failed) => failed,
             };
             // The partial file must not take the space that the log needs.
-            let discarded = runtime::blocking(|| self.discard()).is_ok();
+            let discarded = self.discard().is_ok();
             tracing::warn!(error = %failed, discarded, ?pause, "failed to write a snapshot; will retry");
             runtime::sleep(pause).await;
             pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
@@ -292,11 +271,32 @@ impl<R: Replica + Sync> RaftStateMachine<TypeConfig> for StateMachine<R> {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let replies = runtime::blocking(|| {
-            let replies = entries.into_iter().map(|entry| self.apply_entry(entry));
-            replies.collect::<Result<Vec<_>, _>>().inspect(|_| self.replica.publish())
-        });
-        let replies = replies.map_err(|unreadable| error(ErrorVerb::Read, &unreadable))?;
+        let mut replies = Vec::new();
+        for entry in entries {
+            self.last = Some(entry.log_id);
+            replies.push(match entry.payload {
+                EntryPayload::Blank => Replies::default(),
+                EntryPayload::Membership(membership) => {
+                    let first = self.membership.log_id().is_none();
+                    if first || !hooks::has(Bug::StaleMembership) {
+                        self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                    }
+                    Replies::default()
+                }
+                EntryPayload::Normal(batch) => match self.apply_batch(&batch) {
+                    Ok(replies) => replies,
+                    Err(unreadable) => {
+                        let index = entry.log_id.index;
+                        tracing::error!(index, error = %unreadable, "an entry cannot be read");
+                        // Only the first is recorded, because nothing after it is applied.
+                        let newer = self.replica.met_newer();
+                        let _first = self.unreadable.set(Unreadable { index, newer }).is_ok();
+                        return Err(error(ErrorVerb::Read, &unreadable));
+                    }
+                },
+            });
+        }
+        self.replica.publish();
         self.report_applied();
         Ok(replies)
     }
@@ -340,14 +340,13 @@ impl<R: Replica + Sync> RaftStateMachine<TypeConfig> for StateMachine<R> {
         snapshot: Box<SnapshotFile>,
     ) -> Result<(), StorageError<u64>> {
         let SnapshotFile(name) = *snapshot;
-        runtime::blocking(|| install(&self.disk, &name, &mut self.replica))
+        install(&self.disk, &name, &mut self.replica)
             .map_err(|damaged| error(ErrorVerb::Read, &damaged))?;
         self.heads.begin(Head { index: self.replica.index(), hash: self.replica.head() });
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, meta.clone()));
-        // This frees the previous state.
-        runtime::blocking(|| self.replica.publish());
+        self.replica.publish();
         self.report_applied();
         Ok(())
     }

@@ -57,7 +57,7 @@ impl Confirmer {
             let timeout = if self.lease.is_majority_away() { NO_MAJORITY_TIMEOUT } else { TIMEOUT };
             let confirmed = runtime::timeout(timeout, self.confirm()).await;
             let confirmed = confirmed.unwrap_or(Err(ProposeError::NoLeader));
-            runtime::blocking(|| waiting.into_iter().for_each(|done| done(confirmed)));
+            waiting.into_iter().for_each(|done| done(confirmed));
         }
     }
 
