@@ -178,7 +178,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     }
     let mut tx = request.begin(&key.account).await?;
     storage::reload(&mut tx, &key).await?;
-    let existing = tx.get::<Grant>(&grant.id).await?;
+    let existing = if input.name.is_some() { tx.get::<Grant>(&grant.id).await? } else { None };
     if existing.is_none() {
         let default = kms.quotas.grants_per_key;
         let quota = request.call.caller.quota_of(&key.account, Quota::GrantsPerKey, default);
