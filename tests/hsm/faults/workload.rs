@@ -251,7 +251,7 @@ impl Workload {
         for object in &before.deleted {
             checked.deleted += 1;
             if listed.contains_key(object) {
-                violations.push(format!("{object} was deleted and still exists"));
+                violations.push(format!("{object} was acknowledged as deleted and still exists"));
             }
         }
         self.check_unacknowledged(&seen, [&before, &after], &mut violations);
