@@ -54,7 +54,7 @@ pub(crate) fn test(stored: &Stored) -> (SealReport, Option<Secret>) {
     (report::new(Some(stored), failures), working)
 }
 
-/// Like [`test`], and tells `status`.
+/// Like [`test()`], and tells `status`.
 pub(crate) fn check(memory: &Memory) -> Result<(SealReport, Option<Secret>)> {
     let (report, key) = test(&Stored::read()?);
     memory.announce(&report).map(|()| (report, key))
