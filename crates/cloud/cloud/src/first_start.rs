@@ -22,6 +22,6 @@ pub(crate) fn stop_hsms_of_init(backend: &Backend) -> Result<()> {
     }
     // First, so that no failure can make a later start interrupt HSMs that are in use.
     backend.runtime.block_on(backend.database.set_note(NOTE, None))?;
-    tracing::info!("restarting the HSMs of `installation init` under this service's limits");
-    driver::stop_all(&*backend.driver).context("cannot stop the HSMs of `installation init`")
+    tracing::info!("restarting the new HSMs under this service's limits");
+    driver::stop_all(&*backend.driver).context("cannot stop the new HSMs")
 }
