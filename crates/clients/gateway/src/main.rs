@@ -79,7 +79,8 @@ impl Command {
                 let file = config.clone();
                 let load = move || Config::load(&file);
                 let server = load().exit(Exit::Configuration).and_then(Server::bind);
-                server.map_err(|error| files::with_keys(error, &config))?.run(load, || ())
+                let served = server.and_then(|server| server.run(load, || ()));
+                served.map_err(|error| files::with_keys(error, &config))
             }
             Self::Dev(options) => options.run(),
             Self::Issue(options) => options.run(),
