@@ -113,6 +113,13 @@ def test_a_pass_during_an_edit_counts_for_neither_version(checkout):
         assert checkout.run("second") == ["build", "second"]
 
 
+def test_two_runs_can_record_the_same_stage_at_once(checkout):
+    # The first run's mv starts the second run, which then records the shared build before it.
+    second = 'mkdir target/once 2>/dev/null && ./stages "second" >target/second'
+    checkout.shell(f"mv() {{ {second}; command mv \"$@\"; }}; export -f mv; ./stages second")
+    assert "2 passed, 0 failed" in checkout.shell("cat target/second")
+
+
 def test_a_failed_build_and_unknown_names_run_no_stage(checkout):
     assert checkout.run("second", 1, BUILD="false") == ["build"] and re.search("second +did not run", checkout.printed)
     assert checkout.run("first third", 2) == [] and "unknown stage 'third'" in checkout.printed
