@@ -88,7 +88,7 @@ def merge(settings, changes):
 class Gateway:
     """A context manager. Keyword arguments change the keys and tables of gateway.toml."""
 
-    def __init__(self, cluster, **changes):
+    def __init__(self, cluster, /, **changes):
         number = next(cluster.gateway_numbers)
         self.cluster, self.host, self.directory = cluster, f"127.{cluster.network}.100.{number}", cluster.directory / f"gateway-{number}"
         self.directory.mkdir()

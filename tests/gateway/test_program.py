@@ -80,6 +80,7 @@ def test_a_start_that_no_restart_cures_has_its_own_exit_code(cluster, gateway):
     for changes, code, cause in [
         ({"unknown": 1}, 2, "unknown field `unknown`"),
         ({"kmip": {"key": "missing.key"}}, 2, "missing.key"),
+        ({"cluster": "missing.toml"}, 2, "see `cluster` in the configuration"),
         ({"xks": {"stores": [{"user": "aws", "credentials": [{"access_key_id": "A" * 20, "secret_file": "aws.password"}]}]}}, 2, "43 to 64"),
         ({"kmip": {"listen": f"{gateway.host}:5696"}}, 4, "cannot listen"),
     ]:
