@@ -168,7 +168,8 @@ def front_ends(output: str) -> str:
 
 
 def scaling(output: str) -> str:
-    return "\n\n".join(table(read_table(output, it)) for it in ("operation", "HSMs"))
+    tables = "\n\n".join(table(read_table(output, it)) for it in ("operation", "HSMs"))
+    return re.sub(r"\| (\d+)(?= \|)", lambda it: f"| {int(it[1]):,}", tables)
 
 
 def footprint(output: str) -> str:
