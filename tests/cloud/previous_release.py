@@ -1,10 +1,12 @@
 """The release that `tests/support/build-previous-release` names."""
 
+import contextlib
 import os
 import re
 from pathlib import Path
+from unittest import mock
 
-from processes import ROOT, run
+from processes import BIN, ROOT, run
 
 SCRIPT = ROOT / "tests/support/build-previous-release"
 COMMIT = re.search(r"^release=(\w+)$", SCRIPT.read_text(), re.MULTILINE)[1]
@@ -16,6 +18,13 @@ def previous_programs():
         return Path(named)
     run(SCRIPT, timeout=3600)
     return Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "debug/previous"
+
+
+@contextlib.contextmanager
+def previous_front_end(cloud):
+    """Front ends that start inside run the previous release. They keep this release's daemon, because theirs cannot open its data."""
+    with mock.patch.dict(cloud.settings["hsms"], program=str(BIN / "casemate-hsmd")), mock.patch("installation.BIN", previous_programs()):
+        yield
 
 
 def previous_text(file):

@@ -5,7 +5,6 @@ import re
 import shutil
 import signal
 import time
-from unittest import mock
 
 import boto3
 import pytest
@@ -15,7 +14,7 @@ from faulty_s3 import UNREADABLE, FaultyS3
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, state
 from memory_s3 import MemoryS3
-from previous_release import previous_programs
+from previous_release import previous_front_end
 from processes import wait_for
 from remedies import paste, status, text, wait_for_lines
 from snapshots import Snapshot, empty
@@ -136,7 +135,7 @@ def test_a_move_can_be_cancelled_and_waits_for_an_upgrade(cloud, other):
     drill(cloud)
 
     stop(cloud)
-    with mock.patch("installation.BIN", previous_programs()):
+    with previous_front_end(cloud):
         cloud.front_end.start()
     wait_until_shipped(cloud)
     assert "upgrade all front ends" in cloud.command("backup", "move", "--to", other["url"], check=False).stderr

@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 from installation import Cloud
 from postgres import Postgres
-from previous_release import previous_programs
+from previous_release import previous_front_end
 from remedies import status, text, wait_for_causes, wait_for_finding, wait_for_text
 
 CLAIM = "\nSurvives a stolen disk: "
@@ -40,7 +40,7 @@ def test_plaintext_credentials_on_any_front_end_are_a_warning_until_its_disk_is_
         wait_for_text(cloud, f"{CLAIM}yes.")
         wait_for_causes(cloud, "no_backup_store")
 
-        with mock.patch("installation.BIN", previous_programs()):
+        with previous_front_end(cloud):
             restart(other)
         wait_for_text(cloud, f"{other.address} does not report on its disk.")
         assert status(cloud)["claims"]["survives_theft"]["answer"] == "unknown"
