@@ -80,6 +80,8 @@ def test_a_member_is_replaced_only_when_a_host_is_free():
         host.kill()
         wait_for(lambda: "capacity in the Availability Zone us-east-1c" in cluster.describe().get("StateMessage", ""), cluster.describe)
         generate_key(cluster, "later")
+        # The grace period of this test ends before the API shows the HSM's failure.
+        wait_for(lambda: cluster.describe()["Hsms"][2]["State"] == "DEGRADED", cluster.describe)
         host.start()
         cluster.wait("ACTIVE", 3)
         assert cloud.report()[host.address]["daemon"] == daemon
