@@ -1,6 +1,9 @@
 """docs/operate/postgresql.md: TLS, PgBouncer, failover under load, and a front end of the previous release."""
 
+import base64
 import contextlib
+import hashlib
+import hmac
 import itertools
 import re
 import shutil
@@ -158,6 +161,15 @@ def test_the_error_for_a_certificate_that_only_psql_accepts_names_the_requiremen
         cloud.front_end.configure()
 
 
+def scram_verifier(password):
+    """PostgreSQL's stored form, with few iterations: on a busy machine, a debug build cannot compute the usual 4096 within its deadline."""
+    iterations, salt = 16, b"sixteen bytes..."
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, iterations)
+    client_key, server_key = (hmac.digest(salted, label, "sha256") for label in (b"Client Key", b"Server Key"))
+    encoded = (base64.b64encode(it).decode() for it in (salt, hashlib.sha256(client_key).digest(), server_key))
+    return "SCRAM-SHA-256${}:{}${}:{}".format(iterations, *encoded)
+
+
 @pytest.mark.slow
 def test_a_rotated_password_is_read_from_the_file_without_a_restart(address, tmp_path):
     def write(user, password):
@@ -170,7 +182,7 @@ def test_a_rotated_password_is_read_from_the_file_without_a_restart(address, tmp
         load.assert_writes(within=RESUME_SECONDS)
 
     with Postgres(address(1)) as server:
-        for statement in "CREATE ROLE cloud LOGIN PASSWORD 'first'", "CREATE DATABASE cloud OWNER cloud":
+        for statement in f"CREATE ROLE cloud LOGIN PASSWORD '{scram_verifier('first')}'", "CREATE DATABASE cloud OWNER cloud":
             server.sql(statement)
         Path(server.directory, "data/pg_hba.conf").write_text("local all all trust\nhost all all 127.0.0.0/8 scram-sha-256\n")
         server.sql("SELECT pg_reload_conf()")
@@ -179,9 +191,9 @@ def test_a_rotated_password_is_read_from_the_file_without_a_restart(address, tmp
         with Cloud(database_file=str(tmp_path / "url")) as cloud, Load(cloud) as load:
             write("cloud", "second")
             reconnect()
-            server.sql("ALTER ROLE cloud PASSWORD 'second'")
+            server.sql(f"ALTER ROLE cloud PASSWORD '{scram_verifier('second')}'")
             reconnect()
-            server.sql("CREATE ROLE successor LOGIN PASSWORD 'third' IN ROLE cloud")
+            server.sql(f"CREATE ROLE successor LOGIN PASSWORD '{scram_verifier('third')}' IN ROLE cloud")
             write("successor", "third")
             server.sql("ALTER ROLE cloud NOLOGIN")
             reconnect()
