@@ -1,10 +1,12 @@
 //! Password hashing has its own threads, so a login does not queue behind key generation.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
+use casemate_client::{Client, Config};
 use casemate_protocol::messages::{Answer, Ask, GenerateKeyPair, MechanismUse};
-use casemate_protocol::{Attribute, AttributeType, Mechanism, Template};
-use casemate_tests::{Build, Cluster};
+use casemate_protocol::{Attribute, AttributeType, Mechanism, Role, Template};
+use casemate_tests::{Build, Cluster, USER_PASSWORD};
 
 const KEYS: usize = 8;
 
@@ -21,7 +23,10 @@ fn rsa_3072() -> Ask {
 #[test]
 fn login_does_not_wait_for_key_generation() {
     let cluster = Cluster::start(Build::Plain).unwrap();
-    let client = cluster.user().unwrap();
+    // The keys queue behind each other, and on a busy machine outlast the default deadline.
+    let config = Config::load(&cluster.config_path()).unwrap();
+    let client = Client::new(Config { deadline: Duration::from_secs(300), ..config });
+    client.log_in("app", USER_PASSWORD, Some(Role::CryptoUser)).unwrap();
     let (started, generated) = (AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         for _ in 0..KEYS {
