@@ -3,14 +3,15 @@
 use crate::tidy::tree::{self, Tree, Violation, code, has_word};
 
 /// Where `unsafe` is allowed, and why.
-const BOUNDARIES: [(&str, &str); 16] = [
+const BOUNDARIES: [(&str, &str); 17] = [
     ("crates/base/crypto/", "calls AWS-LC"),
     ("crates/hsm/platform/", "calls the SEV guest driver"),
     ("crates/hsm/appliance/", "mounts file systems and loads kernel modules"),
     ("crates/cloud/cloud/src/allocator.rs", "configures glibc's allocator"),
-    ("crates/cloud/cloud/src/service_user.rs", "gives up root's capabilities"),
-    ("crates/cloud/cloud/src/tether.rs", "sets a child's parent-death signal"),
-    ("crates/cloud/cloud/src/main.rs", "must allow it in those three"),
+    ("crates/cloud/cloud/src/main.rs", "must allow it in `allocator.rs`"),
+    ("crates/cloud/backend/src/service_user.rs", "gives up root's capabilities"),
+    ("crates/cloud/backend/src/tether.rs", "sets a child's parent-death signal"),
+    ("crates/cloud/backend/src/lib.rs", "must allow it in those two"),
     (
         "crates/clients/cli/src/commands/migrate/rsa_aes.rs",
         "passes a mechanism to a PKCS#11 module",

@@ -3,10 +3,9 @@
 //! An HSM keeps the cgroup and the limits of the process that started it. They still run after
 //! `init`, so that commands such as `account create` work before the service's first start.
 
+use casemate_backend::Backend;
+use casemate_backend::error::{Context as _, Result};
 use casemate_control_plane::driver;
-
-use crate::backend::Backend;
-use crate::error::{Context as _, Result};
 
 const NOTE: &str = "hsms-of-init";
 

@@ -5,29 +5,31 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_backend::events::Events;
+use casemate_backend::front_ends::Presence;
+use casemate_backend::{Backend, schemas};
 use casemate_backup::Shipper;
 use casemate_control_plane::{ClusterHealth, start_up_pause};
 use casemate_database::Database;
 use casemate_health::observation::Phase;
+use casemate_monitor::Monitor;
+use casemate_monitor::{
+    announcement, certificates, clients, listener, machines, polls, serving, socket,
+};
 use casemate_service::http::DRAIN_TIMEOUT;
+use casemate_shipping::{empty_database, shipper};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::backend::Backend;
-use crate::backup::{empty_database, shipping};
-use crate::config::Config;
-use crate::error::{Context as _, Exit, Result};
-use crate::events::Events;
-use crate::front_ends::Presence;
-use crate::health::monitor::Monitor;
-use crate::health::{certificates, clients, listener, machines, polls, serving, socket};
 use crate::server::listener::Listener;
 use crate::server::router::{ResetHandler, Router};
 use crate::server::tls::Certificate;
 use crate::services::{self, Services};
-use crate::{announcement, first_start, schemas, signals};
+use crate::{first_start, signals};
 
 const DATABASE_PAUSE: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -89,13 +91,10 @@ pub(crate) fn run(
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
     polls::follow(&front_end.monitor, &backend, &events)?;
-    announcement::start(
-        &backend,
-        Arc::clone(&front_end.certificate),
-        Arc::clone(&front_end.monitor),
-    )?;
+    let certificate = Arc::clone(&front_end.certificate);
+    announcement::start(&backend, move || certificate.authority(), Arc::clone(&front_end.monitor))?;
     let presence = Presence::start(&backend)?;
-    let shipper = shipping::start(&backend)?;
+    let shipper = shipper::start(&backend)?;
     let reconciler = backend.start_reconciler()?;
     let served = front_end.serve(&backend, &events, prepare);
     shipper.into_iter().for_each(Shipper::stop);

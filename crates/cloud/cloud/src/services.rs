@@ -3,6 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use casemate_backend::Backend;
+use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_backend::events::Events;
+use casemate_backend::kms_clusters::KmsClusters;
+use casemate_backend::usage_quotas::UsageQuotas;
 use casemate_control_plane::{CloudHsm, Ec2, Installation};
 use casemate_database::{Preloader, Secrets};
 use casemate_iam::{AccountLimiter, DefaultQuota, Gateway, Iam, Quota, Sts};
@@ -10,13 +15,8 @@ use casemate_kms::{Endpoints, Kms, Quotas};
 use casemate_oidc::Issuers;
 use casemate_trail::CloudTrail;
 
-use crate::backend::Backend;
 use crate::closed_accounts::ClosedAccounts;
-use crate::error::{Context as _, Exit, Result};
-use crate::events::Events;
-use crate::kms_clusters::KmsClusters;
 use crate::tagging::Tagging;
-use crate::usage_quotas::UsageQuotas;
 
 pub(crate) struct Services {
     pub(crate) gateway: Arc<Gateway>,

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A new finding is a row and its rule in one section of `table/`. If it needs a new fact, that is
-//! a member in `observation.rs`, and a probe in `casemate-cloud`.
+//! a member in `observation.rs`, and a probe in `casemate-monitor`.
 #![forbid(unsafe_code)]
 
 mod acknowledgements;

@@ -5,17 +5,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use casemate_aws_wire::{Timestamp, ids};
+use casemate_backend::error::Result;
+use casemate_backend::{Backend, START_TIMEOUT};
 use casemate_iam::{Account, AccountState, Credentials, EndedByAccount};
 use casemate_kms::PolicyRepair;
+use casemate_monitor::socket;
 use serde_json::{Value, json};
 
 use super::account_quotas::Quotas;
 use super::account_usage::Usage;
 use super::arguments::Configured;
 use super::exec::Exec;
-use crate::backend::{Backend, START_TIMEOUT};
-use crate::error::Result;
-use crate::health::socket;
 
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 /// Front ends hear of a change within this time. They cache access keys that were never used, too.

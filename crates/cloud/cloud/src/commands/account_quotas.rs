@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_backend::usage_quotas::UsageQuotas;
 use casemate_iam::{DefaultQuota, Quota, limits};
 use serde_json::{Value, json};
-
-use crate::backend::Backend;
-use crate::error::Result;
-use crate::usage_quotas::UsageQuotas;
 
 #[derive(clap::Args)]
 pub(crate) struct Quotas {

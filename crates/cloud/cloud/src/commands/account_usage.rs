@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use casemate_aws_wire::Timestamp;
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 use casemate_control_plane::Holdings;
 use casemate_health::User;
+use casemate_monitor::socket;
 use serde_json::{Value, json};
 
 use super::table::{print_aligned, print_header};
-use crate::backend::Backend;
-use crate::error::Result;
-use crate::health::socket;
 
 /// Each column's name in JSON and CSV, and its heading in the table. Programs read CSV by position,
 /// so a new column goes last.

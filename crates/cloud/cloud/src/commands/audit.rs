@@ -5,6 +5,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use casemate_backend::config::Config;
+use casemate_backend::error::Result;
 use casemate_events::EventLog;
 use casemate_iam::Activity;
 use clap::parser::ValueSource;
@@ -12,8 +14,6 @@ use clap::{ArgMatches, CommandFactory as _};
 use serde_json::{Map, Value, json};
 
 use super::{Command, spelling};
-use crate::config::Config;
-use crate::error::Result;
 
 const SECRET_WORDS: [&str; 4] = ["secret", "password", "passphrase", "token"];
 const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";

@@ -1,13 +1,13 @@
 //! `deletions`.
 
 use casemate_aws_wire::Timestamp;
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 use casemate_control_plane::Installation;
 use casemate_database::Database;
 use casemate_kms::{CalledKey, ExpiringKey};
 
 use super::arguments::Configured;
-use crate::backend::Backend;
-use crate::error::Result;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {

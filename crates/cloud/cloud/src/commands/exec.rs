@@ -5,13 +5,12 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
+use casemate_backend::Backend;
+use casemate_backend::error::{Context as _, Result};
 use casemate_control_plane::network::{SecurityGroup, Subnet};
 use casemate_database::{Database, Record as _};
 use casemate_iam::Activity;
 use serde_json::json;
-
-use crate::backend::Backend;
-use crate::error::{Context as _, Result};
 
 #[derive(clap::Args)]
 pub(crate) struct Exec {

@@ -29,13 +29,13 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_backend::service_user::Access;
+use casemate_backend::{error, service_user};
 use casemate_control_plane::sealed_credentials;
 
 use self::arguments::Configured;
-use crate::config::Config;
-use crate::error::{self, Context as _, Exit, Result};
-use crate::seal;
-use crate::service_user::{self, Access};
 use crate::shell::Shell;
 
 /// A command waits for HSMs that are starting, and its own output names an HSM that stays
@@ -157,7 +157,7 @@ impl Command {
                     ..
                 })
         ) {
-            crate::recovery::scratch::signals().thread_block()?;
+            casemate_procedures::scratch::signals().thread_block()?;
         }
         audit::record(invocation, || self.dispatch())
     }
@@ -169,8 +169,8 @@ impl Command {
         {
             return service_user::assume(file, config, Access::OperatorsFiles);
         }
-        seal::follow(file, config);
-        let is_locked = sealed_credentials::has_host_seal() && seal::is_locked();
+        casemate_seal::follow(file, config);
+        let is_locked = sealed_credentials::has_host_seal() && casemate_seal::is_locked();
         let is_sealed = match self {
             Self::Installation(Configured {
                 action:
@@ -183,8 +183,11 @@ impl Command {
             }
             // A running front end answers without the key.
             Self::Status(_) if is_locked || !nix::unistd::geteuid().is_root() => false,
-            _ if is_locked => return seal::check_unlocked(),
-            _ => seal::credentials_key::load(&config.hsms)? || sealed_credentials::has_host_seal(),
+            _ if is_locked => return casemate_seal::check_unlocked(),
+            _ => {
+                casemate_seal::credentials_key::load(&config.hsms)?
+                    || sealed_credentials::has_host_seal()
+            }
         };
         match self {
             // The user of a server is its supervisor's choice.

@@ -10,8 +10,14 @@ use clap::{CommandFactory as _, Parser as _};
 use super::{Command, spelling};
 
 /// The crates whose messages reach a cloud's operator.
-const CRATES: [&str; 10] = [
+const CRATES: [&str; 16] = [
     "cloud",
+    "backend",
+    "custody",
+    "shipping",
+    "seal",
+    "procedures",
+    "monitor",
     "health",
     "recovery",
     "control-plane",

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use casemate_backend::error::Result;
+use casemate_procedures::report::Report;
 use casemate_recovery::Operation;
 
-use crate::error::Result;
-use crate::recovery::report::Report;
 use crate::shell::Shell;
 
 pub(super) fn printer(config_file: &Path, operation: Operation) -> Report {

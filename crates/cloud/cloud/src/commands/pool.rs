@@ -5,6 +5,8 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 use casemate_control_plane::Installation;
 use casemate_control_plane::driver::HostReport;
 use casemate_control_plane::network::{Subnet, bound_subnets};
@@ -14,8 +16,6 @@ use casemate_relay::{Link, LinkName};
 use super::arguments::Configured;
 use super::relay::Relay;
 use super::table;
-use crate::backend::Backend;
-use crate::error::Result;
 use crate::shell::Shell;
 
 const DRAIN_POLL: Duration = Duration::from_millis(500);

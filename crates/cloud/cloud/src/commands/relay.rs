@@ -3,11 +3,12 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+use casemate_backend::config;
+use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_relay::RelayConfig;
 use tokio::runtime::Runtime;
 
-use crate::error::{Context as _, Exit, Result};
-use crate::{config, signals};
+use crate::signals;
 
 #[derive(clap::Args)]
 pub(crate) struct Relay {

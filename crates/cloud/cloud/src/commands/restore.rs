@@ -2,22 +2,21 @@
 
 use std::path::Path;
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 use casemate_control_plane::ChainState;
 use casemate_control_plane::copies::format_time;
 use casemate_database::Conflict;
+use casemate_procedures::report::SUSPENDED;
+use casemate_procedures::{deleted_key, discard, keys, merge, restore};
 use casemate_recovery::Operation;
 use casemate_recovery::histories::Verdict;
 use casemate_recovery::restore::Scope;
+use casemate_shipping::histories;
 use serde_json::{Value, json};
 
-use super::arguments::Configured;
+use super::arguments::{Configured, OriginArguments, SourceArguments};
 use super::{deletions, outcome};
-use crate::backend::Backend;
-use crate::backup::histories;
-use crate::error::Result;
-use crate::recovery::report::SUSPENDED;
-use crate::recovery::source::{Origin, Source};
-use crate::recovery::{deleted_key, discard, keys, merge, restore};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -80,7 +79,7 @@ pub(crate) struct Resolve {
 #[derive(clap::Args)]
 pub(crate) struct Restore {
     #[command(flatten)]
-    source: Source,
+    source: SourceArguments,
     /// The database was rolled back to before `rotate credentials`: trust its retired MACs
     #[arg(long)]
     catch_up: bool,
@@ -89,7 +88,7 @@ pub(crate) struct Restore {
 #[derive(clap::Args)]
 pub(crate) struct Merge {
     #[command(flatten)]
-    origin: Origin,
+    origin: OriginArguments,
     /// Only show what the merge would do
     #[arg(long)]
     dry_run: bool,
@@ -103,7 +102,7 @@ pub(crate) struct Key {
     /// The key's ARN
     key_arn: String,
     #[command(flatten)]
-    origin: Origin,
+    origin: OriginArguments,
     /// The key was deleted before `rotate credentials`: trust its retired MAC
     #[arg(long)]
     catch_up: bool,
@@ -133,9 +132,9 @@ impl Configured<Action> {
 }
 
 impl Restore {
-    fn run(mut self, config: &Path, scope: Scope) -> Result<()> {
-        self.source.origin.keys.unlock()?;
-        let (source, is_behind) = (&self.source, self.catch_up);
+    fn run(self, config: &Path, scope: Scope) -> Result<()> {
+        let source = &self.source.unlock()?;
+        let is_behind = self.catch_up;
         outcome::run(config, Operation::Restore, |report| {
             restore::Request { config, source, scope, is_behind, report }.run()
         })
@@ -143,10 +142,9 @@ impl Restore {
 }
 
 impl Merge {
-    fn run(mut self, config: &Path) -> Result<()> {
-        self.origin.keys.unlock()?;
-        let (source, is_behind, is_dry_run) =
-            (&Source::newest(self.origin), self.catch_up, self.dry_run);
+    fn run(self, config: &Path) -> Result<()> {
+        let source = &self.origin.unlock()?;
+        let (is_behind, is_dry_run) = (self.catch_up, self.dry_run);
         let operation = if is_dry_run { Operation::Plan } else { Operation::Merge };
         outcome::run(config, operation, |report| {
             merge::Request { config, source, is_behind, is_dry_run, report }.run()
@@ -155,9 +153,9 @@ impl Merge {
 }
 
 impl Key {
-    fn run(mut self, config: &Path) -> Result<()> {
-        self.origin.keys.unlock()?;
-        let (source, arn, is_behind) = (&Source::newest(self.origin), &self.key_arn, self.catch_up);
+    fn run(self, config: &Path) -> Result<()> {
+        let source = &self.origin.unlock()?;
+        let (arn, is_behind) = (&self.key_arn, self.catch_up);
         outcome::run(config, Operation::Restore, |report| {
             deleted_key::Request { config, source, arn, is_behind, report }.run()
         })

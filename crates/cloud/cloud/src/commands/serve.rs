@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use casemate_backend::error::Result;
+use casemate_backend::{Backend, files};
+
 use super::arguments::ConfigFile;
-use crate::backend::Backend;
-use crate::error::Result;
-use crate::files;
 use crate::front_end::{self, Transport};
 
 #[derive(clap::Args)]

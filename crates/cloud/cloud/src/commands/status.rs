@@ -2,17 +2,16 @@
 
 use std::process::ExitCode;
 
+use casemate_backend::config::{Config, is_from_playbook};
+use casemate_backend::error::{Error, Exit, Result};
 use casemate_control_plane::sealed_credentials::has_host_seal;
 use casemate_health::observation::{Observation, OpenFault};
 use casemate_health::{Report, Severity};
+use casemate_monitor::{offline, socket};
 use serde_json::{Value, json};
 
 use super::arguments::ConfigFile;
 use super::spelling;
-use crate::config::{Config, is_from_playbook};
-use crate::error::{Error, Exit, Result};
-use crate::health::{offline, socket};
-use crate::seal;
 use crate::shell::Shell;
 
 #[derive(clap::Args)]
@@ -29,8 +28,8 @@ impl Status {
     /// code is that of any other command.
     pub(super) fn run(self) -> Result<ExitCode> {
         let file = &self.config.path;
-        if (seal::covers(file) || has_host_seal()) && seal::is_locked() {
-            let locked = offline::failure(OpenFault::Locked, &seal::awaited());
+        if (casemate_seal::covers(file) || has_host_seal()) && casemate_seal::is_locked() {
+            let locked = offline::failure(OpenFault::Locked, &casemate_seal::awaited());
             self.print(&Observation { is_from_playbook: is_from_playbook(file), ..locked });
             return Ok((Exit::Configuration as u8).into());
         }

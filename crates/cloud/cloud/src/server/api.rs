@@ -11,8 +11,10 @@ use casemate_aws_wire::ids::{self, Uuid};
 use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_aws_wire::sigv4::{SOURCE_ARN_HEADER, Signature, TARGET_HEADER, wrong_region};
 use casemate_aws_wire::{Error, Input, Output, Protocol, Result};
+use casemate_backend::Backend;
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, Effect, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
+use casemate_monitor::Monitor;
 use casemate_service::http::{Content, read_body, response_in};
 use casemate_service::with_request_id;
 use http::request::Parts;
@@ -20,8 +22,6 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::metrics::Metrics;
 use super::{Request, Response};
-use crate::backend::Backend;
-use crate::health::monitor::Monitor;
 
 /// Per client address. Bounds what unauthenticated clients add to the event log.
 const REJECTIONS_RECORDED_PER_SECOND: u32 = 10;

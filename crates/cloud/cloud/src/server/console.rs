@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use casemate_aws_wire::Result;
 use casemate_aws_wire::limits::BODY_BYTES;
+use casemate_backend::Backend;
+use casemate_backend::config::Config;
 use casemate_console::{Console, KeyType, Services, Sessions};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, CallLog, Federation, Gateway, Origin, Reply};
@@ -17,8 +19,6 @@ use http_body_util::Full;
 use super::api::header;
 use super::metrics::Metrics;
 use super::{Request, Response, response, trust_anchor};
-use crate::backend::Backend;
-use crate::config::Config;
 
 struct GatewayServices {
     config: Config,

@@ -4,6 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use casemate_backend::Backend;
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_service::{http, socket};
 use ipnet::IpNet;
 use proxy_header::ParseConfig;
@@ -17,9 +20,6 @@ use tokio_rustls::TlsAcceptor;
 
 use super::router::Router;
 use super::tls::Certificate;
-use crate::backend::Backend;
-use crate::config::Config;
-use crate::error::{Context as _, Exit, Result};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection is closed when no request begins during one whole interval.

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use casemate_monitor::Monitor;
+use casemate_monitor::gauges::Gauges;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-
-use crate::health::gauges::Gauges;
-use crate::health::monitor::Monitor;
 
 type Label = (&'static str, &'static str);
 

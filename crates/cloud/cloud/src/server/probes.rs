@@ -1,13 +1,13 @@
 //! `/livez`, `/readyz`, `/healthz` and `/metrics`. They need no credentials, and wait for nothing.
 
 use casemate_health::{Report, Severity};
+use casemate_monitor::Monitor;
 use casemate_service::http::OPEN_METRICS;
 use http::Method;
 use serde_json::{Value, json};
 
 use super::metrics::Metrics;
 use super::{Request, Response, response};
-use crate::health::monitor::Monitor;
 
 fn reply(passed: bool, body: &Value) -> Response {
     response(if passed { 200 } else { 503 }, "application/json", format!("{body}\n"))

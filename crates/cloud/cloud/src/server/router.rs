@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use casemate_aws_wire::sigv4::normalized_path;
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 use casemate_console::Console;
 use casemate_iam::Gateway;
+use casemate_monitor::Monitor;
 use http::Method;
 use tokio::sync::SetOnce;
 
 use super::api::{self, Api};
 use super::metrics::Metrics;
 use super::{Request, Response, console, probes, response};
-use crate::backend::Backend;
-use crate::error::Result;
-use crate::health::monitor::Monitor;
 
 /// How long a call waits for a front end that is starting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);

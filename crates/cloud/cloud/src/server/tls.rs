@@ -7,6 +7,9 @@ use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::files;
 use casemate_control_plane::sealed_credentials;
 use casemate_keyfile::{Identity, Reader};
 use casemate_service::tls::{self, PrivateCa};
@@ -16,10 +19,6 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::TlsAcceptor;
-
-use crate::config::Config;
-use crate::error::{Context as _, Result};
-use crate::files;
 
 /// The certificate that clients trust if the listener's was generated.
 pub(crate) fn generated_ca(config: &Config) -> PathBuf {
@@ -59,7 +58,7 @@ impl Loaded {
 impl Certificate {
     /// Generates the certificate first, if none is configured or generated.
     pub(crate) fn load(config: &Config) -> Result<Self> {
-        let generated = generated_identity(config);
+        let generated = config.generated_identity();
         if config.tls.certificate.is_none() && !generated.exists() {
             generate(config, &generated)?;
         }
@@ -141,7 +140,7 @@ pub(crate) fn acceptor(config: &Config) -> Result<TlsAcceptor> {
 
 /// Replaces the generated certificate, and with it the CA, if it lacks a configured name.
 pub(crate) fn generate_if_names_are_missing(config: &Config) -> Result<()> {
-    let file = generated_identity(config);
+    let file = config.generated_identity();
     if config.tls.certificate.is_some() || !file.exists() {
         return Ok(());
     }
@@ -150,10 +149,6 @@ pub(crate) fn generate_if_names_are_missing(config: &Config) -> Result<()> {
     } else {
         generate(config, &file)
     }
-}
-
-pub(crate) fn generated_identity(config: &Config) -> PathBuf {
-    config.hsms.directory.join("api.pem")
 }
 
 fn names(config: &Config) -> Vec<String> {

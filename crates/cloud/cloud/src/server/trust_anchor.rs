@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use casemate_backend::config::Config;
 use casemate_keyfile::{certificates_to_pem, is_self_issued, read_certificates};
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -9,7 +10,6 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 
 use super::tls::generated_ca;
-use crate::config::Config;
 
 /// Where the playbook and cert-manager, and the chart, put the root beside a certificate.
 const NEIGHBORS: [&str; 2] = ["ca.crt", "api-ca.crt"];

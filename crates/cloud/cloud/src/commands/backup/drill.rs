@@ -2,20 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_procedures::{drill, scratch};
 use casemate_recovery::Operation;
+use casemate_shipping::drills;
 use ipnet::Ipv4Net;
 
-use crate::backend::Backend;
+use crate::commands::arguments::SourceArguments;
 use crate::commands::outcome;
-use crate::error::Result;
-use crate::health::drills;
-use crate::recovery::source::Source;
-use crate::recovery::{drill, scratch};
 
 #[derive(clap::Args)]
 pub(crate) struct Drill {
     #[command(flatten)]
-    source: Source,
+    source: SourceArguments,
     /// Where to create the scratch installation [default: the temporary directory]
     #[arg(long, value_name = "DIRECTORY")]
     scratch: Option<PathBuf>,
@@ -25,11 +25,11 @@ pub(crate) struct Drill {
 }
 
 impl Drill {
-    pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
-        self.source.origin.keys.unlock()?;
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let source = self.source.unlock()?;
         let parent = self.scratch.unwrap_or_else(std::env::temp_dir);
         outcome::run(config_file, Operation::Drill, |report| {
-            drill::run(config_file, &self.source, (&parent, self.network.trunc()), report)
+            drill::run(config_file, &source, (&parent, self.network.trunc()), report)
         })
     }
 }

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::backend::Backend;
-use crate::error::Result;
-use crate::recovery::keys;
-use crate::service_user::with_operators_files;
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_backend::service_user::with_operators_files;
+use casemate_procedures::keys;
 
 #[derive(clap::Args)]
 pub(crate) struct Export {

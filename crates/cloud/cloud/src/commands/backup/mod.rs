@@ -6,16 +6,16 @@ mod relocation;
 
 use std::path::{Path, PathBuf};
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_custody::recovery_key;
+use casemate_monitor::restorable;
+use casemate_procedures::extract;
+use casemate_procedures::extract::Part;
 use casemate_recovery::Operation;
 
-use super::arguments::Configured;
+use super::arguments::{Configured, SourceArguments};
 use super::outcome;
-use crate::backend::Backend;
-use crate::backup::recovery_key;
-use crate::error::Result;
-use crate::health::restorable;
-use crate::recovery::extract::{self, Part};
-use crate::recovery::source::Source;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -46,7 +46,7 @@ pub(crate) struct Extract {
     /// A new directory
     directory: PathBuf,
     #[command(flatten)]
-    source: Source,
+    source: SourceArguments,
 }
 
 impl Configured<Action> {
@@ -72,10 +72,10 @@ impl Configured<Action> {
 }
 
 impl Extract {
-    fn run(mut self, config_file: &Path, part: Part) -> Result<()> {
-        self.source.origin.keys.unlock()?;
+    fn run(self, config_file: &Path, part: Part) -> Result<()> {
+        let source = self.source.unlock()?;
         outcome::run(config_file, Operation::Extract, |report| {
-            extract::run(config_file, &self.source, (part, &self.directory), report)
+            extract::run(config_file, &source, (part, &self.directory), report)
         })
     }
 }

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use crate::announcement;
-use crate::backend::Backend;
-use crate::backup::histories;
-use crate::error::Result;
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_monitor::announcement;
+use casemate_shipping::histories;
 
 /// It neither reports the mark nor vouches for it in a rotation.
 const RELEASE_WITHOUT_MOVES: &str = "0.7.";

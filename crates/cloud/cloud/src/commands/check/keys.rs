@@ -3,14 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_backend::kms_clusters::KmsClusters;
 use casemate_database::Secrets;
 use casemate_kms::Inventory;
-
-use crate::backend::Backend;
-use crate::error::Result;
-use crate::kms_clusters::KmsClusters;
-use crate::progress::Progress;
-use crate::recovery::keys;
+use casemate_procedures::keys;
+use casemate_procedures::progress::Progress;
 
 #[derive(clap::Args)]
 pub(crate) struct CheckKeys {

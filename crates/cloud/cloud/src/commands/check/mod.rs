@@ -5,8 +5,9 @@ mod policies;
 mod records;
 mod trail;
 
+use casemate_backend::error::Result;
+
 use super::arguments::Configured;
-use crate::error::Result;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {

@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use casemate_backend::Backend;
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_control_plane::model::Backup;
 use casemate_database::Database;
 use casemate_iam::policy::{Policy, PolicyKind};
 use casemate_kms::PolicyRepair;
 use tokio::runtime::Runtime;
 
-use crate::backend::Backend;
-use crate::config::Config;
-use crate::error::{Context as _, Exit, Result};
 use crate::shell::Shell;
 
 #[derive(clap::Args)]

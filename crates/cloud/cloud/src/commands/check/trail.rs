@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use casemate_aws_wire::{Timestamp, validate};
+use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_backend::{Backend, config};
 use casemate_trail::{ChainReport, PublicKeys, Selection, TrailConfig};
 use tokio::runtime::Runtime;
-
-use crate::backend::Backend;
-use crate::config;
-use crate::error::{Context as _, Exit, Result};
 
 #[derive(clap::Args)]
 pub(crate) struct CheckTrail {

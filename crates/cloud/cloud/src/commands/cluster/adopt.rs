@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use casemate_aws_wire::ids;
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 use casemate_control_plane::{Adoption, UnknownDaemon};
 use casemate_keyfile::{certificates_to_pem, read_certificates};
+use casemate_procedures::report::SUSPENDED;
 
-use crate::backend::Backend;
 use crate::commands::table;
-use crate::error::Result;
-use crate::recovery::report::SUSPENDED;
 use crate::shell::Shell;
 
 #[derive(clap::Args)]

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 use casemate_control_plane::Placement;
 
-use crate::backend::Backend;
 use crate::commands::table::print_aligned;
-use crate::error::Result;
 
 const HEADER: [&str; 6] = ["CLUSTER", "HSM", "MEMBER", "DAEMON", "ZONE", "ADDRESS"];
 

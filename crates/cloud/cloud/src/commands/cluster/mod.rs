@@ -6,8 +6,9 @@ mod recover;
 mod recoveries;
 mod restart_hsm;
 
+use casemate_backend::error::Result;
+
 use super::arguments::Configured;
-use crate::error::Result;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {

@@ -2,19 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
+use casemate_backend::Backend;
+use casemate_backend::error::{Error, Result};
 use casemate_control_plane::copies::CopyStore;
 use casemate_control_plane::{HostingError, Recovery};
+use casemate_custody::key_files::KeyFiles;
+use casemate_procedures::keys;
+use casemate_procedures::report::{Report, SUSPENDED};
+use casemate_procedures::rotation::catch_up;
 use casemate_recovery::Operation;
 use casemate_sdk::admin::backup::RecoveryKey;
+use casemate_shipping::stored_copies::StoredCopies;
 
-use crate::backend::Backend;
-use crate::backup::stored_copies::StoredCopies;
+use crate::commands::arguments::KeyArguments;
 use crate::commands::outcome;
-use crate::error::{Error, Result};
-use crate::recovery::key_files::KeyFiles;
-use crate::recovery::keys;
-use crate::recovery::report::{Report, SUSPENDED};
-use crate::recovery::rotation::catch_up;
 
 const WITHOUT_STORE: &str = "repair that, or pass --without-store to give the store's copy up";
 
@@ -30,7 +31,7 @@ pub(crate) struct Recover {
     #[arg(long)]
     without_store: bool,
     #[command(flatten)]
-    keys: KeyFiles,
+    keys: KeyArguments,
 }
 
 impl Recover {
@@ -48,16 +49,18 @@ impl Recover {
         }
     }
 
-    pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
-        self.keys.unlock()?;
-        outcome::run(config_file, Operation::Recover, |report| self.recover(config_file, report))
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let files = self.keys.unlock()?;
+        outcome::run(config_file, Operation::Recover, |report| {
+            self.recover(config_file, &files, report)
+        })
     }
 
-    fn recover(&self, config_file: &Path, report: &Report) -> Result<()> {
+    fn recover(&self, config_file: &Path, files: &KeyFiles, report: &Report) -> Result<()> {
         let backend = Backend::open(config_file)?;
         backend.installation.accept_retired_logins()?;
         report.progress.step("Looking for the most advanced copy");
-        let keys = self.keys.read()?;
+        let keys = files.read()?;
         let store = self.store(&backend, &keys)?;
         let request = Recovery {
             backup: self.backup.as_deref(),

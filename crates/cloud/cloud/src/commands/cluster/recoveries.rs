@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 use casemate_recovery::Operation;
 
-use crate::backend::Backend;
 use crate::commands::outcome;
-use crate::error::Result;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::backend::Backend;
-use crate::error::Result;
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
 
 #[derive(clap::Args)]
 pub(crate) struct RestartHsm {

@@ -1,13 +1,13 @@
 //! The account of a local cloud, and its root user's access key.
 
 use casemate_aws_wire::validate;
+use casemate_backend::Backend;
+use casemate_backend::error::{Exit, Result};
 use casemate_control_plane::network;
 use casemate_iam::Credentials;
 
 use super::directory::{Directory, Options};
 use super::environment::AccessKey;
-use crate::backend::Backend;
-use crate::error::{Exit, Result};
 
 pub(super) const DEFAULT_ID: &str = "123456789012";
 pub(super) const DEFAULT_REGION: &str = "us-east-1";

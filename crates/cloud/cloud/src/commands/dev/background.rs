@@ -7,18 +7,17 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::{Backend, files};
 use casemate_control_plane::driver::Driver;
+use casemate_monitor::socket;
 use ipnet::Ipv4Net;
 use nix::sys::signal::{Signal, kill};
 
 use super::account::{Account, DEFAULT_REGION};
 use super::directory::{self, Directory, Options};
 use super::start::Start;
-use crate::backend::Backend;
-use crate::error::{Context as _, Result};
-use crate::files;
 use crate::front_end::Transport;
-use crate::health::socket;
 
 const SERVICE_HSMS: u8 = 3;
 const POLL: Duration = Duration::from_millis(50);

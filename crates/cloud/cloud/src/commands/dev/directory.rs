@@ -6,9 +6,13 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use casemate_backend::config::{Config, DEV_MARKER};
+use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_backend::{Backend, files, schemas};
 use casemate_console::Sessions;
 use casemate_control_plane::{Installation, quoted};
 use casemate_crypto::Secret;
+use casemate_custody::new_key::KeyOptions;
 use casemate_database::Database;
 use casemate_iam::{Credentials, Origin};
 use casemate_local::{default_network, ensure_no_leftovers};
@@ -16,13 +20,8 @@ use ipnet::Ipv4Net;
 
 use super::account::Account;
 use super::environment::{self, AccessKey};
-use crate::backend::Backend;
-use crate::backup::new_key::KeyOptions;
-use crate::config::{Config, DEV_MARKER};
-use crate::error::{Context as _, Exit, Result};
 use crate::front_end::Transport;
 use crate::server::tls;
-use crate::{files, schemas};
 
 #[derive(clap::Args)]
 pub(super) struct Options {

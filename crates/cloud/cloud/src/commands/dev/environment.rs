@@ -3,6 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::files;
 use casemate_control_plane::quoted;
 use casemate_crypto::digest::sha256;
 use casemate_iam::Credentials;
@@ -10,9 +13,6 @@ use casemate_iam::Credentials;
 use super::account::Account;
 use super::directory::Directory;
 use super::trust_store;
-use crate::config::Config;
-use crate::error::{Context as _, Result};
-use crate::files;
 use crate::front_end::Transport;
 use crate::server::tls;
 

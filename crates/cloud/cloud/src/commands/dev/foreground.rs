@@ -8,6 +8,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::validate;
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Exit, Result, exit_of};
+use casemate_backend::{Backend, files};
 use casemate_control_plane::{driver, start_up_pause};
 
 use super::account::{self, Account, DEFAULT_REGION};
@@ -16,10 +19,6 @@ use super::directory::{self, Directory, Options};
 use super::reset;
 use super::seed::{Planter, Seed};
 use super::start::{self, Start};
-use crate::backend::Backend;
-use crate::config::Config;
-use crate::error::{Context as _, Exit, Result, exit_of};
-use crate::files;
 use crate::front_end::{self, Transport};
 use crate::services::Services;
 

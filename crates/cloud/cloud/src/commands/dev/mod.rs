@@ -13,10 +13,10 @@ mod trust_store;
 
 use std::path::PathBuf;
 
+use casemate_backend::error::Result;
 use casemate_control_plane::driver;
 
 use self::directory::Directory;
-use crate::error::Result;
 
 #[derive(clap::Args)]
 pub(crate) struct Dev {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Blob, now_millis};
+use casemate_backend::error::Result;
 use casemate_control_plane::network::{self, NetworkInterface, SecurityGroup, Subnet, Vpc};
 use casemate_crypto::Secret;
 use casemate_database::{Database, Record, Transaction};
@@ -13,7 +14,6 @@ use http::Method;
 use tokio::sync::Mutex;
 
 use super::seed::Planter;
-use crate::error::Result;
 use crate::server::router::ResetHandler;
 
 /// A cluster's HSMs are backed up and zeroized before it is gone.

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Blob, Code, Input, Protocol, validate};
+use casemate_backend::Backend;
+use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_crypto::Secret;
 use casemate_iam::{Call, Gateway, Iam, Origin};
 use casemate_kms::Kms;
@@ -14,8 +16,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::account::{Account, DEFAULT_ID};
-use crate::backend::Backend;
-use crate::error::{Context as _, Exit, Result};
 use crate::services::Services;
 
 const THROTTLED_PAUSE: Duration = Duration::from_millis(20);
@@ -135,7 +135,7 @@ impl Seed {
             }
             return Ok(Self::default());
         };
-        let File { keys: entries } = crate::config::parse(file).map_err(|error| {
+        let File { keys: entries } = casemate_backend::config::parse(file).map_err(|error| {
             match casemate_keyfile::read_text(file).is_ok_and(|text| is_from_local_kms(&text)) {
                 true => {
                     format!("{} is in local-kms's format. {LOCAL_KMS_HINT}", file.display()).into()

@@ -4,10 +4,11 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use crate::backup::new_key::KeyOptions;
-use crate::config::Config;
-use crate::error::{Context as _, Result};
-use crate::files;
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::files;
+
+use crate::commands::arguments::NewKeyArguments;
 use crate::server::tls;
 
 #[derive(clap::Args)]
@@ -19,7 +20,7 @@ pub(crate) struct CreateCredentials {
     #[arg(long, value_name = "FILE", default_value = "recovery.key", conflicts_with = "recipient")]
     recovery_key: PathBuf,
     #[command(flatten)]
-    key: KeyOptions,
+    key: NewKeyArguments,
     /// Create KMS's clusters in FIPS mode, which cannot be changed later
     #[arg(long)]
     fips: bool,
@@ -31,7 +32,7 @@ pub(crate) struct CreateCredentials {
 impl CreateCredentials {
     pub(super) fn run(self) -> Result<()> {
         let output = self.output.display();
-        if self.key.is_generated() && self.recovery_key.exists() {
+        if self.key.options().is_generated() && self.recovery_key.exists() {
             return Err(format!("{} exists", self.recovery_key.display()).into());
         }
         if std::path::absolute(&self.recovery_key)?.starts_with(std::path::absolute(&self.output)?)
@@ -58,7 +59,7 @@ impl CreateCredentials {
         files::write(&file, files::PUBLIC, &text)?;
         let config = Config::load(&file)?;
         tls::acceptor(&config).context("cannot create the API's certificate")?;
-        let written = self.key.init(&config.hsms, &self.recovery_key, self.fips)?;
+        let written = self.key.options().init(&config.hsms, &self.recovery_key, self.fips)?;
         Ok((config, written))
     }
 }

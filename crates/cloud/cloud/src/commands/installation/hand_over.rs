@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_procedures::hand_over;
 use casemate_recovery::Operation;
 
-use crate::backend::Backend;
 use crate::commands::outcome;
-use crate::error::Result;
-use crate::recovery::hand_over;
 
 #[derive(clap::Args)]
 pub(crate) struct HandOver {

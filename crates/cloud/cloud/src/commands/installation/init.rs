@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use casemate_backend::config::{Config, DriverKind};
+use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_backend::{Backend, START_TIMEOUT};
 use casemate_backup::{Store, StoreConfig};
 use casemate_control_plane::Installation;
 use tokio::runtime::Runtime;
 
-use crate::backend::{Backend, START_TIMEOUT};
-use crate::backup::new_key::KeyOptions;
-use crate::config::{Config, DriverKind};
-use crate::error::{Context as _, Exit, Result};
+use crate::commands::arguments::NewKeyArguments;
 use crate::first_start;
 use crate::server::listener::Listener;
 use crate::server::tls;
@@ -24,7 +24,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "FILE", default_value = "recovery.key", conflicts_with = "recipient")]
     recovery_key: PathBuf,
     #[command(flatten)]
-    key: KeyOptions,
+    key: NewKeyArguments,
     /// Create KMS's clusters in FIPS mode, which cannot be changed later
     #[arg(long)]
     fips: bool,
@@ -37,7 +37,7 @@ impl Init {
         {
             check_unclaimed(store)?;
         }
-        println!("{}", self.key.init(&config.hsms, &self.recovery_key, self.fips)?);
+        println!("{}", self.key.options().init(&config.hsms, &self.recovery_key, self.fips)?);
         let shell = Shell::of(config_file);
         if config.driver == DriverKind::Pool {
             tls::acceptor(&config).context("cannot set up the API's certificate")?;

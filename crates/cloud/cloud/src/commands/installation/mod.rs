@@ -10,10 +10,11 @@ mod stop_hsms;
 mod transfer;
 mod unseal;
 
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_monitor::{peers, standbys};
+
 use super::arguments::Configured;
-use crate::backend::Backend;
-use crate::error::Result;
-use crate::health::{peers, standbys};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {

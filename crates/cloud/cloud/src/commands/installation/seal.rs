@@ -3,21 +3,20 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use casemate_backend::config::{Config, DriverKind};
+use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_backend::service_user::{as_root, check_root};
+use casemate_backend::{config, files};
 use casemate_control_plane::sealed_credentials::{self, Sealing};
 use casemate_crypto::Secret;
+use casemate_custody::passphrases;
+use casemate_seal::binding::{Binding, TangServer};
+use casemate_seal::change::Seal;
+use casemate_seal::memory::Memory;
+use casemate_seal::stored::{SecretFile, Stored};
+use casemate_seal::{change, credentials_key, memory, program, unlock};
 
 use super::transfer::{self, Transfer};
-use crate::backup::passphrases;
-use crate::config::{self, Config, DriverKind};
-use crate::error::{Context as _, Exit, Result};
-use crate::files;
-use crate::seal::binding::{Binding, TangServer};
-use crate::seal::change::{self, Seal};
-use crate::seal::memory::{self, Memory};
-use crate::seal::stored::{SecretFile, Stored};
-use crate::seal::{self, credentials_key, program, unlock};
-use crate::server::tls;
-use crate::service_user::{as_root, check_root};
 
 const PACKAGED_CREDENTIALS: &str = "/var/lib/casemate-cloud/credentials.json";
 
@@ -62,14 +61,14 @@ pub(super) fn configuration(file: &Path) -> Result<Option<Config>> {
     let is_bare = [file, Path::new(config::INSTALLED), Path::new(PACKAGED_CREDENTIALS)]
         .iter()
         .all(|it| !it.exists());
-    if is_bare && (seal::covers(file) || file == Path::new(config::default_file())) {
+    if is_bare && (casemate_seal::covers(file) || file == Path::new(config::default_file())) {
         return Ok(None);
     }
     let config = Config::load(file)?;
     if config.driver == DriverKind::Kubernetes {
         return Err(transfer::ON_KUBERNETES.into());
     }
-    if !seal::covers(file) {
+    if !casemate_seal::covers(file) {
         return Err(Exit::Configuration.because(format!(
             "a host's seal protects the installation in /etc/casemate, and not {}",
             file.display()
@@ -172,11 +171,11 @@ impl SealHost {
 fn plaintext_of(config: &Config) -> Vec<PathBuf> {
     let credentials = Some(config.hsms.credentials_file())
         .filter(|it| sealed_credentials::sealing(it).is_ok_and(|it| it != Sealing::Sealed));
-    credentials.into_iter().chain(seal::plaintext_secrets(config)).collect()
+    credentials.into_iter().chain(casemate_seal::plaintext_secrets(config)).collect()
 }
 
 fn refuse_swap() -> Result<()> {
-    let areas = seal::unencrypted_swap()?;
+    let areas = casemate_seal::unencrypted_swap()?;
     if areas.is_empty() {
         return Ok(());
     }
@@ -207,7 +206,7 @@ fn services_files(config: Option<&Config>) -> Result<[Option<(PathBuf, Secret)>;
         Ok(Some((path, content)))
     };
     let credentials = config.map(|it| it.hsms.credentials_file());
-    Ok([read(credentials)?, read(config.map(tls::generated_identity))?])
+    Ok([read(credentials)?, read(config.map(Config::generated_identity))?])
 }
 
 fn seal_services_files(config: Option<&Config>) -> Result<()> {
@@ -223,7 +222,7 @@ fn seal_services_files(config: Option<&Config>) -> Result<()> {
 
 /// Seals what the configuration names, and what the packaged units read. Returns whether there was any.
 fn seal_named_files(seal: &mut Seal, config: Option<&Config>) -> Result<bool> {
-    let named = config.map(seal::plaintext_secrets).unwrap_or_default();
+    let named = config.map(casemate_seal::plaintext_secrets).unwrap_or_default();
     let mut has_moved = false;
     for entry in fs::read_dir(memory::link_of(""))? {
         let entry = entry?;

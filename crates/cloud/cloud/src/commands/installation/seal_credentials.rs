@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
+use casemate_backend::config::{Config, DriverKind};
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::files;
+use casemate_backend::service_user::{as_root, check_root};
 use casemate_control_plane::sealed_credentials::{self, Sealing};
+use casemate_seal::binding::TPM_NAME;
+use casemate_seal::credentials_key::DROP_IN;
+use casemate_seal::{credentials_key, program};
 
 use super::transfer::{self, Transfer};
-use crate::config::{Config, DriverKind};
-use crate::error::{Context as _, Result};
-use crate::files;
-use crate::seal::binding::TPM_NAME;
-use crate::seal::credentials_key::{self, DROP_IN};
-use crate::seal::program;
-use crate::service_user::{as_root, check_root};
 use crate::shell::Shell;
 
 const UNIT: &str = "casemate-cloud.service";

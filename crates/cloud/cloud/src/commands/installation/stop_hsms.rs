@@ -2,12 +2,10 @@
 
 use std::path::Path;
 
+use casemate_backend::error::Result;
+use casemate_backend::{Backend, front_ends};
 use casemate_control_plane::driver;
-
-use crate::backend::Backend;
-use crate::error::Result;
-use crate::front_ends;
-use crate::health::socket;
+use casemate_monitor::socket;
 
 /// A front end's lease outlasts its crash, so the one on this machine is asked instead.
 fn running_front_ends(backend: &Backend) -> Result<Vec<String>> {

@@ -3,13 +3,12 @@
 use std::io::{Read as _, Write as _};
 use std::path::Path;
 
+use casemate_backend::config::Config;
+use casemate_backend::error::Result;
+use casemate_backend::service_user::{as_root, check_root};
 use casemate_control_plane::{RestoredCredentials, sealed_credentials};
+use casemate_seal::credentials_key;
 use zeroize::Zeroizing;
-
-use crate::config::Config;
-use crate::error::Result;
-use crate::seal::{self, credentials_key};
-use crate::service_user::{as_root, check_root};
 
 const INPUT_BYTES_MAX: usize = 1 << 20;
 pub(super) const ON_KUBERNETES: &str =
@@ -36,7 +35,7 @@ impl Transfer {
         let (path, has_seal) =
             (config.hsms.credentials_file(), sealed_credentials::has_host_seal());
         if has_seal {
-            seal::check_unlocked()?;
+            casemate_seal::check_unlocked()?;
         }
         let has_key = as_root(|| credentials_key::load(&config.hsms))?;
         if self.export {

@@ -2,17 +2,18 @@
 
 use std::path::Path;
 
+use casemate_backend::error::Result;
+use casemate_backend::service_user::{as_root, check_root};
 use casemate_control_plane::sealed_credentials::{self, SEAL_FILE};
 use casemate_crypto::{Secret, hybrid};
+use casemate_custody::key_files::KeyFiles;
+use casemate_custody::passphrases;
+use casemate_seal::memory::Memory;
+use casemate_seal::stored::Stored;
+use casemate_seal::unlock;
 
 use super::seal::configuration;
-use crate::backup::passphrases;
-use crate::error::Result;
-use crate::recovery::key_files::KeyFiles;
-use crate::seal::memory::Memory;
-use crate::seal::stored::Stored;
-use crate::seal::{self, unlock};
-use crate::service_user::{as_root, check_root};
+use crate::commands::arguments::KeyArguments;
 
 #[derive(clap::Args)]
 #[command(
@@ -23,27 +24,25 @@ use crate::service_user::{as_root, check_root};
 )]
 pub(crate) struct Unseal {
     #[command(flatten)]
-    keys: KeyFiles,
+    keys: KeyArguments,
     /// Wait for the key, and then keep testing the bindings
     #[arg(long, hide = true, conflicts_with_all = ["recovery_keys", "passphrase_file"])]
     pub(crate) watch: bool,
 }
 
 impl Unseal {
-    pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
-        if self.keys.names_a_key() {
-            as_root(|| self.keys.unlock())?;
-        }
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
+        let files = self.keys.names_a_key().then(|| as_root(|| self.keys.unlock())).transpose()?;
         check_root()?;
         if self.watch {
             return unlock::watch();
         }
-        if Stored::exists() && !seal::is_locked() {
+        if Stored::exists() && !casemate_seal::is_locked() {
             println!("This machine is not locked.");
             return Ok(());
         }
-        if self.keys.names_a_key() {
-            return self.recover(config_file);
+        if let Some(files) = &files {
+            return Self::recover(config_file, files);
         }
         if !Stored::exists() {
             return Err("this host has no seal".into());
@@ -72,13 +71,12 @@ impl Unseal {
         })
     }
 
-    fn recover(&self, config_file: &Path) -> Result<()> {
+    fn recover(config_file: &Path, files: &KeyFiles) -> Result<()> {
         let config = configuration(config_file)?.ok_or_else(|| format!(
             "only a front end's key is wrapped for the recovery key: delete {SEAL_FILE}, and seal \
              and configure this host again"
         ))?;
-        let private = self
-            .keys
+        let private = files
             .read()?
             .into_iter()
             .map(|key| Ok(hybrid::PrivateKey::from_bytes(key.to_bytes()?.expose())?));

@@ -3,15 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use casemate_backend::Backend;
+use casemate_backend::config::Config;
+use casemate_backend::error::Result;
+use casemate_backend::files::hold_pid_file;
+use casemate_procedures::rotation;
+use casemate_procedures::rotation::{NextKey, Steps, catch_up};
 use casemate_recovery::Operation;
 
-use crate::backend::Backend;
-use crate::backup::new_key::KeyOptions;
+use crate::commands::arguments::NewKeyArguments;
 use crate::commands::outcome;
-use crate::config::Config;
-use crate::error::Result;
-use crate::files::hold_pid_file;
-use crate::recovery::rotation::{self, NextKey, Steps, catch_up};
 
 #[derive(clap::Args)]
 pub(crate) struct RotateCredentials {
@@ -19,7 +20,7 @@ pub(crate) struct RotateCredentials {
     #[arg(long, value_name = "FILE", conflicts_with = "recipient")]
     new_key: Option<PathBuf>,
     #[command(flatten)]
-    key: KeyOptions,
+    key: NewKeyArguments,
     /// Finish the last rotation, and do not begin another
     #[arg(long, group = "part")]
     resume: bool,
@@ -33,13 +34,13 @@ pub(crate) struct RotateCredentials {
     #[arg(long, value_name = "STATE", group = "part")]
     advance: Option<String>,
     /// Only move a database or service cluster from before a rotation to the current credentials
-    #[arg(long, group = "part", conflicts_with_all = ["new_key", "KeyOptions"])]
+    #[arg(long, group = "part", conflicts_with_all = ["new_key", "NewKeyArguments"])]
     catch_up: bool,
 }
 
 impl RotateCredentials {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
-        let new_key = NextKey { file: self.new_key.as_deref(), options: &self.key };
+        let new_key = NextKey { file: self.new_key.as_deref(), options: &self.key.options() };
         if let Some(state) = &self.advance {
             let hsms = Config::load(config_file)?.hsms;
             return outcome::run(config_file, Operation::RotatePart, |report| {

@@ -4,18 +4,17 @@ mod credentials;
 
 use std::path::{Path, PathBuf};
 
+use casemate_backend::Backend;
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::service_user::with_operators_files;
 use casemate_control_plane::Installation;
+use casemate_procedures::progress::Progress;
+use casemate_procedures::rotation::replace_secrets_key;
 use casemate_recovery::Operation;
 
-use super::arguments::Configured;
+use super::arguments::{Configured, NewKeyArguments};
 use super::outcome;
-use crate::backend::Backend;
-use crate::backup::new_key::KeyOptions;
-use crate::config::Config;
-use crate::error::{Context as _, Result};
-use crate::progress::Progress;
-use crate::recovery::rotation::replace_secrets_key;
-use crate::service_user::with_operators_files;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -62,14 +61,14 @@ pub(crate) struct RotateRecoveryKey {
     )]
     new_key: Option<PathBuf>,
     #[command(flatten)]
-    key: KeyOptions,
+    key: NewKeyArguments,
 }
 
 impl RotateRecoveryKey {
     fn run(self, config_file: &Path) -> Result<()> {
         let hsms = Backend::load_config(config_file)?.hsms;
         let keys = Installation::backup_keys(&hsms)?;
-        let key = self.key.prepare(&self.new_key.unwrap_or_default(), Some(&keys))?;
+        let key = self.key.options().prepare(&self.new_key.unwrap_or_default(), Some(&keys))?;
         key.write_as(&key.file, &keys)?;
         with_operators_files(|| {
             Ok(Installation::set_recovery_key(&hsms, &key.public_key, key.form)?)

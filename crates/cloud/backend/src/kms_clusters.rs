@@ -1,0 +1,167 @@
+//! Connects KMS to the control plane's clusters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use casemate_aws_wire::{Error, Result};
+use casemate_control_plane::driver::Fabric;
+use casemate_control_plane::model::{Cluster, ClusterState, HsmState};
+use casemate_control_plane::network::Subnet;
+use casemate_control_plane::{ApiSettings, Installation};
+use casemate_database::{Database, LastKnown};
+use casemate_kms::{Clusters, CustomerCluster};
+use casemate_sdk::{Client, Config};
+use tokio::runtime::Handle;
+
+use crate::Backend;
+use crate::store_interface::StoreInterface;
+
+/// The service clusters and the custom key stores' clusters, as KMS reaches them.
+pub struct KmsClusters {
+    installation: Arc<Installation>,
+    settings: ApiSettings,
+    database: Database,
+    known: LastKnown<Option<Cluster>>,
+    runtime: Handle,
+    fabric: Option<Arc<Fabric>>,
+    /// By store id. An interface is deleted once it has left this map and its clients are gone.
+    interfaces: Mutex<BTreeMap<String, Arc<StoreInterface>>>,
+}
+
+impl KmsClusters {
+    /// It connects to a cluster when KMS first needs it.
+    pub fn new(backend: &Backend) -> Self {
+        Self {
+            installation: Arc::clone(&backend.installation),
+            settings: backend.config.api_settings(),
+            database: backend.database.clone(),
+            known: LastKnown::new(&backend.database),
+            runtime: backend.runtime.handle().clone(),
+            fabric: backend.fabric.clone(),
+            interfaces: Mutex::default(),
+        }
+    }
+
+    /// Deletes the stores' interfaces now. A command must not leave that to a runtime that is
+    /// about to shut down.
+    pub fn close(&self) {
+        let interfaces = std::mem::take(&mut *self.interfaces());
+        interfaces.values().for_each(|interface| drop(interface.take_endpoint()));
+    }
+
+    fn interfaces(&self) -> MutexGuard<'_, BTreeMap<String, Arc<StoreInterface>>> {
+        self.interfaces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The store's interface. A new one goes into the first of the cluster's subnets that has room.
+    fn interface(
+        &self,
+        fabric: &Arc<Fabric>,
+        store_id: &str,
+        cluster: &Cluster,
+    ) -> Result<Arc<StoreInterface>> {
+        let existing = self.interfaces().get(store_id).cloned();
+        if let Some(interface) = existing.filter(|it| it.cluster_id == cluster.id) {
+            return Ok(interface);
+        }
+        let description = format!("KMS managed ENI for {store_id}");
+        let mut failure = std::io::Error::other("the cluster has no subnet");
+        for id in cluster.subnets.values() {
+            let Some(subnet) = self.runtime.block_on(self.database.get::<Subnet>(id))? else {
+                continue;
+            };
+            let groups = vec![cluster.security_group.clone()];
+            let wrap = |it| StoreInterface::new(cluster.id.clone(), it, self.runtime.clone());
+            match fabric.attach_endpoint(&subnet, groups, &description).and_then(wrap) {
+                Ok(interface) => {
+                    let interface = Arc::new(interface);
+                    self.interfaces().insert(store_id.into(), Arc::clone(&interface));
+                    return Ok(interface);
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(Error::internal(failure))
+    }
+
+    fn last_known(&self, id: &str) -> casemate_database::Result<Option<Cluster>> {
+        self.runtime.block_on(self.known.read(id, self.cluster(id)))
+    }
+
+    async fn cluster(&self, id: &str) -> casemate_database::Result<Option<Cluster>> {
+        let cluster = self.database.get::<Cluster>(id).await?;
+        Ok(cluster.filter(|cluster| cluster.state != ClusterState::Deleted))
+    }
+}
+
+impl Clusters for KmsClusters {
+    fn serves(&self, region: &str) -> bool {
+        self.settings.serves(region)
+    }
+
+    fn service_clusters(&self) -> Result<Vec<String>> {
+        self.installation.known_service_clusters().map_err(Error::internal)
+    }
+
+    fn service_client(&self, name: &str) -> Result<Client> {
+        self.installation.kms_client(name).map_err(Error::internal)
+    }
+
+    fn login_epoch(&self) -> usize {
+        self.installation.login_epoch()
+    }
+
+    fn describe(&self, account: &str, region: &str, id: &str) -> Result<Option<CustomerCluster>> {
+        use ClusterState::{Active, Degraded, UpdateInProgress};
+        let cluster = self.runtime.block_on(self.cluster(id))?;
+        let cluster = cluster.filter(|it| it.account == account && it.region == region);
+        Ok(cluster.map(|cluster| {
+            let hsms = cluster.hsms.iter().filter(|hsm| hsm.state == HsmState::Active);
+            CustomerCluster {
+                active: matches!(cluster.state, Active | Degraded | UpdateInProgress),
+                active_zones: hsms.map(|hsm| &hsm.zone).collect::<BTreeSet<_>>().len(),
+                lineage: cluster.trust().map(|trust| trust.cluster.to_string()).unwrap_or_default(),
+                trust_anchor: cluster.trust_anchor.unwrap_or_default(),
+            }
+        }))
+    }
+
+    fn attach(&self, store_id: &str, cluster_id: &str) -> Result<Client> {
+        let no_hsm = || Error::unavailable("the cluster has no HSM");
+        let cluster = self.last_known(cluster_id)?.ok_or_else(no_hsm)?;
+        let config =
+            cluster.client_config().filter(|it| !it.addresses.is_empty()).ok_or_else(no_hsm)?;
+        let identity = self.installation.kms_identity(store_id).map_err(Error::internal)?;
+        let client = Client::new(Config { identity: Some(Arc::new(identity)), ..config });
+        let Some(fabric) = &self.fabric else {
+            return Ok(self.installation.through_provider_network(&cluster, client));
+        };
+        // A VPC address must never be dialed from the provider's network.
+        let interface = self.interface(fabric, store_id, &cluster)?;
+        Ok(client.with_sockets(Arc::new(move |_| interface.socket())))
+    }
+
+    fn remember(&self, cluster_id: &str) -> casemate_database::Result<()> {
+        self.last_known(cluster_id).map(drop)
+    }
+
+    fn attached(&self) -> Vec<String> {
+        self.interfaces().keys().cloned().collect()
+    }
+
+    fn detach(&self, store_id: &str) {
+        self.interfaces().remove(store_id);
+    }
+
+    fn deletion_time(&self) -> Result<Option<i64>> {
+        self.installation.deletion_time().map_err(Error::internal)
+    }
+
+    fn clock_lag(&self) -> Result<i64> {
+        self.installation.clock_lag().map_err(Error::internal)
+    }
+
+    fn requires_shipping(&self) -> bool {
+        self.installation.requires_shipping()
+    }
+}

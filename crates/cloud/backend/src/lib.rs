@@ -1,0 +1,28 @@
+//! An installation as one machine has it: `cloud.toml`, the [`Backend`] that it opens, and what
+//! connects the services to that. The front end and the operator's commands both start here.
+//!
+//! The only `unsafe` is the call of `capset` in `service_user.rs`, and of `pre_exec` in `tether.rs`.
+//!
+//! The crates of `casemate-cloud` log under targets that begin with `casemate_cloud`, because
+//! operators' filters name those. So each module that logs has a `LOG_TARGET`.
+#![deny(unsafe_code)]
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+mod backend;
+pub mod config;
+pub mod error;
+mod event_gaps;
+pub mod events;
+pub mod files;
+pub mod front_ends;
+pub mod kms_clusters;
+pub mod local_events;
+pub mod schemas;
+pub mod scratch_directories;
+pub mod service_user;
+mod shared_settings;
+mod store_interface;
+mod tether;
+pub mod usage_quotas;
+
+pub use self::backend::{Backend, START_TIMEOUT};

@@ -1,0 +1,41 @@
+//! The installation's quotas on each account's objects and bytes.
+//!
+//! A default must not refuse what an earlier release served, so an older installation enforces only
+//! the values that its operator has set. A local cloud has no defaults.
+
+use casemate_iam::DefaultQuota;
+
+use crate::Backend;
+
+/// An account gets this part of the service clusters by default.
+const OBJECTS_DIVISOR: u64 = 4;
+const KIB_PER_SECOND: u32 = 1024;
+
+/// `None` means no limit.
+#[derive(Clone, Copy)]
+pub struct UsageQuotas {
+    /// How many objects an account may keep in the service clusters.
+    pub objects: Option<DefaultQuota>,
+    /// How fast an account may write.
+    pub kib_per_second: Option<DefaultQuota>,
+}
+
+impl UsageQuotas {
+    /// The configured values, or else this installation's defaults.
+    pub fn of(Backend { config, installation, .. }: &Backend) -> Self {
+        let quota = |configured: Option<u32>, default| match configured {
+            Some(0) => None,
+            Some(value) => Some(DefaultQuota { value, is_enforced: true }),
+            None if config.is_dev => None,
+            None => {
+                Some(DefaultQuota { value: default, is_enforced: installation.has_usage_quotas() })
+            }
+        };
+        let room = config.limits.service_cluster_objects * u64::from(config.hsms.service_clusters);
+        let share = room.div_ceil(OBJECTS_DIVISOR).try_into().unwrap_or(u32::MAX);
+        Self {
+            objects: quota(config.limits.objects_per_account, share),
+            kib_per_second: quota(config.limits.kib_per_second, KIB_PER_SECOND),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! What each running front end tells the others about itself.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_control_plane::pool::FRONT_END_LEASES;
+use casemate_database::Database;
+use casemate_health::observation::Announcement;
+use serde_json::json;
+
+use crate::monitor::Monitor;
+
+const LOG_TARGET: &str = "casemate_cloud::announcement";
+const PREFIX: &str = "front-end-settings/";
+const PAUSE: Duration = Duration::from_secs(1);
+const RENEWAL: Duration = Duration::from_secs(10);
+const TERM: Duration = Duration::from_secs(60);
+
+/// Keeps announcing this front end. `authority` returns the CA that its clients must trust.
+pub fn start(
+    backend: &Backend,
+    authority: impl Fn() -> String + Send + 'static,
+    monitor: Arc<Monitor>,
+) -> Result<()> {
+    let (database, name) = (backend.database.clone(), backend.lease_holder()?);
+    let (settings, pool) = (backend.config.shared.clone(), backend.config.pool().ok());
+    let mut own = Announcement {
+        version: Some(env!("CARGO_PKG_VERSION").into()),
+        settings,
+        ..Announcement::default()
+    };
+    backend.runtime.spawn(async move {
+        let mut announced = None::<Instant>;
+        loop {
+            let (secrets, served) = (monitor.secrets(), monitor.observe().served_clusters());
+            // The others' findings about this machine end soon after their cause.
+            let is_unchanged = secrets == own.secrets && served == own.served_clusters;
+            if is_unchanged && announced.is_some_and(|at| at.elapsed() < RENEWAL) {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            (own.authority, own.secrets) = (Some(authority()), secrets);
+            own.served_clusters = served;
+            let announce = async {
+                if let Some(pool) = &pool {
+                    pool.announce(&database, &name).await?;
+                }
+                database.announce(PREFIX, &name, &json!(own).to_string(), TERM).await
+            };
+            if let Err(error) = announce.await {
+                tracing::debug!(target: LOG_TARGET, %error, "cannot announce this front end's settings");
+            }
+            announced = Some(Instant::now());
+        }
+    });
+    Ok(())
+}
+
+/// Those of the running front ends, by name.
+pub async fn read(database: &Database) -> Result<BTreeMap<String, Announcement>> {
+    let announced = BTreeMap::from_iter(database.leases(PREFIX).await?);
+    let running = database.leases(FRONT_END_LEASES).await?.into_iter().map(|(name, _)| {
+        let announcement = announced.get(&name).and_then(|text| serde_json::from_str(text).ok());
+        (name, announcement.unwrap_or_default())
+    });
+    Ok(running.collect())
+}

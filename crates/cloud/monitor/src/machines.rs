@@ -1,0 +1,48 @@
+//! Reads the report on Patroni and etcd. It needs no database, so it can explain why there is none.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::Timestamp;
+use casemate_backend::error::{Context as _, Result};
+use casemate_health::{DatabaseMachines, evidence};
+
+use crate::monitor::Monitor;
+
+const PAUSE: Duration = Duration::from_secs(1);
+const AGE_SECONDS_MAX: u64 = 15;
+const BYTES_MAX: u64 = 1 << 16;
+
+fn read(file: &Path) -> Result<DatabaseMachines> {
+    let text = io::read_to_string(File::open(file)?.take(BYTES_MAX))?;
+    let report: DatabaseMachines = serde_json::from_str(&text)?;
+    match Timestamp::now().seconds().abs_diff(report.time) {
+        0..=AGE_SECONDS_MAX => Ok(report),
+        age => Err(format!("it is {age} seconds old").into()),
+    }
+}
+
+pub(crate) fn poll(monitor: &Monitor, file: Option<&Path>) {
+    let began = Instant::now();
+    let result = file.map_or(Ok(()), |file| {
+        let source = format!("the service casemate-database should write {}", file.display());
+        let report = read(file).context(source)?;
+        monitor.update(|seen| seen.database_machines = Some(report));
+        Ok(())
+    });
+    monitor.note(&evidence::MACHINES, began, &result);
+}
+
+/// Starts a thread that keeps reading the report, if the configuration names one.
+pub fn follow(monitor: Arc<Monitor>, file: Option<PathBuf>) -> io::Result<()> {
+    let thread = std::thread::Builder::new().name("health".into()).spawn(move || {
+        loop {
+            poll(&monitor, file.as_deref());
+            std::thread::sleep(PAUSE);
+        }
+    });
+    thread.map(drop)
+}

@@ -1,0 +1,102 @@
+//! Observes an installation for which no front end answers. A failure to open it is evidence too.
+
+use std::path::Path;
+
+use casemate_aws_wire::Timestamp;
+use casemate_backend::Backend;
+use casemate_backend::config::{Config, DriverKind};
+use casemate_backend::error::{Error, Exit, Result, exit_of};
+use casemate_backup::{Store, StoreConfig};
+use casemate_control_plane::{HostingError, RestoredCredentials, sealed_credentials};
+use casemate_database::Error as DatabaseError;
+use casemate_health::observation::{Observation, OpenFailure, OpenFault, Phase};
+use casemate_shipping::empty_database;
+use tokio::runtime::Runtime;
+
+use crate::monitor::Monitor;
+use crate::{machines, polls};
+
+/// An observation that holds nothing but this failure.
+pub fn failure(fault: OpenFault, cause: &impl ToString) -> Observation {
+    let failure = OpenFailure { fault, cause: Some(cause.to_string()), damaged_file: None };
+    Observation {
+        time: Timestamp::now().seconds(),
+        open_failure: Some(failure),
+        ..Observation::default()
+    }
+}
+
+/// Those that exist of the default SQLite database's files.
+pub fn database_files(config: &Config) -> Vec<String> {
+    let Some(file) = config.sqlite_file() else { return Vec::new() };
+    let names = ["", "-wal"].map(|suffix| format!("{}{suffix}", file.display()));
+    names.into_iter().filter(|it| Path::new(it).exists()).collect()
+}
+
+fn has_backups(store: &StoreConfig) -> Result<bool> {
+    Ok(Runtime::new()?.block_on(Store::open(store)?.has_backups())?)
+}
+
+/// Says what the loss of the credentials means here. `None` unless they are lost.
+fn lost_credentials(config: &Config) -> Option<OpenFailure> {
+    let (file, directory) = (config.hsms.credentials_file(), &config.hsms.directory);
+    let (state, damaged_file) = match sealed_credentials::read(&file) {
+        Ok(content) if RestoredCredentials::parse(&content).is_err() => {
+            ("damaged", Some(file.display().to_string()))
+        }
+        Err(_) if file.try_exists().is_ok_and(|exists| !exists) => ("missing", None),
+        _ => return None,
+    };
+    let mut cause = format!("{} is {state}", file.display());
+    let has_run = directory.join("backups").exists() || config.driver == DriverKind::Kubernetes;
+    let fault = if has_run || damaged_file.is_some() {
+        OpenFault::CredentialsLost
+    } else {
+        match config.backup.as_ref().map_or(Ok(false), has_backups) {
+            Ok(true) => OpenFault::InstallationLost,
+            Ok(false) => OpenFault::NotInstalled,
+            Err(error) => {
+                cause += &format!(", and the backup store, which may have it, fails: {error}");
+                OpenFault::Other
+            }
+        }
+    };
+    Some(OpenFailure { fault, cause: Some(cause), damaged_file })
+}
+
+fn enter_error(seen: &mut Observation, config: &Config, error: &Error) {
+    let database = match error.downcast_ref() {
+        Some(HostingError::Database(error)) => Some(error),
+        _ => error.downcast_ref(),
+    };
+    match (exit_of(error), database) {
+        (Exit::Corrupt, Some(DatabaseError::Engine(_))) => {
+            seen.database.corruption = Some(error.to_string());
+        }
+        (Exit::Failed, Some(_)) => seen.database.failure = Some(error.to_string()),
+        _ => {
+            let other = || failure(OpenFault::Other, error).open_failure;
+            seen.open_failure = lost_credentials(config).or_else(other);
+        }
+    }
+}
+
+/// Also returns the exit code with which other commands fail to open the installation.
+pub fn observe(file: &Path, config: &Config) -> (Observation, Option<Exit>) {
+    let monitor = Monitor::new(config, Phase::NotRunning);
+    let opened = Backend::open_even_if_handed_over(file);
+    machines::poll(&monitor, config.database_machines_file.as_deref());
+    match opened {
+        Ok(backend) => {
+            polls::run_once(&monitor, &backend);
+            let needed_restore = empty_database::needed_restore(&backend).unwrap_or_default();
+            let hand_over = backend.installation.hand_over().unwrap_or_default().map(|it| it.stage);
+            (Observation { needed_restore, hand_over, ..monitor.observe() }, None)
+        }
+        Err(error) => {
+            let mut seen = monitor.observe();
+            enter_error(&mut seen, config, &error);
+            (seen, Some(exit_of(&error)))
+        }
+    }
+}

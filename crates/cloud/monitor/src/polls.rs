@@ -1,0 +1,371 @@
+//! The probes of the database, the HSMs and the disks, and how often each runs.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::now_millis;
+use casemate_backend::Backend;
+use casemate_backend::config::DriverKind;
+use casemate_backend::error::Result;
+use casemate_backend::events::Events;
+use casemate_backend::scratch_directories::left_by_merges;
+use casemate_control_plane::Failure;
+use casemate_control_plane::model::Cluster;
+use casemate_control_plane::sealed_credentials::sealing;
+use casemate_database::Conflict;
+use casemate_events::DiskSpace;
+use casemate_health::evidence::{self, Evidence};
+use casemate_health::observation::{
+    Backup, Checks, Job, Members, Observation, OpenTrusts, Queues, Stream, is_down,
+};
+use casemate_kms::KeyCheck;
+use casemate_shipping::drills;
+use serde_json::{Value, json};
+
+use crate::monitor::{Monitor, lock};
+use crate::sources::Sources;
+use crate::{certificates, peers, restorable, secrets, standbys, stores, usage};
+
+const LOG_TARGET: &str = "casemate_cloud::health::polls";
+const RECONCILER_LEASE: &str = "reconciler";
+const ROLES_NAMED_MAX: usize = 5;
+
+type Poll = fn(&Monitor, &Sources) -> Result<()>;
+
+/// Each poll, the seconds between its runs, and the evidence that its success renews.
+const POLLS: &[(Poll, u64, Option<Evidence>)] = &[
+    (service_clusters, 3, Some(evidence::MEMBERS)),
+    (reconciler, 3, Some(evidence::HISTORIES)),
+    (records, 3, None),
+    (checks, 3, Some(evidence::CHECKS)),
+    (peers::poll, 3, Some(evidence::FRONT_ENDS)),
+    (credentials, 3, Some(evidence::CREDENTIALS)),
+    (disks, 3, Some(evidence::STORE_DISK)),
+    (hosts, 3, Some(evidence::HOSTS)),
+    (network, 3, None),
+    (backup, 1, Some(evidence::BACKUP)),
+    (restorable::poll, 5, None),
+    (standbys::poll, 5, Some(evidence::STANDBYS)),
+    (database_space, 5, None),
+    (queues, 10, None),
+    (keys_at_risk, 10, None),
+    (damaged_backups, 10, None),
+    (usage::poll_local, 10, None),
+    (usage::poll_stored, 30, None),
+    // Listing the daemons is a call to the Kubernetes API.
+    (daemons, 60, None),
+    // With a shared issuer, it reads all of IAM's entities.
+    (open_trusts, 600, None),
+    // It is last, so that a command sees what the other polls have refused.
+    (refusals, 3, Some(evidence::RECORDS)),
+];
+
+/// A poll that fails leaves its last result, whose evidence then ages.
+fn run(monitor: &Monitor, poll: Poll, evidence: Option<&Evidence>) {
+    let Some(sources) = monitor.sources.get() else { return };
+    let (began, result) = (Instant::now(), poll(monitor, sources));
+    evidence.inspect(|it| monitor.note(it, began, &result));
+    if let Err(error) = result {
+        tracing::debug!(target: LOG_TARGET, %error, "a health poll failed");
+    }
+}
+
+/// For a command, which has no background threads.
+pub(crate) fn run_once(monitor: &Monitor, backend: &Backend) {
+    monitor.attach(backend);
+    for (poll, _, evidence) in POLLS {
+        run(monitor, *poll, evidence.as_ref());
+    }
+}
+
+/// Replaces what was seen while the first service cluster was being set up.
+pub fn note_set_up(monitor: &Monitor) {
+    run(monitor, service_clusters, Some(&evidence::MEMBERS));
+    run(monitor, reconciler, Some(&evidence::HISTORIES));
+}
+
+/// Starts a thread for each poll, so that one that waits delays no other.
+pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, events: &Arc<Events>) -> Result<()> {
+    monitor.attach(backend);
+    monitor.events.get_or_init(|| Arc::clone(events));
+    stores::follow(monitor, backend);
+    certificates::follow(Arc::clone(monitor), backend)?;
+    for (poll, pause, evidence) in POLLS {
+        let monitor = Arc::clone(monitor);
+        std::thread::Builder::new().name("health".into()).spawn(move || {
+            loop {
+                run(&monitor, *poll, evidence.as_ref());
+                std::thread::sleep(Duration::from_secs(*pause));
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let _polling = lock(&sources.polling_clusters);
+    let clusters = sources.installation.cluster_health()?;
+    let seen = &mut *lock(&monitor.polled);
+    for cluster in clusters {
+        if let Some(expires) = cluster.certificate_expires {
+            seen.certificates.insert(cluster.id.clone(), expires / 1000);
+        }
+        if let (Some(free), Some(size)) = (cluster.disk_free, cluster.disk_size) {
+            seen.disks.insert(cluster.id.clone(), DiskSpace { free, size });
+        }
+        let entry = seen.service_clusters.entry(cluster.id).or_default();
+        if let Some(objects) = cluster.objects.filter(|_| cluster.ready) {
+            (entry.objects, entry.objects_max) = (objects, sources.service_cluster_objects);
+        }
+        entry.members = Some(Members {
+            set_up: cluster.ready,
+            has_majority: cluster.has_majority,
+            wanted: cluster.hsms_wanted,
+            healthy: cluster.hsms_healthy,
+            voters: cluster.voters,
+            failed: cluster.failed,
+            cause: cluster.cause,
+        });
+    }
+    report_room(monitor, seen);
+    Ok(())
+}
+
+/// Tells KMS where there is room for new keys.
+pub(crate) fn report_room(monitor: &Monitor, seen: &Observation) {
+    let Some(kms) = monitor.kms.get() else { return };
+    for (name, it) in seen.service_clusters.iter().filter(|(_, it)| it.objects_max > 0) {
+        kms.note_room(name, it.objects_max.saturating_sub(it.objects));
+    }
+}
+
+fn reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let holder = sources.runtime.block_on(sources.database.lease_holder(RECONCILER_LEASE))?;
+    let jobs = sources.installation.maintenance().jobs.into_iter().map(|job| Job {
+        name: job.job,
+        last_pass: job.last_pass / 1000,
+        blocked: job.failure.as_ref().is_some_and(Failure::is_obstacle),
+        failure: job.failure.map(|failure| format!("{}: {}", failure.step, failure.message)),
+    });
+    let obstacles = sources.installation.obstacles()?;
+    monitor.update(|seen| {
+        let reconciler = seen.reconciler.get_or_insert_default();
+        (reconciler.blocked, reconciler.exposed) = (obstacles.blocked, obstacles.exposed);
+        reconciler.without_recipient = obstacles.without_recipient;
+        (reconciler.holder, reconciler.jobs) = (holder, jobs.collect());
+    });
+    let deletions = sources.installation.deletion_state()?;
+    let clocks_agree = deletions.clock_alarm.is_some() && sources.installation.clocks_agree()?;
+    monitor.update(|seen| {
+        let state = seen.reconciler.get_or_insert_default();
+        state.clocks_agree = clocks_agree;
+        (state.clock_alarm, state.deletions_suspended) =
+            (deletions.clock_alarm, deletions.suspended);
+        (state.lost_writes, state.abandoned) = (deletions.lost_writes, deletions.abandoned);
+        state.were_concurrent = deletions.were_concurrent;
+    });
+    merges(monitor, sources)
+}
+
+fn merges(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let Sources { database, runtime, .. } = sources;
+    let conflicts = runtime.block_on(database.count::<Conflict>(""))?;
+    let first = runtime.block_on(database.scan::<Conflict>("", 10))?;
+    let mut accounts = Vec::from_iter(first.into_iter().map(|it| it.account));
+    accounts.sort();
+    accounts.dedup();
+    let unexplained = runtime.block_on(casemate_backup::unexplained_generations(database))?;
+    let leftovers = left_by_merges(&sources.state_directory);
+    monitor.update(|seen| {
+        let state = seen.reconciler.get_or_insert_default();
+        (state.conflicts, state.conflict_accounts) = (conflicts, accounts);
+        state.unexplained_generations = unexplained;
+        state.merge_leftovers = leftovers.iter().map(|it| it.display().to_string()).collect();
+    });
+    Ok(())
+}
+
+fn damaged_backups(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let damaged = sources.installation.damaged_backups()?;
+    // Until its own poll has run, an empty state would say that no reconciler runs.
+    monitor.update(|seen| {
+        if let Some(reconciler) = &mut seen.reconciler {
+            reconciler.damaged_backups = damaged;
+        }
+    });
+    Ok(())
+}
+
+fn daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let unknown = sources.installation.unknown_daemons()?;
+    let remedy = sources.installation.remedy_for_unknown(&unknown)?;
+    monitor.update(|seen| {
+        let reconciler = seen.reconciler.get_or_insert_default();
+        reconciler.unknown_daemons = unknown.into_iter().map(|it| it.name).collect();
+        reconciler.unknown_remedy = remedy;
+    });
+    Ok(())
+}
+
+fn hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let hosts = sources.installation.hosts()?;
+    let is_pool = hosts.is_some();
+    let down = Vec::from_iter(hosts.iter().flatten().filter(|it| is_down(it)));
+    let mut stranded =
+        if down.is_empty() { Vec::new() } else { sources.installation.placements()? };
+    stranded.retain(|daemon| down.iter().any(|host| host.address == daemon.address));
+    monitor.update(|seen| (seen.hosts, seen.stranded) = (hosts, stranded));
+    // The hosts have just named their daemons.
+    if is_pool { daemons(monitor, sources) } else { Ok(()) }
+}
+
+fn network(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let network = sources.installation.network_report()?;
+    monitor.update(|seen| seen.network = network);
+    Ok(())
+}
+
+fn count_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let Sources { database, runtime, .. } = sources;
+    let label = |state: Value| state.as_str().unwrap_or_default().to_owned();
+    let (mut clusters, mut hsms) = (BTreeMap::new(), BTreeMap::new());
+    for cluster in runtime.block_on(database.all::<Cluster>())? {
+        *clusters.entry(label(json!(cluster.state))).or_default() += 1;
+        for hsm in &cluster.hsms {
+            *hsms.entry(label(json!(hsm.state))).or_default() += 1;
+        }
+    }
+    monitor.update(|seen| (seen.clusters, seen.hsms) = (clusters, hsms));
+    Ok(())
+}
+
+fn records(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let mut changes = lock(&sources.cluster_changes);
+    if changes.borrow_and_update().has_changed() {
+        count_clusters(monitor, sources).inspect_err(|_| changes.mark_changed())?;
+    }
+    let recoveries = sources.installation.recoveries()?;
+    monitor.update(|seen| seen.recoveries = recoveries);
+    Ok(())
+}
+
+fn checks(
+    monitor: &Monitor,
+    Sources { database, runtime, installation, .. }: &Sources,
+) -> Result<()> {
+    let recovery_key = installation.backup_keys_in_use()?.recovery_public_key;
+    let drills = runtime.block_on(drills::read(database, &recovery_key))?;
+    let keys = runtime.block_on(KeyCheck::read(database))?;
+    let checks = Checks { keys, time: runtime.block_on(database.now())?, ..drills };
+    monitor.update(|seen| seen.checks = Some(checks));
+    Ok(())
+}
+
+fn credentials(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let sealing = sealing(&sources.credentials).ok();
+    let secrets = secrets::examine(&sources.config, sealing);
+    let need_restart = sources.installation.credentials_need_restart();
+    monitor.update(|seen| {
+        seen.credentials_sealing = sealing.filter(|_| sources.driver != DriverKind::Kubernetes);
+        seen.secrets = Some(secrets);
+        seen.credentials_failure = need_restart.as_ref().err().map(ToString::to_string);
+        seen.credentials_need_restart = matches!(need_restart, Ok(true));
+    });
+    Ok(need_restart.map(drop)?)
+}
+
+fn disks(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    for (name, path) in [("state", &sources.state_directory), ("events", &sources.events_directory)]
+    {
+        let space = DiskSpace::of(path).map(|it| (name.into(), it));
+        monitor.update(|seen| seen.disks.extend(space));
+    }
+    let are_hsms_here = matches!(sources.driver, DriverKind::Process | DriverKind::Netns);
+    let device = sources.state_directory.metadata()?.dev();
+    let is_beside = |path: &Path| path.metadata().map(|it| are_hsms_here && it.dev() == device);
+    let credentials = is_beside(&sources.credentials).unwrap_or_default();
+    monitor.update(|seen| seen.credentials_beside_hsms = credentials);
+    let store = sources.store.as_ref().and_then(casemate_backup::StoreConfig::directory);
+    let store = store.map_or(Ok(false), |it| is_beside(&it));
+    monitor.update(|seen| seen.store_beside_hsms = matches!(store, Ok(true)));
+    Ok(store.map(drop)?)
+}
+
+fn database_space(_: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {
+    Ok(runtime.block_on(database.retry_after_lack_of_space())?)
+}
+
+fn queues(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {
+    let age =
+        |due: Option<i64>| due.map_or(0, |due| now_millis().saturating_sub(due).max(0) / 1000);
+    let [event_relay, trail] =
+        runtime.block_on(casemate_events::oldest_waiting(database))?.map(age);
+    // KMS creates its tables when it starts, and its queues move only while it runs.
+    let due = monitor.kms.get().map(|kms| runtime.block_on(kms.first_due_times()));
+    let [key_timers, key_disposals] = due.transpose()?.unwrap_or_default().map(age);
+    let queues = Queues { event_relay, trail, key_timers, key_disposals, ..Queues::default() };
+    monitor.update(|seen| seen.queues = queues);
+    Ok(())
+}
+
+fn keys_at_risk(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {
+    if monitor.kms.get().is_none() {
+        return Ok(());
+    }
+    let counts = runtime.block_on(casemate_kms::KeysAtRisk::count(database))?;
+    monitor.update(|seen| seen.keys_at_risk = counts);
+    Ok(())
+}
+
+fn open_trusts(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let Sources { database, runtime, customer_rules, .. } = sources;
+    let mut open = OpenTrusts::default();
+    runtime.block_on(casemate_iam::visit_open_trusts(database, customer_rules, |role, _| {
+        open.count += 1;
+        if open.roles.len() < ROLES_NAMED_MAX {
+            open.roles.insert(role);
+        }
+    }))?;
+    monitor.update(|seen| seen.open_trusts = open);
+    Ok(())
+}
+
+fn refusals(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let refused = sources.runtime.block_on(sources.database.refused_records())?;
+    monitor.update(|seen| seen.records.refused = refused.iter().map(ToString::to_string).collect());
+    Ok(())
+}
+
+fn backup(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    if lock(&monitor.backup).is_none() {
+        return Ok(());
+    }
+    let read = Instant::now();
+    let Some(status) =
+        sources.runtime.block_on(casemate_backup::Status::read(&sources.database))?
+    else {
+        return Ok(());
+    };
+    let is_retired = status.is_retired();
+    let recovery_key = sources.installation.backup_keys_in_use()?.recovery_public_key;
+    let streams = status.streams.into_iter().map(|stream| {
+        let needs_other_key = stream.needs_other_key(&recovery_key);
+        let lag_seconds = Some(stream.lag_seconds).filter(|lag| lag.is_finite());
+        (stream.name, Stream { lag_seconds, needs_other_key, failure: stream.error })
+    });
+    let mut streams: BTreeMap<_, _> = streams.collect();
+    streams.entry("metadata".into()).or_default();
+    let backup = Backup {
+        streams,
+        second_writer: status.second_writer,
+        other_stores: status.other_stores,
+        is_retired,
+        read_back: status.read_back,
+        failure: status.error,
+    };
+    *lock(&monitor.backup) = Some((read, backup));
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! Follows the oldest time that the backup store can restore. If that advances into the retention
+//! period, something else than retention has deleted backups.
+
+use casemate_backend::error::Result;
+use casemate_backup::{Archive, FILES, METADATA, Store, StoreConfig, own_generation};
+use casemate_custody::recovery_key;
+use casemate_database::Database;
+use casemate_health::observation::{Phase, Restorable, Stream};
+use casemate_shipping::shipper::READING_REQUEST;
+use serde::{Deserialize, Serialize};
+
+use crate::monitor::Monitor;
+use crate::sources::Sources;
+
+const READING: &str = "backup/oldest";
+const ERASED: &str = "backup/erased";
+/// No restore can do without these.
+const STREAMS: [&str; 3] = [FILES, METADATA, "service-1"];
+const DAY_MILLIS: i64 = 86_400_000;
+const INTERVAL_MILLIS: i64 = DAY_MILLIS / 3;
+
+/// Times are the database's, in Unix milliseconds.
+#[derive(Serialize, Deserialize)]
+struct Reading {
+    time: i64,
+    oldest: i64,
+    url: String,
+    retention_days: u16,
+    generation: Option<u64>,
+}
+
+impl Reading {
+    /// Retention always keeps one backup from before its period.
+    fn has_lost_since(&self, last: &Self) -> bool {
+        let may_expire =
+            |days: u16| days > 0 && self.oldest <= self.time - i64::from(days) * DAY_MILLIS;
+        self.url == last.url
+            && self.oldest > last.oldest
+            && !may_expire(self.retention_days)
+            && !may_expire(last.retention_days)
+    }
+}
+
+/// Returns whether there was a loss.
+pub async fn acknowledge_loss(database: &Database) -> Result<bool> {
+    let was_lost = database.note(ERASED).await?.is_some();
+    Ok(database.set_note(ERASED, None).await.map(|()| was_lost)?)
+}
+
+fn read_store(sources: &Sources, config: &StoreConfig, last: Option<&Reading>) -> Result<()> {
+    let time = sources.runtime.block_on(sources.database.now())?;
+    let generation = sources.runtime.block_on(own_generation(&sources.database))?;
+    let signer = recovery_key::identity_of(&sources.installation.backup_keys_in_use()?).signer();
+    let archive = Archive::new(Store::open(config)?, sources.runtime.clone(), signer, &[])?;
+    let oldest = archive.oldest_time(&STREAMS)?.ok_or("the store has no complete backup")?;
+    let next = Reading {
+        time,
+        oldest,
+        url: config.url.clone(),
+        retention_days: config.retention_days,
+        generation,
+    };
+    if let Some(last) = last.filter(|last| next.has_lost_since(last)) {
+        let earlier: Option<(i64, i64)> = sources.note(ERASED)?;
+        sources.set_note(ERASED, &(earlier.map_or(last.oldest, |(from, _)| from), oldest))?;
+    }
+    sources.set_note(READING, &next)
+}
+
+pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let Some(config) = &sources.store else { return Ok(()) };
+    let (seen, last) = (monitor.observe(), sources.note::<Reading>(READING)?);
+    let now = sources.runtime.block_on(sources.database.now())?;
+    let period = (seen.age(seen.started) * 1000).min(INTERVAL_MILLIS);
+    let since =
+        sources.note::<i64>(READING_REQUEST)?.filter(|it| *it <= now).max(Some(now - period));
+    // A shipper whose claim was erased can begin a new generation before it misses any backup.
+    let generation = sources.runtime.block_on(own_generation(&sources.database))?;
+    let is_due = last
+        .as_ref()
+        .is_none_or(|it| Some(it.time) < since || it.time > now || it.generation != generation);
+    let is_shipped = |name: &&str| {
+        seen.backup.iter().filter_map(|it| it.streams.get(*name)).any(Stream::is_current)
+    };
+    let must_read = is_due && seen.phase == Phase::Serving && STREAMS.iter().all(is_shipped);
+    let result = if must_read { read_store(sources, config, last.as_ref()) } else { Ok(()) };
+    let oldest = sources.note::<Reading>(READING)?.filter(|it| it.url == config.url);
+    let restorable =
+        Restorable { oldest: oldest.map(|it| it.oldest), erased: sources.note(ERASED)? };
+    monitor.update(|seen| seen.restorable = restorable);
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DAY_MILLIS, Reading};
+
+    #[test]
+    fn only_an_advance_that_retention_cannot_explain_is_a_loss() {
+        let reading = |age_days: i64, retention_days| Reading {
+            time: 0,
+            oldest: -age_days * DAY_MILLIS,
+            url: String::new(),
+            retention_days,
+            generation: None,
+        };
+        assert!(reading(29, 30).has_lost_since(&reading(31, 30)));
+        assert!(reading(400, 0).has_lost_since(&reading(401, 0)));
+        assert!(!reading(30, 30).has_lost_since(&reading(31, 30)));
+        assert!(!reading(3, 30).has_lost_since(&reading(3, 30)));
+        assert!(!reading(7, 30).has_lost_since(&reading(8, 7)), "the period was lengthened");
+        assert!(!reading(7, 7).has_lost_since(&reading(31, 30)), "the period was shortened");
+        assert!(!Reading { url: "new".into(), ..reading(0, 30) }.has_lost_since(&reading(31, 30)));
+    }
+}

@@ -1,0 +1,39 @@
+//! Examines how this machine keeps its secrets.
+
+use casemate_aws_wire::Timestamp;
+use casemate_backend::config::{Config, DriverKind};
+use casemate_control_plane::seal_report::SealReport;
+use casemate_control_plane::sealed_credentials::{Sealing, has_host_seal};
+use casemate_health::secrets::{Seal, Secrets, Storage};
+use casemate_seal::is_in_memory;
+
+fn read_seal() -> Seal {
+    match SealReport::read() {
+        Ok(report) => Seal::of(report, Timestamp::now().seconds()),
+        Err(error) => Seal { report_failure: Some(error.to_string()), ..Seal::default() },
+    }
+}
+
+/// `sealing` is that of the credentials, if they can be read.
+pub(crate) fn examine(config: &Config, sealing: Option<Sealing>) -> Secrets {
+    let declared = Secrets { is_disk_encrypted: config.disk_encrypted, ..Secrets::default() };
+    // A pod sees neither where its Secrets are stored nor its node's disks.
+    if config.driver == DriverKind::Kubernetes {
+        return declared;
+    }
+    let mut files = casemate_seal::plaintext_secrets(config);
+    if config.has_database_password() && !is_in_memory(&config.file) {
+        files.push(config.file.clone());
+    }
+    Secrets {
+        credentials: match sealing {
+            Some(Sealing::Sealed) => Storage::Sealed,
+            Some(_) if !is_in_memory(&config.hsms.credentials_file()) => Storage::Plaintext,
+            _ => Storage::Elsewhere,
+        },
+        plaintext_files: files.iter().map(|it| it.display().to_string()).collect(),
+        unencrypted_swap: casemate_seal::unencrypted_swap().ok(),
+        seal: has_host_seal().then(read_seal),
+        ..declared
+    }
+}

@@ -1,0 +1,39 @@
+//! Tests that the object stores support conditional writes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use casemate_backend::Backend;
+use casemate_backup::Store;
+use casemate_trail::TrailConfig;
+
+use crate::monitor::Monitor;
+
+const PASSED_PAUSE: Duration = Duration::from_secs(8 * 3600);
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+async fn keep_testing(monitor: Arc<Monitor>, name: &str, store: Store) {
+    loop {
+        let result = store.conditional_write_fault().await;
+        let pause = if matches!(result, Ok(None)) { PASSED_PAUSE } else { RETRY_PAUSE };
+        // An outage has a finding of its own.
+        if let Ok(fault) = result {
+            monitor.update(|seen| {
+                seen.unsupported_stores.remove(name);
+                seen.unsupported_stores.extend(fault.map(|it| (name.into(), it)));
+            });
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Tests the backup store and the trail's store for as long as the process runs.
+pub(crate) fn follow(monitor: &Arc<Monitor>, Backend { config, runtime, .. }: &Backend) {
+    let trail = config.trail.as_ref().map(TrailConfig::store);
+    for (name, table) in [("backup", config.backup.as_ref()), ("trail", trail)] {
+        // Settings that do not open stop the front end elsewhere.
+        if let Some(Ok(store)) = table.map(Store::open) {
+            runtime.spawn(keep_testing(Arc::clone(monitor), name, store));
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! The I/O of restores, merges and rotations. `casemate-recovery` has their decisions.
+#![forbid(unsafe_code)]
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+mod completeness;
+mod credentials;
+pub mod deleted_key;
+pub mod discard;
+pub mod drill;
+pub mod extract;
+pub mod hand_over;
+pub mod keys;
+pub mod merge;
+pub mod progress;
+pub mod report;
+pub mod restore;
+pub mod rotation;
+pub mod scratch;
+pub mod source;
+mod trail_keys;

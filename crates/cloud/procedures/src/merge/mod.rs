@@ -1,0 +1,264 @@
+//! Brings back what the credentials, the service clusters, the database and the customers' clusters
+//! have lost, in that order, so that nothing returns before what it depends on.
+
+mod clusters;
+mod conflicts;
+mod credentials;
+mod records;
+mod rules;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use casemate_backend::Backend;
+use casemate_backend::config::Config;
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::scratch_directories::left_by_merges;
+use casemate_backup::{Archive, FILES};
+use casemate_database::{Conflict, Database};
+use casemate_kms::{Inventory, InventoryEntry, LostMaterial, Remark};
+use casemate_recovery::{Excuse, Fact};
+use casemate_shipping::installation_files::Locations;
+use casemate_shipping::{continuity, histories};
+use tokio::runtime::Runtime;
+
+use self::clusters::Copies;
+pub use self::conflicts::resolve;
+use self::records::Records;
+pub use self::records::show_conflict;
+use crate::report::{Report, SUSPENDED};
+use crate::rotation::catch_up;
+use crate::scratch::Scratch;
+use crate::source::Source;
+use crate::{keys, scratch};
+
+const UNCHANGED: &str = "nothing was changed";
+const RETIRED: &str = "the lost writes reach back to before a rotation of the credentials: if you \
+    trust the records from then, add --catch-up";
+
+/// What `restore merge` was asked to do.
+pub struct Request<'a> {
+    /// The configuration's file.
+    pub config: &'a Path,
+    /// The store that has the lost writes.
+    pub source: &'a Source,
+    /// The operator vouches for a database from before a rotation of the credentials.
+    pub is_behind: bool,
+    /// Whether to report only.
+    pub is_dry_run: bool,
+    /// Receives what happens.
+    pub report: &'a Report,
+}
+
+impl Request<'_> {
+    /// Brings back what the store has and the installation lacks.
+    pub fn run(&self) -> Result<()> {
+        let (config, runtime) = (Config::load(self.config)?, Runtime::new()?);
+        for directory in left_by_merges(&config.hsms.directory).iter().filter(|_| !self.is_dry_run)
+        {
+            scratch::remove(directory)?;
+            self.report
+                .note(format!("Removed {}, which a killed merge had left.", directory.display()));
+        }
+        Scratch::beside(&config, |scratch| {
+            let (source, store) = (self.source, config.backup.as_ref());
+            let mut archive =
+                source.has_store(store).then(|| source.open(store, &runtime)).transpose()?;
+            if let Some(archive) = &mut archive {
+                let later = credentials::find_later(&config, archive, &source.keys()?)?;
+                // Otherwise the merge writes nothing before it has read the lost histories.
+                if later.is_some() || self.is_behind {
+                    self.check_early(&config, archive).context(UNCHANGED)?;
+                }
+                if later.is_some() && self.is_dry_run {
+                    self.report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
+                    return Ok(());
+                }
+                later.map_or(Ok(()), |files| credentials::write(&config, &files, self.report))?;
+            }
+            self.merge(&self.open()?, archive, scratch)
+        })
+    }
+
+    /// Newer credentials shut an older database out, so the merge must be able to follow them.
+    fn check_early(&self, config: &Config, archive: &Archive) -> Result<()> {
+        let runtime = Runtime::new()?;
+        let database = runtime.block_on(Database::open(&config.prepare_database_url()?))?;
+        if archive.check_merge(&database)? && !self.is_behind {
+            return Err(RETIRED.into());
+        }
+        Ok(())
+    }
+
+    fn open(&self) -> Result<Backend> {
+        let backend = Backend::open(self.config)?;
+        backend.installation.accept_retired_logins()?;
+        if self.is_behind && self.is_dry_run {
+            backend.installation.accept_retired_records(0, true);
+        } else if self.is_behind {
+            catch_up::accept_retired(&backend)?;
+        } else if catch_up::has_retired_records(&backend)? {
+            return Err(
+                "the database has records under retired credentials: if it was rolled back to \
+                before a rotation, add --catch-up; if not, they are forged, and \
+                `casemate-cloud check records` lists them"
+                    .into(),
+            );
+        }
+        if backend.installation.service_clusters()?.is_empty() {
+            return Err(
+                "the database is empty: `casemate-cloud status` names the restore that it needs"
+                    .into(),
+            );
+        }
+        Ok(backend)
+    }
+
+    fn merge(&self, backend: &Backend, archive: Option<Archive>, scratch: &Scratch) -> Result<()> {
+        let (&Self { report, is_dry_run, .. }, installation) = (self, &backend.installation);
+        let is_own_store = !self.source.differs_from(backend.config.backup.as_ref());
+        report.progress.step("Reading the lost writes");
+        let mut records = Records::read(backend, archive.as_ref(), is_own_store, scratch, report)
+            .context(UNCHANGED)?;
+        if records.need_retired_credentials() && !self.is_behind {
+            return Err(RETIRED.into());
+        }
+        let (keys, generations) = (self.source.keys()?, records.lost.generations.clone());
+        let mut copies = Copies {
+            backend,
+            archive,
+            is_own_store,
+            generations,
+            keys,
+            scratch,
+            is_dry_run,
+            report,
+        };
+        copies.check_keys().context(UNCHANGED)?;
+        let services = installation.service_clusters()?;
+        let are_up = services.iter().all(|it| installation.answers(it));
+        let plan = records.plan(are_up)?;
+        if !is_dry_run && !records.is_empty() {
+            installation.suspend_deletions_for_lost_writes()?;
+            // As a front end would, so that the loss outlasts an interruption.
+            is_own_store.then(|| histories::record(backend, None)).transpose()?;
+        }
+        if !is_dry_run && !are_up {
+            // Revocations must not wait for a cluster.
+            records.apply(false)?;
+            installation.wake_service_clusters(&|step| report.step(step))?;
+        }
+        let before = keys::inventories(backend, &report.progress, |it| {
+            services.iter().any(|name| name == it)
+        })?;
+        let (all_answer, material) =
+            (before.iter().all(|it| it.failure.is_none()), records.material()?);
+        let (searched, obstacles) = self.salvage(&mut copies, &before, &material);
+        if is_dry_run {
+            plan.iter().for_each(|line| records::show(report, line));
+            return copies.offer_to_customers();
+        }
+        if are_up {
+            records.apply(all_answer)?;
+        }
+        copies.offer_to_customers()?;
+        let own = continuity::version_of(&Locations::of(&backend.config).read()?)?;
+        continuity::settle_credentials(installation, own)?;
+        self.check_result(backend, &material, &searched)?;
+        if self.is_behind || all_answer && catch_up::has_retired_logins(backend)? {
+            catch_up::after_restore(backend, report);
+        }
+        if !obstacles.is_empty() && (all_answer || !records.is_empty()) {
+            let causes = obstacles.join("; ");
+            return Err(format!("the records are merged, but the history stays open until a repeated merge reaches its key material: {causes}").into());
+        }
+        records.close()?;
+        if backend.runtime.block_on(backend.database.count::<Conflict>(""))? > 0 {
+            report.note("Conflicts wait for a decision: see `casemate-cloud restore conflicts`.");
+        }
+        if installation.deletion_state()?.suspended.is_some() {
+            report.note(SUSPENDED);
+        }
+        Ok(())
+    }
+
+    /// Returns the service clusters of which every copy was read, and why others got nothing back.
+    fn salvage<'a>(
+        &self,
+        copies: &mut Copies<'_>,
+        inventories: &'a [Inventory],
+        material: &LostMaterial,
+    ) -> (Vec<&'a String>, Vec<String>) {
+        let (mut searched, mut obstacles) = (Vec::new(), Vec::new());
+        for inventory in inventories {
+            let (location, wanted) = (&inventory.location, wanted(inventory, material));
+            self.report.progress.step(&format!("Searching the copies of {location}"));
+            if let Some(cause) = &inventory.failure {
+                self.report.add(Fact::Unchecked {
+                    location,
+                    keys: wanted.len(),
+                    excuse: Excuse::None(cause),
+                });
+                obstacles.push(format!("{location} does not answer"));
+                continue;
+            }
+            match copies.salvage(location, wanted) {
+                Ok(is_complete) => searched.extend(is_complete.then_some(location)),
+                Err(error) => obstacles.push(format!("{location}: {error}")),
+            }
+        }
+        (searched, obstacles)
+    }
+
+    /// Names what is still missing. `searched` has the clusters of which every copy was read.
+    fn check_result(
+        &self,
+        backend: &Backend,
+        lost: &LostMaterial,
+        searched: &[&String],
+    ) -> Result<()> {
+        self.report.note("Checking that every KMS key has its material.");
+        let found = keys::review(backend, &self.report.progress, |found| {
+            for inventory in found {
+                let otherwise = searched.contains(&&inventory.location).then_some(Remark::NotFound);
+                let remark = |it: &InventoryEntry| {
+                    lost.deleted.contains(&it.id).then_some(Remark::Deleted).or(otherwise)
+                };
+                backend.runtime.block_on(inventory.remark(&backend.database, remark, None))?;
+            }
+            Ok(())
+        })?;
+        for inventory in &found {
+            let (location, keys) = (&inventory.location, inventory.unchecked.len());
+            match &inventory.failure {
+                Some(cause) => self.report.add(Fact::Unchecked {
+                    location,
+                    keys,
+                    excuse: Excuse::Unrelated(cause),
+                }),
+                None => keys::differences(inventory).for_each(|it| self.report.add(it)),
+            }
+        }
+        for chain in backend.installation.open_chains()? {
+            let remedy = match chain.stream.as_str() {
+                FILES => "with the newest recovery key",
+                _ => "from this installation's store, while the cluster runs",
+            };
+            let what = format!("{} is not merged: repeat the merge {remedy}", chain.folder);
+            self.report.add(Fact::Loss { stream: &chain.stream, what: &what });
+        }
+        Ok(())
+    }
+}
+
+/// The material that a service cluster lacks now or would lack after the merge, with each key's ARN.
+fn wanted(inventory: &Inventory, lost: &LostMaterial) -> BTreeMap<String, String> {
+    let missing = inventory.missing.iter().filter(|it| it.remark != Some(Remark::Deleted));
+    let added = lost.added.iter().filter(|(_, (cluster, _))| *cluster == inventory.location);
+    let all = missing.map(|it| (&it.id, &it.arn)).chain(added.map(|(id, (_, arn))| (id, arn)));
+    let mut wanted: BTreeMap<_, _> = all.map(|(id, arn)| (id.clone(), arn.clone())).collect();
+    for id in inventory.unknown.iter().map(|it| &it.id).chain(&lost.deleted) {
+        wanted.remove(id);
+    }
+    wanted
+}

@@ -1,0 +1,64 @@
+//! Shows a procedure's facts as they arrive, and adds them up.
+
+use std::cell::Cell;
+
+use casemate_control_plane::copies::{CopySource, Recovered, format_time};
+use casemate_recovery::{Fact, Operation, Outcome};
+
+use crate::progress::Progress;
+
+/// The note of each procedure that suspends deletions.
+pub const SUSPENDED: &str =
+    "Scheduled deletions are suspended until `casemate-cloud deletions resume`.";
+
+/// The facts of one command.
+pub struct Report {
+    outcome: Cell<Outcome>,
+    show: Box<dyn Fn(Fact<'_>)>,
+    /// The line that shows the present step.
+    pub progress: Progress,
+}
+
+impl Report {
+    /// `show` prints a fact.
+    pub fn new(operation: Operation, show: impl Fn(Fact<'_>) + 'static) -> Self {
+        let outcome = Cell::new(Outcome::new(operation));
+        Self { outcome, show: Box::new(show), progress: Progress::start() }
+    }
+
+    /// Ends the display of progress.
+    pub fn finish(self) -> Outcome {
+        self.outcome()
+    }
+
+    pub(crate) const fn outcome(&self) -> Outcome {
+        self.outcome.get()
+    }
+
+    /// Shows a fact, and counts it toward the outcome.
+    pub fn add(&self, fact: Fact<'_>) {
+        self.outcome.set(self.outcome().with(fact));
+        self.progress.above(|| (self.show)(fact));
+    }
+
+    /// Shows a line that does not change the outcome.
+    pub fn note(&self, text: impl AsRef<str>) {
+        self.add(Fact::Note(text.as_ref()));
+    }
+
+    pub(crate) fn copy(&self, stream: &str, time: i64, source: CopySource, losses: &[String]) {
+        self.add(Fact::Copy { stream, time: &format_time(time), source: source.name() });
+        losses.iter().for_each(|what| self.add(Fact::Loss { stream, what }));
+    }
+
+    /// Says from which copy a cluster returns, and what that lacks.
+    pub fn recovered(&self, Recovered { cluster, time, source, losses, .. }: &Recovered) {
+        self.copy(cluster, *time, *source, losses);
+    }
+
+    /// Notes what the procedure does next, and shows it as its progress.
+    pub fn step(&self, text: &str) {
+        self.note(format!("{text}."));
+        self.progress.step(text);
+    }
+}

@@ -1,0 +1,343 @@
+//! Rebuilds an installation from the backup store.
+//!
+//! The database's import stays unfinished until the clusters are back. No front end opens such a
+//! database, and the same command continues after an interruption.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use casemate_backend::Backend;
+use casemate_backend::config::{Config, DriverKind};
+use casemate_backend::error::{Context as _, Error, Result};
+use casemate_backend::service_user::with_operators_files;
+use casemate_backup::{Archive, METADATA, Plan, import_metadata};
+use casemate_control_plane::copies::CopySource;
+use casemate_control_plane::driver::{Driver as _, ProcessDriver};
+use casemate_control_plane::model::{Cluster, ClusterState, HsmState};
+use casemate_control_plane::pool::Hosts;
+use casemate_control_plane::{HostingConfig, Installation, RestoreOutcome};
+use casemate_custody::recovery_key;
+use casemate_database::{Database, Error as DatabaseError, Import};
+use casemate_kms::Inventory;
+use casemate_recovery::Fact;
+use casemate_recovery::restore::{Scope, excuse, objection};
+use casemate_shipping::installation_files::Locations;
+use casemate_shipping::stored_copies::StoredCopies;
+use casemate_shipping::{drills, installation_files, table};
+use tokio::runtime::Runtime;
+
+use crate::report::{Report, SUSPENDED};
+use crate::rotation::catch_up;
+use crate::source::{Downloaded, Source};
+use crate::{completeness, discard, hand_over, keys, trail_keys};
+
+const LOG_TARGET: &str = "casemate_cloud::recovery::restore";
+/// Set once a copy's clusters have left the original's addresses.
+const RELOCATED_NOTE: &str = "restore-relocated";
+
+/// What `restore all`, `restore database` or `restore copy` was asked to do.
+pub struct Request<'a> {
+    /// The configuration's file.
+    pub config: &'a Path,
+    /// The restore point.
+    pub source: &'a Source,
+    /// What is restored.
+    pub scope: Scope,
+    /// The operator vouches for records from before a rotation of the credentials.
+    pub is_behind: bool,
+    /// Receives what happens.
+    pub report: &'a Report,
+}
+
+impl Request<'_> {
+    /// Restores the installation, or continues an interrupted restore.
+    pub fn run(&self) -> Result<()> {
+        let &Self { source, scope, report, .. } = self;
+        let (mut config, runtime) = (Config::load(self.config)?, Runtime::new()?);
+        let downloads = config.hsms.directory.join("restore");
+        let Downloaded { mut plan, archive, caught_up } =
+            self.download(&config, &runtime, &downloads)?;
+        let mut import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
+        if scope == Scope::Copy {
+            config.mark_as_copy()?;
+            installation_files::remove_api_identity(&mut plan.files);
+        }
+        load(&config, &runtime, &mut import, &plan, report)?;
+        let backend = Backend::with_database(config, runtime, import.database().clone())?;
+        caught_up.accept(&backend.installation)?;
+        if self.is_behind {
+            backend.installation.accept_retired_records(0, true);
+        }
+        backend.installation.suspend_deletions("the installation was restored")?;
+        if scope != Scope::Copy && !source.selects_the_end() {
+            trail_keys::after_earlier_restore(&backend, &archive, &plan, report);
+        }
+        let recorded = hsm_addresses(&backend)?;
+        match scope {
+            Scope::Copy => leave_the_original(&backend)?,
+            Scope::Everything => backend.installation.relocate_hsms(backend.fabric.is_some())?,
+            Scope::KeepHsms => {}
+        }
+        let restore = || restore_clusters(&backend, &plan, archive, source, report);
+        let waiting = (scope != Scope::KeepHsms).then(restore).transpose()?;
+        if self.is_behind
+            || caught_up.has_retired_secrets()
+            || waiting.is_some() && catch_up::has_retired_logins(&backend)?
+        {
+            catch_up::after_restore(&backend, report);
+        }
+        for (cluster, hsm, address) in hsm_addresses(&backend)?.difference(&recorded) {
+            report.add(Fact::Moved { cluster, hsm, address: *address });
+        }
+        hand_over::accept(&backend, report)?;
+        // A check that fails must not keep the installation from starting.
+        let followed = completeness::check_references(&backend, report);
+        backend.runtime.block_on(import.finish(&plan.position))?;
+        remove(&downloads);
+        drills::record_restore(&backend, source.keys());
+        if let Err(error) = discard::after_restore(&backend, &plan, source.selection(), report) {
+            report.note(format!("The store's other histories were not examined: {error}."));
+        }
+        self.advise(&backend)?;
+        caught_up.warning.inspect(|warning| report.add(Fact::Retired(warning)));
+        if let Some(waiting) = waiting {
+            check_keys(&backend, &waiting, report).context("cannot check the keys")?;
+        }
+        followed.context("cannot check the records")
+    }
+
+    /// Fails if the restore would replace anything.
+    fn download(&self, config: &Config, runtime: &Runtime, downloads: &Path) -> Result<Downloaded> {
+        match (self.scope, config.is_copy) {
+            (Scope::Copy, false) if Installation::exists(&config.hsms) => {
+                return Err("this configuration has an installation: give the copy its own".into());
+            }
+            (Scope::Copy, false) => config.check_copy()?,
+            (Scope::Copy, true) | (_, false) => {}
+            (_, true) => {
+                return Err(
+                    "`hsms.directory` holds a staging copy: empty it, or run `casemate-cloud restore copy`".into()
+                );
+            }
+        }
+        // Only the downloads are private: daemons with other users pass through the parent.
+        fs::create_dir_all(&config.hsms.directory).context(config.hsms.directory.display())?;
+        // A pool's hosts answer only to the credentials, which the store has.
+        let is_pool = config.driver == DriverKind::Pool;
+        if !is_pool {
+            self.check_no_hsms(config, runtime, downloads)?;
+        }
+        let found = self.source.download(
+            table::load(self.config)?.as_ref(),
+            runtime,
+            downloads,
+            self.report,
+        )?;
+        if is_pool {
+            let written = Locations::credentials_inside(downloads).write(&found.plan.files);
+            let checked = written.and_then(|()| self.check_no_hsms(config, runtime, downloads));
+            checked.inspect_err(|_| remove(downloads))?;
+        }
+        Ok(found)
+    }
+
+    fn advise(&self, backend: &Backend) -> Result<()> {
+        let report = self.report;
+        report.note("The installation is restored. Start the front ends.");
+        report.note(SUSPENDED);
+        if self.scope == Scope::Copy {
+            report.note("It is a staging copy. It has the original's keys and credentials, so guard it as well.");
+        }
+        if backend.installation.rotation_stage().is_some() {
+            report.note("A rotation was under way. Finish it with `casemate-cloud rotate credentials --resume`.");
+        }
+        if !backend.diverged_streams()?.is_empty() {
+            report.note("It had lost writes. Bring them back with `casemate-cloud restore merge`.");
+        }
+        keys::external_store_notes(backend)?.iter().for_each(|note| report.note(note));
+        Ok(())
+    }
+
+    /// The only daemons allowed are those that an interrupted restore has started.
+    fn check_no_hsms(&self, config: &Config, runtime: &Runtime, downloads: &Path) -> Result<()> {
+        let database = match runtime.block_on(Database::open(&config.prepare_database_url()?)) {
+            Err(DatabaseError::ImportUnfinished(_)) => return Ok(()),
+            opened => opened?,
+        };
+        let daemons = match config.driver {
+            DriverKind::Process | DriverKind::Netns => ProcessDriver::new(&config.hsms)?.list()?,
+            DriverKind::Pool => {
+                Hosts::new(config.pool()?, &HostingConfig::new(downloads, config.hsms.network))?
+                    .daemons()
+            }
+            DriverKind::Kubernetes => {
+                let handle = runtime.handle().clone();
+                config.kubernetes()?.into_driver(database, handle)?.list()?
+            }
+        };
+        objection(self.scope, daemons.first().map(String::as_str))
+            .map_or(Ok(()), |it| Err(it.into()))
+    }
+}
+
+/// Each customer's HSM, with its cluster and its client address.
+fn hsm_addresses(backend: &Backend) -> Result<BTreeSet<(String, String, Ipv4Addr)>> {
+    let clusters = backend.runtime.block_on(backend.database.all::<Cluster>())?.into_iter();
+    let hsms =
+        |Cluster { id, hsms, .. }| hsms.into_iter().map(move |it| (id.clone(), it.id, it.eni_ip));
+    Ok(clusters.flat_map(hsms).collect())
+}
+
+pub(crate) fn remove(directory: &Path) {
+    if let Err(error) = fs::remove_dir_all(directory)
+        && directory.exists()
+    {
+        tracing::warn!(target: LOG_TARGET, directory = %directory.display(), %error, "cannot delete the downloads");
+    }
+}
+
+/// Fails, and has changed nothing, if the credentials or the database are another installation's.
+pub(crate) fn begin(config: &Config, runtime: &Runtime, plan: &Plan) -> Result<Import> {
+    Locations::of(config).check_free(&plan.files)?;
+    let url = config.prepare_database_url()?;
+    runtime.block_on(Import::open(&url, &plan.id)).map_err(|error| match error {
+        DatabaseError::NotEmpty => "the database is in use, and a restore replaces nothing".into(),
+        DatabaseError::OtherImport(_) => Error::from(
+            "an interrupted restore used another restore point: repeat its options, or run on an \
+             empty database and without its HSMs",
+        ),
+        error => error.into(),
+    })
+}
+
+/// Writes the files, and fills the database.
+pub(crate) fn load(
+    config: &Config,
+    runtime: &Runtime,
+    import: &mut Import,
+    plan: &Plan,
+    report: &Report,
+) -> Result<()> {
+    with_operators_files(|| Locations::of(config).write(&plan.files))?;
+    plan.damage.iter().for_each(|it| report.add(Fact::Damage(&it.to_string())));
+    report.note("Loading the database.");
+    import_metadata(
+        import,
+        &plan.metadata,
+        runtime.handle(),
+        &report.progress.bytes("Loading the database"),
+    )?;
+    let own = plan.damage.iter().filter(|it| it.object.split('/').any(|part| part == METADATA));
+    let losses: Vec<_> = own.map(|it| format!("in the backup store, {it}")).collect();
+    report.copy(METADATA, plan.position.time, CopySource::Store, &losses);
+    Ok(())
+}
+
+/// On the original's machine, a copy at the original's addresses would maintain the original's HSMs.
+fn leave_the_original(backend: &Backend) -> Result<()> {
+    let Backend { config, database, installation, runtime, .. } = backend;
+    if runtime.block_on(database.note(RELOCATED_NOTE))?.is_some() {
+        return Ok(());
+    }
+    if let Some(address) = installation
+        .placements()?
+        .iter()
+        .map(|it| it.address)
+        .find(|it| config.hsms.network.contains(it))
+    {
+        return Err(format!(
+            "the original has an HSM at {address}: give the copy another `hsms.network`, empty its \
+             `hsms.directory`, and repeat"
+        )
+        .into());
+    }
+    relocate_clusters(backend)?;
+    Ok(runtime.block_on(database.set_note(RELOCATED_NOTE, Some("")))?)
+}
+
+/// Leaves each customer's cluster one HSM, at an address of this installation, so that nothing connects
+/// to the original. They are taken from the end of the network, and the provider's from its start.
+pub(crate) fn relocate_clusters(backend: &Backend) -> Result<()> {
+    let mut addresses = backend.config.hsms.network.hosts().rev().skip(1);
+    for mut cluster in backend.runtime.block_on(backend.database.all::<Cluster>())? {
+        cluster.hsms.sort_by_key(|hsm| hsm.state == HsmState::DeleteInProgress);
+        cluster.hsms.truncate(1);
+        for hsm in &mut cluster.hsms {
+            hsm.eni_ip = addresses.next().ok_or("the network is too small")?;
+        }
+        backend.runtime.block_on(backend.database.put(&cluster))?;
+    }
+    Ok(())
+}
+
+/// Returns the clusters that only their customers can open. Fails if a service cluster does.
+pub(crate) fn restore_clusters(
+    backend: &Backend,
+    plan: &Plan,
+    mut archive: Archive,
+    source: &Source,
+    report: &Report,
+) -> Result<Vec<String>> {
+    let (installation, keys) = (&backend.installation, source.keys()?);
+    archive.read_as(&recovery_key::identity(&backend.config.hsms)?);
+    let store = StoredCopies::selected(archive, source.selection());
+    let clusters = backend.runtime.block_on(backend.database.all::<Cluster>())?;
+    // A cluster that was never activated has no keys to lose.
+    let was_active = |id: &String| {
+        use ClusterState::{Active, Degraded, UpdateInProgress};
+        let mut known = clusters.iter().filter(|it| it.id == *id);
+        plan.clusters.contains_key(id)
+            || known.any(|it| matches!(it.state, Active | Degraded | UpdateInProgress))
+    };
+    let mut wanted = BTreeSet::from_iter(installation.deployed_clusters()?);
+    wanted.extend(installation.service_clusters()?);
+    let mut waiting = Vec::new();
+    for cluster in wanted {
+        report.progress.step(&format!("Reading the copies of {cluster}"));
+        let attempt = plan.clusters.get(&cluster).and_then(|path| path.file_name()?.to_str());
+        let prepared =
+            installation.prepare_restore(&cluster, &store, &keys, attempt.unwrap_or("none"));
+        if let Some(copy) = prepared.context(&cluster)? {
+            report.recovered(&copy);
+        }
+    }
+    installation.prepare_idle_clusters(&store)?;
+    for (cluster, outcome) in installation.finish_restore(&keys, &|step| report.step(step))? {
+        match outcome {
+            RestoreOutcome::Restored => report.note(format!("{cluster} is restored.")),
+            RestoreOutcome::WaitsForCustomer => {
+                report.note(format!("{cluster} waits for its customer's recovery key."));
+                waiting.push(cluster);
+            }
+            RestoreOutcome::WaitsForPool => {
+                report.note(format!(
+                    "{cluster} waits for its customer, and for a pool with attested hosts."
+                ));
+                waiting.push(cluster);
+            }
+            RestoreOutcome::Failed(cause) => {
+                report.add(Fact::NotRestored {
+                    cluster: &cluster,
+                    cause: &cause,
+                    had_keys: was_active(&cluster),
+                });
+            }
+        }
+    }
+    Ok(waiting)
+}
+
+pub(crate) fn check_keys(backend: &Backend, waiting: &[String], report: &Report) -> Result<()> {
+    report.note("Checking that every KMS key has its material.");
+    for inventory in keys::inventories(backend, &report.progress, |_| true)? {
+        let Inventory { location, cluster_id, unchecked, failure, .. } = &inventory;
+        let (waits, keys) = (cluster_id.iter().any(|id| waiting.contains(id)), unchecked.len());
+        match excuse(waits, failure.as_deref(), keys) {
+            Some(excuse) => report.add(Fact::Unchecked { location, keys, excuse }),
+            None => keys::differences(&inventory).for_each(|it| report.add(it)),
+        }
+    }
+    Ok(())
+}

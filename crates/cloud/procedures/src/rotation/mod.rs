@@ -1,0 +1,100 @@
+//! Carries out a rotation of the credentials, in the order of [`casemate_recovery::rotation`].
+
+pub mod catch_up;
+mod files;
+mod steps;
+mod store;
+
+use casemate_backend::Backend;
+use casemate_backend::error::{Context as _, Result};
+use casemate_control_plane::{HostingConfig, Installation, RotationStage};
+use casemate_recovery::Fact;
+use casemate_recovery::rotation::{self, Stage, Step};
+
+pub use self::files::NextKey;
+pub use self::steps::{Steps, replace_secrets_key};
+use crate::report::Report;
+
+/// It begins no rotation if one is under way, or with `resume`.
+pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> {
+    let (Backend { config, installation, .. }, report) = (steps.backend, steps.report);
+    if resume && installation.backup_keys_in_use()?.retired_seeds.is_empty() {
+        return Err("no rotation has begun in these credentials".into());
+    }
+    if resume || installation.rotation_stage().is_some() {
+        new_key.options.check_fulfilled(&Installation::backup_keys(&config.hsms)?)?;
+        report.note("Continuing an earlier rotation. For a leak since then, run another.");
+        files::name_key(&config.hsms, report)?;
+    } else {
+        let check = || {
+            steps.check_no_lost_writes()?;
+            steps.await_front_ends()?;
+            Result::Ok(installation.check_rotation()?)
+        };
+        check().context("nothing was changed")?;
+        advance(steps, new_key)?;
+        report.note("Added new secrets to the credentials.");
+    }
+    roll(steps, new_key).context(
+        "the rotation is not complete; continue it with `casemate-cloud rotate credentials --resume`",
+    )?;
+    steps.list_not_replaced()
+}
+
+fn roll(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
+    let mut previous = None;
+    while previous != Some(Stage::Finished) {
+        steps.await_front_ends()?;
+        let stage = match steps.backend.installation.rotation_stage() {
+            Some(RotationStage::Announced) => Stage::Announced,
+            Some(RotationStage::Moving) => Stage::Moving,
+            Some(RotationStage::Retired) => Stage::Retired,
+            None => Stage::Finished,
+        };
+        for step in rotation::steps(stage, previous.replace(stage)) {
+            match step {
+                Step::Say(text) => steps.report.note(text),
+                Step::MoveSecrets => steps.move_secrets()?,
+                Step::AwaitShipped => store::await_shipped(steps, store::Streams::Own)?,
+                Step::CheckNoLostWrites => steps.check_no_lost_writes()?,
+                Step::AuthenticateRecords => steps.authenticate_records()?,
+                Step::AwaitTheRest => steps.await_the_rest()?,
+                Step::Advance => advance(steps, new_key)?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes the next stage, or asks the operator to do that where the original is.
+fn advance(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
+    let Backend { config, installation, .. } = steps.backend;
+    let state = installation.credentials_fingerprint();
+    if !files::can_advance(&config.hsms)? {
+        let begins = installation.rotation_stage().is_none();
+        let options = if begins { new_key.options.words() } else { String::new() };
+        let what = &format!(
+            "run `casemate-cloud rotate credentials --advance {state}{options}` on the original, in its \
+             directory, and give the changed file to every front end"
+        );
+        steps.report.add(Fact::Leftover { name: "credentials", what });
+        return Err(format!("{} is read-only", config.hsms.credentials_file().display()).into());
+    }
+    files::advance(&config.hsms, &state, new_key, steps.report)?;
+    Ok(installation.reload_credentials()?)
+}
+
+/// `rotate credentials --advance`.
+pub fn advance_file(
+    hsms: &HostingConfig,
+    state: &str,
+    new_key: NextKey<'_>,
+    report: &Report,
+) -> Result<()> {
+    files::advance(hsms, state, new_key, report)?;
+    report.note(format!(
+        "Give {} to every front end, and run `casemate-cloud rotate credentials --resume` on one of them.",
+        hsms.credentials_file().display()
+    ));
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! The ways in which a host gets its key at a boot.
+
+use std::str::FromStr;
+
+use casemate_backend::error::{Context as _, Result};
+use casemate_crypto::{Hash, Secret, aes, kdf};
+use casemate_keyfile::Passphrase;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use crate::program;
+
+/// The name of the systemd credential.
+pub const TPM_NAME: &str = "casemate-cloud-key";
+const TPM_SECONDS: u32 = 60;
+/// Clevis starts dozens of programs, which takes seconds on a busy machine.
+const TANG_SECONDS: u32 = 15;
+const PASSPHRASE_ROUNDS: u32 = 600_000;
+const PASSPHRASE_CONTEXT: &[u8] = b"casemate machine key";
+
+/// The machine's key, encrypted for one provider.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "provider", rename_all = "snake_case")]
+pub enum Binding {
+    /// This machine's TPM.
+    Tpm {
+        /// The PCRs whose values must match.
+        pcrs: String,
+        /// The output of `systemd-creds`.
+        credential: String,
+    },
+    /// A Tang server.
+    Tang {
+        /// Where it answers.
+        url: String,
+        /// Of its signing key.
+        thumbprint: String,
+        /// The output of Clevis.
+        jwe: String,
+    },
+    /// A passphrase that an operator enters.
+    Passphrase {
+        /// PBKDF2's salt.
+        salt: String,
+        /// PBKDF2's iterations.
+        rounds: u32,
+        /// The encrypted key, in hexadecimal.
+        envelope: String,
+    },
+}
+
+/// A server, and the thumbprint of its signing key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TangServer {
+    url: String,
+    thumbprint: String,
+}
+
+impl FromStr for TangServer {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
+        let is_in = |text: &str, marks: &str| {
+            text.chars().all(|it| it.is_ascii_alphanumeric() || marks.contains(it))
+        };
+        let (url, thumbprint) = text.trim().rsplit_once('=').unwrap_or((text, ""));
+        let location = ["http://", "https://"].iter().find_map(|it| url.strip_prefix(it));
+        if !location.is_some_and(|it| !it.is_empty() && is_in(it, "-._:/[]")) {
+            return Err("the URL must have the form http://HOST:PORT");
+        }
+        // SHA-1's and SHA-256's.
+        if ![27, 43].contains(&thumbprint.len()) || !is_in(thumbprint, "-_") {
+            return Err("add = and the thumbprint that `tang-show-keys` prints on that server");
+        }
+        Ok(Self { url: url.trim_end_matches('/').into(), thumbprint: thumbprint.into() })
+    }
+}
+
+pub(crate) fn encrypt_with_tpm(key: &Secret, pcrs: &str) -> Result<Secret> {
+    let (name, pcrs) = (format!("--name={TPM_NAME}"), format!("--tpm2-pcrs={pcrs}"));
+    let line = ["systemd-creds", "encrypt", "--with-key=tpm2", &name, &pcrs, "-", "-"];
+    program::run(TPM_SECONDS, &line, key.expose()).context("cannot use the TPM")
+}
+
+pub(crate) fn decrypt_with_tpm(credential: &[u8]) -> Result<Secret> {
+    let line = ["systemd-creds", "decrypt", &format!("--name={TPM_NAME}"), "-", "-"];
+    program::run(TPM_SECONDS, &line, credential)
+}
+
+fn passphrase_key(passphrase: &Passphrase, salt: &str, rounds: u32) -> Result<aes::Key> {
+    let mut key = Zeroizing::new([0; 32]);
+    kdf::pbkdf2(Hash::Sha512, passphrase.expose(), salt.as_bytes(), rounds, &mut *key)?;
+    Ok(aes::Key::new(&*key)?)
+}
+
+fn text(output: &Secret) -> Result<String> {
+    Ok(str::from_utf8(output.expose())?.trim().into())
+}
+
+impl Binding {
+    /// Binds `key` to this machine's TPM, and to the present values of `pcrs`.
+    pub fn tpm(key: &Secret, pcrs: &str) -> Result<Self> {
+        Ok(Self::Tpm { pcrs: pcrs.into(), credential: text(&encrypt_with_tpm(key, pcrs)?)? })
+    }
+
+    /// Binds `key` to a Tang server, which must answer.
+    pub fn tang(key: &Secret, server: &TangServer) -> Result<Self> {
+        let TangServer { url, thumbprint } = server.clone();
+        let pin = serde_json::json!({ "url": url, "thp": thumbprint }).to_string();
+        let jwe = program::run(TANG_SECONDS, &["clevis", "encrypt", "tang", &pin], key.expose());
+        let jwe = text(&jwe.context(format!("{url} does not answer with that thumbprint"))?)?;
+        Ok(Self::Tang { url, thumbprint, jwe })
+    }
+
+    /// Binds `key` to a passphrase.
+    pub fn passphrase(key: &Secret, passphrase: &Passphrase) -> Result<Self> {
+        let (salt, rounds) = (hex::encode(Secret::random(16).expose()), PASSPHRASE_ROUNDS);
+        let envelope = passphrase_key(passphrase, &salt, rounds)?
+            .encrypt_envelope(PASSPHRASE_CONTEXT, key.expose())?;
+        Ok(Self::Passphrase { salt, rounds, envelope: hex::encode(envelope) })
+    }
+
+    /// The provider's name in `seal.json` and in reports.
+    pub const fn provider(&self) -> &'static str {
+        match self {
+            Self::Tpm { .. } => "tpm",
+            Self::Tang { .. } => "tang",
+            Self::Passphrase { .. } => "passphrase",
+        }
+    }
+
+    /// Its name in messages.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Tpm { .. } => "the TPM",
+            Self::Tang { url, .. } => url,
+            Self::Passphrase { .. } => "the passphrase",
+        }
+    }
+
+    /// Whether it releases the key without an operator.
+    pub const fn is_unattended(&self) -> bool {
+        !matches!(self, Self::Passphrase { .. })
+    }
+
+    /// Asks the provider once.
+    pub fn release(&self, passphrase: Option<&Passphrase>) -> Result<Secret> {
+        match self {
+            Self::Tpm { credential, .. } => decrypt_with_tpm(credential.as_bytes()),
+            Self::Tang { jwe, .. } => {
+                program::run(TANG_SECONDS, &["clevis", "decrypt"], jwe.as_bytes())
+            }
+            Self::Passphrase { salt, rounds, envelope } => {
+                let key = passphrase_key(passphrase.ok_or("it was not entered")?, salt, *rounds)?;
+                let opened = key.decrypt_envelope(PASSPHRASE_CONTEXT, &hex::decode(envelope)?);
+                opened.map_err(|_error| "the passphrase is wrong".into())
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tang_server_needs_a_plain_url_and_a_thumbprint() {
+        let thumbprint = "-_".repeat(21) + "a";
+        let parse = |url: &str, end: &str| format!("{url}{end}").parse::<TangServer>();
+        let end = format!("={thumbprint}\n");
+        assert_eq!(
+            parse("http://[::1]:7500/", &end),
+            Ok(TangServer { url: "http://[::1]:7500".into(), thumbprint })
+        );
+        for url in ["", "tang", "http://", "file:///a", "http://a b", "http://a\"", "http://u@a"] {
+            assert!(parse(url, &end).unwrap_err().contains("URL"), "{url}");
+        }
+        for end in ["", "=", "=any", &format!("={}", "$".repeat(43))] {
+            assert!(parse("http://a", end).unwrap_err().contains("thumbprint"), "{end}");
+        }
+    }
+}

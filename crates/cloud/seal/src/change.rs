@@ -1,0 +1,152 @@
+//! Changes of an unlocked host's seal. After an interruption at any point, every secret still opens.
+
+use std::fs;
+use std::path::Path;
+
+use casemate_backend::error::{Context as _, Result};
+use casemate_control_plane::seal_report::SealReport;
+use casemate_control_plane::sealed_credentials::{KEY_BYTES, SEAL_FILE};
+use casemate_crypto::Secret;
+
+use crate::binding::Binding;
+use crate::memory::Memory;
+use crate::stored::{SecretFile, Secrets, Stored};
+use crate::{memory, report, unlock};
+
+const FILES_MAX: usize = 512;
+
+/// A seal that this process has opened, and that no other can change meanwhile.
+pub struct Seal {
+    memory: Memory,
+    secrets: Secrets,
+    bindings: Vec<Binding>,
+    had_plaintext: bool,
+}
+
+/// Whether a file of this name holds a key with which a pool's host obtains its HSM's passphrase.
+pub fn is_host_configuration(name: &str) -> bool {
+    name.starts_with("standby") && Path::new(name).extension().is_some_and(|it| it == "toml")
+}
+
+/// The name under which a file can be sealed.
+pub fn name_of(path: &Path) -> Result<String> {
+    let is_plain = |it: &&str| it.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c));
+    let name = path.file_name().and_then(|it| it.to_str()).filter(is_plain);
+    let name = name.filter(|it| !it.starts_with('.') && !it.starts_with("seal.json"));
+    match name.filter(|name| *name != "cloud.toml" && crate::covers(path)) {
+        Some(name) => Ok(name.into()),
+        None => Err(format!(
+            "{} cannot be sealed: a secret needs a file of its own directly in /etc/casemate, named \
+             with letters, digits and ._-@",
+            path.display()
+        )
+        .into()),
+    }
+}
+
+impl Seal {
+    /// A host without a seal gets one when it is bound.
+    pub fn open() -> Result<Self> {
+        let memory = Memory::acquire()?;
+        if !Stored::exists() {
+            let secrets = Secrets::under(Secret::from_slice(&[]));
+            return Ok(Self { memory, secrets, bindings: Vec::new(), had_plaintext: false });
+        }
+        crate::check_unlocked()?;
+        let stored = Stored::read()?;
+        let secrets = memory.keys()?.iter().find_map(|key| stored.open(key).ok());
+        let mut secrets =
+            secrets.ok_or_else(|| format!("this machine's key does not open {SEAL_FILE}"))?;
+        // An interrupted change may have left the keys in the other order.
+        memory.publish(&secrets)?;
+        // Deleting a link is how the operator deletes a secret.
+        secrets.files.retain(|name, _| memory::is_linked(name));
+        Ok(Self { memory, secrets, bindings: stored.bindings, had_plaintext: stored.had_plaintext })
+    }
+
+    fn save(&self) -> Result<()> {
+        let stored = Stored::new(&self.secrets, self.bindings.clone(), self.had_plaintext)?;
+        stored.write()?;
+        self.memory.publish(&self.secrets)?;
+        let Ok(last) = SealReport::read() else { return Ok(()) };
+        let report = report::new(Some(&stored), last.failures);
+        self.memory.announce(&SealReport { time: last.time, ..report })
+    }
+
+    /// Records, with the next change, that this disk has held a secret in plaintext.
+    pub const fn note_plaintext(&mut self) {
+        self.had_plaintext = true;
+    }
+
+    /// Gives the host a new key, once each of its bindings has released it. The caller then writes
+    /// the service's files again, and calls [`Self::forget_former_key`].
+    pub fn bind(&mut self, bindings: impl FnOnce(&Secret) -> Result<Vec<Binding>>) -> Result<()> {
+        let key = Secret::random(KEY_BYTES);
+        let bindings = bindings(&key)?;
+        let trial =
+            Stored::new(&Secrets::under(Secret::from_slice(key.expose())), bindings, false)?;
+        let (report, _) = unlock::test(&trial);
+        if let Some(faults) = report.faults() {
+            return Err(format!("nothing was changed, because of {faults}").into());
+        }
+        // A front end writes under the first key, which must be one that the disk can give back.
+        match self.secrets.key.is_empty() {
+            true => self.memory.put_keys(&key, &self.secrets.key)?,
+            false => self.memory.put_keys(&self.secrets.key, &key)?,
+        }
+        self.secrets.former_key = std::mem::replace(&mut self.secrets.key, key);
+        self.bindings = trial.bindings;
+        self.save()?;
+        self.memory.announce(&SealReport { had_plaintext: self.had_plaintext, ..report })
+    }
+
+    /// Whether the service's files may still be under the key that [`Self::bind`] replaced.
+    pub fn has_former_key(&self) -> bool {
+        !self.secrets.former_key.is_empty()
+    }
+
+    /// Call it only once no file is under that key.
+    pub fn forget_former_key(&mut self) -> Result<()> {
+        self.secrets.former_key = Secret::from_slice(&[]);
+        self.save()
+    }
+
+    /// Seals a file, and leaves a link in its place.
+    pub fn put(&mut self, name: &str, file: SecretFile) -> Result<()> {
+        file.group.as_deref().map(memory::group_id).transpose()?;
+        if self.secrets.files.len() >= FILES_MAX && !self.secrets.files.contains_key(name) {
+            return Err(format!("a seal holds at most {FILES_MAX} files").into());
+        }
+        self.had_plaintext |= is_host_configuration(name)
+            && memory::link_of(name).symlink_metadata().is_ok_and(|it| it.is_file());
+        self.secrets.files.insert(name.into(), file);
+        self.save()?;
+        memory::link(name)
+    }
+
+    /// Stores the files in plaintext again. The service's files must be so already.
+    pub fn remove(self) -> Result<()> {
+        for (name, file) in &self.secrets.files {
+            memory::write_for(
+                &memory::link_of(name),
+                file.group.as_deref(),
+                file.content.expose(),
+            )?;
+        }
+        fs::remove_file(SEAL_FILE).context(SEAL_FILE)?;
+        self.memory.remove(|_| true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_name_in_the_seals_directory_can_be_sealed() {
+        assert_eq!(name_of(Path::new("/etc/casemate/./standby-1.toml")).unwrap(), "standby-1.toml");
+        for name in ["", ".keys", "../passwd", "a/b", "a b", "cloud.toml", "seal.json", ".."] {
+            assert!(name_of(&Path::new("/etc/casemate").join(name)).is_err(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The key of `installation seal-credentials`, which seals only the credentials. The service gets it
+//! from systemd, and root's commands from the TPM.
+
+use std::path::Path;
+
+use casemate_backend::error::{Context as _, Result};
+use casemate_control_plane::{HostingConfig, sealed_credentials};
+use casemate_crypto::Secret;
+use nix::unistd::Uid;
+
+use crate::binding;
+use crate::binding::TPM_NAME;
+
+/// Gives the service that key.
+pub const DROP_IN: &str = "/etc/systemd/system/casemate-cloud.service.d/sealing.conf";
+
+/// A new key, encrypted by the TPM.
+pub fn generate(pcrs: &str) -> Result<Secret> {
+    binding::encrypt_with_tpm(&Secret::random(32), pcrs)
+}
+
+/// Makes this process use the key in `file`. Only root can.
+pub fn decrypt(file: &Path) -> Result<()> {
+    let encrypted = std::fs::read(file).context(file.display())?;
+    let key = binding::decrypt_with_tpm(&encrypted).context(format!(
+        "the TPM does not release {} (see docs/operate/sealed-credentials.md)",
+        file.display()
+    ))?;
+    Ok(sealed_credentials::use_key(&key)?)
+}
+
+/// Loads the key, and returns whether the credentials have one.
+pub fn load(hsms: &HostingConfig) -> Result<bool> {
+    let credentials = hsms.credentials_file();
+    let file = sealed_credentials::key_file(&credentials);
+    if !file.exists() || sealed_credentials::is_under_host_seal(&credentials) {
+        return Ok(false);
+    }
+    let given = std::env::var_os("CREDENTIALS_DIRECTORY").map(|it| Path::new(&it).join(TPM_NAME));
+    if let Some(given) = given.filter(|it| it.exists()) {
+        let key = Secret::from_vec(std::fs::read(&given).context(given.display())?);
+        sealed_credentials::use_key(&key)?;
+        return Ok(true);
+    }
+    if !Uid::effective().is_root() {
+        return Err(sealed_credentials::no_key(&credentials).into());
+    }
+    decrypt(&file).map(|()| true)
+}

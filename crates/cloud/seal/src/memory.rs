@@ -1,0 +1,159 @@
+//! The opened secrets, in a ramfs, which is never swapped out.
+//!
+//! Programs see it through a read-only mount. A write through a link would be lost at the next boot.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{fchown, symlink};
+use std::path::{Path, PathBuf};
+
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::files;
+use casemate_control_plane::seal_report::{HOSTS_REPORT_FILE, REPORT_FILE, SealReport};
+use casemate_control_plane::sealed_credentials::{KEY_BYTES, KEYS_FILE, SEAL_FILE};
+use casemate_crypto::Secret;
+use casemate_keyfile::PendingFile;
+use nix::sys::statfs::{FsType, statfs};
+use nix::unistd::Group;
+use zeroize::Zeroizing;
+
+use crate::program;
+use crate::stored::Secrets;
+
+const READABLE: &str = "/run/casemate-secrets";
+const PRIVATE: &str = "/run/casemate-seal";
+const WRITABLE: &str = "/run/casemate-seal/secrets";
+/// The group of the packaged service.
+pub const SERVICE_GROUP: &str = "casemate-cloud";
+const KEYS: &str = ".keys";
+const RAMFS: FsType = FsType(0x8584_58f6);
+
+/// Whether this host has a seal, and not its key.
+pub fn is_locked() -> bool {
+    Path::new(SEAL_FILE).exists() && !Path::new(KEYS_FILE).exists()
+}
+
+pub(crate) fn is_in_ramfs(path: &Path) -> bool {
+    statfs(path).is_ok_and(|it| it.filesystem_type() == RAMFS)
+}
+
+/// Where programs look for the secret of this name.
+pub fn link_of(name: &str) -> PathBuf {
+    Path::new(SEAL_FILE).with_file_name(name)
+}
+
+pub(crate) fn is_linked(name: &str) -> bool {
+    fs::read_link(link_of(name)).is_ok_and(|it| it == Path::new(READABLE).join(name))
+}
+
+/// Replaces whatever is at the secret's path.
+pub(crate) fn link(name: &str) -> Result<()> {
+    let (path, temporary) = (link_of(name), link_of(".link"));
+    let replace = || {
+        if temporary.is_symlink() {
+            fs::remove_file(&temporary)?;
+        }
+        symlink(Path::new(READABLE).join(name), &temporary)?;
+        fs::rename(&temporary, &path)?;
+        File::open(link_of("."))?.sync_all()
+    };
+    replace().context(path.display())
+}
+
+pub(crate) fn group_id(name: &str) -> Result<u32> {
+    Ok(Group::from_name(name)?.ok_or_else(|| format!("there is no group {name}"))?.gid.as_raw())
+}
+
+/// Replaces a file of root's. Only `group` can also read it.
+pub(crate) fn write_for(path: &Path, group: Option<&str>, content: &[u8]) -> Result<()> {
+    let (id, mode) = group.map_or(Ok((0, 0o600)), |it| group_id(it).map(|id| (id, 0o640)))?;
+    // The playbook restarts a service whose files are newer than its process.
+    if path.symlink_metadata().is_ok_and(|it| it.is_file() && it.gid() == id)
+        && fs::read(path).map(Zeroizing::new).is_ok_and(|it| *it == content)
+    {
+        return Ok(());
+    }
+    let write = || {
+        let file = PendingFile::create(path, files::PRIVATE)?;
+        fchown(file.file(), Some(0), Some(id))?;
+        file.file().set_permissions(Permissions::from_mode(mode))?;
+        file.commit(content)
+    };
+    write().context(path.display())
+}
+
+/// The right to change the seal and its secrets, which one process has at a time.
+pub struct Memory {
+    _lock: File,
+}
+
+impl Memory {
+    /// Only root can.
+    pub fn acquire() -> Result<Self> {
+        for directory in [WRITABLE, READABLE] {
+            DirBuilder::new().recursive(true).mode(0o700).create(directory).context(directory)?;
+        }
+        let lock = File::open(PRIVATE).context(PRIVATE)?;
+        lock.lock().context(PRIVATE)?;
+        let mounts: [(_, &[_]); 2] = [
+            (WRITABLE, &["-t", "ramfs", "-o", "mode=0755,nosuid,nodev,noexec", "casemate"]),
+            (READABLE, &["--bind", "-o", "ro,nosuid,nodev,noexec", WRITABLE]),
+        ];
+        for (directory, options) in mounts {
+            if !is_in_ramfs(Path::new(directory)) {
+                program::run(30, &[&["mount"], options, &[directory]].concat(), &[])?;
+            }
+        }
+        Ok(Self { _lock: lock })
+    }
+
+    #[expect(clippy::unused_self, reason = "it needs the lock")]
+    fn path(&self, name: &str) -> PathBuf {
+        Path::new(WRITABLE).join(name)
+    }
+
+    /// The machine's key, and its former one if that is still here.
+    pub fn keys(&self) -> Result<Vec<Secret>> {
+        let keys = Zeroizing::new(fs::read(self.path(KEYS)).context(KEYS_FILE)?);
+        Ok(keys.chunks(KEY_BYTES).map(Secret::from_slice).collect())
+    }
+
+    pub(crate) fn put_keys(&self, first: &Secret, second: &Secret) -> Result<()> {
+        let keys = Zeroizing::new([first.expose(), second.expose()].concat());
+        write_for(&self.path(KEYS), Some(SERVICE_GROUP), &keys)
+    }
+
+    /// The keys come last, because they mark the host as unlocked.
+    pub(crate) fn publish(&self, secrets: &Secrets) -> Result<()> {
+        for (name, file) in &secrets.files {
+            write_for(&self.path(name), file.group.as_deref(), file.content.expose())?;
+        }
+        self.remove(|name| !name.starts_with('.') && !secrets.files.contains_key(name))?;
+        self.put_keys(&secrets.key, &secrets.former_key)
+    }
+
+    /// Deletes opened secrets by their names.
+    pub fn remove(&self, is_unwanted: impl Fn(&str) -> bool) -> Result<()> {
+        for entry in fs::read_dir(self.path(""))? {
+            let entry = entry?;
+            if is_unwanted(&entry.file_name().to_string_lossy()) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn announce(&self, report: &SealReport) -> Result<()> {
+        let writable = |file: &str| self.path(&file[READABLE.len() + 1..]);
+        let (mut content, public) = (serde_json::to_vec(report)?, files::PUBLIC);
+        let file = PendingFile::create(&writable(REPORT_FILE), public)?;
+        file.file().set_permissions(Permissions::from_mode(public))?;
+        file.commit(&content)?;
+        // Pool hosts keep this one open, so one write covers all that it had.
+        let mut options = File::options();
+        let file = options.write(true).create(true).open(writable(HOSTS_REPORT_FILE))?;
+        file.set_permissions(Permissions::from_mode(public))?;
+        content.resize(content.len().max(file.metadata()?.len().try_into()?), b' ');
+        Ok(file.write_all_at(&content, 0)?)
+    }
+}

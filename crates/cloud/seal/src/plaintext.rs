@@ -1,0 +1,49 @@
+//! The secrets that a configuration names, besides the credentials.
+
+use std::path::{Path, PathBuf};
+
+use casemate_backend::config::Config;
+use casemate_control_plane::sealed_credentials;
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use percent_encoding::percent_decode_str;
+
+use crate::memory;
+
+/// The client's key in a PostgreSQL URL.
+fn key_in(url: &str) -> Option<PathBuf> {
+    let mut parameters = url.split_once('?')?.1.split('&');
+    let value = parameters.find_map(|it| it.strip_prefix("sslkey="))?;
+    Some(percent_decode_str(value).decode_utf8_lossy().into_owned().into())
+}
+
+/// Whether the path is in a tmpfs or a ramfs.
+pub fn is_in_memory(path: &Path) -> bool {
+    statfs(path).is_ok_and(|it| it.filesystem_type() == TMPFS_MAGIC) || memory::is_in_ramfs(path)
+}
+
+/// Those that are in plaintext on a disk.
+pub fn plaintext_secrets(config: &Config) -> Vec<PathBuf> {
+    let stores = config.backup.iter().chain(config.trail.iter().map(|it| it.store()));
+    let url = config.sqlite_file().is_none().then(|| config.prepare_database_url().ok()).flatten();
+    let mut all = Vec::from_iter(stores.filter_map(|it| it.credentials_file.clone()));
+    all.extend([config.tls.key.clone(), config.database_file.clone()].into_iter().flatten());
+    all.extend(url.as_deref().and_then(key_in));
+    all.push(config.generated_identity());
+    all.retain(|it| {
+        it.exists() && !is_in_memory(it) && !sealed_credentials::is_under_host_seal(it)
+    });
+    all.sort();
+    all.dedup();
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_a_database_url_is_found() {
+        assert_eq!(key_in("postgres://a/b?sslcert=/c&sslkey=%2Fk%20y&x=1"), Some("/k y".into()));
+        assert_eq!(key_in("postgres://sslkey=a@b/c?sslmode=require"), None);
+    }
+}

@@ -1,0 +1,29 @@
+//! Describes the result of a test of the bindings.
+
+use std::collections::BTreeMap;
+
+use casemate_aws_wire::Timestamp;
+use casemate_control_plane::seal_report::SealReport;
+
+use crate::binding::Binding;
+use crate::stored::Stored;
+
+pub(crate) fn new(stored: Option<&Stored>, mut failures: BTreeMap<String, String>) -> SealReport {
+    let first = stored.and_then(|it| it.bindings.first());
+    if stored.is_some() && first.is_none() {
+        failures.insert("the seal".into(), "it has no binding".into());
+    }
+    SealReport {
+        machine: nix::unistd::gethostname().unwrap_or_default().display().to_string(),
+        time: Timestamp::now().seconds(),
+        provider: first.map_or("", Binding::provider).into(),
+        had_plaintext: stored.is_some_and(|it| it.had_plaintext),
+        failures,
+    }
+}
+
+/// Why this host is locked.
+pub fn awaited() -> String {
+    let report = SealReport::read();
+    report.map_or_else(|_| "casemate-unseal.service has not run".into(), |it| it.awaited())
+}

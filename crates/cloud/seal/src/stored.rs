@@ -1,0 +1,145 @@
+//! `seal.json`: the bindings of the machine's key, and the secrets under that key.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use casemate_backend::error::{Context as _, Result};
+use casemate_backend::files;
+use casemate_control_plane::sealed_credentials::SEAL_FILE;
+use casemate_crypto::{Secret, aes};
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use crate::binding::Binding;
+
+const VERSION: u32 = 1;
+const FORMER_KEY: &[u8] = b"former key";
+
+/// Each secret is a hexadecimal envelope.
+#[derive(Serialize, Deserialize)]
+pub struct Stored {
+    version: u32,
+    /// Each of them is enough.
+    pub bindings: Vec<Binding>,
+    /// Whether this disk has held the credentials or a pool host's key in plaintext.
+    pub(crate) had_plaintext: bool,
+    /// It has content only while the service's files may still be under that key.
+    former_key: String,
+    files: BTreeMap<String, StoredFile>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredFile {
+    group: Option<String>,
+    content: String,
+}
+
+/// The plaintext of [`Stored`].
+pub(crate) struct Secrets {
+    pub(crate) key: Secret,
+    /// It may be empty.
+    pub(crate) former_key: Secret,
+    /// By their names in `/etc/casemate`.
+    pub(crate) files: BTreeMap<String, SecretFile>,
+}
+
+/// One file of a seal, in plaintext.
+pub struct SecretFile {
+    /// Who reads it besides root.
+    pub group: Option<String>,
+    /// Its bytes.
+    pub content: Secret,
+}
+
+impl Secrets {
+    pub(crate) fn under(key: Secret) -> Self {
+        Self { key, former_key: Secret::from_slice(&[]), files: BTreeMap::new() }
+    }
+}
+
+fn context(name: &str, group: Option<&String>) -> Vec<u8> {
+    format!("file/{name}/{}", group.map_or("", String::as_str)).into_bytes()
+}
+
+impl Stored {
+    pub(crate) fn new(
+        secrets: &Secrets,
+        bindings: Vec<Binding>,
+        had_plaintext: bool,
+    ) -> Result<Self> {
+        let key = aes::Key::new(secrets.key.expose())?;
+        let encrypt = |context: &[u8], secret: &Secret| {
+            key.encrypt_envelope(context, secret.expose()).map(hex::encode)
+        };
+        let mut files = BTreeMap::new();
+        for (name, SecretFile { group, content }) in &secrets.files {
+            let content = encrypt(&context(name, group.as_ref()), content)?;
+            files.insert(name.clone(), StoredFile { group: group.clone(), content });
+        }
+        let former_key = encrypt(FORMER_KEY, &secrets.former_key)?;
+        Ok(Self { version: VERSION, bindings, had_plaintext, former_key, files })
+    }
+
+    pub(crate) fn open(&self, key: &Secret) -> Result<Secrets> {
+        let cipher = aes::Key::new(key.expose())?;
+        let decrypt = |context: &[u8], text: &str| {
+            let opened = hex::decode(text).ok().map(|it| cipher.decrypt_envelope(context, &it));
+            opened.and_then(std::result::Result::ok).ok_or("this key does not open the seal")
+        };
+        let mut secrets = Secrets::under(Secret::from_slice(key.expose()));
+        secrets.former_key = decrypt(FORMER_KEY, &self.former_key)?;
+        for (name, StoredFile { group, content }) in &self.files {
+            let content = decrypt(&context(name, group.as_ref()), content)?;
+            secrets.files.insert(name.clone(), SecretFile { group: group.clone(), content });
+        }
+        Ok(secrets)
+    }
+
+    /// Whether this host has a seal.
+    pub fn exists() -> bool {
+        Path::new(SEAL_FILE).exists()
+    }
+
+    /// Fails if a newer release has written the file.
+    pub fn read() -> Result<Self> {
+        let content = Zeroizing::new(std::fs::read(SEAL_FILE).context(SEAL_FILE)?);
+        let stored: Self = serde_json::from_slice(&content).context(SEAL_FILE)?;
+        if stored.version > VERSION {
+            return Err(format!("a newer release has written {SEAL_FILE}").into());
+        }
+        Ok(stored)
+    }
+
+    pub(crate) fn write(&self) -> Result<()> {
+        files::write(Path::new(SEAL_FILE), files::PRIVATE, &serde_json::to_vec_pretty(self)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use casemate_keyfile::Passphrase;
+
+    use super::*;
+
+    #[test]
+    fn a_file_opens_only_with_its_key_name_and_group() {
+        let mut secrets = Secrets::under(Secret::random(32));
+        let file = SecretFile { group: Some("etcd".into()), content: Secret::from_slice(b"key") };
+        secrets.files.insert("etcd.pem".into(), file);
+        let text = serde_json::to_string(&Stored::new(&secrets, vec![], false).unwrap()).unwrap();
+        let open = |text: &str, key| serde_json::from_str::<Stored>(text).unwrap().open(key);
+        assert_eq!(open(&text, &secrets.key).unwrap().files["etcd.pem"].content.expose(), b"key");
+        assert!(open(&text.replace("etcd.pem", "api.pem"), &secrets.key).is_err());
+        assert!(open(&text.replace("\"etcd\"", "\"users\""), &secrets.key).is_err());
+        assert!(open(&text, &Secret::random(32)).is_err());
+    }
+
+    #[test]
+    fn the_first_format_opens_with_its_passphrase() {
+        let stored: Stored = serde_json::from_str(include_str!("seal-1.json")).unwrap();
+        let release = |text: &[u8]| stored.bindings[0].release(Some(&Passphrase::new(text)));
+        let secrets = stored.open(&release(b"passphrase").unwrap()).unwrap();
+        assert_eq!(secrets.files["example"].content.expose(), b"secret\n");
+        assert!(release(b"another").is_err());
+    }
+}

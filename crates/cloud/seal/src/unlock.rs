@@ -1,0 +1,142 @@
+//! Gets the machine's key after a boot, and then tests that the next boot will get it too.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::Timestamp;
+use casemate_backend::error::Result;
+use casemate_control_plane::seal_report::SealReport;
+use casemate_control_plane::sealed_credentials::SEAL_FILE;
+use casemate_crypto::Secret;
+use casemate_service::signals;
+
+use crate::memory::{Memory, is_locked};
+use crate::report;
+use crate::stored::{Secrets, Stored};
+
+const LOG_TARGET: &str = "casemate_cloud::seal::unlock";
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// After this time, a waiting host reads its seal again.
+const ROUND: Duration = Duration::from_secs(20);
+const CHECK_SECONDS: i64 = 300;
+const RECHECK_PAUSE: Duration = Duration::from_secs(10);
+
+/// Asks all unattended providers at once, so that a silent one delays no other.
+fn ask(stored: &Stored, repeats: bool) -> Receiver<(String, Result<Secret>)> {
+    let (sender, answers) = mpsc::channel();
+    for binding in stored.bindings.iter().filter(|it| it.is_unattended()) {
+        let (binding, sender) = (binding.clone(), sender.clone());
+        thread::spawn(move || {
+            loop {
+                let answer = binding.release(None);
+                let is_final = !repeats || answer.is_ok();
+                if sender.send((binding.name().into(), answer)).is_err() || is_final {
+                    break;
+                }
+                thread::sleep(RETRY_PAUSE);
+            }
+        });
+    }
+    answers
+}
+
+/// Has every unattended provider release the key. Returns one that opens the seal, if any does.
+pub(crate) fn test(stored: &Stored) -> (SealReport, Option<Secret>) {
+    let (mut failures, mut working) = (BTreeMap::new(), None);
+    for (name, answer) in ask(stored, false) {
+        match answer.and_then(|key| stored.open(&key)) {
+            Ok(secrets) => working = Some(secrets.key),
+            Err(error) => drop(failures.insert(name, error.to_string())),
+        }
+    }
+    (report::new(Some(stored), failures), working)
+}
+
+/// Like [`test()`], and tells `status`.
+pub fn check(memory: &Memory) -> Result<(SealReport, Option<Secret>)> {
+    let (report, key) = test(&Stored::read()?);
+    memory.announce(&report).map(|()| (report, key))
+}
+
+/// Opens the seal's secrets into memory.
+pub fn unlock(memory: &Memory, key: &Secret) -> Result<()> {
+    memory.publish(&Stored::read()?.open(key)?)
+}
+
+/// Unlocks with the key of the credentials. If that does not open the seal, the host gets one with
+/// neither a binding nor a file. Returns whether it has kept its seal.
+pub fn unlock_credentials(memory: &Memory, key: Secret) -> Result<bool> {
+    if let Ok(secrets) = Stored::read().and_then(|it| it.open(&key)) {
+        return memory.publish(&secrets).map(|()| true);
+    }
+    if Stored::exists() {
+        std::fs::copy(SEAL_FILE, Path::new(SEAL_FILE).with_added_extension("damaged"))?;
+    }
+    let secrets = Secrets::under(key);
+    // Nothing says any more what this disk has held.
+    Stored::new(&secrets, Vec::new(), true)?.write()?;
+    memory.publish(&secrets)?;
+    check(memory).map(|_| false)
+}
+
+/// Runs until the host has no seal. The service is ready once the host is unlocked.
+pub fn watch() -> Result<()> {
+    let mut said = String::new();
+    while is_locked() {
+        if let Err(error) = await_key(&mut said) {
+            say(&report::new(None, [("its seal".into(), error.to_string())].into()), &mut said)?;
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+    signals::notify("READY=1\nSTATUS=Unlocked");
+    let mut is_due = true;
+    while Stored::exists() {
+        if is_due {
+            let memory = Memory::acquire()?;
+            if let Err(error) = check(&memory) {
+                let failures = [("the seal".into(), error.to_string())].into();
+                memory.announce(&report::new(None, failures))?;
+            }
+        }
+        thread::sleep(RECHECK_PAUSE);
+        let is_recent = |time| (0..CHECK_SECONDS).contains(&(Timestamp::now().seconds() - time));
+        is_due = !SealReport::read().is_ok_and(|it| it.failures.is_empty() && is_recent(it.time));
+    }
+    Ok(())
+}
+
+/// One round. An operator's command may unlock the host meanwhile.
+fn await_key(said: &mut String) -> Result<()> {
+    let (stored, start) = (Stored::read()?, Instant::now());
+    let answers = ask(&stored, true);
+    let mut failures = SealReport::read().map(|it| it.failures).unwrap_or_default();
+    failures.retain(|name, _| stored.bindings.iter().any(|it| it.name() == name));
+    while is_locked() && start.elapsed() < ROUND {
+        say(&report::new(Some(&stored), failures.clone()), said)?;
+        match answers.recv_timeout(RETRY_PAUSE) {
+            Ok((_, Ok(key))) => return unlock(&Memory::acquire()?, &key),
+            Ok((name, Err(error))) => drop(failures.insert(name, error.to_string())),
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+            Err(mpsc::RecvTimeoutError::Disconnected) => thread::sleep(RETRY_PAUSE / 4),
+        }
+    }
+    Ok(())
+}
+
+fn say(report: &SealReport, said: &mut String) -> Result<()> {
+    let awaited = report.awaited();
+    if awaited == *said {
+        return Ok(());
+    }
+    let memory = Memory::acquire()?;
+    if is_locked() {
+        memory.announce(report)?;
+        tracing::warn!(target: LOG_TARGET, "this machine is locked, because {awaited}");
+        signals::notify(&format!("STATUS=Locked, because {awaited}"));
+    }
+    *said = awaited;
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Compares a cluster or the credentials with the chain that their next backup supersedes.
+
+use casemate_backend::error::Result;
+use casemate_backup::{FILES, Files, Tip};
+use casemate_control_plane::{AbandonedChain, ChainState, Installation, RestoredCredentials};
+use casemate_recovery::CredentialsVersion;
+use casemate_recovery::merge::Continuity;
+use casemate_sdk::backup_chain::Link;
+
+use crate::installation_files::CREDENTIALS;
+
+/// The point of a cluster's history at which a chain's cursor stands.
+pub fn link_at(cursor: &str) -> Result<Link> {
+    Ok(Link::from_header(hex::decode(cursor)?)?)
+}
+
+/// The credentials among a backup's files.
+pub fn credentials_in(files: &Files) -> Result<RestoredCredentials> {
+    let content = files.0.get(CREDENTIALS).ok_or("the backup has no credentials")?;
+    Ok(RestoredCredentials::parse(content)?)
+}
+
+/// How far the credentials among a backup's files have been rotated.
+pub fn version_of(files: &Files) -> Result<CredentialsVersion> {
+    Ok(CredentialsVersion(credentials_in(files)?.rotations()?))
+}
+
+/// The record that keeps a superseded chain open for a merge.
+pub fn record_of(tip: &Tip) -> AbandonedChain {
+    AbandonedChain {
+        stream: tip.stream.clone(),
+        folder: tip.folder(),
+        time: tip.time,
+        writer: tip.writer.clone(),
+        version: tip.lineage.clone().filter(|_| tip.stream == FILES),
+        state: ChainState::Open,
+        given_up: None,
+    }
+}
+
+fn lacks(own: CredentialsVersion, chain: &AbandonedChain) -> bool {
+    chain
+        .version
+        .as_deref()
+        .and_then(CredentialsVersion::parse)
+        .is_some_and(|it| own.lacks(it))
+}
+
+/// Closes the chains of the files with which these credentials have caught up.
+pub fn settle_credentials(installation: &Installation, own: CredentialsVersion) -> Result<()> {
+    for chain in
+        installation.open_chains()?.iter().filter(|it| it.stream == FILES && !lacks(own, it))
+    {
+        installation.settle_chain(chain, ChainState::Settled)?;
+    }
+    Ok(())
+}
+
+/// See [`casemate_backup::Host::supersede`].
+pub(crate) fn supersede(installation: &Installation, tip: &Tip, state: &str) -> Result<()> {
+    let chain = record_of(tip);
+    let has_diverged = if tip.stream == FILES {
+        let own = CredentialsVersion::parse(state).ok_or("the credentials have no version")?;
+        settle_credentials(installation, own)?;
+        lacks(own, &chain)
+    } else {
+        let (copy, newest) = (link_at(&tip.cursor)?, link_at(state)?);
+        installation.continuity(&tip.stream, &copy, Some(&newest))? == Continuity::Diverged
+    };
+    if has_diverged {
+        installation.abandon_chain(&chain)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,32 @@
+//! Notices a database that is empty although its installation has a history.
+
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_backup::{Archive, METADATA, Store};
+use casemate_control_plane::Remedy;
+use casemate_custody::recovery_key;
+
+/// The restore that such a database needs. A new installation starts even if its store does not
+/// answer; should it not be new, the shipper reports the store's history as lost writes.
+pub fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
+    let Backend { config, driver, installation, runtime, .. } = backend;
+    let Some(store) = &config.backup else { return Ok(None) };
+    if !installation.service_clusters()?.is_empty() || !installation.deployed_clusters()?.is_empty()
+    {
+        return Ok(None);
+    }
+    let signer = recovery_key::identity(&config.hsms)?.signer();
+    let archive =
+        Store::open(store).and_then(|it| Archive::new(it, runtime.handle().clone(), signer, &[]));
+    let has_history = |it: Archive| {
+        casemate_backup::Result::Ok(!it.tips(METADATA, 1)?.is_empty() && !it.clusters()?.is_empty())
+    };
+    if !archive.and_then(has_history).unwrap_or(false) {
+        return Ok(None);
+    }
+    let restore = match driver.list().is_ok_and(|daemons| daemons.is_empty()) {
+        true => Remedy::run(&["restore", "all"]),
+        false => Remedy::run(&["restore", "database"]),
+    };
+    Ok(Some(restore.with_recovery_key()))
+}

@@ -1,0 +1,23 @@
+//! The histories in the installation's own store.
+
+use casemate_backend::Backend;
+use casemate_backend::error::Result;
+use casemate_backup::{Decision, Histories, Store, StoredHistory};
+use casemate_custody::recovery_key;
+
+/// `None` without a store.
+pub fn open(Backend { config, database, runtime, .. }: &Backend) -> Result<Option<Histories>> {
+    let Some(store) = &config.backup else { return Ok(None) };
+    let (store, identity) = (Store::open(store)?, recovery_key::identity(&config.hsms)?);
+    Ok(Some(Histories::open(store, identity, database, runtime.handle())?))
+}
+
+/// It asks the store, so no front end need have noticed a loss. Without a store, there are none.
+pub fn list(backend: &Backend) -> Result<Vec<StoredHistory>> {
+    Ok(open(backend)?.map(|it| it.list()).transpose()?.unwrap_or_default())
+}
+
+/// See [`Histories::record`].
+pub fn record(backend: &Backend, decision: Option<Decision<'_>>) -> Result<()> {
+    Ok(open(backend)?.map_or(Ok(()), |it| it.record(decision))?)
+}
