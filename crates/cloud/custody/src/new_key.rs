@@ -132,6 +132,17 @@ impl KeyOptions {
         with_operators_files(|| Ok(commit()?))?;
         Ok(key.describe("the recovery key"))
     }
+
+    /// Gives the credentials a new recovery key, after the whole of that key is durable.
+    pub fn rotate(&self, config: &HostingConfig, file: &Path) -> Result<NewKey> {
+        let keys = Installation::backup_keys(config)?;
+        let key = self.prepare(file, Some(&keys))?;
+        key.write_as(&key.file, &keys)?;
+
+        let set = || Ok(Installation::set_recovery_key(config, &key.public_key, key.form)?);
+        with_operators_files(set).context("the new key is not in use")?;
+        Ok(key)
+    }
 }
 
 fn read_public_key(file: &Path) -> Result<Vec<u8>> {

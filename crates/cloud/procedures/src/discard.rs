@@ -7,9 +7,11 @@ use casemate_backend::error::Result;
 use casemate_backup::{Decision, Plan, Selection, StoredHistory};
 use casemate_control_plane::copies::format_time;
 use casemate_control_plane::{AbandonedChain, ChainState};
+use casemate_database::LostWrites;
 use casemate_recovery::histories::Verdict;
 use casemate_shipping::histories;
 
+use crate::keys;
 use crate::report::Report;
 
 /// `None` without a terminal.
@@ -41,42 +43,83 @@ fn discard(backend: &Backend, chosen: &[StoredHistory], report: &Report) -> Resu
     Ok(())
 }
 
-/// Gives up one generation's history, or everything that is open.
+/// The writes that the operator gives up.
+struct Loss {
+    histories: Vec<StoredHistory>,
+    /// What the database itself has noted as lost.
+    noted: Option<LostWrites>,
+    chains: Vec<AbandonedChain>,
+}
+
+impl Loss {
+    fn of_generation(backend: &Backend, generation: u64) -> Result<Self> {
+        let mut histories = histories::list(backend)?;
+        histories.retain(|it| {
+            it.history.line.generation == generation && it.verdict != Verdict::Contained
+        });
+        if histories.is_empty() {
+            return Err("the database lacks nothing of such a generation: see `casemate-cloud restore histories`".into());
+        }
+        Ok(Self { histories, noted: None, chains: Vec::new() })
+    }
+
+    fn of_everything_open(backend: &Backend) -> Result<Self> {
+        let mut histories = histories::list(backend)?;
+        histories.retain(|it| it.verdict.is_open());
+        let noted = backend.runtime.block_on(backend.database.lost_writes())?;
+        let chains = backend.installation.open_chains()?;
+        Ok(Self { histories, noted, chains })
+    }
+
+    fn describe(&self) -> Vec<String> {
+        let histories = self.histories.iter().map(|it| format!("what the database lacks of {it}"));
+
+        let until = self.noted.as_ref().and_then(LostWrites::until);
+        let unstored = until.filter(|time| self.histories.iter().all(|it| it.head.time < *time));
+        let unstored = unstored.map(|it| {
+            format!("the database's writes up to {}, which no store has", format_time(it))
+        });
+
+        let chains = self.chains.iter().map(|it| {
+            format!("what {} lacks of {}, up to {}", it.stream, it.folder, format_time(it.time))
+        });
+        histories.chain(unstored).chain(chains).collect()
+    }
+
+    fn give_up(self, backend: &Backend, report: &Report) -> Result<()> {
+        let Backend { database, installation, runtime, .. } = backend;
+        discard(backend, &self.histories, report)?;
+        if let Some(noted) = &self.noted {
+            runtime.block_on(database.settle_lost_writes(noted))?;
+        }
+
+        let given_up = Some(runtime.block_on(database.now())?);
+        for chain in self.chains {
+            let chain = AbandonedChain { given_up, ..chain };
+            installation.settle_chain(&chain, ChainState::Settled)?;
+            report.note(format!("Gave up {}.", chain.folder));
+            note_undo(report, &chain.folder);
+        }
+        Ok(())
+    }
+}
+
+/// Gives up one generation's history. Without a generation, it gives up everything that is open,
+/// with the key material that the HSMs lack, and resumes scheduled deletions.
 pub fn accept_loss(
     backend: &Backend,
     generation: Option<u64>,
     is_confirmed: bool,
     report: &Report,
 ) -> Result<()> {
-    let Backend { database, installation, runtime, .. } = backend;
-    let mut chosen = histories::list(backend)?;
-    chosen.retain(|it| match generation {
-        Some(named) => it.history.line.generation == named && it.verdict != Verdict::Contained,
-        None => it.verdict.is_open(),
-    });
-    if generation.is_some() && chosen.is_empty() {
-        return Err("the database lacks nothing of such a generation: see `casemate-cloud restore histories`".into());
-    }
-    let (lost, chains) = match generation {
-        Some(_) => (None, Vec::new()),
-        None => (runtime.block_on(database.lost_writes())?, installation.open_chains()?),
+    let loss = match generation {
+        Some(generation) => Loss::of_generation(backend, generation)?,
+        None => Loss::of_everything_open(backend)?,
     };
-    let mut losses =
-        Vec::from_iter(chosen.iter().map(|it| format!("what the database lacks of {it}")));
-    let unstored = lost
-        .as_ref()
-        .and_then(|it| it.until())
-        .filter(|time| chosen.iter().all(|it| it.head.time < *time));
-    losses.extend(
-        unstored.map(|it| {
-            format!("the database's writes up to {}, which no store has", format_time(it))
-        }),
-    );
-    losses.extend(chains.iter().map(|it| {
-        format!("what {} lacks of {}, up to {}", it.stream, it.folder, format_time(it.time))
-    }));
-    losses.extend(generation.is_none().then(|| "any key material that the HSMs lack".into()));
-    report.note(format!("This gives up:\n  {}", losses.join("\n  ")));
+
+    let mut lines = loss.describe();
+    lines.extend(generation.is_none().then(|| "any key material that the HSMs lack".into()));
+    report.note(format!("This gives up:\n  {}", lines.join("\n  ")));
     report.note("Keys from those writes stay lost, and access that they revoked stays allowed.");
     if backend.config.backup.is_some() {
         report.note("`casemate-cloud restore merge --dry-run` lists the open ones.");
@@ -84,14 +127,13 @@ pub fn accept_loss(
     if !is_confirmed && ask(report)? == Some(false) {
         return Err("nothing was given up".into());
     }
-    discard(backend, &chosen, report)?;
-    lost.iter().try_for_each(|it| runtime.block_on(database.settle_lost_writes(it)))?;
-    let given_up = Some(runtime.block_on(database.now())?);
-    for chain in chains {
-        let chain = AbandonedChain { given_up, ..chain };
-        installation.settle_chain(&chain, ChainState::Settled)?;
-        report.note(format!("Gave up {}.", chain.folder));
-        note_undo(report, &chain.folder);
+
+    loss.give_up(backend, report)?;
+    if generation.is_none() {
+        backend.installation.resume_deletions()?;
+        let found = keys::acknowledge(backend, &report.progress)?;
+        let examined = found.iter().filter(|it| it.failure.is_none());
+        examined.flat_map(keys::differences).for_each(|line| report.add(line));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use casemate_backend::Backend;
 use casemate_backend::error::Result;
 use casemate_backend::kms_clusters::KmsClusters;
 use casemate_database::Secrets;
-use casemate_kms::{ExternalKeys, Inventory, KeyCheck, Remark};
+use casemate_kms::{ExternalKeys, Inventory, InventoryEntry, KeyCheck, Remark};
 use casemate_recovery::{Difference, Fact};
 
 use crate::progress::Progress;
@@ -34,7 +34,7 @@ pub fn inventories(
 }
 
 /// Compares all keys, lets `act` deal with the differences, and shows the result in `status`.
-pub fn review(
+pub(crate) fn review(
     backend: &Backend,
     progress: &Progress,
     act: impl FnOnce(&mut [Inventory]) -> Result<()>,
@@ -56,6 +56,36 @@ pub fn acknowledge(backend: &Backend, progress: &Progress) -> Result<Vec<Invento
             .iter_mut()
             .try_for_each(|it| Ok(runtime.block_on(it.remark(database, |_| remark, remark))?))
     })
+}
+
+/// Has a front end destroy the material with these `ids`, each of which no key may name.
+pub fn release(backend: &Backend, progress: &Progress, ids: &[String]) -> Result<()> {
+    review(backend, progress, |found| {
+        let is_unknown =
+            |id: &String| found.iter().flat_map(|it| &it.unknown).any(|it| it.id == *id);
+        if let Some(id) = ids.iter().find(|id| !is_unknown(id)) {
+            return Err(format!("{id} is not listed as unknown, so nothing was released").into());
+        }
+
+        for inventory in found {
+            backend.runtime.block_on(inventory.release(&backend.database, ids))?;
+        }
+        Ok(())
+    })?;
+    Ok(())
+}
+
+/// The keys for which an earlier release uses another key's material, each with the other's id.
+pub fn collisions(
+    backend: &Backend,
+    inventory: &Inventory,
+) -> Result<Vec<(InventoryEntry, String)>> {
+    let secrets = Secrets::new(backend.installation.clone());
+    let clusters = Arc::new(KmsClusters::new(backend));
+    let search = inventory.collisions(&backend.database, secrets, clusters.clone());
+    let collisions = backend.runtime.block_on(search);
+    clusters.close();
+    Ok(collisions?)
 }
 
 /// One for each key material.

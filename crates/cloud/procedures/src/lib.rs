@@ -12,6 +12,7 @@ pub mod hand_over;
 pub mod keys;
 pub mod merge;
 pub mod progress;
+pub mod recover;
 pub mod report;
 pub mod restore;
 pub mod rotation;

@@ -16,7 +16,7 @@ pub struct Report {
     outcome: Cell<Outcome>,
     show: Box<dyn Fn(Fact<'_>)>,
     /// The line that shows the present step.
-    pub progress: Progress,
+    pub(crate) progress: Progress,
 }
 
 impl Report {
@@ -36,7 +36,7 @@ impl Report {
     }
 
     /// Shows a fact, and counts it toward the outcome.
-    pub fn add(&self, fact: Fact<'_>) {
+    pub(crate) fn add(&self, fact: Fact<'_>) {
         self.outcome.set(self.outcome().with(fact));
         self.progress.above(|| (self.show)(fact));
     }
@@ -57,7 +57,7 @@ impl Report {
     }
 
     /// Notes what the procedure does next, and shows it as its progress.
-    pub fn step(&self, text: &str) {
+    pub(crate) fn step(&self, text: &str) {
         self.note(format!("{text}."));
         self.progress.step(text);
     }

@@ -7,8 +7,7 @@ use casemate_backend::error::Result;
 use casemate_control_plane::ChainState;
 use casemate_control_plane::copies::format_time;
 use casemate_database::Conflict;
-use casemate_procedures::report::SUSPENDED;
-use casemate_procedures::{deleted_key, discard, keys, merge, restore};
+use casemate_procedures::{deleted_key, discard, merge, restore};
 use casemate_recovery::Operation;
 use casemate_recovery::histories::Verdict;
 use casemate_recovery::restore::Scope;
@@ -164,15 +163,9 @@ impl Key {
 
 impl AcceptLoss {
     fn run(self, config: &Path) -> Result<()> {
-        let (backend, report) =
-            (Backend::open(config)?, outcome::printer(config, Operation::Merge));
+        let backend = Backend::open(config)?;
+        let report = outcome::printer(config, Operation::Merge);
         discard::accept_loss(&backend, self.generation, self.yes, &report)?;
-        if self.generation.is_none() {
-            backend.installation.resume_deletions()?;
-            let found = keys::acknowledge(&backend, &report.progress)?;
-            let examined = found.iter().filter(|it| it.failure.is_none());
-            examined.flat_map(keys::differences).for_each(|line| report.add(line));
-        }
         report.finish();
         deletions::print_state(&backend.installation)
     }
@@ -180,33 +173,10 @@ impl AcceptLoss {
 
 impl Resolve {
     fn run(self, config: &Path) -> Result<()> {
-        let (backend, report) =
-            (Backend::open(config)?, outcome::printer(config, Operation::Merge));
-        let mut left = backend.runtime.block_on(backend.database.all::<Conflict>())?;
-        if let Some(id) = self.ids.iter().find(|id| left.iter().all(|it| it.id != **id)) {
-            return Err(format!(
-                "there is no conflict {id}: see `casemate-cloud restore conflicts`"
-            )
-            .into());
-        }
-        left.retain(|it| self.all || self.ids.contains(&it.id));
-        let (total, mut failures) = (left.len(), Vec::new());
-        // One decision can clear the way for another, so this repeats while any succeeds.
-        let mut before = usize::MAX;
-        while left.len() < before {
-            (before, failures) = (left.len(), Vec::new());
-            left.retain(|it| {
-                let resolved = merge::resolve(&backend, it, self.take_lost, &report);
-                resolved
-                    .map_err(|error| failures.push(format!("{} stays: {error}", it.id)))
-                    .is_err()
-            });
-        }
-        report.note(format!("Resolved {} of {total}.", total - left.len()));
-        if self.take_lost && total > left.len() {
-            report.note(SUSPENDED);
-        }
-        if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+        let backend = Backend::open(config)?;
+        let report = outcome::printer(config, Operation::Merge);
+        let ids = (!self.all).then_some(self.ids.as_slice());
+        merge::resolve(&backend, ids, self.take_lost, &report)
     }
 }
 

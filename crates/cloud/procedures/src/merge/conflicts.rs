@@ -1,4 +1,4 @@
-//! Carries out the operator's decision of a conflict.
+//! Carries out the operator's decision of conflicts.
 
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
@@ -10,16 +10,52 @@ use serde_json::json;
 
 use super::records::{event, show};
 use super::rules::rules;
-use crate::report::Report;
+use crate::report::{Report, SUSPENDED};
 
-/// Taking the lost value passes the checks of a merge. If they object, nothing changes.
+/// Decides the conflicts with these `ids`, or all of them.
 pub fn resolve(
     backend: &Backend,
-    conflict: &Conflict,
+    ids: Option<&[String]>,
     takes_lost: bool,
     report: &Report,
 ) -> Result<()> {
-    let (Backend { database, installation, runtime, .. }, mut lines) = (backend, Vec::new());
+    let mut left = select(backend, ids)?;
+    let total = left.len();
+
+    // One decision can clear the way for another, so this repeats while any succeeds.
+    let mut failures = Vec::new();
+    let mut before = usize::MAX;
+    while left.len() < before {
+        before = left.len();
+        failures.clear();
+        left.retain(|it| {
+            let decided = decide(backend, it, takes_lost, report);
+            decided.map_err(|error| failures.push(format!("{} stays: {error}", it.id))).is_err()
+        });
+    }
+
+    report.note(format!("Resolved {} of {total}.", total - left.len()));
+    if takes_lost && total > left.len() {
+        report.note(SUSPENDED);
+    }
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+}
+
+fn select(backend: &Backend, ids: Option<&[String]>) -> Result<Vec<Conflict>> {
+    let mut conflicts = backend.runtime.block_on(backend.database.all::<Conflict>())?;
+    let Some(ids) = ids else { return Ok(conflicts) };
+    if let Some(id) = ids.iter().find(|id| conflicts.iter().all(|it| it.id != **id)) {
+        return Err(
+            format!("there is no conflict {id}: see `casemate-cloud restore conflicts`").into()
+        );
+    }
+    conflicts.retain(|it| ids.contains(&it.id));
+    Ok(conflicts)
+}
+
+/// Taking the lost value passes the checks of a merge. If they object, nothing changes.
+fn decide(backend: &Backend, conflict: &Conflict, takes_lost: bool, report: &Report) -> Result<()> {
+    let Backend { database, installation, runtime, .. } = backend;
     let mut merge = runtime.block_on(Merge::deciding(database, conflict))?;
     let rules = if takes_lost { rules(backend, &mut merge, true)? } else { Vec::new() };
     if takes_lost {
@@ -27,6 +63,8 @@ pub fn resolve(
         // The lost value can be a deletion that is overdue.
         installation.suspend_deletions_for_lost_writes()?;
     }
+
+    let mut lines = Vec::new();
     runtime.block_on(Box::pin(async {
         let (units, mut tx) = (merge.units(&rules).await?, database.begin().await?);
         for unit in &units {

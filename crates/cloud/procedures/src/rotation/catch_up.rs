@@ -54,7 +54,7 @@ pub(crate) fn has_retired_records(backend: &Backend) -> Result<bool> {
 }
 
 /// Whether a service cluster was restored from before a rotation.
-pub fn has_retired_logins(backend: &Backend) -> Result<bool> {
+pub(crate) fn has_retired_logins(backend: &Backend) -> Result<bool> {
     let mut is_behind = false;
     for name in backend.installation.service_clusters()? {
         is_behind |= backend.installation.has_retired_secrets(&name)?;
@@ -63,7 +63,7 @@ pub fn has_retired_logins(backend: &Backend) -> Result<bool> {
 }
 
 /// A failure does not undo the restore, so it is only reported.
-pub fn after_restore(backend: &Backend, report: &Report) {
+pub(crate) fn after_restore(backend: &Backend, report: &Report) {
     report.note("The copy is from before a rotation of the credentials. Replacing its secrets.");
     if let Err(error) = Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE, report).catch_up() {
         report.add(Fact::Retired(&format!("retired secrets remain: {error}")));

@@ -1,12 +1,9 @@
 //! `check keys`.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
-use casemate_backend::kms_clusters::KmsClusters;
-use casemate_database::Secrets;
 use casemate_kms::Inventory;
 use casemate_procedures::keys;
 use casemate_procedures::progress::Progress;
@@ -40,7 +37,9 @@ impl CheckKeys {
             .into());
         }
         if !self.release.is_empty() {
-            return release(&backend, &self.release);
+            keys::release(&backend, &Progress::start(), &self.release)?;
+            println!("A front end destroys the material as soon as deletions run.");
+            return Ok(());
         }
         let found = match self.acknowledge {
             true => keys::acknowledge(&backend, &Progress::start())?,
@@ -78,33 +77,10 @@ fn list(backend: &Backend, found: &[Inventory]) -> Result<usize> {
 fn list_collisions(backend: &Backend, found: &[Inventory]) -> Result<usize> {
     let mut count = 0;
     for inventory in found.iter().filter(|it| it.held > 0 && it.failure.is_none()) {
-        let (secrets, clusters) =
-            (Secrets::new(backend.installation.clone()), Arc::new(KmsClusters::new(backend)));
-        let collisions = backend.runtime.block_on(inventory.collisions(
-            &backend.database,
-            secrets,
-            clusters.clone(),
-        ));
-        clusters.close();
-        for (entry, other) in collisions? {
+        for (entry, other) in keys::collisions(backend, inventory)? {
             println!("collision {} {} {} {other}", inventory.location, entry.id, entry.arn);
             count += 1;
         }
     }
     Ok(count)
-}
-
-fn release(backend: &Backend, ids: &[String]) -> Result<()> {
-    keys::review(backend, &Progress::start(), |found| {
-        let is_unknown =
-            |id: &String| found.iter().flat_map(|it| &it.unknown).any(|it| it.id == *id);
-        if let Some(id) = ids.iter().find(|id| !is_unknown(id)) {
-            return Err(format!("{id} is not listed as unknown, so nothing was released").into());
-        }
-        found
-            .iter_mut()
-            .try_for_each(|it| Ok(backend.runtime.block_on(it.release(&backend.database, ids))?))
-    })?;
-    println!("A front end destroys the material as soon as deletions run.");
-    Ok(())
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use casemate_backend::Backend;
 use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Result};
+use casemate_backend::error::Result;
 use casemate_backend::service_user::with_operators_files;
 use casemate_control_plane::Installation;
 use casemate_procedures::progress::Progress;
@@ -67,13 +67,7 @@ pub(crate) struct RotateRecoveryKey {
 impl RotateRecoveryKey {
     fn run(self, config_file: &Path) -> Result<()> {
         let hsms = Backend::load_config(config_file)?.hsms;
-        let keys = Installation::backup_keys(&hsms)?;
-        let key = self.key.options().prepare(&self.new_key.unwrap_or_default(), Some(&keys))?;
-        key.write_as(&key.file, &keys)?;
-        with_operators_files(|| {
-            Ok(Installation::set_recovery_key(&hsms, &key.public_key, key.form)?)
-        })
-        .context("the new key is not in use")?;
+        let key = self.key.options().rotate(&hsms, &self.new_key.unwrap_or_default())?;
         println!("{}", key.describe("the new recovery key"));
         println!("Give every front end the new credentials and restart it.");
         println!("Keep the old key as long as backups from before that remain.");
