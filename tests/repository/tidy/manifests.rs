@@ -126,7 +126,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "crates/cloud/seal",
-        &["aws-wire", "backend", "control-plane", "crypto", "keyfile", "service"],
+        &["aws-wire", "backend", "control-plane", "crypto", "custody", "keyfile", "service"],
     ),
     (
         "crates/cloud/procedures",
@@ -192,7 +192,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "procedures",
             "recovery",
             "relay",
-            "sdk",
             "seal",
             "service",
             "shipping",

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use crate::program;
 
 /// The name of the systemd credential.
-pub const TPM_NAME: &str = "casemate-cloud-key";
+pub(crate) const TPM_NAME: &str = "casemate-cloud-key";
 const TPM_SECONDS: u32 = 60;
 /// Clevis starts dozens of programs, which takes seconds on a busy machine.
 const TANG_SECONDS: u32 = 15;
@@ -121,7 +121,7 @@ impl Binding {
     }
 
     /// The provider's name in `seal.json` and in reports.
-    pub const fn provider(&self) -> &'static str {
+    pub(crate) const fn provider(&self) -> &'static str {
         match self {
             Self::Tpm { .. } => "tpm",
             Self::Tang { .. } => "tang",
@@ -130,7 +130,7 @@ impl Binding {
     }
 
     /// Its name in messages.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::Tpm { .. } => "the TPM",
             Self::Tang { url, .. } => url,
@@ -139,12 +139,12 @@ impl Binding {
     }
 
     /// Whether it releases the key without an operator.
-    pub const fn is_unattended(&self) -> bool {
+    pub(crate) const fn is_unattended(&self) -> bool {
         !matches!(self, Self::Passphrase { .. })
     }
 
     /// Asks the provider once.
-    pub fn release(&self, passphrase: Option<&Passphrase>) -> Result<Secret> {
+    pub(crate) fn release(&self, passphrase: Option<&Passphrase>) -> Result<Secret> {
         match self {
             Self::Tpm { credential, .. } => decrypt_with_tpm(credential.as_bytes()),
             Self::Tang { jwe, .. } => {

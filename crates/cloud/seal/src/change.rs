@@ -16,7 +16,7 @@ use crate::{memory, report, unlock};
 const FILES_MAX: usize = 512;
 
 /// A seal that this process has opened, and that no other can change meanwhile.
-pub struct Seal {
+pub(crate) struct Seal {
     memory: Memory,
     secrets: Secrets,
     bindings: Vec<Binding>,
@@ -24,7 +24,7 @@ pub struct Seal {
 }
 
 /// Whether a file of this name holds a key with which a pool's host obtains its HSM's passphrase.
-pub fn is_host_configuration(name: &str) -> bool {
+pub(crate) fn is_host_configuration(name: &str) -> bool {
     name.starts_with("standby") && Path::new(name).extension().is_some_and(|it| it == "toml")
 }
 
@@ -46,7 +46,7 @@ pub fn name_of(path: &Path) -> Result<String> {
 
 impl Seal {
     /// A host without a seal gets one when it is bound.
-    pub fn open() -> Result<Self> {
+    pub(crate) fn open() -> Result<Self> {
         let memory = Memory::acquire()?;
         if !Stored::exists() {
             let secrets = Secrets::under(Secret::from_slice(&[]));
@@ -74,13 +74,16 @@ impl Seal {
     }
 
     /// Records, with the next change, that this disk has held a secret in plaintext.
-    pub const fn note_plaintext(&mut self) {
+    pub(crate) const fn note_plaintext(&mut self) {
         self.had_plaintext = true;
     }
 
     /// Gives the host a new key, once each of its bindings has released it. The caller then writes
     /// the service's files again, and calls [`Self::forget_former_key`].
-    pub fn bind(&mut self, bindings: impl FnOnce(&Secret) -> Result<Vec<Binding>>) -> Result<()> {
+    pub(crate) fn bind(
+        &mut self,
+        bindings: impl FnOnce(&Secret) -> Result<Vec<Binding>>,
+    ) -> Result<()> {
         let key = Secret::random(KEY_BYTES);
         let bindings = bindings(&key)?;
         let trial =
@@ -101,18 +104,18 @@ impl Seal {
     }
 
     /// Whether the service's files may still be under the key that [`Self::bind`] replaced.
-    pub fn has_former_key(&self) -> bool {
+    pub(crate) fn has_former_key(&self) -> bool {
         !self.secrets.former_key.is_empty()
     }
 
     /// Call it only once no file is under that key.
-    pub fn forget_former_key(&mut self) -> Result<()> {
+    pub(crate) fn forget_former_key(&mut self) -> Result<()> {
         self.secrets.former_key = Secret::from_slice(&[]);
         self.save()
     }
 
     /// Seals a file, and leaves a link in its place.
-    pub fn put(&mut self, name: &str, file: SecretFile) -> Result<()> {
+    pub(crate) fn put(&mut self, name: &str, file: SecretFile) -> Result<()> {
         file.group.as_deref().map(memory::group_id).transpose()?;
         if self.secrets.files.len() >= FILES_MAX && !self.secrets.files.contains_key(name) {
             return Err(format!("a seal holds at most {FILES_MAX} files").into());
@@ -125,7 +128,7 @@ impl Seal {
     }
 
     /// Stores the files in plaintext again. The service's files must be so already.
-    pub fn remove(self) -> Result<()> {
+    pub(crate) fn remove(self) -> Result<()> {
         for (name, file) in &self.secrets.files {
             memory::write_for(
                 &memory::link_of(name),

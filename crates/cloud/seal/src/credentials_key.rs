@@ -12,15 +12,15 @@ use crate::binding;
 use crate::binding::TPM_NAME;
 
 /// Gives the service that key.
-pub const DROP_IN: &str = "/etc/systemd/system/casemate-cloud.service.d/sealing.conf";
+pub(crate) const DROP_IN: &str = "/etc/systemd/system/casemate-cloud.service.d/sealing.conf";
 
 /// A new key, encrypted by the TPM.
-pub fn generate(pcrs: &str) -> Result<Secret> {
+pub(crate) fn generate(pcrs: &str) -> Result<Secret> {
     binding::encrypt_with_tpm(&Secret::random(32), pcrs)
 }
 
 /// Makes this process use the key in `file`. Only root can.
-pub fn decrypt(file: &Path) -> Result<()> {
+pub(crate) fn decrypt(file: &Path) -> Result<()> {
     let encrypted = std::fs::read(file).context(file.display())?;
     let key = binding::decrypt_with_tpm(&encrypted).context(format!(
         "the TPM does not release {} (see docs/operate/sealed-credentials.md)",

@@ -1,6 +1,6 @@
 //! Keeps a host's secrets off its disk (docs/operate/sealed-credentials.md).
 //!
-//! A [`binding`] releases the machine's key, which opens the [`stored`] secrets into [`memory`].
+//! A [`binding`] releases the machine's key, which opens the [`stored`] secrets into memory.
 //! Their paths are links to there, so every program reads them as files.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
@@ -8,12 +8,15 @@
 pub mod binding;
 pub mod change;
 pub mod credentials_key;
-pub mod memory;
+pub mod credentials_only;
+pub mod host;
+mod memory;
 mod plaintext;
-pub mod program;
+mod program;
 mod report;
 pub mod stored;
 mod swap;
+pub mod transfer;
 pub mod unlock;
 
 use std::path::Path;

@@ -24,7 +24,7 @@ const READABLE: &str = "/run/casemate-secrets";
 const PRIVATE: &str = "/run/casemate-seal";
 const WRITABLE: &str = "/run/casemate-seal/secrets";
 /// The group of the packaged service.
-pub const SERVICE_GROUP: &str = "casemate-cloud";
+pub(crate) const SERVICE_GROUP: &str = "casemate-cloud";
 const KEYS: &str = ".keys";
 const RAMFS: FsType = FsType(0x8584_58f6);
 
@@ -38,7 +38,7 @@ pub(crate) fn is_in_ramfs(path: &Path) -> bool {
 }
 
 /// Where programs look for the secret of this name.
-pub fn link_of(name: &str) -> PathBuf {
+pub(crate) fn link_of(name: &str) -> PathBuf {
     Path::new(SEAL_FILE).with_file_name(name)
 }
 
@@ -83,13 +83,13 @@ pub(crate) fn write_for(path: &Path, group: Option<&str>, content: &[u8]) -> Res
 }
 
 /// The right to change the seal and its secrets, which one process has at a time.
-pub struct Memory {
+pub(crate) struct Memory {
     _lock: File,
 }
 
 impl Memory {
     /// Only root can.
-    pub fn acquire() -> Result<Self> {
+    pub(crate) fn acquire() -> Result<Self> {
         for directory in [WRITABLE, READABLE] {
             DirBuilder::new().recursive(true).mode(0o700).create(directory).context(directory)?;
         }
@@ -113,7 +113,7 @@ impl Memory {
     }
 
     /// The machine's key, and its former one if that is still here.
-    pub fn keys(&self) -> Result<Vec<Secret>> {
+    pub(crate) fn keys(&self) -> Result<Vec<Secret>> {
         let keys = Zeroizing::new(fs::read(self.path(KEYS)).context(KEYS_FILE)?);
         Ok(keys.chunks(KEY_BYTES).map(Secret::from_slice).collect())
     }
@@ -133,7 +133,7 @@ impl Memory {
     }
 
     /// Deletes opened secrets by their names.
-    pub fn remove(&self, is_unwanted: impl Fn(&str) -> bool) -> Result<()> {
+    pub(crate) fn remove(&self, is_unwanted: impl Fn(&str) -> bool) -> Result<()> {
         for entry in fs::read_dir(self.path(""))? {
             let entry = entry?;
             if is_unwanted(&entry.file_name().to_string_lossy()) {

@@ -38,6 +38,6 @@ pub(crate) fn run(seconds: u32, line: &[&str], input: &[u8]) -> Result<Secret> {
 }
 
 /// Runs `systemctl`.
-pub fn systemctl(arguments: &[&str]) -> Result<()> {
+pub(crate) fn systemctl(arguments: &[&str]) -> Result<()> {
     run(300, &[&["systemctl"], arguments].concat(), &[]).map(drop)
 }

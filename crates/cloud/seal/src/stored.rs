@@ -20,7 +20,7 @@ const FORMER_KEY: &[u8] = b"former key";
 pub struct Stored {
     version: u32,
     /// Each of them is enough.
-    pub bindings: Vec<Binding>,
+    pub(crate) bindings: Vec<Binding>,
     /// Whether this disk has held the credentials or a pool host's key in plaintext.
     pub(crate) had_plaintext: bool,
     /// It has content only while the service's files may still be under that key.
@@ -101,7 +101,7 @@ impl Stored {
     }
 
     /// Fails if a newer release has written the file.
-    pub fn read() -> Result<Self> {
+    pub(crate) fn read() -> Result<Self> {
         let content = Zeroizing::new(std::fs::read(SEAL_FILE).context(SEAL_FILE)?);
         let stored: Self = serde_json::from_slice(&content).context(SEAL_FILE)?;
         if stored.version > VERSION {

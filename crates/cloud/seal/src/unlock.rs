@@ -8,14 +8,17 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
 use casemate_backend::error::Result;
+use casemate_backend::service_user::as_root;
 use casemate_control_plane::seal_report::SealReport;
-use casemate_control_plane::sealed_credentials::SEAL_FILE;
-use casemate_crypto::Secret;
+use casemate_control_plane::sealed_credentials::{self, SEAL_FILE};
+use casemate_crypto::{Secret, hybrid};
+use casemate_custody::key_files::KeyFiles;
+use casemate_keyfile::Passphrase;
 use casemate_service::signals;
 
 use crate::memory::{Memory, is_locked};
-use crate::report;
 use crate::stored::{Secrets, Stored};
+use crate::{host, report};
 
 const LOG_TARGET: &str = "casemate_cloud::seal::unlock";
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -56,19 +59,55 @@ pub(crate) fn test(stored: &Stored) -> (SealReport, Option<Secret>) {
 }
 
 /// Like [`test()`], and tells `status`.
-pub fn check(memory: &Memory) -> Result<(SealReport, Option<Secret>)> {
+pub(crate) fn check(memory: &Memory) -> Result<(SealReport, Option<Secret>)> {
     let (report, key) = test(&Stored::read()?);
     memory.announce(&report).map(|()| (report, key))
 }
 
+/// Unlocks with the key that a binding releases. `passphrase` is asked only if the binding needs it.
+pub fn with_binding(passphrase: impl FnOnce() -> Result<Passphrase>) -> Result<()> {
+    let key = release(passphrase)?;
+    unlock(&Memory::acquire()?, &key)
+}
+
+fn release(passphrase: impl FnOnce() -> Result<Passphrase>) -> Result<Secret> {
+    let stored = Stored::read()?;
+    if let Some(binding) = stored.bindings.iter().find(|it| !it.is_unattended()) {
+        return binding.release(Some(&passphrase()?));
+    }
+
+    let (report, key) = check(&Memory::acquire()?)?;
+    let faults = report.faults().unwrap_or_default();
+    key.ok_or_else(|| {
+        format!("no key comes from {faults}: repair that, or pass --recovery-key").into()
+    })
+}
+
+/// Unlocks a front end with the recovery key. Returns whether the host has kept its seal.
+pub fn with_recovery_keys(config_file: &Path, files: &KeyFiles) -> Result<bool> {
+    let config = host::configuration(config_file)?.ok_or_else(|| {
+        format!(
+            "only a front end's key is wrapped for the recovery key: delete {SEAL_FILE}, and seal \
+             and configure this host again"
+        )
+    })?;
+
+    let mut private = Vec::new();
+    for key in files.read()? {
+        private.push(hybrid::PrivateKey::from_bytes(key.to_bytes()?.expose())?);
+    }
+    let key = sealed_credentials::recover_key(&config.hsms.credentials_file(), &private)?;
+    as_root(|| unlock_credentials(&Memory::acquire()?, key))
+}
+
 /// Opens the seal's secrets into memory.
-pub fn unlock(memory: &Memory, key: &Secret) -> Result<()> {
+fn unlock(memory: &Memory, key: &Secret) -> Result<()> {
     memory.publish(&Stored::read()?.open(key)?)
 }
 
 /// Unlocks with the key of the credentials. If that does not open the seal, the host gets one with
 /// neither a binding nor a file. Returns whether it has kept its seal.
-pub fn unlock_credentials(memory: &Memory, key: Secret) -> Result<bool> {
+fn unlock_credentials(memory: &Memory, key: Secret) -> Result<bool> {
     if let Ok(secrets) = Stored::read().and_then(|it| it.open(&key)) {
         return memory.publish(&secrets).map(|()| true);
     }

@@ -1,0 +1,199 @@
+//! Puts all of a host's secrets under its seal, or takes them out again.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use casemate_backend::config::{self, Config, DriverKind};
+use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_backend::files;
+use casemate_backend::service_user::{as_root, check_root};
+use casemate_control_plane::seal_report::SealReport;
+use casemate_control_plane::sealed_credentials::{self, Sealing};
+use casemate_crypto::Secret;
+
+use crate::binding::Binding;
+use crate::change::{self, Seal};
+use crate::memory::{self, Memory};
+use crate::stored::{SecretFile, Stored};
+use crate::{credentials_key, program, unlock};
+
+const PACKAGED_CREDENTIALS: &str = "/var/lib/casemate-cloud/credentials.json";
+pub(crate) const ON_KUBERNETES: &str =
+    "on Kubernetes the credentials are a Secret, which the cluster must encrypt";
+
+/// The configuration under the host's seal. A host that runs only HSMs has none.
+pub fn configuration(file: &Path) -> Result<Option<Config>> {
+    check_root()?;
+    // With credentials, a new key needs the configuration that says where they are.
+    let is_bare = [file, Path::new(config::INSTALLED), Path::new(PACKAGED_CREDENTIALS)]
+        .iter()
+        .all(|it| !it.exists());
+    if is_bare && (crate::covers(file) || file == Path::new(config::default_file())) {
+        return Ok(None);
+    }
+    let config = Config::load(file)?;
+    if config.driver == DriverKind::Kubernetes {
+        return Err(ON_KUBERNETES.into());
+    }
+    if !crate::covers(file) {
+        return Err(Exit::Configuration.because(format!(
+            "a host's seal protects the installation in /etc/casemate, and not {}",
+            file.display()
+        )));
+    }
+    Ok(Some(config))
+}
+
+/// Seals every secret that is in plaintext. With `bindings`, the host first gets a new key, which
+/// they release. Returns whether the disk has held any of those secrets in plaintext.
+pub fn seal_all(
+    config: Option<&Config>,
+    bindings: Option<impl FnOnce(&Secret) -> Result<Vec<Binding>>>,
+) -> Result<bool> {
+    if !Stored::exists() {
+        refuse_swap()?;
+    }
+
+    let mut seal = as_root(Seal::open)?;
+    if let Some(config) = config {
+        as_root(|| credentials_key::load(&config.hsms))?;
+        if is_unsealed(&config.hsms.credentials_file()) {
+            seal.note_plaintext();
+        }
+    }
+
+    // A seal remembers one former key, so an interrupted change ends first.
+    if seal.has_former_key() {
+        seal_services_files(config)?;
+        as_root(|| seal.forget_former_key())?;
+    }
+    if let Some(bindings) = bindings {
+        // Fails before the change if one of them does not open.
+        services_files(config)?;
+        as_root(|| seal.bind(bindings))?;
+    }
+
+    // The former key stays until the service's files are under the new one.
+    let had_plaintext = config.is_some_and(|it| !plaintext_of(it).is_empty());
+    seal_services_files(config)?;
+    let has_moved = as_root(|| {
+        seal.forget_former_key()?;
+        seal_named_files(&mut seal, config)
+    })?;
+    drop(seal);
+
+    config.map(retire_credentials_key).transpose()?;
+    if Path::new("/run/systemd/system").exists() {
+        as_root(|| program::systemctl(&["start", "--no-block", "casemate-unseal.service"]))?;
+    }
+    Ok(had_plaintext || has_moved)
+}
+
+/// Seals one file, under the name that [`change::name_of`] has returned.
+pub fn seal_file(name: &str, file: SecretFile) -> Result<()> {
+    as_root(|| Seal::open()?.put(name, file))
+}
+
+/// Fails if [`seal_all`] had to leave a secret in plaintext.
+pub fn check_no_plaintext(config: &Config) -> Result<()> {
+    match plaintext_of(config).first() {
+        Some(file) => Err(format!(
+            "{} is still in plaintext: make it a file directly in /etc/casemate, and repeat this \
+             command; the other secrets are sealed",
+            file.display()
+        )
+        .into()),
+        None => Ok(()),
+    }
+}
+
+/// Fails unless every unattended binding releases the key.
+pub fn check_next_boot() -> Result<SealReport> {
+    let (report, _) = as_root(|| unlock::check(&Memory::acquire()?))?;
+    match report.faults() {
+        Some(faults) => Err(format!("the next boot would not get the key from {faults}").into()),
+        None => Ok(report),
+    }
+}
+
+pub(crate) fn is_unsealed(credentials: &Path) -> bool {
+    sealed_credentials::sealing(credentials).is_ok_and(|it| it != Sealing::Sealed)
+}
+
+fn plaintext_of(config: &Config) -> Vec<PathBuf> {
+    let credentials = Some(config.hsms.credentials_file()).filter(|it| is_unsealed(it));
+    credentials.into_iter().chain(crate::plaintext_secrets(config)).collect()
+}
+
+fn refuse_swap() -> Result<()> {
+    let areas = crate::unencrypted_swap()?;
+    if areas.is_empty() {
+        return Ok(());
+    }
+    Err(Exit::Configuration.because(format!(
+        "secrets would reach the disk through the swap space {}: encrypt it, or run `swapoff -a` \
+         and take it out of /etc/fstab",
+        areas.join(", ")
+    )))
+}
+
+/// The secrets that the service itself writes, which are encrypted in place. The credentials come first.
+fn services_files(config: Option<&Config>) -> Result<[Option<(PathBuf, Secret)>; 2]> {
+    let read = |path: Option<PathBuf>| -> Result<_> {
+        let Some(path) = path.filter(|it| it.exists()) else { return Ok(None) };
+        let content = Secret::from_slice(&sealed_credentials::read(&path)?);
+        Ok(Some((path, content)))
+    };
+    let credentials = config.map(|it| it.hsms.credentials_file());
+    Ok([read(credentials)?, read(config.map(Config::generated_identity))?])
+}
+
+fn seal_services_files(config: Option<&Config>) -> Result<()> {
+    let [credentials, identity] = services_files(config)?;
+    if let Some((path, content)) = credentials {
+        sealed_credentials::write(&path, content.expose())?;
+    }
+    if let Some((path, content)) = identity {
+        sealed_credentials::write_secret(&path, content.expose())?;
+    }
+    Ok(())
+}
+
+/// Seals what the configuration names, and what the packaged units read. Returns whether there was any.
+fn seal_named_files(seal: &mut Seal, config: Option<&Config>) -> Result<bool> {
+    let named = config.map(crate::plaintext_secrets).unwrap_or_default();
+    let mut has_moved = false;
+    for entry in fs::read_dir(memory::link_of(""))? {
+        let entry = entry?;
+        let (path, is_file) = (entry.path(), entry.file_type()?.is_file());
+        let Some(name) = change::name_of(&path).ok().filter(|_| is_file) else { continue };
+        let group = named.contains(&path).then(|| memory::SERVICE_GROUP.to_owned());
+        if group.is_some() || change::is_host_configuration(&name) || name == "relay.toml" {
+            let content = Secret::from_vec(fs::read(&path).context(path.display())?);
+            seal.put(&name, SecretFile { group, content })?;
+            has_moved = true;
+        }
+    }
+    Ok(has_moved)
+}
+
+/// Removes what `installation seal-credentials` has set up.
+fn retire_credentials_key(config: &Config) -> Result<()> {
+    let key_file = sealed_credentials::key_file(&config.hsms.credentials_file());
+    if Path::new(credentials_key::DROP_IN).exists() {
+        as_root(|| {
+            fs::remove_file(credentials_key::DROP_IN)?;
+            program::systemctl(&["daemon-reload"])
+        })?;
+    }
+    if key_file.exists() { fs::remove_file(&key_file).context(key_file.display()) } else { Ok(()) }
+}
+
+/// Stores all secrets in plaintext again, and deletes the key.
+pub fn undo(config: Option<&Config>) -> Result<()> {
+    let seal = as_root(Seal::open)?;
+    for (path, content) in services_files(config)?.into_iter().flatten() {
+        files::write(&path, files::PRIVATE, content.expose())?;
+    }
+    as_root(|| seal.remove())
+}
