@@ -36,6 +36,7 @@ pub(crate) fn compare(
         let live = Database::open(&production.prepare_database_url()?).await?;
         Result::Ok(live.compare(restored, position).await?)
     }));
+
     match compared {
         Ok(Some(gaps)) if gaps.is_empty() => {}
         Ok(Some(gaps)) => {

@@ -49,30 +49,35 @@ pub(crate) fn catch_up(
     report: &Report,
 ) -> Result<CaughtUp> {
     let mut credentials = credentials_in(&plan.files)?;
-    let (before, old_keys) = (credentials.encode()?, credentials.recovery_keys()?);
-    let (oldest, has_macs) = (credentials.oldest_in_use(), credentials.has_record_macs());
+    let before = credentials.encode()?;
+    let old_keys = credentials.recovery_keys()?;
+    let oldest = credentials.oldest_in_use();
+    let has_macs = credentials.has_record_macs();
+
     let later = archive.later_keys(plan.generation)?;
     for generation in &later {
-        generation
-            .recovery_key
-            .as_ref()
-            .map(|key| credentials.use_recovery_key(key))
-            .transpose()?;
+        if let Some(key) = &generation.recovery_key {
+            credentials.use_recovery_key(key)?;
+        }
         // The restore may be meant to undo a broken file.
         if let Some(Ok(newer)) = generation.files.as_ref().map(credentials_in) {
             credentials.catch_up(newer)?;
         }
     }
-    let (after, new_keys) = (credentials.encode()?, credentials.recovery_keys()?);
+
+    let after = credentials.encode()?;
+    let new_keys = credentials.recovery_keys()?;
     if after != before {
         plan.files.0.insert(CREDENTIALS.into(), after);
     }
+
     if new_keys != old_keys {
         report.note("The recovery key was rotated after this point. The newer key stays in use.");
         if !keys.iter().any(|key| new_keys.first() == Some(&key.recipient("").key)) {
             report.note("You did not pass that key. If it is lost, run `casemate-cloud rotate recovery-key --new-key recovery-new.key`.");
         }
     }
+
     let is_known =
         |fingerprint: &str| new_keys.iter().any(|key| hex::encode(sha256(&[key])) == fingerprint);
     let signer = recovery_key::identity_of(&credentials.backup_keys()?).signer();
@@ -81,6 +86,7 @@ pub(crate) fn catch_up(
     } else {
         later.last().filter(|newest| !is_known(&newest.fingerprint)).map(|_| RETIRED_KEY)
     };
+
     let retired = (oldest < credentials.oldest_in_use()).then_some((oldest, has_macs));
     Ok(CaughtUp { warning, retired })
 }

@@ -55,7 +55,8 @@ fn download(archive: &mut Archive, cluster: &str, selection: Selection, path: &P
 impl Request<'_> {
     /// Copies the key's material back, and then its record.
     pub fn run(&self) -> Result<()> {
-        let (&Self { arn, report, .. }, backend) = (self, Backend::open(self.config)?);
+        let &Self { arn, report, .. } = self;
+        let backend = Backend::open(self.config)?;
         let Backend { config, database, installation, runtime, .. } = &backend;
         if !config.allow_key_restore {
             return Err(Exit::Configuration.because(TURNED_OFF));
@@ -63,17 +64,21 @@ impl Request<'_> {
         if !backend.diverged_streams()?.is_empty() {
             return Err("writes were lost: first run `casemate-cloud restore merge`".into());
         }
+
         let name = runtime.block_on(Box::pin(AbsentKey::named(database, arn))).map_err(refused)?;
         let mut archive = self.source.open(config.backup.as_ref(), runtime)?;
         report.step("Searching the backup store for the key's last record");
         let LastVersion { entry, generation, time } = archive
             .last_version(database, (AbsentKey::TABLE, &name.record_id()))?
             .ok_or(NOT_FOUND)?;
+
         if self.is_behind {
             installation.accept_retired_records(0, true);
         }
         let key = name.with_record(database, entry).map_err(refused)?;
         report.note(format!("Generation {generation} has the key up to {}.", format_time(time)));
+
+        // The material returns before the record, so that no key exists without it.
         runtime.block_on(Box::pin(key.hold_material(database))).map_err(refused)?;
         let selection = Selection { at: Some(time), generation: Some(generation), partial: false };
         Scratch::beside(config, |scratch| {
@@ -85,6 +90,7 @@ impl Request<'_> {
                     .context(cluster)
             })
         })?;
+
         let aliases = Vec::from_iter(key.aliases.iter().cloned()).join(", ");
         runtime.block_on(Box::pin(key.restore(database))).map_err(refused)?;
         report.note(format!("{arn} is restored, and disabled until its owner enables it."));
@@ -100,7 +106,8 @@ impl Request<'_> {
         (location, path): (&str, &Path),
         wanted: &BTreeSet<String>,
     ) -> Result<()> {
-        let (installation, keys) = (&backend.installation, self.source.keys()?);
+        let installation = &backend.installation;
+        let keys = self.source.keys()?;
         let found = scratch.use_once(|clone| {
             Ok(installation.salvage_materials(
                 location,
@@ -109,11 +116,13 @@ impl Request<'_> {
                 wanted,
             )?)
         })?;
+
         for id in wanted {
             let difference =
                 if found.contains(id) { Difference::Recovered } else { Difference::Missing };
             self.report.add(Fact::Material { difference, location, id, arn: self.arn });
         }
+
         let lack = "its backup lacks material, so the key is not restored";
         if found.len() == wanted.len() { Ok(()) } else { Err(lack.into()) }
     }

@@ -19,7 +19,8 @@ fn ask(report: &Report) -> Result<Option<bool>> {
     if !stdin().is_terminal() {
         return Ok(None);
     }
-    let (mut answer, mut read) = (String::new(), Ok(0));
+    let mut answer = String::new();
+    let mut read = Ok(0);
     report.progress.above(|| {
         read = write!(stderr(), "Give up these writes? [y/N] ")
             .and_then(|()| stdin().read_line(&mut answer));
@@ -169,6 +170,7 @@ pub(crate) fn after_restore(
     left.retain(|it| it.verdict.is_open());
     left.iter()
         .for_each(|it| report.note(format!("The restored database lacks writes of {it}.")));
+
     let is_earlier = selection.at.is_some() || selection.partial;
     if !left.is_empty() && (is_earlier || selection.generation.is_some()) {
         let follows = |it: &StoredHistory| {

@@ -25,13 +25,8 @@ pub fn run(
     report: &Report,
 ) -> Result<()> {
     let production = Config::load(file).ok();
-    if !network.addr().is_loopback() || !(16..=26).contains(&network.prefix_len()) {
-        return Err("--network must be a /16 to a /26 inside 127.0.0.0/8".into());
-    }
-    let overlaps = |other: Ipv4Net| other.contains(&network) || network.contains(&other);
-    if production.as_ref().is_some_and(|it| overlaps(it.hsms.network)) {
-        return Err("--network overlaps `hsms.network`: choose another".into());
-    }
+    check_network(network, production.as_ref())?;
+
     let program = production.as_ref().and_then(|it| it.hsms.program.as_deref());
     let settings = Settings {
         prefix: &parent.join("casemate-drill"),
@@ -40,19 +35,41 @@ pub fn run(
         program,
         credentials: None,
     };
+
     let is_own =
         |it: &&Config| Installation::exists(&it.hsms) && source.is_newest_of(it.backup.as_ref());
-    let (own, store) = (production.as_ref().filter(is_own), table::load(file)?);
+    let own = production.as_ref().filter(is_own);
+    let store = table::load(file)?;
+
     // A mistake in the options or on this machine says nothing about the backup, so it is not recorded.
     source.signer()?;
     let result = Scratch::with(&settings, |scratch| {
         report.note(format!("Working in {}.", scratch.directory.display()));
         Ok(scratch::unrecorded(|| restore_into(scratch, store.as_ref(), own, source, report)))
     })?;
+
+    record(&result, own, source, report);
+    result
+}
+
+fn check_network(network: Ipv4Net, production: Option<&Config>) -> Result<()> {
+    if !network.addr().is_loopback() || !(16..=26).contains(&network.prefix_len()) {
+        return Err("--network must be a /16 to a /26 inside 127.0.0.0/8".into());
+    }
+    let overlaps = |other: Ipv4Net| other.contains(&network) || network.contains(&other);
+    if production.is_some_and(|it| overlaps(it.hsms.network)) {
+        return Err("--network overlaps `hsms.network`: choose another".into());
+    }
+    Ok(())
+}
+
+/// Tells `status` of the drill, or tells the operator how to do that on a front end.
+fn record(result: &Result<()>, own: Option<&Config>, source: &Source, report: &Report) {
     let failure =
         result.as_ref().err().map(ToString::to_string).or_else(|| report.outcome().failure());
     let outcome = failure.map_or_else(|| source.keys(), |it| Err(it.into()));
     let outcome = outcome.map(|keys| drills::fingerprints(&keys));
+
     if let Some(config) = own {
         if let Err(error) = drills::record_drill(config, &outcome) {
             report.note(format!("`casemate-cloud status` will not show this drill: {error}."));
@@ -63,7 +80,6 @@ pub fn run(
         let keys = keys.join(" ");
         report.note(format!("Run `casemate-cloud backup record-drill {keys}` on a front end, so that it knows of this drill."));
     }
-    result
 }
 
 /// `own` is the installation on this machine, if the drill is of its newest backup.
@@ -74,19 +90,24 @@ fn restore_into(
     source: &Source,
     report: &Report,
 ) -> Result<()> {
-    let (config, runtime) = (scratch.config()?, Runtime::new()?);
+    let config = scratch.config()?;
+    let runtime = Runtime::new()?;
     let Downloaded { plan, archive, caught_up } =
         source.download(store, &runtime, &scratch.directory.join("restore"), report)?;
+
     let mut import = restore::begin(&config, &runtime, &plan)?;
     restore::load(&config, &runtime, &mut import, &plan, report)?;
     if let Some(production) = own {
         completeness::compare(production, (import.database(), &plan.position), &runtime, report);
     }
+
     let backend = Backend::with_database(config, runtime, import.database().clone())?;
     caught_up.accept(&backend.installation)?;
     hand_over::accept(&backend, report)?;
+
     restore::relocate_clusters(&backend)?;
     let waiting = restore::restore_clusters(&backend, &plan, archive, source, report)?;
+
     completeness::check_references(&backend, report)?;
     restore::check_keys(&backend, &waiting, report)?;
     keys::outer_key_notes(&backend)?.iter().for_each(|note| report.note(note));

@@ -36,8 +36,11 @@ pub fn run(
     if directory.symlink_metadata().is_ok() {
         return Err(format!("{} exists", directory.display()).into());
     }
-    let (configured, downloads) = (table::load(config)?, directory.join("downloads"));
+
+    let configured = table::load(config)?;
+    let downloads = directory.join("downloads");
     let runtime = Runtime::new()?;
+
     let write = |found: Downloaded| {
         // Damage counts only where it affects the part.
         for damage in &found.plan.damage {
@@ -51,6 +54,7 @@ pub fn run(
             }
         }
     };
+
     with_operators_files(|| {
         DirBuilder::new()
             .recursive(true)
@@ -58,6 +62,7 @@ pub fn run(
             .create(directory)
             .context(directory.display())
     })?;
+
     let found = source.download(configured.as_ref(), &runtime, &downloads, report);
     if let Err(error) = found.and_then(write) {
         return with_operators_files(|| {
@@ -65,6 +70,7 @@ pub fn run(
             Err(error)
         });
     }
+
     remove(&downloads);
     report.note(format!("Wrote {}. Keep it secret.", directory.display()));
     Ok(())

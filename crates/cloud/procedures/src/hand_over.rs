@@ -23,6 +23,7 @@ pub fn run(backend: &Backend, timeout: Duration, report: &Report) -> Result<()> 
         ship_everything(backend, timeout, report).context(UNFINISHED)?;
     }
     driver::stop_all(&*backend.driver).context("the store is complete, but some HSMs still run")?;
+
     for (front_end, directory) in backend.runtime.block_on(local_events::list(&backend.database))? {
         report.note(format!(
             "Warning: the front end {front_end} stopped without sending all its events. Copy its \
@@ -116,12 +117,15 @@ fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Res
             }
         }
     }
+
     report.step("Writes have ended. Shipping the last ones");
     ship(backend, &streams, timeout, false)?;
+
     // One may have started just before the hand-over was recorded.
     check_no_front_ends(backend)?;
     installation.set_hand_over(HandOverStage::Shipped)?;
     ship(backend, &streams, timeout, false)?;
+
     report.step("Reading the backup back");
     ship(backend, &streams, timeout, true)?;
     Ok(installation.set_hand_over(HandOverStage::Verified).map(drop)?)
@@ -130,8 +134,10 @@ fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Res
 /// A new shipper reads back what the store had at its start.
 fn ship(backend: &Backend, streams: &[String], timeout: Duration, reads_back: bool) -> Result<()> {
     let Backend { database, runtime, .. } = backend;
-    let (since, began) = (runtime.block_on(database.now())?, Instant::now());
+    let since = runtime.block_on(database.now())?;
+    let began = Instant::now();
     let shipper = shipper::start(backend)?.ok_or("there is no `[backup]` table")?;
+
     let wait = || loop {
         std::thread::sleep(POLL);
         let age = began.elapsed();
@@ -145,6 +151,7 @@ fn ship(backend: &Backend, streams: &[String], timeout: Duration, reads_back: bo
             None => return Ok(()),
         }
     };
+
     let result = wait();
     shipper.stop();
     result

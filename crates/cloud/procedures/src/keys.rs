@@ -19,6 +19,7 @@ pub fn inventories(
 ) -> Result<Vec<Inventory>> {
     let secrets = Secrets::new(backend.installation.clone());
     let clusters = Arc::new(KmsClusters::new(backend));
+
     // The inventory asks this just before it examines a location.
     let is_next = |name: &str| {
         let is_next = is_wanted(name);
@@ -27,6 +28,7 @@ pub fn inventories(
         }
         is_next
     };
+
     let take = Inventory::take(&backend.database, secrets, clusters.clone(), is_next);
     let inventories = backend.runtime.block_on(Box::pin(take));
     clusters.close();
@@ -50,7 +52,8 @@ pub(crate) fn review(
 
 /// Ends the findings about the present differences.
 pub fn acknowledge(backend: &Backend, progress: &Progress) -> Result<Vec<Inventory>> {
-    let (Backend { database, runtime, .. }, remark) = (backend, Some(Remark::Acknowledged));
+    let Backend { database, runtime, .. } = backend;
+    let remark = Some(Remark::Acknowledged);
     review(backend, progress, |found| {
         found
             .iter_mut()

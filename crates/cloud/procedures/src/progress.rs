@@ -62,7 +62,8 @@ impl Progress {
     pub fn step(&self, text: &str) {
         let Some(line) = &self.0 else { return };
         // A step may name something whose name another party has chosen.
-        let (mut line, step) = (lock(line), Some(text.replace(char::is_control, "?")));
+        let mut line = lock(line);
+        let step = Some(text.replace(char::is_control, "?"));
         if line.step != step {
             line.step = step;
             line.draw();

@@ -28,6 +28,7 @@ use casemate_shipping::stored_copies::StoredCopies;
 use casemate_shipping::{drills, installation_files, table};
 use tokio::runtime::Runtime;
 
+use crate::credentials::CaughtUp;
 use crate::report::{Report, SUSPENDED};
 use crate::rotation::catch_up;
 use crate::source::{Downloaded, Source};
@@ -36,6 +37,9 @@ use crate::{completeness, discard, hand_over, keys, trail_keys};
 const LOG_TARGET: &str = "casemate_cloud::recovery::restore";
 /// Set once a copy's clusters have left the original's addresses.
 const RELOCATED_NOTE: &str = "restore-relocated";
+
+/// Each customer's HSM: its cluster, its id and its client address.
+type Addresses = BTreeSet<(String, String, Ipv4Addr)>;
 
 /// What `restore all`, `restore database` or `restore copy` was asked to do.
 pub struct Request<'a> {
@@ -55,86 +59,97 @@ impl Request<'_> {
     /// Restores the installation, or continues an interrupted restore.
     pub fn run(&self) -> Result<()> {
         let &Self { source, scope, report, .. } = self;
-        let (mut config, runtime) = (Config::load(self.config)?, Runtime::new()?);
+        let mut config = Config::load(self.config)?;
+        let runtime = Runtime::new()?;
+
+        self.check_scope(&config)?;
         let downloads = config.hsms.directory.join("restore");
         let Downloaded { mut plan, archive, caught_up } =
             self.download(&config, &runtime, &downloads)?;
+
+        // The import begins before the credentials are in place, because it keeps front ends out.
         let mut import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
         if scope == Scope::Copy {
+            // Before it has the credentials, with which it could damage the original.
             config.mark_as_copy()?;
             installation_files::remove_api_identity(&mut plan.files);
         }
         load(&config, &runtime, &mut import, &plan, report)?;
+
+        // The restored records may need retired secrets, so this precedes the steps that read them.
         let backend = Backend::with_database(config, runtime, import.database().clone())?;
-        caught_up.accept(&backend.installation)?;
-        if self.is_behind {
-            backend.installation.accept_retired_records(0, true);
-        }
+        self.accept_retired_secrets(&backend, caught_up)?;
+
+        // An older database may still schedule a deletion that its owner has cancelled, so this
+        // precedes the start of any HSM.
         backend.installation.suspend_deletions("the installation was restored")?;
         if scope != Scope::Copy && !source.selects_the_end() {
             trail_keys::after_earlier_restore(&backend, &archive, &plan, report);
         }
-        let recorded = hsm_addresses(&backend)?;
-        match scope {
-            Scope::Copy => leave_the_original(&backend)?,
-            Scope::Everything => backend.installation.relocate_hsms(backend.fabric.is_some())?,
-            Scope::KeepHsms => {}
-        }
+
+        // The HSMs get their addresses before they start, and their current secrets afterwards.
+        let former_addresses = hsm_addresses(&backend)?;
+        self.relocate(&backend)?;
         let restore = || restore_clusters(&backend, &plan, archive, source, report);
         let waiting = (scope != Scope::KeepHsms).then(restore).transpose()?;
-        if self.is_behind
-            || caught_up.has_retired_secrets()
-            || waiting.is_some() && catch_up::has_retired_logins(&backend)?
-        {
+        if self.has_retired_secrets(&backend, caught_up)? {
             catch_up::after_restore(&backend, report);
         }
-        for (cluster, hsm, address) in hsm_addresses(&backend)?.difference(&recorded) {
-            report.add(Fact::Moved { cluster, hsm, address: *address });
-        }
+        report_moves(&backend, &former_addresses, report)?;
         hand_over::accept(&backend, report)?;
-        // A check that fails must not keep the installation from starting.
-        let followed = completeness::check_references(&backend, report);
+
+        // The check needs a database that no front end uses. Its failure must not keep the
+        // installation from starting, so it is returned last.
+        let references = completeness::check_references(&backend, report);
+
+        // Front ends can start from here on, and the restore can no longer be continued.
         backend.runtime.block_on(import.finish(&plan.position))?;
         remove(&downloads);
+
         drills::record_restore(&backend, source.keys());
         if let Err(error) = discard::after_restore(&backend, &plan, source.selection(), report) {
             report.note(format!("The store's other histories were not examined: {error}."));
         }
+
         self.advise(&backend)?;
-        caught_up.warning.inspect(|warning| report.add(Fact::Retired(warning)));
+        if let Some(warning) = caught_up.warning {
+            report.add(Fact::Retired(warning));
+        }
+
         if let Some(waiting) = waiting {
             check_keys(&backend, &waiting, report).context("cannot check the keys")?;
         }
-        followed.context("cannot check the records")
+        references.context("cannot check the records")
     }
 
-    /// Fails if the restore would replace anything.
-    fn download(&self, config: &Config, runtime: &Runtime, downloads: &Path) -> Result<Downloaded> {
+    /// A staging copy and a real installation never share a configuration.
+    fn check_scope(&self, config: &Config) -> Result<()> {
         match (self.scope, config.is_copy) {
             (Scope::Copy, false) if Installation::exists(&config.hsms) => {
-                return Err("this configuration has an installation: give the copy its own".into());
+                Err("this configuration has an installation: give the copy its own".into())
             }
-            (Scope::Copy, false) => config.check_copy()?,
-            (Scope::Copy, true) | (_, false) => {}
-            (_, true) => {
-                return Err(
-                    "`hsms.directory` holds a staging copy: empty it, or run `casemate-cloud restore copy`".into()
-                );
-            }
+            (Scope::Copy, false) => config.check_copy(),
+            (Scope::Copy, true) | (_, false) => Ok(()),
+            (_, true) => Err(
+                "`hsms.directory` holds a staging copy: empty it, or run `casemate-cloud restore copy`".into()
+            ),
         }
+    }
+
+    /// Fails if the restore would replace any HSM.
+    fn download(&self, config: &Config, runtime: &Runtime, downloads: &Path) -> Result<Downloaded> {
         // Only the downloads are private: daemons with other users pass through the parent.
         fs::create_dir_all(&config.hsms.directory).context(config.hsms.directory.display())?;
+
         // A pool's hosts answer only to the credentials, which the store has.
         let is_pool = config.driver == DriverKind::Pool;
         if !is_pool {
             self.check_no_hsms(config, runtime, downloads)?;
         }
-        let found = self.source.download(
-            table::load(self.config)?.as_ref(),
-            runtime,
-            downloads,
-            self.report,
-        )?;
+
+        let store = table::load(self.config)?;
+        let found = self.source.download(store.as_ref(), runtime, downloads, self.report)?;
+
         if is_pool {
             let written = Locations::credentials_inside(downloads).write(&found.plan.files);
             let checked = written.and_then(|()| self.check_no_hsms(config, runtime, downloads));
@@ -143,10 +158,37 @@ impl Request<'_> {
         Ok(found)
     }
 
+    fn accept_retired_secrets(&self, backend: &Backend, caught_up: CaughtUp) -> Result<()> {
+        caught_up.accept(&backend.installation)?;
+        if self.is_behind {
+            backend.installation.accept_retired_records(0, true);
+        }
+        Ok(())
+    }
+
+    fn relocate(&self, backend: &Backend) -> Result<()> {
+        match self.scope {
+            Scope::Copy => leave_the_original(backend),
+            Scope::Everything => {
+                Ok(backend.installation.relocate_hsms(backend.fabric.is_some())?)
+            }
+            Scope::KeepHsms => Ok(()),
+        }
+    }
+
+    /// Whether the database or a restored service cluster is from before a rotation.
+    fn has_retired_secrets(&self, backend: &Backend, caught_up: CaughtUp) -> Result<bool> {
+        if self.is_behind || caught_up.has_retired_secrets() {
+            return Ok(true);
+        }
+        Ok(self.scope != Scope::KeepHsms && catch_up::has_retired_logins(backend)?)
+    }
+
     fn advise(&self, backend: &Backend) -> Result<()> {
         let report = self.report;
         report.note("The installation is restored. Start the front ends.");
         report.note(SUSPENDED);
+
         if self.scope == Scope::Copy {
             report.note("It is a staging copy. It has the original's keys and credentials, so guard it as well.");
         }
@@ -166,6 +208,7 @@ impl Request<'_> {
             Err(DatabaseError::ImportUnfinished(_)) => return Ok(()),
             opened => opened?,
         };
+
         let daemons = match config.driver {
             DriverKind::Process | DriverKind::Netns => ProcessDriver::new(&config.hsms)?.list()?,
             DriverKind::Pool => {
@@ -182,12 +225,18 @@ impl Request<'_> {
     }
 }
 
-/// Each customer's HSM, with its cluster and its client address.
-fn hsm_addresses(backend: &Backend) -> Result<BTreeSet<(String, String, Ipv4Addr)>> {
+fn hsm_addresses(backend: &Backend) -> Result<Addresses> {
     let clusters = backend.runtime.block_on(backend.database.all::<Cluster>())?.into_iter();
     let hsms =
         |Cluster { id, hsms, .. }| hsms.into_iter().map(move |it| (id.clone(), it.id, it.eni_ip));
     Ok(clusters.flat_map(hsms).collect())
+}
+
+fn report_moves(backend: &Backend, former: &Addresses, report: &Report) -> Result<()> {
+    for (cluster, hsm, address) in hsm_addresses(backend)?.difference(former) {
+        report.add(Fact::Moved { cluster, hsm, address: *address });
+    }
+    Ok(())
 }
 
 pub(crate) fn remove(directory: &Path) {
@@ -222,6 +271,7 @@ pub(crate) fn load(
 ) -> Result<()> {
     with_operators_files(|| Locations::of(config).write(&plan.files))?;
     plan.damage.iter().for_each(|it| report.add(Fact::Damage(&it.to_string())));
+
     report.note("Loading the database.");
     import_metadata(
         import,
@@ -229,6 +279,7 @@ pub(crate) fn load(
         runtime.handle(),
         &report.progress.bytes("Loading the database"),
     )?;
+
     let own = plan.damage.iter().filter(|it| it.object.split('/').any(|part| part == METADATA));
     let losses: Vec<_> = own.map(|it| format!("in the backup store, {it}")).collect();
     report.copy(METADATA, plan.position.time, CopySource::Store, &losses);
@@ -241,18 +292,16 @@ fn leave_the_original(backend: &Backend) -> Result<()> {
     if runtime.block_on(database.note(RELOCATED_NOTE))?.is_some() {
         return Ok(());
     }
-    if let Some(address) = installation
-        .placements()?
-        .iter()
-        .map(|it| it.address)
-        .find(|it| config.hsms.network.contains(it))
-    {
+
+    let mut addresses = installation.placements()?.into_iter().map(|it| it.address);
+    if let Some(address) = addresses.find(|it| config.hsms.network.contains(it)) {
         return Err(format!(
             "the original has an HSM at {address}: give the copy another `hsms.network`, empty its \
              `hsms.directory`, and repeat"
         )
         .into());
     }
+
     relocate_clusters(backend)?;
     Ok(runtime.block_on(database.set_note(RELOCATED_NOTE, Some("")))?)
 }
@@ -280,20 +329,14 @@ pub(crate) fn restore_clusters(
     source: &Source,
     report: &Report,
 ) -> Result<Vec<String>> {
-    let (installation, keys) = (&backend.installation, source.keys()?);
+    let installation = &backend.installation;
+    let keys = source.keys()?;
     archive.read_as(&recovery_key::identity(&backend.config.hsms)?);
     let store = StoredCopies::selected(archive, source.selection());
     let clusters = backend.runtime.block_on(backend.database.all::<Cluster>())?;
-    // A cluster that was never activated has no keys to lose.
-    let was_active = |id: &String| {
-        use ClusterState::{Active, Degraded, UpdateInProgress};
-        let mut known = clusters.iter().filter(|it| it.id == *id);
-        plan.clusters.contains_key(id)
-            || known.any(|it| matches!(it.state, Active | Degraded | UpdateInProgress))
-    };
+
     let mut wanted = BTreeSet::from_iter(installation.deployed_clusters()?);
     wanted.extend(installation.service_clusters()?);
-    let mut waiting = Vec::new();
     for cluster in wanted {
         report.progress.step(&format!("Reading the copies of {cluster}"));
         let attempt = plan.clusters.get(&cluster).and_then(|path| path.file_name()?.to_str());
@@ -304,7 +347,28 @@ pub(crate) fn restore_clusters(
         }
     }
     installation.prepare_idle_clusters(&store)?;
-    for (cluster, outcome) in installation.finish_restore(&keys, &|step| report.step(step))? {
+
+    let outcomes = installation.finish_restore(&keys, &|step| report.step(step))?;
+    Ok(report_outcomes(outcomes, plan, &clusters, report))
+}
+
+/// Returns the clusters that wait for their customers. `clusters` are the records from before the restore.
+fn report_outcomes(
+    outcomes: impl IntoIterator<Item = (String, RestoreOutcome)>,
+    plan: &Plan,
+    clusters: &[Cluster],
+    report: &Report,
+) -> Vec<String> {
+    // A cluster that was never activated has no keys to lose.
+    let was_active = |id: &String| {
+        use ClusterState::{Active, Degraded, UpdateInProgress};
+        let mut known = clusters.iter().filter(|it| it.id == *id);
+        plan.clusters.contains_key(id)
+            || known.any(|it| matches!(it.state, Active | Degraded | UpdateInProgress))
+    };
+
+    let mut waiting = Vec::new();
+    for (cluster, outcome) in outcomes {
         match outcome {
             RestoreOutcome::Restored => report.note(format!("{cluster} is restored.")),
             RestoreOutcome::WaitsForCustomer => {
@@ -326,14 +390,15 @@ pub(crate) fn restore_clusters(
             }
         }
     }
-    Ok(waiting)
+    waiting
 }
 
 pub(crate) fn check_keys(backend: &Backend, waiting: &[String], report: &Report) -> Result<()> {
     report.note("Checking that every KMS key has its material.");
     for inventory in keys::inventories(backend, &report.progress, |_| true)? {
         let Inventory { location, cluster_id, unchecked, failure, .. } = &inventory;
-        let (waits, keys) = (cluster_id.iter().any(|id| waiting.contains(id)), unchecked.len());
+        let waits = cluster_id.iter().any(|id| waiting.contains(id));
+        let keys = unchecked.len();
         match excuse(waits, failure.as_deref(), keys) {
             Some(excuse) => report.add(Fact::Unchecked { location, keys, excuse }),
             None => keys::differences(&inventory).for_each(|it| report.add(it)),

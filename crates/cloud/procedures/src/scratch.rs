@@ -69,20 +69,25 @@ impl Scratch {
         for (key, path) in [("program", settings.program), ("credentials", settings.credentials)] {
             hsms.extend(path.map(|path| (key.into(), path.display().to_string().into())));
         }
+
         let mut directory = std::path::absolute(settings.prefix)?;
         directory.as_mut_os_string().push(ids::hex("-", 8));
         with_operators_files(|| {
             DirBuilder::new().mode(0o700).create(&directory).context(directory.display())
         })?;
+
         // It shows that the command still runs.
         let lock = File::open(&directory)?;
         lock.lock()?;
+
         fs::create_dir_all(directory.join(settings.state))?;
         let text = format!("listen = \"127.0.0.1:0\"\n[hsms]\n{hsms}");
         files::write(&directory.join(CONFIG), files::PRIVATE, &text)?;
+
         remove_on_signal(&directory)?;
         let scratch = Self { directory };
-        let (result, removed) = (work(&scratch), remove(&scratch.directory));
+        let result = work(&scratch);
+        let removed = remove(&scratch.directory);
         result.and_then(|value| removed.map(|()| value))
     }
 

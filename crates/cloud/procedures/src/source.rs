@@ -93,7 +93,9 @@ impl Source {
         configured: Option<&StoreConfig>,
         runtime: &Runtime,
     ) -> Result<Archive> {
-        let (keys, signer, store) = (self.keys()?, self.signer()?, self.store(configured)?);
+        let keys = self.keys()?;
+        let signer = self.signer()?;
+        let store = self.store(configured)?;
         Ok(Archive::new(store, runtime.handle().clone(), signer, &keys)?)
     }
 
@@ -108,12 +110,27 @@ impl Source {
         let mut archive = self.open(configured, runtime)?;
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory).context(directory.display())?;
+
         report.note("Reading the backup store.");
+        let mut plan = self.download_with_keys(&mut archive, directory, report)?;
+        self.describe(&plan, &archive, report)?;
+
+        let caught_up = credentials::catch_up(&mut plan, &mut archive, &self.keys()?, report)?;
+        Ok(Downloaded { plan, archive, caught_up })
+    }
+
+    /// Goes back to the last generation with clusters, because release 0.5.0 backed up an empty database.
+    fn download_with_keys(
+        &self,
+        archive: &mut Archive,
+        directory: &Path,
+        report: &Report,
+    ) -> Result<Plan> {
         let mut download = |selection| {
             archive.download(selection, directory, &report.progress.bytes("Downloading the backup"))
         };
         let mut plan = download(self.selection()).map_err(|error| self.explain(error))?;
-        // Release 0.5.0 backed up an empty database.
+
         let mut older = (1..plan.generation).rev().filter(|_| self.generation.is_none());
         while plan.clusters.is_empty() && plan.damage.is_empty() {
             let generation = older.next().ok_or("the backup has only an empty database")?;
@@ -123,6 +140,11 @@ impl Source {
                 earlier => plan = earlier.map_err(|error| self.explain(error))?,
             }
         }
+        Ok(plan)
+    }
+
+    /// Says which point was verified, and which generations were passed over.
+    fn describe(&self, plan: &Plan, archive: &Archive, report: &Report) -> Result<()> {
         for generation in plan.skipped.iter().filter(|_| self.at.is_none()) {
             report.note(format!("Generation {generation} has no complete backup."));
         }
@@ -137,8 +159,7 @@ impl Source {
             format_time(plan.time),
             (now_millis() - plan.time) / 1000
         ));
-        let caught_up = credentials::catch_up(&mut plan, &mut archive, &self.keys()?, report)?;
-        Ok(Downloaded { plan, archive, caught_up })
+        Ok(())
     }
 
     fn explain(&self, error: RestoreError) -> Error {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use casemate_backend::Backend;
 use casemate_backend::error::{Context as _, Result};
 use casemate_backup::{Archive, FILES, Tip};
-use casemate_control_plane::ChainState;
 use casemate_control_plane::copies::{CopySource, format_time};
+use casemate_control_plane::{AbandonedChain, ChainState};
 use casemate_iam::Activity;
 use casemate_recovery::merge::{Continuity, Standing, Treatment, treatment};
 use casemate_recovery::{Difference, Fact};
@@ -38,24 +38,16 @@ impl Copies<'_> {
     /// A cluster's chains, the newest first. It closes the records of those that the store has lost.
     fn chains(&self, stream: &str) -> Result<Vec<(Tip, Standing)>> {
         let Some(archive) = &self.archive else { return Ok(Vec::new()) };
-        let (installation, mut seen) = (&self.backend.installation, BTreeSet::new());
-        let (tips, mut records) =
-            (archive.tips(stream, usize::MAX)?, installation.abandoned_chains()?);
+        let tips = archive.tips(stream, usize::MAX)?;
+        let mut records = self.backend.installation.abandoned_chains()?;
         records.retain(|it| it.stream == stream);
-        for record in records.iter().filter(|it| it.state == ChainState::Open && self.is_own_store)
-        {
-            if !tips.iter().any(|it| it.folder() == record.folder && it.time >= record.time) {
-                let what = &format!("the store no longer has the end of {}", record.folder);
-                self.report.add(Fact::Loss { stream, what });
-                if !self.is_dry_run {
-                    installation.settle_chain(record, ChainState::Settled)?;
-                }
-            }
-        }
+        self.close_vanished(&records, &tips)?;
+
+        let mut seen = BTreeSet::new();
         let judged = tips.into_iter().map(|tip| {
             let mut known = records.iter().filter(|it| it.folder == tip.folder());
-            let (is_newest, is_last) =
-                (seen.is_empty() && self.is_own_store, seen.insert(tip.generation));
+            let is_newest = seen.is_empty() && self.is_own_store;
+            let is_last = seen.insert(tip.generation);
             let is_lost = self.generations.contains(&tip.generation);
             let standing = if known.clone().any(|it| it.state == ChainState::Open) {
                 Standing::Abandoned
@@ -71,6 +63,21 @@ impl Copies<'_> {
             (tip, standing)
         });
         Ok(judged.filter(|(tip, _)| !tip.cursor.is_empty()).collect())
+    }
+
+    /// Reports and closes the open records whose chains the store no longer has.
+    fn close_vanished(&self, records: &[AbandonedChain], tips: &[Tip]) -> Result<()> {
+        for record in records.iter().filter(|it| it.state == ChainState::Open && self.is_own_store)
+        {
+            if !tips.iter().any(|it| it.folder() == record.folder && it.time >= record.time) {
+                let what = &format!("the store no longer has the end of {}", record.folder);
+                self.report.add(Fact::Loss { stream: &record.stream, what });
+                if !self.is_dry_run {
+                    self.backend.installation.settle_chain(record, ChainState::Settled)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Fails unless the recovery keys open the chains that are known to have lost writes.
@@ -130,6 +137,7 @@ impl Copies<'_> {
             }
             return Ok(false);
         }
+
         let mut unread = Vec::new();
         for (tip, standing) in self.chains(location)? {
             match self.treatment(location, &link_at(&tip.cursor)?, standing, &wanted) {
@@ -148,6 +156,7 @@ impl Copies<'_> {
                 }
             }
         }
+
         let files = (!wanted.is_empty()).then(|| self.backend.installation.backup_files(location));
         for (path, link) in files.transpose()?.unwrap_or_default() {
             if self.treatment(location, &link, Standing::Other, &wanted) == Treatment::Search {
@@ -157,6 +166,7 @@ impl Copies<'_> {
                 );
             }
         }
+
         unread.iter().for_each(|error| self.report.note(format!("Not searched: {error}.")));
         Ok(unread.is_empty() && self.is_own_store)
     }
@@ -167,10 +177,12 @@ impl Copies<'_> {
     }
 
     fn salvage_file(&self, location: &str, path: &Path, wanted: &mut Wanted) -> Result<ChainState> {
-        let (installation, ids) = (&self.backend.installation, wanted.keys().cloned().collect());
+        let installation = &self.backend.installation;
+        let ids = wanted.keys().cloned().collect();
         let salvaged = self.scratch.use_once(|clone| {
             Ok(installation.salvage(location, (path, &self.keys), &clone.installation, &ids)?)
         })?;
+
         for id in &salvaged.materials {
             let arn = &wanted.remove(id).unwrap_or_default();
             self.report.add(Fact::Material {
@@ -192,6 +204,7 @@ impl Copies<'_> {
         if let Some(archive) = &self.archive {
             clusters.extend(archive.clusters()?);
         }
+
         for cluster in clusters.iter().filter(|it| it.starts_with("cluster-")) {
             for (tip, standing) in self.chains(cluster)?.into_iter().rev() {
                 match self.treatment(cluster, &link_at(&tip.cursor)?, standing, &Wanted::new()) {

@@ -66,7 +66,8 @@ fn decide(backend: &Backend, conflict: &Conflict, takes_lost: bool, report: &Rep
 
     let mut lines = Vec::new();
     runtime.block_on(Box::pin(async {
-        let (units, mut tx) = (merge.units(&rules).await?, database.begin().await?);
+        let units = merge.units(&rules).await?;
+        let mut tx = database.begin().await?;
         for unit in &units {
             lines.extend(merge.write(unit, &mut tx).await?);
         }
@@ -77,8 +78,10 @@ fn decide(backend: &Backend, conflict: &Conflict, takes_lost: bool, report: &Rep
                 Effect::Conflict(other) => return Err(other.reason.clone().into()),
             }
         }
+
         Installation::release_content(conflict, &mut tx).await?;
         tx.delete::<Conflict>(&conflict.id).await?;
+
         let choice = if takes_lost { "lost" } else { "kept" };
         let details = json!({ "table": conflict.table, "id": conflict.record, "value": choice });
         let decision =
@@ -86,6 +89,7 @@ fn decide(backend: &Backend, conflict: &Conflict, takes_lost: bool, report: &Rep
         let events = Vec::from_iter(lines.iter().map(event).chain([decision.pending()]));
         Result::Ok(PendingEvent::commit(tx, &events).await?)
     }))?;
+
     lines.iter().for_each(|line| show(report, line));
     Ok(())
 }

@@ -21,16 +21,21 @@ pub(super) fn find_later(
     archive: &mut Archive,
     keys: &[RecoveryKey],
 ) -> Result<Option<Files>> {
-    let (locations, path) = (Locations::of(config), config.hsms.credentials_file());
+    let locations = Locations::of(config);
+    let path = config.hsms.credentials_file();
     let is_present = Installation::exists(&config.hsms) && path.metadata()?.len() > 0;
-    let (mut own, mut is_behind) = (is_present.then(|| locations.read()).transpose()?, false);
+    let mut own = is_present.then(|| locations.read()).transpose()?;
+    let mut is_behind = false;
+
     for tip in archive.tips(FILES, CHAINS_MAX)? {
         let Some(mut stored) = archive.files(&tip)? else { continue };
-        let (later, version) = (credentials_in(&stored)?, version_of(&stored)?);
+        let later = credentials_in(&stored)?;
+        let version = version_of(&stored)?;
         let is_held = |key: &Vec<u8>| keys.iter().any(|it| it.recipient("").key == *key);
         if !later.recovery_keys()?.first().is_some_and(is_held) {
             continue;
         }
+
         if let Some(own) = &own {
             let mut credentials = credentials_in(own)?;
             if credentials
@@ -50,15 +55,18 @@ pub(super) fn find_later(
             credentials.catch_up(later)?;
             stored.0.insert(CREDENTIALS.into(), credentials.encode()?);
         }
-        (own, is_behind) = (Some(stored), true);
+        own = Some(stored);
+        is_behind = true;
     }
+
     let own =
         own.ok_or("there are no credentials, and the store has none for this recovery key")?;
     Ok(is_behind.then_some(own))
 }
 
 pub(super) fn write(config: &Config, files: &Files, report: &Report) -> Result<()> {
-    let (locations, path) = (Locations::of(config), config.hsms.credentials_file());
+    let locations = Locations::of(config);
+    let path = config.hsms.credentials_file();
     let content = files.0.get(CREDENTIALS).ok_or("the backup has no credentials")?;
     with_operators_files(|| Ok(sealed_credentials::write(&path, content)?)).context(
         "the store has later credentials, which `casemate-cloud backup extract-credentials \

@@ -8,6 +8,7 @@ mod records;
 mod rules;
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use casemate_backend::Backend;
@@ -53,31 +54,56 @@ pub struct Request<'a> {
 impl Request<'_> {
     /// Brings back what the store has and the installation lacks.
     pub fn run(&self) -> Result<()> {
-        let (config, runtime) = (Config::load(self.config)?, Runtime::new()?);
-        for directory in left_by_merges(&config.hsms.directory).iter().filter(|_| !self.is_dry_run)
-        {
-            scratch::remove(directory)?;
-            self.report
-                .note(format!("Removed {}, which a killed merge had left.", directory.display()));
-        }
+        let config = Config::load(self.config)?;
+        let runtime = Runtime::new()?;
+        self.remove_killed_merges(&config)?;
+
         Scratch::beside(&config, |scratch| {
-            let (source, store) = (self.source, config.backup.as_ref());
-            let mut archive =
-                source.has_store(store).then(|| source.open(store, &runtime)).transpose()?;
-            if let Some(archive) = &mut archive {
-                let later = credentials::find_later(&config, archive, &source.keys()?)?;
-                // Otherwise the merge writes nothing before it has read the lost histories.
-                if later.is_some() || self.is_behind {
-                    self.check_early(&config, archive).context(UNCHANGED)?;
-                }
-                if later.is_some() && self.is_dry_run {
-                    self.report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
-                    return Ok(());
-                }
-                later.map_or(Ok(()), |files| credentials::write(&config, &files, self.report))?;
+            let source = self.source;
+            let store = config.backup.as_ref();
+            let open = || source.open(store, &runtime);
+            let mut archive = source.has_store(store).then(open).transpose()?;
+
+            // The credentials come first, because the installation opens only with them.
+            if let Some(archive) = &mut archive
+                && self.take_later_credentials(&config, archive)?.is_break()
+            {
+                return Ok(());
             }
             self.merge(&self.open()?, archive, scratch)
         })
+    }
+
+    fn remove_killed_merges(&self, config: &Config) -> Result<()> {
+        let left = left_by_merges(&config.hsms.directory);
+        for directory in left.iter().filter(|_| !self.is_dry_run) {
+            scratch::remove(directory)?;
+            let directory = directory.display();
+            self.report.note(format!("Removed {directory}, which a killed merge had left."));
+        }
+        Ok(())
+    }
+
+    /// Breaks if this is a dry run that cannot go on without them.
+    fn take_later_credentials(
+        &self,
+        config: &Config,
+        archive: &mut Archive,
+    ) -> Result<ControlFlow<()>> {
+        let later = credentials::find_later(config, archive, &self.source.keys()?)?;
+
+        // Otherwise the merge writes nothing before it has read the lost histories.
+        if later.is_some() || self.is_behind {
+            self.check_early(config, archive).context(UNCHANGED)?;
+        }
+
+        let Some(files) = later else { return Ok(ControlFlow::Continue(())) };
+        if self.is_dry_run {
+            self.report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
+            return Ok(ControlFlow::Break(()));
+        }
+        credentials::write(config, &files, self.report)?;
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Newer credentials shut an older database out, so the merge must be able to follow them.
@@ -93,6 +119,7 @@ impl Request<'_> {
     fn open(&self) -> Result<Backend> {
         let backend = Backend::open(self.config)?;
         backend.installation.accept_retired_logins()?;
+
         if self.is_behind && self.is_dry_run {
             backend.installation.accept_retired_records(0, true);
         } else if self.is_behind {
@@ -105,6 +132,7 @@ impl Request<'_> {
                     .into(),
             );
         }
+
         if backend.installation.service_clusters()?.is_empty() {
             return Err(
                 "the database is empty: `casemate-cloud status` names the restore that it needs"
@@ -115,15 +143,20 @@ impl Request<'_> {
     }
 
     fn merge(&self, backend: &Backend, archive: Option<Archive>, scratch: &Scratch) -> Result<()> {
-        let (&Self { report, is_dry_run, .. }, installation) = (self, &backend.installation);
+        let &Self { report, is_dry_run, .. } = self;
+        let installation = &backend.installation;
         let is_own_store = !self.source.differs_from(backend.config.backup.as_ref());
+
+        // Everything that can refuse the merge comes before its first write.
         report.progress.step("Reading the lost writes");
         let mut records = Records::read(backend, archive.as_ref(), is_own_store, scratch, report)
             .context(UNCHANGED)?;
         if records.need_retired_credentials() && !self.is_behind {
             return Err(RETIRED.into());
         }
-        let (keys, generations) = (self.source.keys()?, records.lost.generations.clone());
+
+        let keys = self.source.keys()?;
+        let generations = records.lost.generations.clone();
         let mut copies = Copies {
             backend,
             archive,
@@ -135,48 +168,63 @@ impl Request<'_> {
             report,
         };
         copies.check_keys().context(UNCHANGED)?;
+
         let services = installation.service_clusters()?;
         let are_up = services.iter().all(|it| installation.answers(it));
         let plan = records.plan(are_up)?;
+
+        // A merged record can schedule a deletion that is overdue.
         if !is_dry_run && !records.is_empty() {
             installation.suspend_deletions_for_lost_writes()?;
             // As a front end would, so that the loss outlasts an interruption.
             is_own_store.then(|| histories::record(backend, None)).transpose()?;
         }
+
+        // Revocations must not wait for a cluster.
         if !is_dry_run && !are_up {
-            // Revocations must not wait for a cluster.
             records.apply(false)?;
             installation.wake_service_clusters(&|step| report.step(step))?;
         }
-        let before = keys::inventories(backend, &report.progress, |it| {
-            services.iter().any(|name| name == it)
-        })?;
-        let (all_answer, material) =
-            (before.iter().all(|it| it.failure.is_none()), records.material()?);
+
+        // If the clusters are up, the material returns before the records that name it.
+        let is_service = |name: &str| services.iter().any(|it| it == name);
+        let before = keys::inventories(backend, &report.progress, is_service)?;
+        let all_answer = before.iter().all(|it| it.failure.is_none());
+        let material = records.material()?;
         let (searched, obstacles) = self.salvage(&mut copies, &before, &material);
+
         if is_dry_run {
             plan.iter().for_each(|line| records::show(report, line));
             return copies.offer_to_customers();
         }
+
         if are_up {
             records.apply(all_answer)?;
         }
         copies.offer_to_customers()?;
-        let own = continuity::version_of(&Locations::of(&backend.config).read()?)?;
-        continuity::settle_credentials(installation, own)?;
+        settle_credentials(backend)?;
+
         self.check_result(backend, &material, &searched)?;
         if self.is_behind || all_answer && catch_up::has_retired_logins(backend)? {
             catch_up::after_restore(backend, report);
         }
+
+        // The histories close last, because retention keeps only those that are open.
         if !obstacles.is_empty() && (all_answer || !records.is_empty()) {
             let causes = obstacles.join("; ");
             return Err(format!("the records are merged, but the history stays open until a repeated merge reaches its key material: {causes}").into());
         }
         records.close()?;
+
+        self.advise(backend)
+    }
+
+    fn advise(&self, backend: &Backend) -> Result<()> {
+        let report = self.report;
         if backend.runtime.block_on(backend.database.count::<Conflict>(""))? > 0 {
             report.note("Conflicts wait for a decision: see `casemate-cloud restore conflicts`.");
         }
-        if installation.deletion_state()?.suspended.is_some() {
+        if backend.installation.deletion_state()?.suspended.is_some() {
             report.note(SUSPENDED);
         }
         Ok(())
@@ -189,9 +237,12 @@ impl Request<'_> {
         inventories: &'a [Inventory],
         material: &LostMaterial,
     ) -> (Vec<&'a String>, Vec<String>) {
-        let (mut searched, mut obstacles) = (Vec::new(), Vec::new());
+        let mut searched = Vec::new();
+        let mut obstacles = Vec::new();
+
         for inventory in inventories {
-            let (location, wanted) = (&inventory.location, wanted(inventory, material));
+            let location = &inventory.location;
+            let wanted = wanted(inventory, material);
             self.report.progress.step(&format!("Searching the copies of {location}"));
             if let Some(cause) = &inventory.failure {
                 self.report.add(Fact::Unchecked {
@@ -202,6 +253,7 @@ impl Request<'_> {
                 obstacles.push(format!("{location} does not answer"));
                 continue;
             }
+
             match copies.salvage(location, wanted) {
                 Ok(is_complete) => searched.extend(is_complete.then_some(location)),
                 Err(error) => obstacles.push(format!("{location}: {error}")),
@@ -228,8 +280,10 @@ impl Request<'_> {
             }
             Ok(())
         })?;
+
         for inventory in &found {
-            let (location, keys) = (&inventory.location, inventory.unchecked.len());
+            let location = &inventory.location;
+            let keys = inventory.unchecked.len();
             match &inventory.failure {
                 Some(cause) => self.report.add(Fact::Unchecked {
                     location,
@@ -239,6 +293,7 @@ impl Request<'_> {
                 None => keys::differences(inventory).for_each(|it| self.report.add(it)),
             }
         }
+
         for chain in backend.installation.open_chains()? {
             let remedy = match chain.stream.as_str() {
                 FILES => "with the newest recovery key",
@@ -249,6 +304,11 @@ impl Request<'_> {
         }
         Ok(())
     }
+}
+
+fn settle_credentials(backend: &Backend) -> Result<()> {
+    let own = continuity::version_of(&Locations::of(&backend.config).read()?)?;
+    continuity::settle_credentials(&backend.installation, own)
 }
 
 /// The material that a service cluster lacks now or would lack after the merge, with each key's ARN.

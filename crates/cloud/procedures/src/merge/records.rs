@@ -67,20 +67,28 @@ impl<'a> Records<'a> {
         report: &'a Report,
     ) -> Result<Self> {
         let Backend { database, runtime, .. } = backend;
-        let (lost, merges, blobs) = Default::default();
         let handled =
             runtime.block_on(database.lost_writes())?.filter(|_| is_own_store).unwrap_or_default();
-        let mut records = Self { backend, report, lost, handled, merges, blobs };
+        let mut records = Self {
+            backend,
+            report,
+            lost: LostHistories::default(),
+            handled,
+            merges: Vec::new(),
+            blobs: BTreeMap::new(),
+        };
         let Some(archive) = archive else {
             return match records.handled.until() {
                 Some(_) => Err("name the backup store with --from".into()),
                 None => Ok(records),
             };
         };
+
         // No front end may have run on this database yet.
         runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
         runtime.block_on(database.migrate_all(casemate_events::SCHEMAS))?;
         runtime.block_on(casemate_kms::migrate(database))?;
+
         records.lost = archive.lost_histories(database)?;
         let mut contents = BTreeSet::new();
         for (index, history) in records.lost.histories.iter().enumerate() {
@@ -95,6 +103,7 @@ impl<'a> Records<'a> {
                 }
                 report.note("The store has no state that this history shares with the database, so each difference is a conflict.");
             }
+
             let merge = archive.read_lost(history, database)?;
             let wanted = runtime.block_on(backend.installation.contents_to_merge(&merge))?;
             if !wanted.is_empty() {
@@ -104,6 +113,7 @@ impl<'a> Records<'a> {
             contents.extend(wanted);
             records.merges.push(merge);
         }
+
         for name in contents.iter().filter(|it| !records.blobs.contains_key(*it)) {
             records
                 .lost
@@ -133,6 +143,7 @@ impl<'a> Records<'a> {
                 !branch.head.precedes(&it.head) || branch.generation != generation
             });
         }
+
         // A history in this store can continue one that only a former store has.
         self.handled.branches.retain(|it| {
             let line = Line { generation: it.generation, incarnation: it.head.incarnation.clone() };
@@ -140,12 +151,14 @@ impl<'a> Records<'a> {
         });
         let gone = self.handled.branches.iter().map(|it| it.generation);
         losses.extend(gone.map(|it| format!("the store no longer has the end of generation {it}")));
+
         let end = histories.iter().map(|it| it.end().time).max();
         let unshipped = self.handled.seen_until.filter(|seen| Some(*seen) > end).map(format_time);
         losses.extend(
             unshipped.map(|it| format!("the last writes up to {it} never reached the store")),
         );
         self.handled.seen_until = self.handled.seen_until.max(end);
+
         if losses.is_empty() && histories.is_empty() {
             self.report.note("The database lacks no write that the store has.");
         }
@@ -168,8 +181,9 @@ impl<'a> Records<'a> {
 
     /// What [`Self::apply`] would report.
     pub(super) fn plan(&mut self, can_decrypt: bool) -> Result<Vec<Reported>> {
-        let (runtime, mut preview, mut lines) =
-            (&self.backend.runtime, Preview::default(), Vec::new());
+        let runtime = &self.backend.runtime;
+        let mut preview = Preview::default();
+        let mut lines = Vec::new();
         for merge in &mut self.merges {
             let rules = rules(self.backend, merge, can_decrypt)?;
             for unit in runtime.block_on(merge.units(&rules))? {
@@ -186,6 +200,7 @@ impl<'a> Records<'a> {
         for (name, file) in &self.blobs {
             runtime.block_on(database.put_blob_from(name, File::open(file)?))?;
         }
+
         for merge in &mut self.merges {
             let rules = rules(self.backend, merge, can_decrypt)?;
             for unit in runtime.block_on(merge.units(&rules))?.iter().map(Some).chain([None]) {
@@ -210,6 +225,7 @@ impl<'a> Records<'a> {
         if self.is_empty() {
             return Ok(());
         }
+
         if installation.take_secrets_key(&self.merges)? {
             self.report.progress.step("Encrypting the stored secrets again");
             runtime.block_on(iam.reencrypt_secrets())?;
@@ -218,6 +234,7 @@ impl<'a> Records<'a> {
                 &Secrets::new(installation.clone()),
             ))?;
         }
+
         runtime.block_on(casemate_backup::record_merge(
             database,
             &self.lost.merged,

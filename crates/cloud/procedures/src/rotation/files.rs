@@ -41,6 +41,7 @@ pub(super) fn advance(
     report: &Report,
 ) -> Result<()> {
     name_key(hsms, report)?;
+
     let mut credentials = read_in_state(hsms, from)?;
     if let Some(written) = credentials.new_key_file() {
         new_key.options.check_fulfilled(&credentials.backup_keys()?)?;
@@ -52,13 +53,15 @@ pub(super) fn advance(
         credentials = read_in_state(hsms, from)?;
         begin(&mut credentials, &key).context("nothing was changed")?;
     }
+
     with_operators_files(|| Ok(credentials.write(hsms)?))?;
     name_key(hsms, report)
 }
 
 fn read_in_state(hsms: &HostingConfig, state: &str) -> Result<CredentialsFile> {
     let credentials = CredentialsFile::read(hsms)?;
-    let (found, path) = (credentials.fingerprint(), hsms.credentials_file());
+    let found = credentials.fingerprint();
+    let path = hsms.credentials_file();
     if found != state {
         let path = path.display();
         return Err(format!(
@@ -77,6 +80,7 @@ fn check_key_exists(
 ) -> Result<()> {
     let keys = credentials.backup_keys()?;
     let KeyForm::Files { shares, threshold, .. } = keys.recovery_key_form else { return Ok(()) };
+
     let places = given.into_iter().chain([written]);
     let found = Vec::from_iter(
         places.flat_map(|it| recovery_key::shares_at(it, &keys.recovery_public_key)),
@@ -84,6 +88,7 @@ fn check_key_exists(
     let missing = found
         .first()
         .map_or_else(|| threshold.into(), |it| shares::missing(*it, found.iter().copied()));
+
     let count = match (missing, shares) {
         (0, _) => return Ok(()),
         (_, 1) => String::new(),
@@ -117,7 +122,8 @@ fn prepare(credentials: &CredentialsFile, new_key: NextKey<'_>, report: &Report)
 
 fn begin(credentials: &mut CredentialsFile, key: &NewKey) -> Result<()> {
     let file = std::path::absolute(&key.file)?;
-    let (pending, in_use) = (pending(&file), credentials.backup_keys()?.recovery_public_key);
+    let pending = pending(&file);
+    let in_use = credentials.backup_keys()?.recovery_public_key;
     if !recovery_key::shares_at(&pending, &in_use).is_empty() {
         return Err(
             format!("{} is the current recovery key: move it away", pending.display()).into()
@@ -147,12 +153,14 @@ pub(super) fn name_key(hsms: &HostingConfig, report: &Report) -> Result<()> {
     if moves.iter().all(|(from, _)| from.extension().is_some_and(|it| it == "pub")) {
         return Ok(());
     }
+
     for (from, to) in moves {
         if to.exists() {
             return Err(format!("{} is in the way of {}", to.display(), from.display()).into());
         }
         with_roots_files(|| rename_within_directory(&from, &to)).context(to.display())?;
     }
+
     let form = credentials.backup_keys()?.recovery_key_form;
     report
         .note(recovery_key::describe("the new recovery key", file, form) + " New backups need it.");

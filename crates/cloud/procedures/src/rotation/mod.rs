@@ -17,28 +17,32 @@ use crate::report::Report;
 
 /// It begins no rotation if one is under way, or with `resume`.
 pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> {
-    let (Backend { config, installation, .. }, report) = (steps.backend, steps.report);
+    let Backend { config, installation, .. } = steps.backend;
+    let report = steps.report;
     if resume && installation.backup_keys_in_use()?.retired_seeds.is_empty() {
         return Err("no rotation has begun in these credentials".into());
     }
+
     if resume || installation.rotation_stage().is_some() {
         new_key.options.check_fulfilled(&Installation::backup_keys(&config.hsms)?)?;
         report.note("Continuing an earlier rotation. For a leak since then, run another.");
         files::name_key(&config.hsms, report)?;
     } else {
-        let check = || {
-            steps.check_no_lost_writes()?;
-            steps.await_front_ends()?;
-            Result::Ok(installation.check_rotation()?)
-        };
-        check().context("nothing was changed")?;
+        check_ready(steps).context("nothing was changed")?;
         advance(steps, new_key)?;
         report.note("Added new secrets to the credentials.");
     }
+
     roll(steps, new_key).context(
         "the rotation is not complete; continue it with `casemate-cloud rotate credentials --resume`",
     )?;
     steps.list_not_replaced()
+}
+
+fn check_ready(steps: &Steps<'_>) -> Result<()> {
+    steps.check_no_lost_writes()?;
+    steps.await_front_ends()?;
+    Ok(steps.backend.installation.check_rotation()?)
 }
 
 fn roll(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
@@ -51,6 +55,7 @@ fn roll(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
             Some(RotationStage::Retired) => Stage::Retired,
             None => Stage::Finished,
         };
+
         for step in rotation::steps(stage, previous.replace(stage)) {
             match step {
                 Step::Say(text) => steps.report.note(text),
@@ -80,6 +85,7 @@ fn advance(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
         steps.report.add(Fact::Leftover { name: "credentials", what });
         return Err(format!("{} is read-only", config.hsms.credentials_file().display()).into());
     }
+
     files::advance(&config.hsms, &state, new_key, steps.report)?;
     Ok(installation.reload_credentials()?)
 }

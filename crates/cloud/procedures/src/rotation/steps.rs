@@ -64,12 +64,14 @@ impl<'a> Steps<'a> {
         may_ignore: bool,
         mut poll: impl FnMut() -> Result<Vec<Leftover>>,
     ) -> Result<Vec<Leftover>> {
-        let (mut seen, mut changed) = (Vec::new(), Instant::now());
+        let mut seen = Vec::new();
+        let mut changed = Instant::now();
         loop {
             let left = self.retry(&mut poll)?;
             let is_awaited = |it: &&Leftover| {
                 !(it.needs_operator || may_ignore && self.ignored.contains(&it.name))
             };
+
             // A daemon that keeps failing alternates between states, which is no progress.
             for new in left.iter().filter(is_awaited) {
                 if !seen.contains(new) {
@@ -80,6 +82,7 @@ impl<'a> Steps<'a> {
             if !left.iter().any(|it| is_awaited(&it)) || changed.elapsed() > self.timeout {
                 return Ok(left);
             }
+
             let mut awaited = left.iter().filter(is_awaited);
             if let Some(Leftover { name, .. }) = awaited.next() {
                 let step = match awaited.count() {
@@ -108,7 +111,8 @@ impl<'a> Steps<'a> {
 
     pub(super) fn await_front_ends(&self) -> Result<()> {
         self.report.progress.step("Waiting for every front end to read the credentials");
-        let (wanted, start) = (self.backend.installation.credentials_fingerprint(), Instant::now());
+        let wanted = self.backend.installation.credentials_fingerprint();
+        let start = Instant::now();
         loop {
             let mut behind = self.retry(|| front_ends::running(self.backend))?;
             let is_any_running = !behind.is_empty();
@@ -116,6 +120,7 @@ impl<'a> Steps<'a> {
             if is_any_running && behind.is_empty() {
                 return Ok(());
             }
+
             // By then, one that shares the file has read it, and a dead one's lease has expired.
             if start.elapsed() > (front_ends::LEASE_TERM + RETRY_PAUSE).min(self.timeout) {
                 let file = self.backend.config.hsms.credentials_file();
@@ -154,6 +159,7 @@ impl<'a> Steps<'a> {
         let review =
             self.retry(|| Ok(runtime.block_on(database.authenticate_records(Trust::Authentic))?))?;
         review.refused.iter().for_each(|refusal| self.report.note(format!("refused {refusal}")));
+
         if review.refused_count > 0 {
             return Err(format!(
                 "{} records are not authentic: repair them with the help of `casemate-cloud \
@@ -168,8 +174,32 @@ impl<'a> Steps<'a> {
     /// Shuts a thief out of the service clusters before it generates keys there.
     pub(super) fn move_secrets(&self) -> Result<()> {
         let Backend { config, installation, .. } = self.backend;
-        let (services, mut unknown) = (installation.service_clusters()?, Vec::new());
+        let services = installation.service_clusters()?;
+        self.secure(&services)?;
+
+        self.authenticate_records()?;
+        self.report.note("Authenticated every record under the new key.");
+
+        self.report.progress.step("Replacing the escrow key and the trail's key");
+        self.retry(|| Ok(installation.rotate_escrow_key()?)).context("the escrow key")?;
+        self.retry(|| Ok(installation.replace_trail_key()?)).context("the trail's key")?;
+        self.report.note("Replaced the escrow key and the trail's key.");
+
+        self.retry(|| replace_secrets_key(self.backend, self.report)).context("the secrets key")?;
+
+        // Last, so that the backups have the new passwords and keys.
+        let backups = config.hsms.directory.join("backups");
         for name in &services {
+            self.retry(|| Ok(installation.back_up(name, &backups)?)).context(name)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the service clusters' passwords and certificates, and stops for what is unknown there.
+    fn secure(&self, services: &[String]) -> Result<()> {
+        let installation = &self.backend.installation;
+        let mut unknown = Vec::new();
+        for name in services {
             self.report.progress.step(&format!("Replacing the passwords of {name}"));
             let secure = || match installation.secure_service_cluster(name, self.ignored) {
                 Err(error @ HostingError::Invalid(_)) => Ok(Err(error)),
@@ -178,27 +208,18 @@ impl<'a> Steps<'a> {
             unknown.extend(self.retry(secure).context(name)??);
             self.report.note(format!("Replaced the passwords and the certificate of {name}."));
         }
-        self.stop_for(unknown)?;
-        self.authenticate_records()?;
-        self.report.note("Authenticated every record under the new key.");
-        self.report.progress.step("Replacing the escrow key and the trail's key");
-        self.retry(|| Ok(installation.rotate_escrow_key()?)).context("the escrow key")?;
-        self.retry(|| Ok(installation.replace_trail_key()?)).context("the trail's key")?;
-        self.report.note("Replaced the escrow key and the trail's key.");
-        self.retry(|| replace_secrets_key(self.backend, self.report)).context("the secrets key")?;
-        let backups = config.hsms.directory.join("backups");
-        for name in &services {
-            self.retry(|| Ok(installation.back_up(name, &backups)?)).context(name)?;
-        }
-        Ok(())
+        self.stop_for(unknown)
     }
 
     /// Returns the connected stores that it could not reach.
     fn replace_store_passwords(&self) -> Result<Vec<Leftover>> {
         let Backend { database, installation, runtime, .. } = self.backend;
-        let (secrets, own) =
-            (Secrets::new(installation.clone()), Arc::new(KmsClusters::new(self.backend)));
-        let (clusters, mut failed): (Arc<dyn Clusters>, Option<Vec<_>>) = (own.clone(), None);
+        let secrets = Secrets::new(installation.clone());
+        let own = Arc::new(KmsClusters::new(self.backend));
+        let clusters: Arc<dyn Clusters> = own.clone();
+
+        // After the first round, only the stores that have failed are tried.
+        let mut failed: Option<Vec<_>> = None;
         let left = self.wait_for(true, || {
             let is_wanted =
                 |id: &str| failed.as_ref().is_none_or(|it| it.iter().any(|it| it == id));
@@ -270,6 +291,7 @@ impl<'a> Steps<'a> {
         for ExternalKeys { store, account, .. } in keys::external_keys(self.backend)? {
             list(&store, &format!("account {account} must rotate its proxy's credential"));
         }
+
         let own = ["the API's TLS key", "the database's password"].into_iter();
         let own = own.chain(config.backup.as_ref().map(|_| "the backup store's credentials"));
         list(&Vec::from_iter(own).join(", "), "replace them if they leaked too");
@@ -291,12 +313,14 @@ pub fn replace_secrets_key(backend: &Backend, report: &Report) -> Result<()> {
     let Backend { config, database, installation, iam, runtime, .. } = backend;
     report.progress.step("Replacing the secrets key");
     let generation = installation.create_secrets_key()?;
+
     // No secret may depend on a key that has no backup.
     let backup = installation.back_up("service-1", &config.hsms.directory.join("backups"))?;
     if !backup.is_some_and(|backup| backup.has_majority) {
         return Err("service-1 has no backup with the new key, so the key is not in use".into());
     }
     installation.use_secrets_key(generation)?;
+
     let secrets = Secrets::new(installation.clone());
     let count = runtime.block_on(iam.reencrypt_secrets())?
         + runtime.block_on(casemate_kms::reencrypt_secrets(database, &secrets))?;

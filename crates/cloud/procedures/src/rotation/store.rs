@@ -37,6 +37,7 @@ pub(super) fn lagging(steps: &Steps<'_>, streams: Streams) -> Result<Vec<Leftove
     let Backend { config, database, installation, runtime, .. } = steps.backend;
     let Some(store) = &config.backup else { return Ok(Vec::new()) };
     let signer = recovery_key::identity(&config.hsms)?.signer();
+
     steps.report.progress.step("Waiting for the backup store");
     steps.retry(|| {
         let archive = Archive::new(Store::open(store)?, runtime.handle().clone(), signer, &[])?;
@@ -45,9 +46,11 @@ pub(super) fn lagging(steps: &Steps<'_>, streams: Streams) -> Result<Vec<Leftove
             _ => Err("no front end has claimed the backup store with the new key".into()),
         }
     })?;
+
     let mut own = installation.service_clusters()?;
     own.extend([FILES, METADATA].map(String::from));
     let asked = Instant::now();
+
     steps.wait_for(streams == Streams::Customers, || {
         let age = asked.elapsed().as_secs_f64();
         let all =
