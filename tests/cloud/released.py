@@ -1,6 +1,7 @@
 """Installations, backup stores and a trail as a release wrote them. All their keys and credentials are test data.
 
 To write a release's fixtures: CASEMATE_BIN=DIRECTORY_OF_PROGRAMS PYTHONPATH=tests/gateway python tests/cloud/released.py
+That needs root.
 """
 
 import base64
@@ -21,22 +22,27 @@ from faulty_proxy import FIRST, URL, faulty_proxy
 from installation import Cloud
 from kms_keys import connect, create, create_store, encrypt, import_material, state
 from measured import AttestedCluster, MeasuredHost, tables
+from own_host import ETC, OwnHost, own_store
 from pool import Host, Pool
 from processes import BIN, ROOT, run, wait_for
 from tenant import policy
+from test_recovery_shares import SPLIT, write_passphrases
 from test_sealed_credentials import seal, tpm
 from test_trail import SEGMENTS, change, table, wait_until_signed
 
 FIXTURES = ROOT / "tests/cluster/compatibility/cloud"
 STORES, ATTESTED, ROTATED = FIXTURES / "store", FIXTURES / "attested", FIXTURES / "rotated"
 HISTORIES, SEALED, MARKS_AND_CONTENTS = FIXTURES / "histories", FIXTURES / "sealed", FIXTURES / "marks-and-contents"
+PASSPHRASE_HOST, TPM_HOST, MOVED = FIXTURES / "passphrase-host", FIXTURES / "tpm-host", FIXTURES / "moved"
 # Stored data holds addresses, so fixtures have a network that no other test takes.
 NETWORK = 9
 CONTEXT = {"EncryptionContext": {"purpose": "fixture"}}
 MANIFEST = "fixture.json"
 # In the directory of a rotated installation. `delete_state` leaves these.
 NEW_KEY, OWN_STORE, OWN_TRAIL, CUSTOMER = "recovery-2.key", "tmp-store", "tmp-trail", "tmp-customer"
-OWN_TPM = "tmp-tpm"
+OWN_TPM, FORMER_STORE = "tmp-tpm", "tmp-former-store"
+# On a sealed host.
+PASSPHRASE_FILE, SECRET_FILE = "passphrase", ETC / "s3-credentials"
 # With the rest of its backups, a cluster of this size just reaches the 512 KiB from which they go to `contents`.
 DATA_BYTES = 515_000
 
@@ -281,6 +287,47 @@ def write_sealed():
         archive(cloud.directory, SEALED)
 
 
+def own_host(backup=OWN_STORE):
+    """A cloud in /etc/casemate that has not started, with its backup store in its own directory."""
+    cloud = OwnHost(network=NETWORK, backup=own_store(backup))
+    for name in {OWN_STORE, backup}:
+        (cloud.directory / name).mkdir()
+    return contextlib.closing(cloud)
+
+
+def write_sealed_host(folder, *binding):
+    """`installation seal` has sealed it before its start, and with one further file. Its recovery key is in shares, and it has no backups."""
+    with tempfile.TemporaryDirectory() as tpm_state, tpm(tpm_state), own_host() as cloud:
+        (cloud.directory / PASSPHRASE_FILE).write_text("open sesame\n")
+        secret = os.urandom(16).hex()
+        cloud.command("installation", "seal", *binding)
+        cloud.command("installation", "seal", "--file", SECRET_FILE, "--group", "casemate-cloud", input=secret)
+        cloud.command("installation", "init", "--recovery-key", "recovery.key", *SPLIT)
+        cloud.front_end.start()
+        account = cloud.create_account()
+        stop_and_tidy(cloud, {"account": account.id, "root": account.credentials, "secret": secret} | write_keys(account))
+        shutil.rmtree(cloud.directory / OWN_STORE)
+        shutil.copytree(tpm_state, cloud.directory / OWN_TPM)
+        archive(cloud.directory, folder)
+
+
+def write_moved():
+    """Its keys were created after `backup move`. Its recovery key is in encrypted shares."""
+    with own_host(FORMER_STORE) as cloud:
+        cloud.command("installation", "init", "--recovery-key", "recovery.key", *SPLIT, *write_passphrases(cloud.directory))
+        cloud.front_end.start()
+        account = cloud.create_account()
+        wait_until_shipped(cloud)
+        cloud.command("backup", "move", "--to", own_store(OWN_STORE)["url"])
+        stop(cloud)
+        cloud.settings["backup"] = own_store(OWN_STORE)
+        cloud.front_end.start()
+        manifest = {"account": account.id, "root": account.credentials} | write_keys(account)
+        wait_until_shipped(cloud)
+        stop_and_tidy(cloud, manifest)
+        archive(cloud.directory, MOVED)
+
+
 def attested_pool():
     """A host for the service cluster, three for an attested cluster and its witness, and a spare."""
     return Pool([Host("a"), *map(MeasuredHost, "abca")], network=NETWORK)
@@ -330,4 +377,7 @@ if __name__ == "__main__":
     write_histories()
     write_marks_and_contents()
     write_sealed()
+    write_sealed_host(PASSPHRASE_HOST, "--passphrase-file", PASSPHRASE_FILE)
+    write_sealed_host(TPM_HOST, "--tpm")
+    write_moved()
     write_attested()

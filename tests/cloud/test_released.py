@@ -2,7 +2,9 @@
 
 import base64
 import contextlib
+import json
 import os
+import re
 import shlex
 import shutil
 import struct
@@ -18,30 +20,43 @@ from disasters import start_with_clock
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt, state
 from measured import tables
+from own_host import own_store
 from processes import BIN, ROOT, run, wait_for
 from released import (
     ATTESTED,
     CONTEXT,
     CUSTOMER,
     FIXTURES,
+    FORMER_STORE,
     HISTORIES,
     MARKS_AND_CONTENTS,
+    MOVED,
     NETWORK,
     NEW_KEY,
+    OWN_STORE,
     OWN_TPM,
     OWN_TRAIL,
+    PASSPHRASE_FILE,
+    PASSPHRASE_HOST,
     ROTATED,
     SEALED,
+    SECRET_FILE,
     STORES,
+    TPM_HOST,
     attested_pool,
     extract,
+    own_host,
     self_contained_cloud,
     unpack,
 )
+from remedies import status
 from tenant import ADMIN, Account, Cluster, refused
 from test_histories import verdicts
+from test_recovery_shares import keys, write_passphrases
 from test_sealed_credentials import assert_no_plaintext, tpm
 from test_trail import change, faults, wait_until_signed
+
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can seal a host, or mount its /etc/casemate")
 
 
 def fixture_for_each(folder):
@@ -89,6 +104,25 @@ def marks_and_contents(request):
 def sealed(request, tmp_path):
     extract(request.param, tmp_path)
     with tpm(tmp_path / OWN_TPM), self_contained_cloud() as cloud:
+        yield cloud, unpack(request.param, cloud)
+
+
+@fixture_for_each(PASSPHRASE_HOST)
+def passphrase_host(request):
+    with own_host() as cloud:
+        yield cloud, unpack(request.param, cloud)
+
+
+@fixture_for_each(TPM_HOST)
+def tpm_host(request, tmp_path):
+    extract(request.param, tmp_path)
+    with tpm(tmp_path / OWN_TPM), own_host() as cloud:
+        yield cloud, unpack(request.param, cloud)
+
+
+@fixture_for_each(MOVED)
+def moved(request):
+    with own_host() as cloud:
         yield cloud, unpack(request.param, cloud)
 
 
@@ -263,6 +297,59 @@ def test_the_sealed_credentials_of_a_release_open(sealed):
     cloud.front_end.start()
     assert_keys_work(Account(cloud, written["account"], written["root"]), written)
     assert_no_plaintext(cloud)
+
+
+def assert_unseals(cloud, written, *options):
+    assert "this machine is locked" in cloud.command("account", "list", check=False).stderr
+    cloud.command("installation", "unseal", *options)
+    assert cloud.run("cat", SECRET_FILE).stdout == written["secret"]
+    cloud.front_end.start()
+    assert_keys_work(Account(cloud, written["account"], written["root"]), written)
+    service_secret = json.loads(cloud.command("installation", "seal", "--export").stdout)["service_secret"]
+    assert not run("grep", "-rlsF", "-e", service_secret, "-e", written["secret"], "--exclude=fixture.json", cloud.directory, check=False).stdout
+
+
+@pytest.mark.slow
+@needs_root
+@pytest.mark.parametrize("options", [["--passphrase-file", PASSPHRASE_FILE], keys("recovery-1.key", "recovery-3.key")], ids=["passphrase", "shares"])
+def test_the_seal_of_a_release_opens_with_its_passphrase_or_with_shares_of_the_recovery_key(passphrase_host, options):
+    assert_unseals(*passphrase_host, *options)
+
+
+@pytest.mark.slow
+@needs_root
+def test_the_seal_of_a_release_opens_with_its_tpm(tpm_host):
+    assert_unseals(*tpm_host)
+
+
+@pytest.mark.slow
+@needs_root
+def test_the_former_store_of_a_release_names_its_successor_which_encrypted_shares_restore(moved):
+    cloud, written = moved
+    delete_state(cloud)
+    passphrases = write_passphrases(cloud.directory)
+
+    def restore_all(store, *shares, **options):
+        cloud.settings["backup"] = own_store(store)
+        cloud.front_end.configure()
+        return cloud.command("restore", "all", *keys(*shares), *passphrases, **options)
+
+    shares = "recovery-2.key", "recovery-3.key"
+    assert f"has moved to {own_store(OWN_STORE)['url']}" in restore_all(FORMER_STORE, *shares, check=False).stderr
+    assert "1 of the 2 shares" in restore_all(OWN_STORE, shares[0], check=False).stderr
+    restore_all(OWN_STORE, *shares)
+    cloud.front_end.start()
+    assert_keys_work(Account(cloud, written["account"], written["root"]), written)
+
+
+@pytest.mark.slow
+@needs_root
+def test_an_upgraded_installation_continues_the_store_that_it_has_moved_to(moved):
+    cloud, written = moved
+    cloud.front_end.start()
+    assert_keys_work(Account(cloud, written["account"], written["root"]), written)
+    wait_until_shipped(cloud)
+    assert [it for it in status(cloud)["findings"] if re.match("store_(mov|repl|unm)|database_lost", it["id"])] == []
 
 
 def test_the_backup_and_recovery_key_of_a_release_recover_its_service_cluster(released):
