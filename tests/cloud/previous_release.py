@@ -22,7 +22,7 @@ def previous_programs():
 
 @contextlib.contextmanager
 def previous_front_end(cloud):
-    """Front ends that start inside run the previous release. They keep this release's daemon, because theirs cannot open its data."""
+    """Front ends that start inside run the previous release. They keep this release's daemon, because theirs may not open its data."""
     with mock.patch.dict(cloud.settings["hsms"], program=str(BIN / "casemate-hsmd")), mock.patch("installation.BIN", previous_programs()):
         yield
 

@@ -11,7 +11,7 @@ from disasters import query, stop
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
 from previous_release import previous_programs
-from processes import wait_for
+from processes import BIN, wait_for
 from remedies import finding, wait_for_finding
 from tenant import policy
 from test_backup_costs import MB, contents, new_cluster, objects
@@ -42,20 +42,18 @@ def start_new_backups(cloud):
     wait_until_shipped(cloud)
 
 
-def test_keys_that_the_previous_release_left_out_for_a_dropped_index_are_restored():
+@pytest.mark.parametrize("release", ["this", "previous"])
+def test_the_keys_of_a_table_whose_index_was_dropped_are_restored(release):
     with contextlib.ExitStack() as stack:
-        with mock.patch("installation.BIN", previous_programs()):
+        with mock.patch("installation.BIN", BIN if release == "this" else previous_programs()):
             cloud = stack.enter_context(Cloud(backup=stack.enter_context(directory_store())))
             kms = cloud.create_account().kms
             wait_until_shipped(cloud)
             query(cloud, "DROP INDEX kms_keys_by_scope")
-            omitted = create(kms)
-            blobs = [encrypt(kms, omitted)]
+            blobs = [encrypt(kms, create(kms))]
             wait_until_shipped(cloud)
             stop(cloud)
-        # No change names that key, and only this release's front end registers the table.
-        failed = drill(cloud, check=False)
-        assert failed.returncode == 1 and "1 of its 1 keys are missing" in failed.stdout, failed
+        assert "Not compared" not in drill(cloud).stdout
         cloud.front_end.start()
         blobs.append(encrypt(kms, create(kms)))
         wait_until_shipped(cloud)

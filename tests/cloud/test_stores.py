@@ -123,7 +123,7 @@ def test_a_url_that_was_edited_by_hand_is_reported_until_the_old_store_is_marked
     assert_decrypts(kms, blob)
 
 
-def test_a_move_can_be_cancelled_and_waits_for_an_upgrade(cloud, other):
+def test_a_move_can_be_cancelled_and_a_front_end_of_the_previous_release_reports_it(cloud, other):
     wait_until_shipped(cloud)
     assert "different URLs" in cloud.command("backup", "move", "--to", cloud.settings["backup"]["url"] + "/", check=False).stderr
     assert "a backup URL is" in cloud.command("backup", "move", "--to", "elsewhere", check=False).stderr
@@ -138,7 +138,8 @@ def test_a_move_can_be_cancelled_and_waits_for_an_upgrade(cloud, other):
     with previous_front_end(cloud):
         cloud.front_end.start()
     wait_until_shipped(cloud)
-    assert "upgrade all front ends" in cloud.command("backup", "move", "--to", other["url"], check=False).stderr
+    cloud.command("backup", "move", "--to", other["url"])
+    assert other["url"] in wait_for_ids(cloud, "store_moved")["store_moved"]["cause"]
 
 
 def test_writes_stay_open_if_a_rolled_back_machine_starts_before_its_share_is_mounted(cloud):

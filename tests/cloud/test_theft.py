@@ -42,8 +42,11 @@ def test_plaintext_credentials_on_any_front_end_are_a_warning_until_its_disk_is_
 
         with previous_front_end(cloud):
             restart(other)
-        wait_for_text(cloud, f"{other.address} does not report on its disk.")
-        assert status(cloud)["claims"]["survives_theft"]["answer"] == "unknown"
+        summary = wait_for_finding(cloud, "credentials are in plaintext")["summary"]
+        assert other.address in summary and own.address not in summary
+        with previous_front_end(cloud):
+            restart(other, disk_encrypted=True)
+        wait_for_text(cloud, f"{CLAIM}yes.")
 
 
 @pytest.mark.slow

@@ -204,7 +204,7 @@ def test_signatures_agree_with_another_implementation(alice, size, method, schem
         assert [alice.call("SIGNATURE_VERIFY", public, how, data, ("SIGNATURE_DATA", it)).one("VALIDITY_INDICATOR") for it in signatures] == [1, 2, 2]
 
 
-def test_a_mac_is_verified_also_with_a_key_that_the_previous_release_stored(cluster, alice):
+def test_a_mac_is_verified_also_with_a_key_that_an_earlier_release_stored(cluster, alice):
     key, how = os.urandom(32), parameters(block_cipher_mode=enums.BlockCipherMode.CMAC)
     target, expected = uid(alice.register_aes(key, ACTIVE, mask("MAC_GENERATE", "MAC_VERIFY"))), cmac.CMAC(algorithms.AES(key))
     # That release left the attribute false.

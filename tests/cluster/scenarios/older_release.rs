@@ -1,11 +1,11 @@
-//! Clusters that mix the previous release with this one, and upgrades under load.
+//! Clusters that mix the previous release with this one, and upgrades and downgrades under load.
 
 use std::process::Command;
 use std::time::Duration;
 
 use casemate_client::Client;
 use casemate_protocol::Role;
-use casemate_protocol::messages::Status;
+use casemate_protocol::feature_levels::NEWEST;
 use casemate_tests::{Build, Cluster, USER_PASSWORD, program, until};
 use serde_json::Value;
 
@@ -66,19 +66,22 @@ fn older_leader(cluster: &Cluster, new: u8) -> u8 {
     })
 }
 
-/// Whether an HSM has stored a snapshot in the new feature level's format. The version follows the magic.
-fn has_new_snapshot(cluster: &Cluster, number: u8) -> bool {
-    let data = cluster.path().join(format!("hsm-{number}/data"));
-    let files = std::fs::read_dir(data).unwrap().map(|file| file.unwrap().path());
-    let mut snapshots = files.filter(|file| {
-        let name = file.file_name().unwrap().to_string_lossy().into_owned();
-        name.strip_prefix("snapshot-").is_some_and(|index| index.len() == 16)
-    });
-    snapshots
-        .any(|file| std::fs::read(file).is_ok_and(|bytes| bytes.get(8..12) == Some(&[0, 0, 0, 8])))
+/// Restarts each member with the previous release's daemon, one at a time.
+fn downgrade(cluster: &Cluster) {
+    let older = program(Build::Previous, "casemate-hsmd");
+    cluster.dev(&["upgrade", "--daemon", &older.to_string_lossy()]).unwrap();
+}
+
+/// Both releases have the newest feature level, so a raise succeeds and changes nothing.
+fn assert_nothing_to_raise(cluster: &Cluster) {
+    let before = status(&cluster.client().unwrap());
+    assert_eq!([before.feature_level, before.possible_feature_level], [NEWEST; 2]);
+    let raised = until("the raise", || cluster.casemate(&["cluster", "raise-feature-level"]).ok());
+    assert!(raised.contains(&format!("the feature level is {NEWEST}")), "{raised}");
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn an_older_hsm_counts_toward_the_majority_after_a_removal() {
     let cluster = older_cluster();
     restart(&cluster, 3);
@@ -89,6 +92,7 @@ fn an_older_hsm_counts_toward_the_majority_after_a_removal() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn previous_and_current_release_form_one_cluster() {
     let cluster = older_cluster();
     let old = version(&cluster, 1);
@@ -129,6 +133,7 @@ fn previous_and_current_release_form_one_cluster() {
 
 /// An election during an upgrade can make an upgraded HSM the leader.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn current_release_leads_the_previous_one() {
     let cluster = older_cluster();
     let old = version(&cluster, 1);
@@ -170,8 +175,10 @@ fn current_release_leads_the_previous_one() {
 }
 
 #[test]
-fn applications_see_no_error_during_an_upgrade_from_the_previous_release() {
+#[ignore = "a slow test, which `make test-all` runs"]
+fn applications_see_no_error_during_an_upgrade_from_the_previous_release_or_a_return_to_it() {
     let cluster = older_cluster();
+    let old = version(&cluster, 1);
     let first = generate_key(&cluster.user().unwrap(), "before");
     let signature = sign(&cluster.user().unwrap(), &first);
     let load = Load::start(&cluster);
@@ -181,40 +188,46 @@ fn applications_see_no_error_during_an_upgrade_from_the_previous_release() {
     for number in 1..=3 {
         assert_eq!(version(&cluster, number), NEW, "HSM {number}");
     }
-    let can_raise = |found: Status| found.possible_feature_level > found.feature_level;
-    until("all HSMs support a higher feature level", || {
-        can_raise(status(&cluster.client().unwrap())).then_some(())
-    });
     let [changes, logins] =
         ["changes", "logins"].map(|name| cluster.work().join(name).display().to_string());
     cluster.casemate(&["audit", "export", &changes]).unwrap();
     cluster.casemate(&["audit", "export", "--logins", &logins]).unwrap();
-    let raised = cluster.casemate(&["cluster", "raise-feature-level"]).unwrap();
-    assert!(raised.contains("the feature level is 7"), "{raised}");
+    assert_nothing_to_raise(&cluster);
     cluster.casemate(&["cluster", "rotate-masking-key"]).unwrap();
     cluster.casemate(&["audit", "export", &changes]).unwrap();
     cluster.casemate(&["audit", "export", "--logins", &logins]).unwrap();
     wait_for_convergence(&cluster, &[1, 2, 3]);
     assert_eq!(sign(&cluster.user().unwrap(), &first), signature);
-    // A downgrade is now impossible: the older daemon refuses the data instead of misreading it.
-    until("snapshots that older daemons refuse", || {
-        (1..=3).all(|number| has_new_snapshot(&cluster, number)).then_some(())
-    });
-    let older = program(Build::Previous, "casemate-hsmd");
-    let refused = cluster.dev(&["upgrade", "--daemon", &older.to_string_lossy()]).unwrap_err();
-    let refused = refused.to_string();
-    assert!(refused.contains("format 8") && refused.contains("was rolled back"), "{refused}");
+
+    // The older daemon reads all that this one has written.
+    let later = generate_key(&cluster.user().unwrap(), "after the upgrade");
+    let later_signature = sign(&cluster.user().unwrap(), &later);
+    let load = Load::start(&cluster);
+    downgrade(&cluster);
+    let longest = load.finish(&cluster);
+    assert!(longest < Duration::from_secs(15), "{longest:?}");
     wait_for_convergence(&cluster, &[1, 2, 3]);
+    for number in 1..=3 {
+        assert_eq!(version(&cluster, number), old, "HSM {number}");
+        let user = user_of(&cluster, number);
+        assert_eq!(sign(&user, &first), signature);
+        assert_eq!(sign(&user, &later), later_signature);
+    }
 }
 
 #[test]
-fn a_cluster_with_a_witness_reaches_the_new_feature_level() {
+#[ignore = "a slow test, which `make test-all` runs"]
+fn a_cluster_with_a_witness_is_upgraded_and_downgraded() {
     let mut cluster = Cluster::start_with(Build::Previous, &["--hsms", "2", "--witness"]).unwrap();
     cluster.use_build(Build::Plain);
     cluster.become_admin();
     cluster.dev(&["upgrade"]).unwrap();
-    let raised = until("the raise", || cluster.casemate(&["cluster", "raise-feature-level"]).ok());
-    assert!(raised.contains("the feature level is 7"), "{raised}");
+    assert_eq!(version(&cluster, 1), NEW);
+    assert_nothing_to_raise(&cluster);
+    generate_key(&cluster.user().unwrap(), "after the upgrade");
+    downgrade(&cluster);
+    assert_ne!(version(&cluster, 1), NEW);
+    generate_key(&cluster.user().unwrap(), "after the downgrade");
     wait_for_convergence(&cluster, &[1, 2]);
 }
 
@@ -242,7 +255,8 @@ fn older_library(cluster: &Cluster, line: &str) -> String {
 }
 
 #[test]
-fn an_older_client_keeps_its_keys_beside_a_brainpool_key() {
+#[ignore = "a slow test, which `make test-all` runs"]
+fn an_older_client_uses_its_own_keys_and_those_of_this_release() {
     let mut cluster = older_cluster();
     let generate = |curve: &str, label: &str| {
         let labels = format!("--public-label {label} --private-label {label}");
@@ -251,14 +265,8 @@ fn an_older_client_keeps_its_keys_beside_a_brainpool_key() {
     as_user(&mut cluster, Build::Previous, &generate("prime256v1", "by-cli")).unwrap();
     older_library(&cluster, "--keypairgen --key-type EC:secp384r1 --id 01 --label by-library");
 
-    // Upgraded HSMs answer like the older ones until the level is raised.
-    let brainpool = generate("brainpoolP256r1", "brainpool");
-    let by_older = as_user(&mut cluster, Build::Plain, &brainpool).unwrap_err();
-    assert!(by_older.contains("the curve is not supported"), "{by_older}");
     cluster.dev(&["upgrade"]).unwrap();
-    assert_eq!(as_user(&mut cluster, Build::Plain, &brainpool), Err(by_older));
-    until("the raise", || cluster.casemate(&["cluster", "raise-feature-level"]).ok());
-    wait_for_convergence(&cluster, &[1, 2, 3]);
+    let brainpool = generate("brainpoolP256r1", "brainpool");
     as_user(&mut cluster, Build::Plain, &brainpool).unwrap();
     wait_for_convergence(&cluster, &[1, 2, 3]);
 
@@ -271,9 +279,12 @@ fn an_older_client_keeps_its_keys_beside_a_brainpool_key() {
     assert_eq!(labels(older("key list --verbose")), all);
     assert_eq!(labels(older("key list --filter attr.key-type=ec")), all);
     assert_eq!(labels(older("key list --filter attr.curve=prime256v1")), ["by-cli"; 2]);
-    let data = "ecdsa --key-filter attr.label=by-cli --data YQ==";
-    let signed = older(&format!("crypto sign {data}"));
-    older(&format!("crypto verify {data} --signature {}", signed["signature"].as_str().unwrap()));
+    for label in ["by-cli", "brainpool"] {
+        let data = format!("ecdsa --key-filter attr.label={label} --data YQ==");
+        let signed = older(&format!("crypto sign {data}"));
+        let signature = signed["signature"].as_str().unwrap();
+        older(&format!("crypto verify {data} --signature {signature}"));
+    }
     older(&generate("prime256v1", "later"));
 
     let listed = older_library(&cluster, "--list-objects");
