@@ -190,15 +190,15 @@ impl Members {
 
     /// # Panics
     ///
-    /// Unless these are the lines of `released`, which lists the members of release 0.7.0.
+    /// Unless these are the lines of `released`, which lists every member that a release stores.
     #[track_caller]
     pub fn assert_released(&self, released: &str) {
         let released = BTreeSet::from_iter(released.lines().map(String::from));
         let [new, old] = [&self.0 - &released, &released - &self.0].map(Vec::from_iter);
         assert!(
             new.is_empty() && old.is_empty(),
-            "release 0.7.0 drops a new member when it rewrites a record, so use a side table, and \
-             keep the field of a retired member (docs/internals/formats.md)\nnow:\n{}\nreleased:\n{}",
+            "keep the field of a retired member, and list a new one once it meets the rules of \
+             docs/internals/formats.md\nnow:\n{}\nlisted:\n{}",
             new.join("\n"),
             old.join("\n"),
         );

@@ -1,4 +1,4 @@
-//! The members of the record types that release 0.7.0 rewrites.
+//! The members of the record types that front ends of two releases rewrite.
 
 use crate::{Conflict, Ledger, Members};
 
@@ -16,6 +16,6 @@ merge_conflicts: id account table record reason scope kept lost
 ";
 
 #[test]
-fn no_member_is_added_or_removed() {
+fn every_member_is_listed_and_none_is_removed() {
     Members::default().and::<Ledger>().and::<Conflict>().assert_released(RELEASED);
 }

@@ -1,4 +1,4 @@
-//! The members of the record types that release 0.7.0 rewrites.
+//! The members of the record types that front ends of two releases rewrite.
 
 use casemate_database::Members;
 
@@ -11,6 +11,6 @@ request_counts: month writer accounts
 ";
 
 #[test]
-fn no_member_is_added_or_removed() {
+fn every_member_is_listed_and_none_is_removed() {
     Members::default().and::<Writer>().and::<Totals>().assert_released(RELEASED);
 }

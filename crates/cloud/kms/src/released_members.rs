@@ -1,4 +1,4 @@
-//! The members of the record types that release 0.7.0 rewrites.
+//! The members of the record types that front ends of two releases rewrite.
 
 use casemate_database::Members;
 
@@ -8,6 +8,7 @@ use crate::model::external::ExternalStore;
 use crate::model::grant::Grant;
 use crate::model::key::Key;
 use crate::model::records::{Alias, Disposal, KeyCount, LastUse, Store};
+use crate::object_counts::ObjectCount;
 
 const RELEASED: &str = "\
 kms_aliases: name account region key_id created updated
@@ -29,13 +30,14 @@ kms_keys.regions: primary replicas
 kms_keys.rotation: period_days next
 kms_keys: id account region spec usage origin aws_managed store created description policy principal_ids tags aliases enabled deletion rotation regions materials pending_material imports timer
 kms_last_uses: key operation time request_id
+kms_object_counts: account objects changes
 kms_refused_calls: key deletion operation caller time
 kms_remarks: location material remark
 kms_stores: id account region name created cluster_id lineage trust_anchor state error_code password next_password
 ";
 
 #[test]
-fn no_member_is_added_or_removed() {
+fn every_member_is_listed_and_none_is_removed() {
     Members::default()
         .and::<Key>()
         .and::<Alias>()
@@ -44,6 +46,7 @@ fn no_member_is_added_or_removed() {
         .and::<ExternalStore>()
         .and::<Disposal>()
         .and::<KeyCount>()
+        .and::<ObjectCount>()
         .and::<LastUse>()
         .and::<RefusedCall>()
         .and::<Remarked>()
