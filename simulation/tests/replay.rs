@@ -6,6 +6,7 @@ use casemate_simulation::customer::Customer;
 use casemate_simulation::seed::play;
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_seed_replays_to_the_byte() {
     for seed in 1..=3 {
         // A new customer has other keys, as in another process.

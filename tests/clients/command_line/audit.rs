@@ -24,6 +24,7 @@ fn entries(file: &Path) -> Vec<(String, String, String, u64)> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn every_write_is_logged_and_exports_are_incremental() {
     let shell = Shell::start().admin();
     let file = shell.cluster.work().join("audit.jsonl");
@@ -70,6 +71,7 @@ fn every_write_is_logged_and_exports_are_incremental() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn modified_or_foreign_export_is_refused() {
     let shell = Shell::start().admin();
     let work = shell.cluster.work();
@@ -107,6 +109,7 @@ fn modified_or_foreign_export_is_refused() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn key_use_has_its_own_log() {
     let shell = Shell::start();
     let admin = |line: &str| shell.run_as("admin", &format!("admin:{ADMIN_PASSWORD}"), line);
@@ -139,6 +142,7 @@ fn key_use_has_its_own_log() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn logins_have_their_own_log_and_status_counts_unexported_entries() {
     let shell = Shell::start().admin();
     shell.run_as("crypto-user", "app:letmein-app", "key list").done();

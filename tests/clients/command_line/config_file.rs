@@ -8,6 +8,7 @@ use casemate_tests::{Build, program};
 use crate::shell::{Outcome, Shell, casemate};
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn the_configuration_is_found_safely_and_read_as_users_save_it() {
     let shell = Shell::start();
     let text = fs::read_to_string(shell.cluster.config_path()).unwrap();

@@ -34,6 +34,7 @@ fn ping(client: &Client) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn enforcement_and_deregistration_end_the_connections_that_no_longer_qualify() {
     let shell = Shell::start().admin();
     let [first, second, server] = [
@@ -100,6 +101,7 @@ fn enforcement_and_deregistration_end_the_connections_that_no_longer_qualify() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn an_auditor_follows_the_log_across_a_restart_and_can_do_nothing_else() {
     let shell = Shell::start().admin();
     shell
@@ -146,6 +148,7 @@ fn an_auditor_follows_the_log_across_a_restart_and_can_do_nothing_else() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn listing_users_without_a_login_is_a_setting() {
     let shell = Shell::start().admin();
     let config = shell.cluster.config_path().display().to_string();
@@ -158,6 +161,7 @@ fn listing_users_without_a_login_is_a_setting() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn only_keys_that_were_never_extractable_are_attested_and_edits_are_detected() {
     let shell = Shell::start();
     let generate = "key generate-symmetric aes --key-length-bytes 32";
@@ -186,6 +190,7 @@ fn only_keys_that_were_never_extractable_are_attested_and_edits_are_detected() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn an_hsm_that_fails_a_self_test_serves_only_status_until_it_restarts() {
     let mut cluster = Cluster::empty(Build::Testing).unwrap();
     cluster.set_environment("CASEMATE_FAIL_SELF_TEST_ON_DEMAND", "AES-GCM");
@@ -206,6 +211,7 @@ fn an_hsm_that_fails_a_self_test_serves_only_status_until_it_restarts() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn zeroize_erases_every_reachable_hsm_and_names_the_others() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let id = Config::load(&cluster.config_path()).unwrap().trust.unwrap().cluster.to_string();
@@ -259,6 +265,7 @@ pub(crate) fn add_cluster(shell: &Shell, name: &str, cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn users_and_non_extractable_keys_are_replicated_to_clones_only() {
     let shell = Shell::start().admin();
     let (clone, unrelated) = (start_clone(&shell), Cluster::start(Build::Plain).unwrap());

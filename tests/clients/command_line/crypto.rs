@@ -23,6 +23,7 @@ fn with_keys() -> Shell {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn every_algorithm_signs_and_verifies() {
     let shell = with_keys();
     for line in [
@@ -49,6 +50,7 @@ fn every_algorithm_signs_and_verifies() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn data_and_signatures_can_be_given_in_base64() {
     let shell = with_keys();
     // "a message", and its SHA-256.
@@ -67,6 +69,7 @@ fn data_and_signatures_can_be_given_in_base64() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn openssl_verifies_what_was_signed() {
     let shell = with_keys();
     shell.run("crypto sign rsa-pkcs-pss --key-filter attr.label=rsa --data-path message --output-path signature").done();
@@ -82,6 +85,7 @@ fn openssl_verifies_what_was_signed() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_arguments_are_refused() {
     let shell = with_keys();
     let sign = |line: &str| shell.run(&format!("crypto sign {line}"));

@@ -23,6 +23,7 @@ fn daemon(directory: &Path, configuration: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_configuration_exits_with_2() {
     let directory = tempfile::tempdir().unwrap();
     let listen = "data_directory = 'data'\nlisten = '127.0.0.1:0'\n";
@@ -37,6 +38,7 @@ fn invalid_configuration_exits_with_2() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn development_cluster_listens_only_on_loopback() {
     let directory = tempfile::tempdir().unwrap();
     let exposed = "data_directory = 'data'\nlisten = '0.0.0.0:0'\n";
@@ -52,6 +54,7 @@ fn development_cluster_listens_only_on_loopback() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn corrupt_data_exits_with_3() {
     let shell = Shell::start();
     shell.cluster.dev(&["down"]).unwrap();
@@ -66,6 +69,7 @@ fn corrupt_data_exits_with_3() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn data_directory_in_use_exits_with_4() {
     let shell = Shell::start();
     let data = shell.cluster.data().display().to_string();
@@ -74,6 +78,7 @@ fn data_directory_in_use_exits_with_4() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn service_manager_is_notified_of_start_and_stop() {
     let directory = tempfile::tempdir().unwrap();
     let network = Network::take().unwrap();
@@ -101,6 +106,7 @@ fn service_manager_is_notified_of_start_and_stop() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn help_exits_with_0() {
     let output =
         Command::new(program(Build::Plain, "casemate-hsmd")).arg("--help").output().unwrap();
@@ -109,6 +115,7 @@ fn help_exits_with_0() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn an_invalid_setting_is_refused_by_name_before_anything_is_written() {
     let directory = tempfile::tempdir().unwrap();
     for (setting, key) in [
@@ -157,6 +164,7 @@ fn expect_ready(directory: &Path, settings: &str) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_zone_may_contain_spaces_and_any_alphabet() {
     let directory = tempfile::tempdir().unwrap();
     for zone in ["north room", "Zürich 東"] {
@@ -168,6 +176,7 @@ fn a_zone_may_contain_spaces_and_any_alphabet() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_member_that_waits_to_join_is_ready_for_systemd() {
     let network = Network::take().unwrap();
     let host = format!("127.{}.1", network.number());
@@ -186,6 +195,7 @@ fn install(programs: &Path, destination: &Path) -> Outcome {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn installer_installs_every_file_and_keeps_the_operators_configuration() {
     let directory = tempfile::tempdir().unwrap();
     // Without the JNI library the installer ignores the jars, which another stage may be rebuilding.
@@ -231,6 +241,7 @@ fn packaging() -> PathBuf {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn systemd_accepts_every_unit() {
     let directory = tempfile::tempdir().unwrap();
     // systemd also checks that the programs exist.
@@ -258,6 +269,7 @@ fn systemd_accepts_every_unit() {
 
 /// Runs the command line of the nightly timer's unit, as the appliance user that the manual describes.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn backup_unit_writes_a_backup() {
     let shell = Shell::start().admin();
     let create = "user create --username nightly --role appliance-user --password letmein-nightly";
@@ -277,6 +289,7 @@ fn backup_unit_writes_a_backup() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn installer_refuses_a_build_with_fault_hooks() {
     let directory = tempfile::tempdir().unwrap();
     let programs = tempfile::tempdir().unwrap();

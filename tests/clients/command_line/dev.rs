@@ -41,6 +41,7 @@ impl Drop for Sandbox {
 
 /// Otherwise the user would continue with a different cluster than they asked for.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn up_refuses_options_that_conflict_with_the_existing_cluster() {
     let sandbox = Sandbox::new();
     sandbox.up("--admin-password letmein-admin --user-password letmein-app").done();
@@ -62,6 +63,7 @@ fn up_refuses_options_that_conflict_with_the_existing_cluster() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn up_takes_the_cost_of_a_login_from_the_environment() {
     let sandbox = Sandbox::new();
     let network = sandbox.network.number().to_string();
@@ -77,6 +79,7 @@ fn up_takes_the_cost_of_a_login_from_the_environment() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn commands_that_up_suggests_work() {
     let sandbox = Sandbox::new();
     let printed = sandbox.up("").done();
@@ -106,6 +109,7 @@ fn commands_that_up_suggests_work() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn cluster_has_three_hsms_by_default() {
     let sandbox = Sandbox::new();
     let printed = sandbox.dev(&format!("up --network {}", sandbox.network.number())).done();
@@ -114,6 +118,7 @@ fn cluster_has_three_hsms_by_default() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn up_takes_mode_and_passwords() {
     let sandbox = Sandbox::new();
     let printed =
@@ -133,6 +138,7 @@ fn up_takes_mode_and_passwords() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn unfinished_cluster_is_created_again() {
     let sandbox = Sandbox::new();
     // The password is refused at activation, late in the cluster's creation.
@@ -146,6 +152,7 @@ fn unfinished_cluster_is_created_again() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn address_in_use_is_reported() {
     let (first, second) = (Sandbox::new(), Sandbox::new());
     first.up("").done();
@@ -155,6 +162,7 @@ fn address_in_use_is_reported() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn wipe_removes_its_own_files_only() {
     let sandbox = Sandbox::new();
     std::fs::write(sandbox.path().join("letter.txt"), "dear").unwrap();
@@ -170,6 +178,7 @@ fn wipe_removes_its_own_files_only() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn daemons_of_a_deleted_directory_are_named() {
     let sandbox = Sandbox::new();
     sandbox.up("").done();
@@ -185,6 +194,7 @@ fn daemons_of_a_deleted_directory_are_named() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn configure_keeps_the_file_of_a_development_cluster() {
     let (ours, other) = (Sandbox::new(), Sandbox::new());
     ours.up("").done();
@@ -216,6 +226,7 @@ fn configure_keeps_the_file_of_a_development_cluster() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn killed_hsm_restarts_with_its_state() {
     let shell = Shell::start();
     shell.run("key generate-symmetric aes --label kept --key-length-bytes 32").done();
@@ -231,6 +242,7 @@ fn killed_hsm_restarts_with_its_state() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn daemons_startup_error_is_shown() {
     let sandbox = Sandbox::new();
     sandbox.up("").done();

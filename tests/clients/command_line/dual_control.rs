@@ -32,6 +32,7 @@ fn sign(shell: &Shell, token: &str, approvers: [&str; 2]) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn only_the_only_admin_is_warned_about_a_second_factor() {
     let shell = Shell::start().admin();
     let enable = |name, role, password| {
@@ -48,6 +49,7 @@ fn only_the_only_admin_is_warned_about_a_second_factor() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn replication_takes_one_bound_approval_in_each_cluster() {
     let shell = Shell::start().admin();
     let approvers = ["second", "third"];
@@ -88,6 +90,7 @@ fn replication_takes_one_bound_approval_in_each_cluster() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn one_approval_unwraps_a_key_on_any_curve() {
     let shell = Shell::start().admin();
     let approvers = ["alice", "bob"];

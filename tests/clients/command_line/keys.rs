@@ -3,6 +3,7 @@
 use crate::shell::Shell;
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn keys_are_generated_listed_and_deleted() {
     let shell = Shell::start();
     let aes = shell.json("key generate-symmetric aes --label aes --key-length-bytes 32");
@@ -35,6 +36,7 @@ fn keys_are_generated_listed_and_deleted() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn key_pairs_of_every_type_are_generated() {
     let shell = Shell::start();
     let pair = |kind: &str, label: &str| {
@@ -62,6 +64,7 @@ fn key_pairs_of_every_type_are_generated() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn key_list_is_paginated() {
     let shell = Shell::start();
     for number in 0..5 {
@@ -85,6 +88,7 @@ fn key_list_is_paginated() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn public_keys_are_imported() {
     let shell = Shell::start();
     shell.openssl("ecparam -name prime256v1 -genkey -noout -out ec.pem");
@@ -112,6 +116,7 @@ fn public_keys_are_imported() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn brainpool_keys_are_generated_attested_and_imported() {
     let shell = Shell::start();
     shell.write("message", b"a message");
@@ -152,6 +157,7 @@ fn brainpool_keys_are_generated_attested_and_imported() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn filters_and_attributes_are_checked() {
     let shell = Shell::start();
     let aes = "key generate-symmetric aes --label x --key-length-bytes 16 --attributes";

@@ -90,6 +90,7 @@ impl Drop for Daemon {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn customer_verifies_signs_and_activates() {
     let daemon = Daemon::start("");
     daemon.fetch_csr();
@@ -135,6 +136,7 @@ fn customer_verifies_signs_and_activates() {
 
 /// Otherwise an admin alone could admit a machine of their own.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn join_policy_needs_the_customers_signature() {
     let daemon = Daemon::start("");
     daemon.fetch_csr();
@@ -162,6 +164,7 @@ fn join_policy_needs_the_customers_signature() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn modified_or_substituted_csr_is_detected() {
     let daemon = Daemon::start("");
     daemon.fetch_csr();
@@ -187,6 +190,7 @@ fn modified_or_substituted_csr_is_detected() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn open_activation_needs_no_signature() {
     let daemon = Daemon::start("activation_open = true\n");
     daemon.fetch_csr();
@@ -200,6 +204,7 @@ fn open_activation_needs_no_signature() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn initialization_replaces_a_pinned_key_only_with_the_one_that_is_passed() {
     let daemon = Daemon::start("");
     daemon.fetch_csr();
@@ -250,6 +255,7 @@ fn activate_with_a_corporate_pki(first: &Daemon) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_copy_of_the_generated_configuration_survives_the_loss_of_the_first_hsm() {
     let mut first = Daemon::start("");
     activate_with_a_corporate_pki(&first);

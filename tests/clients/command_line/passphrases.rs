@@ -3,6 +3,7 @@
 use crate::shell::Shell;
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_lossily_encrypted_key_opens_with_a_warning_until_it_is_re_encrypted() {
     let shell = Shell::start().admin();
     // Two passphrases of 14 Cyrillic letters in Windows-1251, and what version 0.2 made of both.

@@ -14,6 +14,7 @@ fn run(line: &str) -> crate::shell::Outcome {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn usage_errors_exit_with_2_and_failures_with_1() {
     run("key").exited(2, "Usage");
     run("no-such-command").exited(2, "unrecognized");
@@ -28,6 +29,7 @@ fn usage_errors_exit_with_2_and_failures_with_1() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn errors_are_json_with_the_json_option() {
     let outcome = run("--json cluster status");
     assert_eq!(outcome.code, Some(1));
@@ -38,6 +40,7 @@ fn errors_are_json_with_the_json_option() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn cluster_id_must_match_the_configuration() {
     let shell = Shell::start();
     let id = shell.json("cluster status")["cluster-id"].as_str().unwrap().to_owned();
@@ -49,6 +52,7 @@ fn cluster_id_must_match_the_configuration() {
 
 /// A DNS lookup then blocks for a minute, and cannot be cancelled.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn unresponsive_dns_server_delays_no_command_past_its_deadline() {
     let shell = Shell::start();
     let config = std::fs::read_to_string(shell.cluster.config_path()).unwrap();
@@ -65,6 +69,7 @@ fn unresponsive_dns_server_delays_no_command_past_its_deadline() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn shells_complete_every_command() {
     for shell in ["bash", "zsh", "fish"] {
         let script = run(&format!("completions {shell}")).done();
@@ -75,6 +80,7 @@ fn shells_complete_every_command() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn every_command_has_a_manual_page() {
     let directory = tempfile::tempdir().unwrap();
     let pages = directory.path().join("man").display().to_string();
@@ -94,6 +100,7 @@ fn every_command_has_a_manual_page() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn help_explains_every_argument() {
     fn walk(path: &mut Vec<String>, commands: &mut usize) {
         let mut line = path.clone();

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::shell::{Outcome, Shell};
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn users_are_created_changed_and_deleted() {
     let shell = Shell::start().admin();
     let second = "--username second --role crypto-user";
@@ -32,6 +33,7 @@ fn users_are_created_changed_and_deleted() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn an_old_password_works_until_its_overlap_is_ended() {
     let shell = Shell::start().admin();
     let app = "--username app --role crypto-user";
@@ -51,6 +53,7 @@ fn an_old_password_works_until_its_overlap_is_ended() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn user_errors_name_their_cause() {
     let shell = Shell::start().admin();
     shell.run("user delete --username admin --role admin").refused("the last admin");
@@ -69,6 +72,7 @@ fn user_errors_name_their_cause() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_or_missing_login_variables_are_reported() {
     let shell = Shell::start();
     shell.run_as("nobody", "app:letmein-app", "key list").exited(2, "CASEMATE_ROLE is nobody");
@@ -125,6 +129,7 @@ fn on_a_terminal(shell: &Shell, line: &str, typed: &[&str]) -> (Option<i32>, Str
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn password_prompt_does_not_echo() {
     let shell = Shell::start();
     let login = "login --username app --role crypto-user";
@@ -139,6 +144,7 @@ fn password_prompt_does_not_echo() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_command_that_cannot_succeed_does_not_prompt() {
     let shell = Shell::start();
     for (line, cause) in [
@@ -159,6 +165,7 @@ fn a_command_that_cannot_succeed_does_not_prompt() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn waiting_for_the_cluster_is_shown_only_on_a_terminal() {
     let shell = Shell::start();
     shell.cluster.dev(&["kill", "1"]).unwrap();
@@ -226,6 +233,7 @@ fn check_second_factor(shell: &Shell) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn tokens_signed_by_openssl_approve_commands_and_logins() {
     let shell = Shell::start().admin();
     let approvers =

@@ -49,6 +49,7 @@ fn promtool(arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn alert_rules_pass_their_promtool_tests() {
     let rules = root().join("packaging/prometheus/casemate.rules.yml");
     promtool(&["check", "rules", &rules.to_string_lossy()]);
@@ -83,6 +84,7 @@ fn is_alerted(prometheus: &Process, name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn prometheus_reports_each_hsms_health() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let exporter = exporter(&cluster);
@@ -135,6 +137,7 @@ fn prometheus_reports_each_hsms_health() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn backup_lag_grows_while_the_follower_cannot_write() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
     cluster.become_admin();
@@ -175,6 +178,7 @@ fn backup_lag_grows_while_the_follower_cannot_write() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn exporter_reports_a_missing_configuration_and_an_address_in_use() {
     let exporter = program(Build::Plain, "casemate-exporter");
     let absent = Command::new(&exporter).env("CASEMATE_CONFIG", "/nowhere.toml").output().unwrap();

@@ -36,6 +36,7 @@ async fn round_trips(client: &Arc<AsyncClient>, key: &SecretKey, tasks: u8, leng
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn tasks_need_no_thread_and_share_connections_with_blocking_calls() {
     let (_cluster, runtime, client, key) = start("1");
     let blocking = client.blocking();
@@ -70,6 +71,7 @@ fn tasks_need_no_thread_and_share_connections_with_blocking_calls() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn tasks_fail_over_from_frozen_and_killed_hsms() {
     let (cluster, runtime, client, key) = start("3");
     for number in 1..=3 {

@@ -144,6 +144,7 @@ fn expect_rejection(cluster: &Cluster, machine: &Machine) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn attested_join_needs_the_listed_pcrs_and_a_trusted_attestation_key() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "2"]).unwrap();
     generate_key(&cluster.user().unwrap(), "before");

@@ -32,6 +32,7 @@ fn restore(cluster: &mut Cluster, backup: &Path) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn backup_under_load_restores_a_cluster_that_lost_all_hsms() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let user = cluster.user().unwrap();
@@ -105,6 +106,7 @@ fn backup_under_load_restores_a_cluster_that_lost_all_hsms() {
 /// With two of three HSMs lost, no login is possible. The customer's key authorizes the backup instead, and no
 /// acknowledged write is lost.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn backup_from_the_only_survivor_restores_the_cluster() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let user = cluster.user().unwrap();
@@ -132,6 +134,7 @@ fn backup_from_the_only_survivor_restores_the_cluster() {
 
 /// Replacement and restore both rewrite how the first HSM bootstraps, so each must cope with what the other left.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn first_hsm_can_be_replaced_before_and_after_a_restore() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let user = cluster.user().unwrap();
@@ -165,6 +168,7 @@ fn stalling_drill(directory: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn interrupted_drill_leaves_no_process_or_file() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
     cluster.become_admin();

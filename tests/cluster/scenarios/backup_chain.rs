@@ -104,6 +104,7 @@ fn expect_corrupt_links_are_named(cluster: &Cluster, chain: &Path) {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn continuous_backup_loses_no_key_when_all_hsms_are_lost() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();

@@ -5,6 +5,7 @@ use casemate_tests::{Build, Cluster, until};
 use crate::scenarios::{client_for, generate_key, sign, status};
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_single_thread_signs_on_every_hsm() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();

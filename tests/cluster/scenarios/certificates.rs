@@ -91,6 +91,7 @@ fn accepted_with(cluster: &Cluster, files: &str) -> usize {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn applications_see_no_error_during_renewal_and_ca_replacement() {
     let mut cluster = dev_cluster("3");
     let load = Load::start(&cluster);
@@ -118,6 +119,7 @@ fn applications_see_no_error_during_renewal_and_ca_replacement() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn an_expired_cluster_is_restored_from_its_backup_and_renewed() {
     let mut cluster = dev_cluster("1");
     cluster.become_admin();
@@ -192,6 +194,7 @@ fn initialize_and_activate(cluster: &Cluster, signer: &str) -> Result<String, St
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn intermediates_and_all_usual_algorithms_are_accepted() {
     let mut cluster = Cluster::empty(Build::Plain).unwrap();
     let _daemon = Daemon::start(&cluster, Build::Plain);
@@ -227,6 +230,7 @@ mod older_release {
     use super::*;
 
     #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
     fn an_expired_cluster_is_upgraded_and_renewed() {
         let (daemon, mut cluster, expiry) = before_expiry(|seconds| {
             let cluster = Cluster::empty(Build::Previous).unwrap();

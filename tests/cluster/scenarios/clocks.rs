@@ -37,6 +37,7 @@ fn elect_third_hsm(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn applications_see_no_error_while_clocks_are_an_hour_apart() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let shim = Shim::build(cluster.work()).unwrap();
@@ -74,6 +75,7 @@ fn applications_see_no_error_while_clocks_are_an_hour_apart() {
 /// The leader's internal commands must not use its own clock either, because a wrong time would stay in the log
 /// forever.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn masking_key_rotation_does_not_record_a_skewed_leaders_time() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
@@ -97,6 +99,7 @@ fn masking_key_rotation_does_not_record_a_skewed_leaders_time() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn cluster_recovers_after_all_clocks_were_three_days_fast() {
     let mut cluster = Cluster::empty(Build::Plain).unwrap();
     let shim = Shim::build(cluster.work()).unwrap();

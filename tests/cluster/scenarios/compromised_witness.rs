@@ -20,6 +20,7 @@ fn ask(peer: &mut Peer, request: &[u8]) -> Value {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn entries_forged_by_an_elected_witness_are_not_applied() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     let client = cluster.user().unwrap();

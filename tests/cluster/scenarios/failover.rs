@@ -30,6 +30,7 @@ const P256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 const PREFIX: &str = "application: ";
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn application_sees_no_error_while_hsms_are_killed_frozen_and_restarted() {
     if is_application() {
         return run_application();

@@ -71,6 +71,7 @@ impl Drop for CopiedMember {
 
 /// The stale copy is started first beside the original HSM, and then in its place.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn rolled_back_hsm_is_fenced_and_can_be_replaced() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
@@ -137,6 +138,7 @@ fn expect_at_most_one_survives(cluster: &Cluster, number: u8, others: &[u8]) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn at_most_one_of_two_cloned_hsms_keeps_running() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let number = if leader(&cluster) == 3 { 2 } else { 3 };
@@ -146,6 +148,7 @@ fn at_most_one_of_two_cloned_hsms_keeps_running() {
 
 /// With one of the two witnesses each, both HSMs would have a majority.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn at_most_one_of_two_cloned_witnesses_keeps_running() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     expect_at_most_one_survives(&cluster, 3, &[1, 2]);
@@ -153,6 +156,7 @@ fn at_most_one_of_two_cloned_witnesses_keeps_running() {
 
 /// A rolled-back witness has forgotten votes and entries that it acknowledged.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn rolled_back_witness_has_no_vote() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     let client = cluster.user().unwrap();
@@ -201,6 +205,7 @@ fn rolled_back_witness_has_no_vote() {
 /// The witness's stale log is still longer than what HSM 2 saw before its outage, so only HSM 1 can detect the
 /// rollback. Otherwise the witness would elect an HSM that lacks acknowledged writes.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn returning_hsm_forms_no_majority_with_a_rolled_back_witness() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     let client = cluster.user().unwrap();
@@ -230,6 +235,7 @@ fn returning_hsm_forms_no_majority_with_a_rolled_back_witness() {
 
 /// No HSM can detect that, but a client that has seen a later index can.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn client_detects_a_rollback_of_all_disks() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();

@@ -109,6 +109,7 @@ fn cluster_behind_firewalls() -> (Cluster, [Firewall; 3]) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn after_established_flows_are_dropped_writes_resume_and_a_new_leader_can_be_elected() {
     let (cluster, firewalls) = cluster_behind_firewalls();
     let client = cluster.user().unwrap();
@@ -125,6 +126,7 @@ fn after_established_flows_are_dropped_writes_resume_and_a_new_leader_can_be_ele
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn status_reports_a_broken_peer_link_until_it_recovers() {
     let (cluster, firewalls) = cluster_behind_firewalls();
     // Both followers still hear the leader, so each is healthy.

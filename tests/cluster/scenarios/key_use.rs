@@ -15,6 +15,7 @@ fn log(admin: &Client) -> Vec<AuditEntry> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn key_use_on_a_lost_hsm_stays_in_the_log() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let admin = cluster.client().unwrap();

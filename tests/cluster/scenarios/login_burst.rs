@@ -4,6 +4,7 @@ mod slow {
     use casemate_tests::{Build, Cluster, PASSWORD_ROUNDS, USER_PASSWORD};
 
     #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
     fn two_hundred_processes_log_in_within_the_default_deadline() {
         let mut cluster = Cluster::empty(Build::Plain).unwrap();
         cluster.unset_environment(PASSWORD_ROUNDS.0);

@@ -35,6 +35,7 @@ fn expect_refused(client: &Client, key: &ObjectReference) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn without_a_majority_only_strict_keys_and_clusters_stop() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = user(&cluster, 1);
@@ -65,6 +66,7 @@ fn without_a_majority_only_strict_keys_and_clusters_stop() {
 
 /// The client reports the survivor's refusal of a write, rather than the other HSMs' unreachability.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn write_without_a_majority_fails_early_with_that_cause() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
@@ -84,6 +86,7 @@ fn write_without_a_majority_fails_early_with_that_cause() {
 /// A pending write must stay in the retry window. Session keys, which no HSM stores, do not use that window and so do
 /// not wait for it.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn session_keys_are_generated_while_a_write_waits_for_a_majority() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = user(&cluster, 1);
@@ -113,6 +116,7 @@ fn session_keys_are_generated_while_a_write_waits_for_a_majority() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn isolated_hsm_stops_serving_at_the_isolation_limit() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = user(&cluster, 1);
@@ -134,6 +138,7 @@ fn isolated_hsm_stops_serving_at_the_isolation_limit() {
 
 /// The time that a partitioned machine is suspended counts toward the limit, although its process did not run.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn suspension_counts_toward_the_isolation_limit() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let shim = Shim::build(cluster.work()).unwrap();

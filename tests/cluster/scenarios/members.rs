@@ -39,6 +39,7 @@ fn voters(client: &Client) -> usize {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn seven_of_nine_hsms_vote_and_a_learner_replaces_a_removed_voter() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "9"]).unwrap();
     let first = client_for(&cluster, 1);
@@ -59,6 +60,7 @@ fn seven_of_nine_hsms_vote_and_a_learner_replaces_a_removed_voter() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn replacing_a_dead_hsm_and_the_leader_loses_no_key() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
@@ -88,6 +90,7 @@ fn replacing_a_dead_hsm_and_the_leader_loses_no_key() {
 
 /// The procedure for separate machines: a new HSM waits until an admin names it and the HSM that it replaces.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn admin_replaces_a_dead_hsm_with_a_waiting_one() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
@@ -116,6 +119,7 @@ fn admin_replaces_a_dead_hsm_with_a_waiting_one() {
 
 /// If the replaced HSM still counted as a fourth voter, one more loss would stop writes.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn any_hsm_may_fail_right_after_a_replacement() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
@@ -134,6 +138,7 @@ fn any_hsm_may_fail_right_after_a_replacement() {
 /// Three of four HSMs vote, and two voters die in turn. The cluster survives the second loss, because the learner has
 /// been promoted by then.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn learner_is_promoted_when_a_voter_stays_unreachable() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "4"]).unwrap();
     let client = cluster.user().unwrap();
@@ -165,6 +170,7 @@ fn learner_is_promoted_when_a_voter_stays_unreachable() {
 
 /// The command must learn the outcome from the other HSMs.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn only_configured_hsm_can_be_removed() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let removed = if leader(&cluster) == 3 { 2 } else { 3 };
@@ -177,6 +183,7 @@ fn only_configured_hsm_can_be_removed() {
 
 /// The next leader completes the removal, and the removed HSM exits.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn leader_is_removed_under_load() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "4"]).unwrap();
     let load = Load::start(&cluster);
@@ -196,6 +203,7 @@ fn leader_is_removed_under_load() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_membership_changes_are_refused_with_their_cause() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
@@ -247,6 +255,7 @@ pub(crate) fn remover(
 
 /// Its peers notice a silent HSM only after seconds.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn removal_is_refused_if_a_remaining_hsm_has_just_fallen_silent() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let leader = leader(&cluster);
@@ -260,6 +269,7 @@ fn removal_is_refused_if_a_remaining_hsm_has_just_fallen_silent() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn removal_is_refused_if_a_remaining_hsm_answers_but_cannot_write() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let shim = Shim::build(cluster.work()).unwrap();
@@ -295,6 +305,7 @@ pub(crate) fn elect_a_new_member(cluster: &mut Cluster) {
 
 /// The returning HSM's log names none of the new members, and only the leader can update that log.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn returning_hsm_follows_a_leader_admitted_during_its_absence() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "5"]).unwrap();
     elect_a_new_member(&mut cluster);
@@ -309,6 +320,7 @@ fn returning_hsm_follows_a_leader_admitted_during_its_absence() {
 
 /// Its peers know only the old address, and learn the new one from its own connections.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn hsm_is_found_at_its_new_address() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let moving = if leader(&cluster) == 2 { 3 } else { 2 };

@@ -142,6 +142,7 @@ fn wait_for_convergence(cluster: &Cluster, numbers: &[u8]) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn key_generated_through_one_hsm_is_usable_on_all() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let user = cluster.user().unwrap();
@@ -162,6 +163,7 @@ fn key_generated_through_one_hsm_is_usable_on_all() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn without_a_majority_keys_work_and_writes_fail_with_the_cause() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = client_for(&cluster, 1);
@@ -185,6 +187,7 @@ fn without_a_majority_keys_work_and_writes_fail_with_the_cause() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn removed_hsm_leaves_the_membership_and_exits() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();
@@ -215,6 +218,7 @@ fn user_of_second_hsm(cluster: &Cluster) -> Client {
 
 /// A client reads its own writes, even through an HSM that was down when they were committed and has not caught up.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn client_reads_its_own_write_through_a_lagging_hsm() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let mut config = Config::load(&cluster.config_path()).unwrap();

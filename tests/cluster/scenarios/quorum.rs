@@ -93,6 +93,7 @@ fn try_alone(mallory: &Approver, key: &Object) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn one_admin_cannot_reach_a_key_and_tokens_survive_the_leader() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let config = Config::load(&cluster.config_path()).unwrap();

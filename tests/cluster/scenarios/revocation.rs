@@ -63,6 +63,7 @@ fn delete(client: &Client, key: &ObjectReference) -> (Vec<HsmId>, Duration) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn deletion_names_a_stopped_hsm_which_applies_it_on_resuming() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let leader_number = leader(&cluster);
@@ -110,6 +111,7 @@ fn failed_login(cluster: &Cluster, number: u8, password: &str) -> ClientError {
 /// An HSM that missed a password change knows only the old password. It must not accept it, so a login needs
 /// confirmation by a majority.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn isolated_hsm_does_not_accept_an_old_password() {
     const NEW: &str = "letmein-new";
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
@@ -143,6 +145,7 @@ fn isolated_hsm_does_not_accept_an_old_password() {
 
 /// Three HSMs allow no more guesses than one.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn failed_logins_at_one_hsm_delay_logins_at_all() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let mut wrong = 0;
@@ -164,6 +167,7 @@ fn failed_logins_at_one_hsm_delay_logins_at_all() {
 /// Checks the guarantee at every HSM, with sessions that logged in earlier. Also prints the latency of a deletion
 /// beside that of an ordinary write.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn deleted_key_is_refused_by_every_hsm_that_confirmed() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let everywhere =
@@ -193,6 +197,7 @@ fn deleted_key_is_refused_by_every_hsm_that_confirmed() {
 
 /// The HSM is stopped during the deletion, while requests of an earlier login wait in its socket.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn strict_cluster_refuses_queued_requests_for_a_deleted_key() {
     const REQUESTS: u64 = 200;
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
@@ -224,6 +229,7 @@ fn strict_cluster_refuses_queued_requests_for_a_deleted_key() {
 
 /// The application's other threads use the earlier login on all HSMs, and a session object that is bound to it.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn application_keeps_working_while_it_changes_its_password() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();

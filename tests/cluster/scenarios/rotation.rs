@@ -23,6 +23,7 @@ fn version(cluster: &Cluster, number: u8) -> u32 {
 /// One HSM misses rotations, and the leader is killed right after them. Both must recover the masking keys from their
 /// disks and their peers.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn applications_see_no_error_during_masking_key_rotation() {
     let cluster = cluster_of_three();
     let before = generate_key(&cluster.user().unwrap(), "before");
@@ -68,6 +69,7 @@ fn copy_log(from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn removed_hsm_cannot_decrypt_later_writes() {
     let cluster = cluster_of_three();
     let client = cluster.user().unwrap();

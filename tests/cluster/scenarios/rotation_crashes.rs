@@ -131,6 +131,7 @@ impl Fixture {
 
 /// Each new leader starts the rotation again and dies too, until one that was restarted completes it.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn leader_crash_during_masking_key_rotation_loses_nothing() {
     let mut fixture = Fixture::new();
     fixture.rotate(&ALL, "masking-key-made:1");
@@ -140,6 +141,7 @@ fn leader_crash_during_masking_key_rotation_loses_nothing() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn follower_crash_during_masking_key_rotation_loses_nothing() {
     let mut fixture = Fixture::new();
     let mut rotate = |point: &str| {

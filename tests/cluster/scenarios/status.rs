@@ -21,6 +21,7 @@ fn of_zone<'a>(status: &'a Value, zone: &str) -> &'a Value {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn status_lists_every_hsm_and_marks_unreachable_ones() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     generate_key(&cluster.user().unwrap(), "key");
@@ -58,6 +59,7 @@ fn status_lists_every_hsm_and_marks_unreachable_ones() {
 
 /// An application's call waits half a minute for an HSM, but an interactive command must fail sooner.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn commands_fail_early_with_each_hsms_cause_if_none_answers() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
@@ -79,6 +81,7 @@ fn commands_fail_early_with_each_hsms_cause_if_none_answers() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn watch_shows_an_hsm_failing_and_recovering() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let watch = |options: &[&str]| {
@@ -124,6 +127,7 @@ fn watch_shows_an_hsm_failing_and_recovering() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn status_names_unsealed_hsms_and_shows_zones_as_configured() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "2"]).unwrap();
     let path = cluster.path().join("hsm-2/hsmd.toml");

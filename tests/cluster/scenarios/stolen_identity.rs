@@ -117,6 +117,7 @@ fn unknown_identity() -> (CertificateDer<'static>, PrivateKeyDer<'static>) {
 
 /// Covers an HSM of another cluster, an HSM of another incarnation of this one, and an unknown key.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn foreign_peers_are_rejected_and_the_cause_is_logged() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.dev(&["kill", "3"]).unwrap();
@@ -224,6 +225,7 @@ fn flood(attacker: &StolenIdentity, address: &str) -> Vec<TcpStream> {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn stolen_identity_cannot_bring_down_the_other_hsms() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let client = cluster.user().unwrap();

@@ -45,6 +45,7 @@ fn passphrase(directory: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn sealed_hsm_restarts_only_on_its_own_machine() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let copy = passphrase(cluster.work());
@@ -105,6 +106,7 @@ fn measure_kernel(tpm: &Tpm, kernel: &Path) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn signed_policy_unseals_after_an_upgrade_to_a_signed_release() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
@@ -146,6 +148,7 @@ fn signed_policy_unseals_after_an_upgrade_to_a_signed_release() {
 
 /// systemd does not start the daemon in that case, so the advice must come from the unit.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn unit_prints_advice_if_unsealing_fails() {
     let unit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/casemate-hsmd.service");
     let unit = fs::read_to_string(unit).unwrap();

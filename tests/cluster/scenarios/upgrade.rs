@@ -9,6 +9,7 @@ use crate::scenarios::{generate_key, wait_for_convergence};
 
 /// Every HSM is restarted with the new program in turn, the leader last.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn applications_see_no_error_during_a_rolling_upgrade() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let daemon = cluster.work().join("casemate-hsmd-next");
@@ -27,6 +28,7 @@ fn applications_see_no_error_during_a_rolling_upgrade() {
 
 /// An upgrade must not stop a second HSM while one is already down.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn upgrade_times_out_while_an_hsm_is_unreachable() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     cluster.dev(&["kill", "3"]).unwrap();
@@ -37,6 +39,7 @@ fn upgrade_times_out_while_an_hsm_is_unreachable() {
 
 /// The upgrade is rolled back at the first HSM, which leaves the cluster as it was.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn upgrade_to_a_daemon_that_does_not_start_is_rolled_back() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "3"]).unwrap();
     let daemon = cluster.work().join("casemate-hsmd-broken");

@@ -14,6 +14,7 @@ use crate::scenarios::{client_for, count_labeled, generate_key, sign, status};
 pub(crate) const TWO_AND_A_WITNESS: [&str; 3] = ["--hsms", "2", "--witness"];
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn applications_see_no_error_while_either_of_two_hsms_is_killed() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     let status = cluster.casemate(&["cluster", "status"]).unwrap();
@@ -32,6 +33,7 @@ fn applications_see_no_error_while_either_of_two_hsms_is_killed() {
 /// A write that only one HSM and the witness acknowledged survives that HSM's loss, because the other HSM gets it from
 /// the witness.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn returning_hsm_gets_acknowledged_writes_from_the_witness() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     let client = cluster.user().unwrap();
@@ -53,6 +55,7 @@ fn returning_hsm_gets_acknowledged_writes_from_the_witness() {
 
 /// The returning witness's log names none of the new members, and only the leader can update that log.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn returning_witness_follows_a_leader_admitted_during_its_absence() {
     let four = ["--hsms", "4", "--witness"];
     let mut cluster = Cluster::start_with(Build::Plain, &four).unwrap();
@@ -68,6 +71,7 @@ fn returning_witness_follows_a_leader_admitted_during_its_absence() {
 
 /// A witness's claim about membership does not count, so the one remaining HSM must suffice to make the removed one exit.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn removed_hsm_exits_when_only_a_witness_and_one_hsm_remain() {
     let mut cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     cluster.become_admin();
@@ -91,6 +95,7 @@ fn refusal(arguments: &[&str], config: &std::path::Path) -> String {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn witness_and_hsm_refuse_each_others_data_directory() {
     let cluster = Cluster::start_with(Build::Plain, &TWO_AND_A_WITNESS).unwrap();
     cluster.dev(&["down"]).unwrap();

@@ -32,6 +32,7 @@ fn choice(address: &str, offer: CryptoProvider) -> Option<(CipherSuite, NamedGro
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn every_port_negotiates_only_approved_tls() {
     let installation = Installation::new();
     let bootstrap = "peer_listen = '{ip}:2224'\ncreate = { fips_mode = true }";

@@ -52,6 +52,7 @@ fn assert_accepted(config: &Config) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn required_client_certificate_must_chain_to_the_ca() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let (ours, other) = (Ca::new(), Ca::new());
@@ -89,6 +90,7 @@ fn required_client_certificate_must_chain_to_the_ca() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn unreadable_client_ca_is_reported_with_its_path() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let daemon = cluster.path().join("hsm-1/hsmd.toml");

@@ -139,6 +139,7 @@ fn name(member: u8) -> String {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_cluster_with_host_names_recovers_when_all_its_addresses_change() {
     let site = Site::new(&["--hsms", "3"]);
     let publish = |generation| {
@@ -188,6 +189,7 @@ fn a_cluster_with_host_names_recovers_when_all_its_addresses_change() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn hints_reunite_a_cluster_without_names_whose_addresses_have_all_changed() {
     let site = Site::new(&["--hsms", "2", "--witness"]);
     let peers = [1, 2, 3].map(|member| format!("{}:2224", site.ip(member, 2)));
@@ -237,6 +239,7 @@ fn unprivileged(work: &Path, memlock_bytes: u32) -> Command {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn unprivileged_daemon_locks_dirty_pages_under_a_memlock_limit() {
     let site = Site::new(&[]);
     let start = |limit| {

@@ -17,6 +17,7 @@ mod standby;
 mod trust;
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn single_hsm_cluster_serves_requests() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let client = cluster.user().unwrap();

@@ -21,6 +21,7 @@ fn rsa_3072() -> Ask {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn login_does_not_wait_for_key_generation() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     // The keys queue behind each other, and on a busy machine outlast the default deadline.

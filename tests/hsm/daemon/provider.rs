@@ -186,6 +186,7 @@ fn assert_only_an_intact_chain_verifies(cluster_key: &[u8], [full, one, two]: [&
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_provider_follows_drills_and_restores_a_chain() {
     let (installation, recovery) = (Installation::new(), RecoveryKey::generate().unwrap());
     let mut hsm = installation.service_cluster(&recovery);
@@ -235,6 +236,7 @@ fn a_provider_follows_drills_and_restores_a_chain() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn rotated_recovery_key_decrypts_no_newer_backup() {
     let installation = Installation::new();
     let [old, new] = [(); 2].map(|()| RecoveryKey::generate().unwrap());

@@ -60,6 +60,7 @@ fn assert_serves(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn sandbox_denies_exec_files_sockets_and_system_calls() {
     let mut cluster = Cluster::start(Build::Testing).unwrap();
     restart(&mut cluster, "sandbox = \"required\"", &["CASEMATE_SANDBOX_PROBE"]).unwrap();
@@ -70,6 +71,7 @@ fn sandbox_denies_exec_files_sockets_and_system_calls() {
 
 /// Control: the probes fail because of the sandbox, and for no other reason.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn every_probe_succeeds_without_the_sandbox() {
     let mut cluster = Cluster::start(Build::Testing).unwrap();
     let environment = ["CASEMATE_SANDBOX_PROBE", "CASEMATE_SANDBOX_SKIP"];
@@ -79,6 +81,7 @@ fn every_probe_succeeds_without_the_sandbox() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn shipped_build_has_no_probe_and_no_sandbox_bypass() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
     let environment = ["CASEMATE_SANDBOX_PROBE", "CASEMATE_SANDBOX_SKIP"];
@@ -88,6 +91,7 @@ fn shipped_build_has_no_probe_and_no_sandbox_bypass() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn daemon_disables_core_dumps_and_new_privileges_and_locks_memory() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let pid = cluster.pid().unwrap();
@@ -109,6 +113,7 @@ fn make_world_readable(path: &Path) {
 
 /// Not being dumpable keeps other processes of the same user from reading the daemon's memory.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn daemon_drops_root_and_is_not_dumpable() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
     make_world_readable(cluster.work());
@@ -128,6 +133,7 @@ fn daemon_drops_root_and_is_not_dumpable() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn unknown_user_is_a_configuration_error() {
     let mut cluster = Cluster::start(Build::Plain).unwrap();
     if std::fs::metadata("/proc/self").unwrap().uid() != 0 {

@@ -119,6 +119,7 @@ fn data_keys(client: &Client) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn keys_are_generated_imported_used_and_found() {
     let cluster = Cluster::start(Build::Plain).unwrap();
     let client = Client::new(Config::load(&cluster.config_path()).unwrap());

@@ -86,6 +86,7 @@ fn expect_refusal(client: &casemate_client::Client, ask: &Ask) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_wrong_known_answer_prevents_the_start() {
     for test in TESTS {
         Daemon::start(&testing_daemon(), &[(FAIL, test.name)]).expect_no_start(test.name);
@@ -93,6 +94,7 @@ fn a_wrong_known_answer_prevents_the_start() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn the_tests_repeat_while_the_hsm_serves() {
     let daemon = Daemon::start(&testing_daemon(), &[OFTEN]);
     let first = daemon.last();
@@ -105,6 +107,7 @@ fn the_tests_repeat_while_the_hsm_serves() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_failed_periodic_test_causes_the_error_state() {
     let daemon = Daemon::start(&testing_daemon(), &[OFTEN, (FAIL_LATER, "ML-KEM")]);
     until("the failure", || (daemon.last().failed == "ML-KEM").then_some(()));
@@ -114,6 +117,7 @@ fn a_failed_periodic_test_causes_the_error_state() {
 
 /// The request arrives before the test fails, so it would get its data if the reply did not wait.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn no_reply_leaves_while_the_tests_run() {
     let environment = [("CASEMATE_DELAY_SELF_TEST_ON_DEMAND", "1"), (FAIL_LATER, "ML-KEM")];
     let daemon = Daemon::start(&testing_daemon(), &environment);
@@ -126,6 +130,7 @@ fn no_reply_leaves_while_the_tests_run() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn the_provider_gets_only_the_status_of_a_failed_hsm() {
     let (installation, mut command) = (Installation::new(), Command::new(testing_daemon()));
     command.envs([OFTEN, (FAIL_LATER, "ML-KEM")]);
@@ -139,6 +144,7 @@ fn the_provider_gets_only_the_status_of_a_failed_hsm() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_failed_pairwise_test_causes_the_error_state() {
     let mut cluster = Cluster::empty(Build::Testing).unwrap();
     cluster.set_environment(FAIL, "ML-DSA pairwise");
@@ -180,6 +186,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
     fn clients_leave_an_hsm_whose_pairwise_test_fails() {
         let mut cluster = Cluster::start_with(Build::Testing, &["--hsms", "3"]).unwrap();
         for (test, spec) in [
@@ -207,6 +214,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
     fn a_failed_hsm_stops_replicating() {
         let mut cluster = Cluster::start_with(Build::Testing, &["--hsms", "3"]).unwrap();
         cluster.dev(&["kill", "3"]).unwrap();
@@ -239,6 +247,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
     fn a_failed_pairwise_test_of_the_hsms_own_keys_prevents_the_start() {
         for test in ["EC pairwise", "ML-KEM pairwise", "X25519 pairwise"] {
             let mut daemon = Daemon::start(&testing_daemon(), &[(FAIL, test)]);
@@ -248,6 +257,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
     fn a_stamped_daemon_tests_its_integrity() {
         let directory = tempfile::tempdir().unwrap();
         let copy = directory.path().join("casemate-hsmd");

@@ -113,6 +113,7 @@ fn refusal<T>(result: Result<T, ProviderError>) -> Refusal {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_claim_lasts_until_zeroization() {
     let mut host = PoolHost::new();
     assert_eq!(host.open_ports(), [false, false]);
@@ -150,6 +151,7 @@ fn a_claim_lasts_until_zeroization() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_host_that_seals_by_itself_resumes_unless_it_was_stopped() {
     let mut host = PoolHost::new();
     host.kill();
@@ -177,6 +179,7 @@ fn a_host_that_seals_by_itself_resumes_unless_it_was_stopped() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn data_without_a_readable_claim_is_kept() {
     let mut host = PoolHost::new();
     for (file, cause) in [("claim", "corrupt"), ("module.sealed", "no claim")] {

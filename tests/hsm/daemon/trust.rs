@@ -25,6 +25,7 @@ fn config_value(cluster: &Cluster, key: &str) -> String {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_client_sends_no_password_to_another_cluster_key_or_ca() {
     let (cluster, other) =
         (Cluster::start(Build::Plain).unwrap(), Cluster::start(Build::Plain).unwrap());

@@ -30,6 +30,7 @@ fn assert_certificate_not_yet_valid(fixture: &Fixture) {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn cluster_stays_usable_when_the_clock_changes_between_starts() {
     for seconds in [-HOUR, -YEAR, HOUR, YEAR] {
         let fixture = Fixture::new();
@@ -65,6 +66,7 @@ fn cluster_stays_usable_when_the_clock_changes_between_starts() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn cluster_stays_usable_when_the_clock_changes_while_running() {
     let fixture = Fixture::new();
     let shim = Shim::build(fixture.cluster.work()).unwrap();
@@ -88,6 +90,7 @@ fn cluster_stays_usable_when_the_clock_changes_while_running() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn ticket_that_expired_while_idle_is_replaced_by_a_new_login() {
     let fixture = Fixture::new();
     let shim = Shim::build(fixture.cluster.work()).unwrap();

@@ -123,6 +123,7 @@ fn records(bytes: &[u8]) -> Vec<std::ops::Range<usize>> {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn bit_flip_in_any_record_is_refused_with_file_and_offset() {
     let data = Populated::new();
     let (mut refused, mut record_count) = (0, 0);
@@ -176,6 +177,7 @@ fn bit_flip_in_any_record_is_refused_with_file_and_offset() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn missing_truncated_and_foreign_files_are_refused() {
     let data = Populated::new();
     for file in data.files.keys() {
@@ -213,6 +215,7 @@ fn missing_truncated_and_foreign_files_are_refused() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn rolled_back_files_and_swapped_records_are_refused_or_harmless() {
     let data = Populated::new();
     let mut cases = 0;
@@ -274,6 +277,7 @@ fn rolled_back_files_and_swapped_records_are_refused_or_harmless() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn torn_tail_is_truncated_and_logged() {
     let data = Populated::new();
     let segment = data.files.keys().rfind(|file| file.starts_with("log-")).unwrap();
@@ -294,6 +298,7 @@ fn torn_tail_is_truncated_and_logged() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn newer_format_and_locked_directory_have_their_own_exit_codes() {
     let data = Populated::new();
     for file in data.files.keys().filter(|file| *file != "module.sealed") {

@@ -9,6 +9,7 @@ use crate::faults::keys;
 use crate::faults::workload::Workload;
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn failed_fsync_rejects_writes_and_keeps_keys_usable() {
     let fixture = Fixture::new();
     let shim = Shim::build(fixture.cluster.work()).unwrap();

@@ -117,6 +117,7 @@ fn write_until_rejected(client: &casemate_client::Client) -> String {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn full_disk_rejects_writes_keeps_keys_usable_and_recovers() {
     let fixture = Fixture::new();
     let mut disk = Namespace::new(&fixture, 16 << 20);
@@ -164,6 +165,7 @@ fn full_disk_rejects_writes_keeps_keys_usable_and_recovers() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn writes_continue_when_the_log_fits_but_a_snapshot_does_not() {
     let fixture = Fixture::new();
     let mut disk = Namespace::new(&fixture, 16 << 20);
@@ -200,6 +202,7 @@ fn writes_continue_when_the_log_fits_but_a_snapshot_does_not() {
 
 /// The daemon exits cleanly without waiting for free space, and loses no acknowledged write.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn sigterm_stops_a_daemon_on_a_full_disk() {
     let fixture = Fixture::new();
     let mut disk = Namespace::new(&fixture, 16 << 20);
@@ -223,6 +226,7 @@ fn sigterm_stops_a_daemon_on_a_full_disk() {
 
 /// The kernel remounts a corrupt file system read-only while the daemon runs, and it is still read-only at the next start.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn read_only_disk_rejects_writes_keeps_keys_usable_and_loses_nothing() {
     let fixture = Fixture::new();
     let shim = Shim::build(fixture.cluster.work()).unwrap();

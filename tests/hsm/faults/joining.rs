@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 use crate::faults::daemon::Daemon;
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn hsm_killed_at_its_first_write_joins_after_a_restart() {
     let mut cluster = Cluster::start_with(Build::Testing, &["--hsms", "3"]).unwrap();
     cluster.become_admin();
@@ -25,6 +26,7 @@ fn hsm_killed_at_its_first_write_joins_after_a_restart() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn sigterm_stops_an_hsm_that_waits_to_join() {
     let (directory, network) = (tempfile::tempdir().unwrap(), Network::take().unwrap());
     let address = |zone, port| format!("127.{}.{zone}.1:{port}", network.number());

@@ -107,6 +107,7 @@ impl Kills {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn kills_at_random_times_lose_no_acknowledged_write() {
     let mut random = Random::new();
     let mut kills = Kills::start();
@@ -128,6 +129,7 @@ fn kills_at_random_times_lose_no_acknowledged_write() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn kills_at_every_crash_point_lose_no_acknowledged_write() {
     let mut random = Random::new();
     let mut kills = Kills::start();
@@ -157,6 +159,7 @@ fn kills_at_every_crash_point_lose_no_acknowledged_write() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn cluster_creation_that_is_killed_completes_or_restarts() {
     for point in CREATION_POINTS {
         // Activation reaches the `secrets-…` points a second time.
@@ -188,6 +191,7 @@ fn cluster_creation_that_is_killed_completes_or_restarts() {
 
 /// Control: the checker detects a daemon that acknowledges a write before it is on disk.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn checker_detects_early_acknowledgement() {
     let fixture = Fixture::new();
     let relay = Relay::start(&fixture.cluster);

@@ -50,6 +50,7 @@ impl Drop for RestoreTarget {
 
 /// A restore drill starts such an HSM, which must not outlive the drill if that is killed.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn restore_target_exits_when_its_input_closes() {
     let cluster = Cluster::start(Build::Testing).unwrap();
     let address = cluster.address().replace(".1.1:", ".9.1:");
@@ -63,6 +64,7 @@ fn restore_target_exits_when_its_input_closes() {
 /// Kills the HSM at each step of writing its secrets, first snapshot and log. After each restart it waits for the backup again, and the
 /// last attempt succeeds.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn interrupted_restore_can_be_repeated() {
     let mut cluster = Cluster::start(Build::Testing).unwrap();
     cluster.become_admin();
@@ -92,6 +94,7 @@ fn interrupted_restore_can_be_repeated() {
 
 /// Two of three shares restore the cluster. One share cannot, and neither can the previous recovery key.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn restore_needs_the_threshold_of_key_shares() {
     let mut cluster = Cluster::start(Build::Testing).unwrap();
     cluster.become_admin();

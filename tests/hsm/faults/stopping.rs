@@ -13,6 +13,7 @@ use crate::faults::relay::{Mode, Relay};
 use crate::faults::workload::Workload;
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn restarts_under_load_cause_no_error_and_no_duplicate() {
     let fixture = Fixture::new();
     let mut daemon = fixture.start(Build::Plain, &[]);
@@ -43,6 +44,7 @@ fn restarts_under_load_cause_no_error_and_no_duplicate() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn accepted_request_is_answered_before_shutdown() {
     let fixture = Fixture::new();
     let mut daemon = fixture.start(Build::Plain, &[]);
@@ -79,6 +81,7 @@ fn accepted_request_is_answered_before_shutdown() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn write_retried_after_a_restart_and_a_snapshot_is_applied_once() {
     let fixture = Fixture::new();
     let mut daemon = fixture.start(Build::Plain, &[]);

@@ -81,6 +81,7 @@ fn use_the_key(client: &Client) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn joining_hsm_has_no_cluster_secret_until_it_is_admitted() {
     let mut cluster = Cluster::start_with(Build::Plain, &["--hsms", "2"]).unwrap();
     cluster.become_admin();

@@ -30,6 +30,7 @@ use scan::Scanner;
 const NO_MATCHES: [&str; 0] = [];
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn application_memory_contains_no_key() {
     let fixture = Fixture::new();
     let mut application = fixture.application("use");
@@ -46,6 +47,7 @@ fn application_memory_contains_no_key() {
 
 /// Control: the scanner detects an application that keeps a key and prints it.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn scanner_detects_a_leak_in_memory_and_output() {
     let fixture = Fixture::new();
     let secret = casemate_crypto::Secret::random(32);
@@ -83,6 +85,7 @@ fn add_ticket(fixture: &Fixture, scanner: &mut Scanner) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn disk_log_and_output_contain_no_key_password_or_ticket() {
     let mut fixture = Fixture::new();
     let mut secrets = std::mem::take(&mut fixture.keys);
@@ -185,6 +188,7 @@ fn collect_replies(fixture: &Fixture, client: &Client, answers: &mut Vec<u8>) ->
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn neither_traffic_nor_replies_contain_a_key() {
     let fixture = Fixture::new();
     let mut answers = Vec::new();
@@ -212,6 +216,7 @@ fn neither_traffic_nor_replies_contain_a_key() {
 
 /// Control: the relay captures plaintext in both directions.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn scanner_detects_a_leak_on_the_wire() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let relay = Relay::start(listener.local_addr().unwrap().to_string()).unwrap();
@@ -236,6 +241,7 @@ fn scanner_detects_a_leak_on_the_wire() {
 
 /// `tests/hsm/daemon/sandbox.rs` also checks that other processes of the same user cannot read the daemon's memory.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn daemon_disables_core_dumps() {
     let fixture = Fixture::new();
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", fixture.daemon_pid())).unwrap();

@@ -132,6 +132,7 @@ impl Scanner {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn every_form_of_a_secret_is_found_in_noise() {
     let secret: Vec<u8> = (0..48_u8).map(|byte| byte.wrapping_mul(37) ^ 0x5a).collect();
     let mut scanner = Scanner::default();
@@ -160,6 +161,7 @@ fn every_form_of_a_secret_is_found_in_noise() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn base64_is_found_at_every_alignment() {
     // Encoded by base64(1), with a prefix of zero to three `x`.
     let mut scanner = Scanner::default();

@@ -47,6 +47,7 @@ pub(crate) fn import_known_key(cluster: &Cluster) -> Secret {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn the_witness_holds_no_secret_of_its_cluster() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "2", "--witness"]).unwrap();
     let mut secrets = Scanner::default();

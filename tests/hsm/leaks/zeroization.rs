@@ -158,6 +158,7 @@ fn connect_and_close(cluster: &Cluster, secrets: &mut Scanner) {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn each_secret_leaves_the_daemons_memory() {
     if !geteuid().is_root() {
         return println!("not run: only root may read the memory of a daemon");

@@ -52,6 +52,7 @@ fn assert_refused(build: Build, data: &Path, sealing: &str, cause: &str) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_disk_opens_only_under_its_image_on_its_tpm() {
     let directory = tempfile::tempdir().unwrap();
     let (data, own) = (directory.path().join("data"), directory.path().join("own"));
@@ -73,6 +74,7 @@ fn a_disk_opens_only_under_its_image_on_its_tpm() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn planted_secrets_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let [host, loose] = ["host", "loose"].map(|name| booted(&directory.path().join(name), 1));
@@ -87,6 +89,7 @@ fn planted_secrets_are_refused() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_guests_disk_does_not_open_once_debugging_is_allowed() {
     let directory = tempfile::tempdir().unwrap();
     let (data, device) = (directory.path().join("data"), directory.path().join("a.simulated-snp"));

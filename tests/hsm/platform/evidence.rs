@@ -33,6 +33,7 @@ fn refusal(list: &AcceptList, evidence: TpmEvidence) -> Option<Refusal> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_listed_host_is_accepted_once_for_its_binding() {
     let directory = tempfile::tempdir().unwrap();
     let tpm = booted(directory.path(), 1);
@@ -57,6 +58,7 @@ fn a_listed_host_is_accepted_once_for_its_binding() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn another_value_of_any_pcr_is_refused_by_name() {
     let directory = tempfile::tempdir().unwrap();
     let mut tpm = booted(directory.path(), 1);
@@ -78,6 +80,7 @@ fn another_value_of_any_pcr_is_refused_by_name() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn another_tpm_with_the_same_pcrs_is_refused_whichever_endorsement_key_it_claims() {
     let directory = tempfile::tempdir().unwrap();
     let tpms = ["listed", "loose"].map(|name| booted(&directory.path().join(name), 1));
@@ -150,6 +153,7 @@ fn answer_with_tools(tpm: &Tpm, attributes: &str, selection: &str) -> Option<Tpm
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn tpm2_tools_agree_on_the_endorsement_key_the_credential_and_the_quote() {
     const PCRS: &str = "0,2,4,7,9,11,12,13";
     let directory = tempfile::tempdir().unwrap();

@@ -35,6 +35,7 @@ fn verdict(host: &Platform, tables: &str) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_server_with_a_vendors_program_is_accepted_by_its_log_also_for_a_newer_image() {
     let site = site_with_boots();
     let boot = |name: &str| {
@@ -61,6 +62,7 @@ fn a_server_with_a_vendors_program_is_accepted_by_its_log_also_for_a_newer_image
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn on_plain_firmware_the_values_are_those_of_the_build() {
     let site = site_with_boots();
     let image = |text: &str| toml::from_str::<toml::Table>(text).unwrap()["image"][0].clone();
@@ -73,6 +75,7 @@ fn on_plain_firmware_the_values_are_those_of_the_build() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn the_events_are_listed_and_a_wrong_file_is_named() {
     let site = site_with_boots();
     let output = site.casemate("cluster accept-list measure server-linux.log --name R650");

@@ -17,6 +17,7 @@ fn key(tpm: &Tpm) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn only_the_same_boot_on_the_same_tpm_derives_the_key() {
     let directory = tempfile::tempdir().unwrap();
     let mut tpm = booted(&directory.path().join("own"), 1);
@@ -55,6 +56,7 @@ fn derive_with_tools(tpm: &Tpm, attributes: &str, authorization: &str) -> Result
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn other_code_on_the_same_tpm_cannot_derive_the_key() {
     let directory = tempfile::tempdir().unwrap();
     let tpm = booted(directory.path(), 1);
@@ -75,6 +77,7 @@ fn other_code_on_the_same_tpm_cannot_derive_the_key() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn the_tpm_itself_derives_a_clusters_key_from_its_id() {
     let directory = tempfile::tempdir().unwrap();
     let tpm = booted(directory.path(), 1);
@@ -90,6 +93,7 @@ fn the_tpm_itself_derives_a_clusters_key_from_its_id() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn an_unusable_tpm_is_refused_with_the_cause() {
     let directory = tempfile::tempdir().unwrap();
     let cause = |tpm: &Tpm| Platform::open(Some(&tpm.socket())).unwrap_err().to_string();

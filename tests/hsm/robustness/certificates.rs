@@ -59,6 +59,7 @@ fn not_yet_valid(params: &mut CertificateParams) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn initialization_and_activation_need_a_valid_certificate_and_signature() {
     let mut daemon = Daemon::start();
     let address = daemon.address();
@@ -212,6 +213,7 @@ fn initialization_and_activation_need_a_valid_certificate_and_signature() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn client_rejects_a_server_that_is_not_its_cluster() {
     let (ours, other_cluster) = (Fixture::start(""), Fixture::start(""));
     let config = || Config::load(&ours.cluster.config_path()).unwrap();
@@ -249,6 +251,7 @@ fn client_rejects_a_server_that_is_not_its_cluster() {
 
 /// The customer's CA also certifies other servers, so validating the chain is not enough.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn another_server_of_the_same_ca_is_not_the_cluster() {
     let fixture = Fixture::start("");
     let pem = |name: &str| std::fs::read_to_string(fixture.cluster.path().join(name)).unwrap();

@@ -9,6 +9,7 @@ use casemate_tests::{Build, Network, program};
 use crate::robustness::daemon::run_to_exit;
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn daemon_reports_the_cause_of_an_invalid_configuration() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
@@ -93,6 +94,7 @@ fn daemon_reports_the_cause_of_an_invalid_configuration() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn daemon_reports_an_unusable_port_or_data_directory() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
@@ -146,6 +148,7 @@ fn run_until_ready(directory: &Path, configuration: &str, environment: &[(&str, 
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn key_stretching_is_lowered_only_by_the_configuration_or_in_a_debug_build() {
     let is_release = program(Build::Plain, "casemate-hsmd").ends_with("release/casemate-hsmd");
     let lowered = if is_release { 600_000_u32 } else { 1000 };
@@ -172,6 +175,7 @@ fn key_stretching_is_lowered_only_by_the_configuration_or_in_a_debug_build() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn sealed_secrets_open_only_with_their_passphrase() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
@@ -213,6 +217,7 @@ fn sealed_secrets_open_only_with_their_passphrase() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn client_reports_the_cause_of_an_invalid_configuration() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("casemate.toml");

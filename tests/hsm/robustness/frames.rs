@@ -27,6 +27,7 @@ fn nested(depth: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_frame_closes_the_connection_with_its_cause() {
     let fixture = Fixture::start("");
     let address = fixture.address();
@@ -63,6 +64,7 @@ fn invalid_frame_closes_the_connection_with_its_cause() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_request_is_rejected_and_the_connection_stays_open() {
     let fixture = Fixture::start("");
     let mut connection = Connection::user(&fixture.address());
@@ -105,6 +107,7 @@ fn invalid_request_is_rejected_and_the_connection_stays_open() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn oversized_or_endless_message_closes_the_connection() {
     let fixture = Fixture::start("");
     let address = fixture.address();
@@ -146,6 +149,7 @@ fn oversized_or_endless_message_closes_the_connection() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn connection_starts_with_one_hello_of_matching_version_and_cluster() {
     let fixture = Fixture::start("");
     let address = fixture.address();
@@ -192,6 +196,7 @@ fn connection_starts_with_one_hello_of_matching_version_and_cluster() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn authenticated_requests_are_rejected_before_login() {
     let fixture = Fixture::start("");
     let mut connection = Connection::open(&fixture.address());
@@ -250,6 +255,7 @@ fn authenticated_requests_are_rejected_before_login() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn replayed_request_is_not_applied_again() {
     let mut fixture = Fixture::start("");
     let address = fixture.address();

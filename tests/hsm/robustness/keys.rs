@@ -46,6 +46,7 @@ fn generate_pair(
 
 /// The daemon enforces `CKA_ALWAYS_AUTHENTICATE` itself, whatever the client omits, and an earlier use authorizes nothing.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn always_authenticate_key_needs_the_password_for_every_use() {
     let mut fixture = Fixture::start("");
     let mut connection = Connection::open(&fixture.address());
@@ -81,6 +82,7 @@ fn always_authenticate_key_needs_the_password_for_every_use() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_ec_points_scalars_and_curves_are_rejected() {
     let fixture = Fixture::start("");
     let mut connection = Connection::user(&fixture.address());
@@ -193,6 +195,7 @@ fn invalid_ec_points_scalars_and_curves_are_rejected() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn weak_or_inconsistent_rsa_keys_are_rejected() {
     let fixture = Fixture::start("");
     let mut connection = Connection::user(&fixture.address());
@@ -307,6 +310,7 @@ fn expect_data(connection: &mut Connection, ask: Ask) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn corrupt_ciphertexts_and_signatures_reveal_only_a_uniform_result() {
     let fixture = Fixture::start("");
     let mut connection = Connection::user(&fixture.address());
@@ -440,6 +444,7 @@ fn corrupt_ciphertexts_and_signatures_reveal_only_a_uniform_result() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn wrap_and_unwrap_enforce_key_attributes() {
     let fixture = Fixture::start("");
     let mut connection = Connection::user(&fixture.address());

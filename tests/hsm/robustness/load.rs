@@ -32,6 +32,7 @@ fn write_until_blocked(connection: &mut Connection, chunk: &[u8], bytes: usize) 
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn client_that_does_not_read_its_replies_gets_backpressure() {
     let fixture = Fixture::start("");
     let before = fixture.resident_bytes();
@@ -72,6 +73,7 @@ fn rsa_key(connection: &mut Connection) -> casemate_protocol::messages::ObjectRe
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn requests_beyond_the_limit_wait_and_are_all_answered() {
     let fixture = Fixture::start("[limits]\nrequests_in_flight = 64");
     let mut connection = Connection::user(&fixture.address());
@@ -108,6 +110,7 @@ fn requests_beyond_the_limit_wait_and_are_all_answered() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn requests_beyond_the_limit_do_not_accumulate_in_the_daemon() {
     let fixture = Fixture::start("[limits]\nrequests_in_flight = 4");
     let mut connection = Connection::user(&fixture.address());
@@ -129,6 +132,7 @@ fn requests_beyond_the_limit_do_not_accumulate_in_the_daemon() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn large_requests_in_flight_are_bounded_by_their_bytes() {
     let mut fixture = Fixture::start("");
     let mut connection = Connection::user(&fixture.address());
@@ -172,6 +176,7 @@ fn large_requests_in_flight_are_bounded_by_their_bytes() {
 
 /// The daemon stops reading while a client's replies are pending. A client that stopped reading while its write blocks would deadlock.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn concurrent_large_messages_of_one_client_do_not_deadlock() {
     let fixture = Fixture::start("");
     let client = fixture.client();
@@ -203,6 +208,7 @@ fn concurrent_large_messages_of_one_client_do_not_deadlock() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn connection_beyond_the_limit_is_rejected_and_the_client_retries() {
     let fixture = Fixture::start("[limits]\nconnections = 8");
     let address = fixture.address();
@@ -240,6 +246,7 @@ fn connection_beyond_the_limit_is_rejected_and_the_client_retries() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn flood_of_idle_connections_does_not_delay_other_clients() {
     let fixture = Fixture::start("");
     let address = fixture.address();
@@ -300,6 +307,7 @@ fn time_batch(connection: &mut Connection, chunk: &[u8], requests: usize) -> Dur
 /// Eight clients keep generating hundreds of keys each. A single write waits only for one turn of each, and for the disk write in
 /// progress.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn single_write_is_not_queued_behind_all_writes_of_busy_clients() {
     const KEYS: usize = 400;
     let fixture = Fixture::start("");
@@ -348,6 +356,7 @@ fn single_write_is_not_queued_behind_all_writes_of_busy_clients() {
 
 /// Eight connections keep sending thousands of requests each. A single request waits only for one turn of each.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn single_request_is_not_queued_behind_all_requests_of_busy_clients() {
     const REQUESTS: usize = 4_000;
     let fixture = Fixture::start("");

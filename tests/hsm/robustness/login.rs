@@ -12,6 +12,7 @@ use crate::robustness::fixture::Fixture;
 const CRYPTO_USER: u32 = 3;
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn wrong_names_and_passwords_get_the_same_error() {
     let fixture = Fixture::start("");
     let address = fixture.address();
@@ -69,6 +70,7 @@ fn wrong_names_and_passwords_get_the_same_error() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn repeated_password_guesses_are_delayed() {
     let fixture = Fixture::start("");
     let address = fixture.address();
@@ -89,6 +91,7 @@ fn repeated_password_guesses_are_delayed() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_user_operations_are_rejected() {
     let mut fixture = Fixture::start("");
     let mut admin = Connection::admin(&fixture.address());
@@ -144,6 +147,7 @@ fn invalid_user_operations_are_rejected() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn stolen_modified_or_revoked_ticket_is_rejected() {
     let mut fixture = Fixture::start("");
     let address = fixture.address();
@@ -230,6 +234,7 @@ fn stolen_modified_or_revoked_ticket_is_rejected() {
 
 /// The ticket is presented with its correct secret.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn ticket_of_another_cluster_is_rejected() {
     let (ours, theirs) = (Fixture::start(""), Fixture::start(""));
     let logged_in =

@@ -250,6 +250,7 @@ fn matching_keys<'a>(
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn every_mechanism_with_every_parameter_for_every_function() {
     let mut fixture = Fixture::start("");
     let mut connection = Connection::user(&fixture.address());

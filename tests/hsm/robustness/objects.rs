@@ -56,6 +56,7 @@ fn encrypt(key: ObjectReference) -> Ask {
 type ObjectRequest = fn(ObjectReference) -> Ask;
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn key_of_another_user_is_indistinguishable_from_a_missing_one() {
     let mut fixture = Fixture::start("");
     let address = fixture.address();
@@ -131,6 +132,7 @@ fn key_of_another_user_is_indistinguishable_from_a_missing_one() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn invalid_template_is_rejected_with_a_specific_error() {
     let fixture = Fixture::start("");
     let mut connection = Connection::user(&fixture.address());

@@ -31,6 +31,7 @@ fn hello_of_tls_1_2() -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn other_protocols_are_refused_at_once_and_logged() {
     let fixture = Fixture::start("");
     let quick = Duration::from_secs(2);
@@ -83,6 +84,7 @@ fn other_protocols_are_refused_at_once_and_logged() {
 
 /// Protects recorded traffic against a future quantum computer.
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn key_exchange_is_hybrid_ml_kem() {
     let fixture = Fixture::start("");
     let connection = Connection::tls(&fixture.address());
@@ -90,6 +92,7 @@ fn key_exchange_is_hybrid_ml_kem() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn tls_1_2_is_refused_on_the_peer_port() {
     let cluster = Cluster::start_with(Build::Plain, &["--hsms", "2"]).unwrap();
     let mut peer = tcp(&cluster.address().replace(":2223", ":2224"));
@@ -98,6 +101,7 @@ fn tls_1_2_is_refused_on_the_peer_port() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn log_of_refused_connections_is_rate_limited() {
     let fixture = Fixture::start("");
     let lines = || fixture.cluster.log().lines().filter(|line| line.contains("refused")).count();
@@ -114,6 +118,7 @@ fn log_of_refused_connections_is_rate_limited() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn silent_slow_and_idle_connections_are_closed() {
     let fixture = Fixture::start("[limits]\nhandshake_seconds = 1\nidle_seconds = 2");
     let address = fixture.address();

@@ -25,6 +25,7 @@ const ATTACKS: [(&str, Attack); 11] = [
 ];
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn published_attacks_are_refused_or_harmless() {
     as_application(|module| {
         for (name, attack) in ATTACKS {

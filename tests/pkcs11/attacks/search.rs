@@ -13,6 +13,7 @@ const SEEDS: u64 = 8;
 const STEPS: usize = 6000;
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn no_sequence_of_calls_leaks_a_key() {
     as_application(|module| {
         let (mut succeeded, mut revealed) = (BTreeMap::new(), BTreeMap::new());

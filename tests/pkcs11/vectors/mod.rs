@@ -29,6 +29,7 @@ pub(crate) type Job = Box<dyn FnOnce(&mut Session) -> Tally + Send>;
 const THREADS: usize = 8;
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn wycheproof_through_the_c_abi() {
     if is_application() {
         return run_all();

@@ -99,6 +99,7 @@ impl fmt::Display for Tally {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn unexpected_outcome_fails_the_file() {
     use TestResult::{Acceptable, Invalid, Valid};
     let (specific, catch_all) = (Err(Code(0x40)), Err(Code(0x05)));

@@ -61,6 +61,7 @@ fn blocks_of(page: &Path) -> Vec<Block> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn every_block_is_run() {
     let mut pages: Vec<_> = pages().into_iter().filter(|page| program_of(page).is_none()).collect();
     // `CASEMATE_PAGE=docs/start` runs only the pages whose paths contain that text.
@@ -131,6 +132,7 @@ fn every_guide_has_a_test_that_runs_it() {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn failing_block_is_found() {
     let run = |text: &str| run_page(&root(), &read_blocks(text).unwrap());
     let good = run(

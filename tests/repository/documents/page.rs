@@ -123,6 +123,7 @@ pub(crate) fn run_page(root: &Path, blocks: &[Block]) -> Outcome {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn daemons_that_a_page_starts_are_stopped() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let directory = tempfile::tempdir().unwrap();

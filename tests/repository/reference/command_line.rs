@@ -43,18 +43,21 @@ fn check(name: &str, introduction: &str, programs: &[&str]) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn command_line_page_is_current() {
     let introduction = "# Command line\n\nThe help of every command of `casemate`. `casemate man --directory DIR` writes the same as manual pages, and\n`casemate completions SHELL` writes a completion script.";
     check("command-line.md", introduction, &["casemate"]);
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn cloud_commands_page_is_current() {
     let introduction = "# The cloud's commands\n\nThe help of every command of `casemate-cloud`.";
     check("cloud-commands.md", introduction, &["casemate-cloud"]);
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn server_commands_page_is_current() {
     let introduction = "# The daemon, the gateway and the exporter\n\nThe help of each program.";
     let programs = ["casemate-hsmd", "casemate-gateway", "casemate-exporter"];

@@ -1,4 +1,4 @@
-//! No leftovers: to-do markers without an issue, paths of a developer's machine, silenced lints or ignored tests.
+//! No leftovers: to-do markers without an issue, paths of a developer's machine, or silenced lints.
 
 use crate::tidy::tree::{self, Tree, Violation, code, has_word};
 
@@ -53,10 +53,6 @@ fn silenced(tree: &Tree) -> Vec<Violation> {
             if attribute.contains("#[allow(") || attribute.contains("#![allow(") {
                 violations.push(file.violation(number, "use `expect` with a reason, not `allow`"));
             }
-            if attribute.contains("#[ignore") {
-                violations
-                    .push(file.violation(number, "ignored test: fix it, or make it a slow test"));
-            }
         }
     }
     violations
@@ -73,7 +69,7 @@ fn no_local_path_is_committed() {
 }
 
 #[test]
-fn no_lint_and_no_test_is_silenced() {
+fn no_lint_is_silenced() {
     tree::assert_none(&silenced(&Tree::repository()));
 }
 
@@ -99,9 +95,8 @@ fn local_paths_are_found() {
 }
 
 #[test]
-fn silenced_lints_and_tests_are_found() {
-    let text =
-        "#[allow(dead_code)]\n#![allow(x)]\n#[ignore = \"slow\"]\n// #[allow(x)]\n#[expect(x)]";
+fn silenced_lints_are_found() {
+    let text = "#[allow(dead_code)]\n#![allow(x)]\n// #[allow(x)]\n#[expect(x)]";
     let tree = Tree::with_files(&[("a.rs", text), ("a.md", text)]);
-    tree::assert_found(&silenced(&tree), &["a.rs:1", "a.rs:2", "a.rs:3"]);
+    tree::assert_found(&silenced(&tree), &["a.rs:1", "a.rs:2"]);
 }

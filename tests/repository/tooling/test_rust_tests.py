@@ -13,16 +13,20 @@ mod broken {
     #[test] fn panics() { panic!("the cause") }
     #[test] fn aborts() { std::process::abort() }
 }
-mod slow { #[test] fn passes() {} }
+mod slow { #[test] #[ignore] fn passes() {} }
 """
+USES_PROGRAMS = 'fn uses_programs() { assert!(std::path::Path::new(&std::env::var("CASEMATE_BIN").unwrap()).exists()) }'
+
+
+def write_crate(path, source):
+    (path / "Cargo.toml").write_text('[package]\nname = "scratch"\nedition = "2024"\n[lib]\npath = "lib.rs"\n')
+    (path / "lib.rs").write_text(source)
+    return path
 
 
 @pytest.fixture(scope="module")
 def crate(tmp_path_factory):
-    path = tmp_path_factory.mktemp("crate")
-    (path / "Cargo.toml").write_text('[package]\nname = "scratch"\nedition = "2024"\n[lib]\npath = "lib.rs"\n')
-    (path / "lib.rs").write_text(SOURCE)
-    return path
+    return write_crate(tmp_path_factory.mktemp("crate"), SOURCE)
 
 
 def run(crate, *arguments):
@@ -42,6 +46,19 @@ def test_a_failure_or_a_crash_fails_the_run_and_stops_no_other_test(crate):
 def test_groups_modules_and_names_select_tests(crate, selection):
     code, printed = run(crate, *selection)
     assert code == 0 and "rust: 1 passed, 0 failed" in printed
+
+
+def test_an_ignored_test_runs_and_only_it_finds_the_programs(tmp_path, monkeypatch):
+    monkeypatch.setenv("CASEMATE_BIN", str(tmp_path))
+    source = f"mod plain {{ #[test] {USES_PROGRAMS} }} #[test] #[ignore] {USES_PROGRAMS} #[test] #[ignore] fn panics() {{ panic!() }}"
+    code, printed = run(write_crate(tmp_path, source))
+    assert code == 1 and "rust: 1 passed, 2 failed" in printed
+    assert " plain::uses_programs\n" in printed and " panics\n" in printed
+
+
+def test_a_slow_test_that_is_not_ignored_fails_the_quick_run(tmp_path):
+    code, printed = run(write_crate(tmp_path, SOURCE.replace("#[ignore]", "")), "--group=quick", "--", "passes")
+    assert code == 1 and "need `#[ignore]`" in printed and "slow::passes" in printed
 
 
 def test_an_empty_selection_fails(crate):

@@ -174,7 +174,8 @@ impl Cluster {
     pub fn application(&self) -> Result<Command, TestError> {
         let mut command = Command::new(std::env::current_exe()?);
         // The test harness names each test's thread after the test.
-        command.args(std::thread::current().name()).args(["--exact", "--nocapture"]);
+        command.args(std::thread::current().name());
+        command.args(["--exact", "--include-ignored", "--nocapture"]);
         command.env("CASEMATE_CONFIG", self.config_path()).env(APPLICATION, "1");
         Ok(command)
     }

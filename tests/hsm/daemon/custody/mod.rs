@@ -37,6 +37,7 @@ fn refusal<T>(result: Result<T, ProviderError>) -> Option<Refusal> {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn the_customer_verifies_one_hsm_and_the_next_joins_by_itself() {
     let site = Site::new();
     let [first, second] = [1, 2].map(|number| site.machine(number, 1));

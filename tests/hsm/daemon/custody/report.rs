@@ -21,6 +21,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
     fn a_report_covers_every_hsm_and_verifies_offline_only_as_it_was_made() {
         let site = Site::new();
         let mut machines = [1, 2, 3].map(|number| site.machine(number, 1));
@@ -108,6 +109,7 @@ fn expect_modifications_to_fail(site: &Site) {
 }
 
 #[test]
+#[ignore = "a system test, which `make test` prepares and runs"]
 fn a_first_hsm_that_has_restarted_is_not_verified() {
     let site = Site::new();
     let mut first = site.machine(1, 1);

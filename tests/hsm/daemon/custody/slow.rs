@@ -28,6 +28,7 @@ fn joining(member: &Machine, address: &str) -> String {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn two_hsms_and_a_witness_return_after_a_power_loss() {
     let site = Site::new();
     let mut machines = [1, 2, 3].map(|number| site.machine(number, 1));
@@ -56,6 +57,7 @@ fn two_hsms_and_a_witness_return_after_a_power_loss() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_newer_list_upgrades_the_members_and_an_older_one_is_refused() {
     let site = Site::new();
     let (old, spare, new) = (site.machine(1, 1), site.machine(2, 1), site.machine(3, 2));
@@ -84,6 +86,7 @@ fn a_newer_list_upgrades_the_members_and_an_older_one_is_refused() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn an_unlisted_tpm_or_image_is_refused_by_the_members() {
     let site = Site::new();
     let (first, mut listed) = (site.machine(1, 1), site.idle_machine(2, 1));
@@ -107,6 +110,7 @@ fn an_unlisted_tpm_or_image_is_refused_by_the_members() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn planted_keys_never_get_evidence() {
     let site = Site::new();
     let (first, mut target) = (site.machine(1, 1), site.idle_machine(2, 1));
@@ -142,6 +146,7 @@ fn planted_keys_never_get_evidence() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_cluster_on_the_providers_terms_fails_verification() {
     let site = Site::new();
     let [genuine, other] = [1, 2].map(|number| site.machine(number, 1));
@@ -167,6 +172,7 @@ fn a_cluster_on_the_providers_terms_fails_verification() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_backup_is_unlocked_only_for_fresh_evidence_under_the_current_list() {
     let site = Site::new();
     let mut first = site.machine(1, 1);
@@ -221,6 +227,7 @@ fn a_backup_is_unlocked_only_for_fresh_evidence_under_the_current_list() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_cluster_is_created_and_restored_without_a_provider() {
     let site = Site::new();
     let [mut first, mut second] = [1, 2].map(|number| site.idle_machine(number, 1));

@@ -57,6 +57,7 @@ fn plant(machine: &Machine, file: &str, header: Option<ClusterId>, key: &Secret,
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn no_earlier_key_opens_the_secrets_of_a_first_joined_or_restored_hsm() {
     let site = Site::new();
     let mut machines = [1, 2, 3].map(|number| site.idle_machine(number, 1));
@@ -85,6 +86,7 @@ fn no_earlier_key_opens_the_secrets_of_a_first_joined_or_restored_hsm() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn keys_that_were_sealed_under_an_earlier_key_get_no_evidence() {
     let site = Site::new();
     let [first, target] = [1, 2].map(|number| site.idle_machine(number, 1));
@@ -119,6 +121,7 @@ fn keys_that_were_sealed_under_an_earlier_key_get_no_evidence() {
 
 /// Its disk could be one that was prepared for a cluster key of someone's choice.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_first_hsm_that_read_its_keys_from_the_disk_is_not_verified() {
     let site = Site::new();
     let mut first = site.idle_machine(1, 1);
@@ -141,6 +144,7 @@ fn a_first_hsm_that_read_its_keys_from_the_disk_is_not_verified() {
 /// Release 0.4 reads only the form that names no cluster. Activation replaces the file, and a
 /// rotated masking key is kept in the replicated state instead.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn secrets_that_name_no_cluster_keep_that_form_when_they_are_rewritten() {
     let site = Site::new();
     let mut first = site.idle_machine(1, 1);

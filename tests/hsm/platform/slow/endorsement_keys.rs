@@ -37,6 +37,7 @@ fn manufacture(site: &Site, number: u8, index: &str) {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn hosts_with_certified_rsa_and_p384_keys_create_join_report_and_restore() {
     let site = Site::new();
     for (number, index) in [(1, "0x01c00002"), (2, "0x01c00016")] {
@@ -90,6 +91,7 @@ fn hosts_with_certified_rsa_and_p384_keys_create_join_report_and_restore() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn every_key_answers_after_more_power_losses_than_the_tpm_tolerates_wrong_passwords() {
     let directory = tempfile::tempdir().unwrap();
     let offers = open(&booted(directory.path(), 1)).all_offers().unwrap();

@@ -8,6 +8,7 @@ use super::{Running, create};
 use crate::daemon::custody::site::{CUSTOMER, Site};
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn its_list_admits_a_new_member_and_its_disks_still_open() {
     let site = Site::new();
     let [first, old, new] = [1, 2, 3].map(|number| site.idle_machine(number, 1));

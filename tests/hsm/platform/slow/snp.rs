@@ -15,6 +15,7 @@ fn launch(machine: &Machine, guest: &SimulatedGuest, settings: &str) -> Running 
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn signing_a_list_with_a_launch_measurement_warns() {
     let site = Site::new();
     let text = format!("name = 'a'\nnumber = 1\n{}", SimulatedGuest::new([1; 48]).tables());
@@ -25,6 +26,7 @@ fn signing_a_list_with_a_launch_measurement_warns() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_guest_joins_unless_its_policy_firmware_image_or_root_is_refused() {
     let site = Site::new();
     let [mut first, mut second, mut with_tpm] =

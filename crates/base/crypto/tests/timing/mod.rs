@@ -138,6 +138,7 @@ fn remove_in_haste(encoded: &[u8]) -> Option<Secret> {
 
 /// The control computes the rejection only when it is needed.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn our_decryption_takes_the_same_time_for_right_and_wrong_padding() {
     for wrong in WRONG {
         let measurements = sample_that_finds(wrong, WHOLE, |key, input| {
@@ -151,6 +152,7 @@ fn our_decryption_takes_the_same_time_for_right_and_wrong_padding() {
 
 /// The control's search stops early: tens of nanoseconds beside twenty microseconds of ours.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn our_removal_of_padding_takes_the_same_time_for_right_and_wrong_padding() {
     let measurements = sample_that_finds(Wrong::SeparatorTooEarly, PADDING, |key, input| {
         let same = key.remove_pkcs1_padding(&input.ciphertext, &input.encoded).ok();

@@ -66,6 +66,7 @@ fn ecdh_with_points() {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn ecdh_on_brainpool_curves() {
     for name in BRAINPOOL_ECDH {
         let [group] = &ecdh::TestSet::load(name).unwrap().test_groups[..] else { panic!() };

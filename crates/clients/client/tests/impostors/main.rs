@@ -62,6 +62,7 @@ fn an_hsm_that_accepts_connections_but_is_silent_causes_a_failover() {
 
 /// Spinning would take CPU from HSMs on the same machine.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_call_that_waits_for_several_hsms_does_not_spin() {
     let authority = Authority::new();
     let hsms = [1, 2].map(|number| authority.hsm(number, Manner::Honest));
@@ -155,6 +156,7 @@ fn a_false_member_list_is_ignored() {
 
 /// A new connection finds the HSM long before the old one times out.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn a_connection_dropped_by_a_firewall_is_replaced() {
     let authority = Authority::new();
     let hsm = authority.hsm(1, Manner::Honest);

@@ -430,6 +430,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "a slow test, which `make test-all` runs"]
     fn a_rival_that_dies_does_not_harm_a_creation_or_a_change() {
         for action in [Action::CreatePair, Action::Rename, Action::Rekey] {
             for rival in [Action::Create, Action::RenameOther, Action::Sweep] {

@@ -266,6 +266,7 @@ fn compare_times(rounds: u32) -> Verdict {
 }
 
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn unknown_users_take_the_same_time_as_known_ones() {
     let verdict = compare_times(ROUNDS);
     assert!(matches!(verdict, Verdict::None(_)), "{verdict:?}");
@@ -273,6 +274,7 @@ fn unknown_users_take_the_same_time_as_known_ones() {
 
 /// Control: 20% more rounds are detected. A busy machine may need several tries.
 #[test]
+#[ignore = "a slow test, which `make test-all` runs"]
 fn timing_test_detects_a_slightly_slower_check() {
     let is_noticed = |_| matches!(compare_times(ROUNDS + ROUNDS / 5), Verdict::Leak(_));
     assert!((0..8).any(is_noticed));
