@@ -11,7 +11,7 @@ linux:
 # Starts a local cloud that serves the cloudhsmv2 and KMS APIs. CASEMATE_BIN names programs that are already built.
 cloud:
 	$(if $(CASEMATE_BIN),,@tests/support/build-trial casemate-cloud)
-	$(or $(CASEMATE_BIN),$(or $(CARGO_TARGET_DIR),target)/debug)/casemate-cloud dev up
+	@"$(or $(CASEMATE_BIN),$(or $(CARGO_TARGET_DIR),target)/debug)/casemate-cloud" dev up
 
 # Writes the JCE provider's jars to java/target.
 java:
