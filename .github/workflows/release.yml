@@ -35,8 +35,31 @@ jobs:
       - uses: actions/upload-pages-artifact@v4
         with:
           path: target/docs
+  # `make test` in the job above opens the stored data of earlier releases; `cloud-slow` and `gateway-slow` open the rest.
+  checks:
+    timeout-minutes: 360
+    strategy:
+      matrix:
+        parts:
+          - semver sdk-by-git mixed-versions
+          - cloud-slow
+          - gateway-slow
+          - packages debian-13
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # Tests create namespaces and boot systems with systemd.
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # Earlier releases are built from their commits.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: make test-all PARTS='${{ matrix.parts }}'
   draft:
-    needs: build
+    needs: [build, checks]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -52,7 +75,7 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
   site:
-    needs: build
+    needs: [build, checks]
     runs-on: ubuntu-24.04
     permissions:
       pages: write

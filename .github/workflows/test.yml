@@ -25,3 +25,16 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: .ci/run
+  semver:
+    timeout-minutes: 90
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # Earlier releases are built from their commits.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: make test-all PARTS=semver

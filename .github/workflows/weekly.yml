@@ -39,6 +39,19 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: make test-all PARTS='${{ matrix.parts }}'
+  # It is no stage, because it needs a machine on which no stage has installed or built anything.
+  cargo-test:
+    timeout-minutes: 120
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: cargo test
   # It is no stage, because it needs the internet and can fail without any change to the source.
   advisories:
     timeout-minutes: 60

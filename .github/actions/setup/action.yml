@@ -1,5 +1,5 @@
 name: Set up the container
-description: Installs micromamba, restores the compiled tools, and lets Git use the checkout. The make targets install the rest.
+description: Installs micromamba, restores the compiled tools and Cargo's builds, and lets Git use the checkout. The make targets install the rest.
 runs:
   using: composite
   steps:
@@ -13,3 +13,8 @@ runs:
       with:
         path: ~/.cache/casemate
         key: tools-${{ github.job }}-${{ strategy.job-index }}-${{ hashFiles('tests/support/stages', 'tests/repository/semver') }}
+    # It keeps the compiled dependencies, under a key of the compiler and the manifests. A pull request reads those of `main`.
+    - uses: Swatinem/rust-cache@v2
+      with:
+        key: ${{ github.workflow }}-${{ strategy.job-index }}
+        save-if: ${{ github.ref == 'refs/heads/main' }}
