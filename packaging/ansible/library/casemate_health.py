@@ -3,7 +3,8 @@
 import time
 from typing import Any
 
-from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, describe, own_hosts, redundant, serving
+from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, own_hosts, redundant, serving
+from ansible.module_utils.casemate_findings import describe
 from ansible.module_utils.casemate_machines import check_peers
 from ansible.module_utils.casemate_system import WAIT_SECONDS, StepError, retry, serve
 

@@ -8,12 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, redundant, serving
+from ansible.module_utils.casemate_findings import needs_config
 from ansible.module_utils.casemate_secrets import write_secret
 from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve
-
-
-def needs_config(report: dict[str, Any]) -> bool:
-    return "pool host-config" in (report.get("fault") or "")
 
 
 class Host:

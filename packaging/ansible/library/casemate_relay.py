@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.casemate_cloud import STEADY_SECONDS, cloud
-from ansible.module_utils.casemate_machines import SETTINGS, await_peers
+from ansible.module_utils.casemate_machines import await_peers
 from ansible.module_utils.casemate_secrets import write_secret
 from ansible.module_utils.casemate_system import Unit, is_newer, retry, serve
 
@@ -31,9 +31,7 @@ def converge(address: str, wanted: bool) -> dict[str, Any]:
         return {"changed": True}
     if not is_newer([str(CONFIG), "/usr/bin/casemate-cloud"], unit.started_at()):
         return {"changed": False}
-    # rotate-credentials.yml also runs on machines of release 0.6.
-    if SETTINGS.exists():
-        await_peers()
+    await_peers()
     unit.control("restart")
     # Clients return to this zone before the next relay restarts.
     time.sleep(STEADY_SECONDS)

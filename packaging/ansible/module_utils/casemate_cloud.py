@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from ansible.module_utils.casemate_findings import describe, is_moving_members
 from ansible.module_utils.casemate_secrets import SEAL
 from ansible.module_utils.casemate_system import StepError, retry, run
 
@@ -47,10 +48,6 @@ def status(*refused: str) -> dict[str, Any]:
     return report
 
 
-def describe(finding: dict[str, Any]) -> str:
-    return " ".join(filter(None, [finding["summary"], finding["cause"], finding["action"]]))
-
-
 def serving() -> dict[str, Any]:
     """Fails unless this front end would also serve through a failover of the database."""
     report = status("unavailable", "degraded")
@@ -76,7 +73,7 @@ def redundant() -> dict[str, Any]:
             faults.append(f"{name} lacks healthy HSMs.")
     if state["hsms"].get("DEGRADED"):
         faults.append("A tenant's HSM is degraded.")
-    if any(it["action"].startswith("Wait") for it in report["findings"]) or any(it["state"] == "retired" for it in own_hosts(report)):
+    if is_moving_members(state) or any(it["state"] == "retired" for it in own_hosts(report)):
         faults.append("A repair is under way.")
     if faults:
         raise StepError(" ".join(faults + [describe(it) for it in report["findings"]]))

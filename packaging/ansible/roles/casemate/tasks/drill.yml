@@ -5,13 +5,14 @@
     quiet: true
 
 - name: Restore the backup into memory
-  ansible.builtin.include_tasks: with_keys.yml
+  ansible.builtin.include_tasks: procedure.yml
   vars:
-    casemate_command: backup drill --scratch /dev/shm {{ casemate_key_options }}
+    casemate_procedure: backup drill --scratch /dev/shm {{ casemate_key_options }}
 
 - name: Show the drill's result
   ansible.builtin.debug:
-    msg: "{{ casemate_result.stdout_lines }}"
+    msg: "{{ casemate_outcome | casemate_summary }}"
+  failed_when: casemate_outcome.result != 'complete'
 
 - name: Wait until the front end has read that result
   casemate_health:

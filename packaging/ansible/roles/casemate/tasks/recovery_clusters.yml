@@ -1,12 +1,14 @@
 - name: Restore the service clusters from their most advanced copies
-  ansible.builtin.include_tasks: with_keys.yml
+  ansible.builtin.include_tasks: procedure.yml
   vars:
-    casemate_command: cluster recover {{ casemate_key_options }}
-    casemate_exit_codes: [0, 1]
+    casemate_procedure: cluster recover {{ casemate_key_options }}
 
 # A recovery that reports a loss has still ended.
-- name: Show what was restored
-  ansible.builtin.debug:
-    msg: "{{ casemate_result.stdout_lines + casemate_result.stderr_lines }}"
-  register: casemate_recovered
-  failed_when: casemate_result.rc != 0 and casemate_result.stderr is not search('the copy that was restored|needs no recovery')
+- name: Stop unless the clusters are back
+  ansible.builtin.fail:
+    msg: "{{ casemate_outcome | casemate_stop_report }}"
+  when: not casemate_outcome | casemate_has_ended
+
+- name: Note what was restored
+  ansible.builtin.set_fact:
+    casemate_recovery: "{{ casemate_outcome }}"

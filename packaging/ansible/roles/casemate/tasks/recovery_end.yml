@@ -18,10 +18,7 @@
       register: casemate_status
 
     - name: Merge the writes that the survivor's database lacks
-      ansible.builtin.include_tasks: with_keys.yml
-      vars:
-        casemate_command: restore merge {{ casemate_key_options }}
-        casemate_exit_codes: [0, 1]
+      ansible.builtin.include_tasks: recovery_merge.yml
       when: casemate_status.needs_merge
 
     - name: Compare again
@@ -35,13 +32,6 @@
         state: absent
 
     - name: Report what was lost, and what is left to do
-      vars:
-        casemate_merged: "{{ casemate_result.stdout_lines + casemate_result.stderr_lines }}"
       ansible.builtin.debug:
-        msg:
-          clusters: "{{ casemate_recovered.msg }}"
-          database: "{{ casemate_merged if casemate_status.needs_merge else ['The database has every write that reached the backup store.'] }}"
-          limit: A write that reached neither a survivor nor the store is lost, and cannot be listed.
-          former_hsms: "{{ casemate_remaining.releases | map('regex_replace', '^', 'Once no key is missing, free its host: ') | list }}"
-          remaining: "{{ casemate_remaining.findings + ['Follow `casemate-cloud status`, and move the recovery key offline.'] }}"
-      failed_when: casemate_remaining.has_losses
+        msg: "{{ casemate_recovery | casemate_recovery_report(casemate_merge, casemate_remaining) }}"
+      failed_when: casemate_recovery | casemate_recovery_has_failed(casemate_merge, casemate_remaining)

@@ -1,8 +1,7 @@
 - name: Restore the database and the clusters
-  ansible.builtin.include_tasks: with_keys.yml
+  ansible.builtin.include_tasks: procedure.yml
   vars:
-    casemate_command: restore all {{ casemate_key_options }}
-    casemate_exit_codes: [0, 1]
+    casemate_procedure: restore all {{ casemate_key_options }}
 
 # A restore that reports a loss has still ended, and cannot be repeated.
 - name: Record that the restore has ended
@@ -10,9 +9,13 @@
     path: "{{ casemate_state }}/playbook-restore"
     state: absent
   register: casemate_restored
-  when: casemate_result.rc == 0 or 'The installation is restored' in casemate_result.stdout
+  when: casemate_outcome | casemate_has_ended
 
-- name: Show what was restored
-  ansible.builtin.debug:
-    msg: "{{ casemate_result.stdout_lines + casemate_result.stderr_lines }}"
-  failed_when: casemate_result.rc != 0
+- name: Stop unless everything is restored
+  ansible.builtin.fail:
+    msg: "{{ casemate_outcome | casemate_restore_stop_report }}"
+  when: casemate_outcome.result != 'complete'
+
+- name: Note what was restored
+  ansible.builtin.set_fact:
+    casemate_summary: "{{ casemate_outcome | casemate_summary }}"

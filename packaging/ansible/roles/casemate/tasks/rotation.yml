@@ -25,10 +25,15 @@
     state: absent
   register: casemate_rotated
 
-- name: Show what was not replaced
-  ansible.builtin.debug:
-    msg: "{{ casemate_result.stdout_lines }}"
+- name: Note what was not replaced
+  ansible.builtin.set_fact:
+    casemate_summary: "{{ casemate_outcome | casemate_rotation_summary }}"
   when: casemate_is_first
 
 - name: Verify the installation
   ansible.builtin.import_tasks: verify.yml
+
+- name: Fail if retired secrets remain
+  ansible.builtin.fail:
+    msg: The rotation has ended, but has left what the report names.
+  when: casemate_is_first and casemate_rotation.result != 'complete'

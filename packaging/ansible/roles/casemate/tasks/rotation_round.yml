@@ -1,40 +1,48 @@
 # Runs the command until it stops, does what it asks for, and repeats while that helps.
 - name: Begin or continue the rotation
-  ansible.builtin.include_tasks: with_keys.yml
+  ansible.builtin.include_tasks: procedure.yml
   vars:
-    casemate_command: >-
-      rotate credentials {{ '--resume' if casemate_has_begun | default(false) else '' }}
+    casemate_procedure: >-
+      rotate credentials {{ '--resume' if casemate_rotation.has_begun | default(false) else '' }}
       {% for name in casemate_rotation_ignore %} --ignore {{ name | quote }}{% endfor %} {{ casemate_key_form | casemate_new_key_options }}
     casemate_makes_key: true
-    casemate_exit_codes: [0, 1]
   when: casemate_is_first
 
 - name: Note where the rotation has stopped
   ansible.builtin.set_fact:
-    casemate_stop: "{{ hostvars[casemate_first].casemate_result }}"
-    casemate_has_begun: "{{ 'nothing was changed' not in hostvars[casemate_first].casemate_result.stderr }}"
+    casemate_rotation: "{{ casemate_rotation | casemate_rotation_after(hostvars[casemate_first].casemate_outcome) }}"
     casemate_renewed_distant: false
-    casemate_rounds: "{{ casemate_rounds | default(0) | int + 1 }}"
 
 - name: Distribute the credentials
   ansible.builtin.import_tasks: credentials.yml
+  when: casemate_rotation.has_outcome
 
 - name: Renew the pool's hosts
   ansible.builtin.import_tasks: renew_hosts.yml
-  when: casemate_stop.stdout is search('pool (host|relay)-config')
+  when: casemate_rotation.renews_hosts
 
-- name: Stop for what only the operator can resolve
-  ansible.builtin.fail:
-    msg: "{{ casemate_stop.stdout_lines + casemate_stop.stderr_lines + ['Resolve this, and run the playbook again.'] }}"
+- name: Decide whether another round can help
+  ansible.builtin.set_fact:
+    casemate_is_stuck: "{{ casemate_rotation | casemate_rotation_is_stuck(casemate_steps | select('changed') | list != [] or casemate_renewed_distant) }}"
   vars:
     casemate_steps: >-
       {{ casemate_front_ends | map('extract', hostvars, 'casemate_distributed') | list
          + casemate_front_ends | map('extract', hostvars, 'casemate_renewed') | list
          + casemate_front_ends | map('extract', hostvars, 'casemate_relayed') | list }}
-  when:
-    - casemate_is_first and casemate_stop.rc != 0
-    - casemate_steps | select('changed') | list == [] and not casemate_renewed_distant or casemate_rounds | int >= 12
+  when: casemate_is_first
+
+# install.yml, which may be the remedy, refuses to run during a rotation.
+- name: Record that no rotation has begun
+  ansible.builtin.file:
+    path: "{{ casemate_state }}/playbook-rotation"
+    state: absent
+  when: casemate_is_first and casemate_is_stuck and not casemate_rotation.has_begun and not casemate_found.is_rotating
+
+- name: Stop for what only the operator can resolve
+  ansible.builtin.fail:
+    msg: "{{ casemate_outcome | casemate_rotation_stop_report }}"
+  when: casemate_is_first and casemate_is_stuck
 
 - name: Repeat
   ansible.builtin.include_tasks: rotation_round.yml
-  when: casemate_stop.rc != 0
+  when: not casemate_rotation.has_ended

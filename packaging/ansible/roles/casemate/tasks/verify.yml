@@ -57,6 +57,7 @@
         msg: >-
           {{ ['The cloud serves at https://' ~ casemate_name ~ ':8443.']
              + ([] if casemate_api_identity else ['Clients must trust ' ~ casemate_secrets ~ '/ca.crt.'])
+             + casemate_summary
              + casemate_keys | map('regex_replace', '^(.+)$', 'Move \1 offline.') | list
              + casemate_signers | map('regex_replace', '^(.+)$', 'Keep \1 with the recovery key.') | list
              + (['The front ends now run this release. Run the playbook again to seal the machines.'] if casemate_deferred else [])

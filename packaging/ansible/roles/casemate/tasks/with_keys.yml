@@ -31,7 +31,7 @@
         chdir: "{{ casemate_lent }}"
       register: casemate_result
       changed_when: true
-      failed_when: casemate_result.rc not in casemate_exit_codes | default([0])
+      failed_when: not casemate_may_fail | default(false) and casemate_result.rc != 0
   always:
     - name: Collect the recovery keys
       ansible.builtin.import_tasks: collect_keys.yml

@@ -28,6 +28,10 @@ casemate_rebuilt: ""
 casemate_revoked: ""
 casemate_configured: []
 casemate_renewed_distant: false
+casemate_rotation: {}
+casemate_merge: {}
+# What a restore or a rotation adds to the last report.
+casemate_summary: []
 casemate_keepalived_files: [/etc/keepalived/keepalived.conf, /etc/systemd/system/keepalived.service.d/casemate.conf]
 
 # What the services in /usr/local/lib/casemate know of the inventory.
