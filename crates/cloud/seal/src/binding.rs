@@ -77,7 +77,8 @@ impl FromStr for TangServer {
 }
 
 pub(crate) fn encrypt_with_tpm(key: &Secret, pcrs: &str) -> Result<Secret> {
-    let (name, pcrs) = (format!("--name={TPM_NAME}"), format!("--tpm2-pcrs={pcrs}"));
+    let name = format!("--name={TPM_NAME}");
+    let pcrs = format!("--tpm2-pcrs={pcrs}");
     let line = ["systemd-creds", "encrypt", "--with-key=tpm2", &name, &pcrs, "-", "-"];
     program::run(TPM_SECONDS, &line, key.expose()).context("cannot use the TPM")
 }
@@ -114,7 +115,8 @@ impl Binding {
 
     /// Binds `key` to a passphrase.
     pub fn passphrase(key: &Secret, passphrase: &Passphrase) -> Result<Self> {
-        let (salt, rounds) = (hex::encode(Secret::random(16).expose()), PASSPHRASE_ROUNDS);
+        let salt = hex::encode(Secret::random(16).expose());
+        let rounds = PASSPHRASE_ROUNDS;
         let envelope = passphrase_key(passphrase, &salt, rounds)?
             .encrypt_envelope(PASSPHRASE_CONTEXT, key.expose())?;
         Ok(Self::Passphrase { salt, rounds, envelope: hex::encode(envelope) })

@@ -52,11 +52,13 @@ impl Seal {
             let secrets = Secrets::under(Secret::from_slice(&[]));
             return Ok(Self { memory, secrets, bindings: Vec::new(), had_plaintext: false });
         }
+
         crate::check_unlocked()?;
         let stored = Stored::read()?;
         let secrets = memory.keys()?.iter().find_map(|key| stored.open(key).ok());
         let mut secrets =
             secrets.ok_or_else(|| format!("this machine's key does not open {SEAL_FILE}"))?;
+
         // An interrupted change may have left the keys in the other order.
         memory.publish(&secrets)?;
         // Deleting a link is how the operator deletes a secret.
@@ -92,11 +94,13 @@ impl Seal {
         if let Some(faults) = report.faults() {
             return Err(format!("nothing was changed, because of {faults}").into());
         }
+
         // A front end writes under the first key, which must be one that the disk can give back.
         match self.secrets.key.is_empty() {
             true => self.memory.put_keys(&key, &self.secrets.key)?,
             false => self.memory.put_keys(&self.secrets.key, &key)?,
         }
+
         self.secrets.former_key = std::mem::replace(&mut self.secrets.key, key);
         self.bindings = trial.bindings;
         self.save()?;

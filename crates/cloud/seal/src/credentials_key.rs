@@ -36,12 +36,14 @@ pub fn load(hsms: &HostingConfig) -> Result<bool> {
     if !file.exists() || sealed_credentials::is_under_host_seal(&credentials) {
         return Ok(false);
     }
+
     let given = std::env::var_os("CREDENTIALS_DIRECTORY").map(|it| Path::new(&it).join(TPM_NAME));
     if let Some(given) = given.filter(|it| it.exists()) {
         let key = Secret::from_vec(std::fs::read(&given).context(given.display())?);
         sealed_credentials::use_key(&key)?;
         return Ok(true);
     }
+
     if !Uid::effective().is_root() {
         return Err(sealed_credentials::no_key(&credentials).into());
     }

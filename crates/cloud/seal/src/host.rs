@@ -24,6 +24,7 @@ pub(crate) const ON_KUBERNETES: &str =
 /// The configuration under the host's seal. A host that runs only HSMs has none.
 pub fn configuration(file: &Path) -> Result<Option<Config>> {
     check_root()?;
+
     // With credentials, a new key needs the configuration that says where they are.
     let is_bare = [file, Path::new(config::INSTALLED), Path::new(PACKAGED_CREDENTIALS)]
         .iter()
@@ -31,6 +32,7 @@ pub fn configuration(file: &Path) -> Result<Option<Config>> {
     if is_bare && (crate::covers(file) || file == Path::new(config::default_file())) {
         return Ok(None);
     }
+
     let config = Config::load(file)?;
     if config.driver == DriverKind::Kubernetes {
         return Err(ON_KUBERNETES.into());
@@ -165,7 +167,8 @@ fn seal_named_files(seal: &mut Seal, config: Option<&Config>) -> Result<bool> {
     let mut has_moved = false;
     for entry in fs::read_dir(memory::link_of(""))? {
         let entry = entry?;
-        let (path, is_file) = (entry.path(), entry.file_type()?.is_file());
+        let path = entry.path();
+        let is_file = entry.file_type()?.is_file();
         let Some(name) = change::name_of(&path).ok().filter(|_| is_file) else { continue };
         let group = named.contains(&path).then(|| memory::SERVICE_GROUP.to_owned());
         if group.is_some() || change::is_host_configuration(&name) || name == "relay.toml" {

@@ -48,7 +48,8 @@ pub(crate) fn is_linked(name: &str) -> bool {
 
 /// Replaces whatever is at the secret's path.
 pub(crate) fn link(name: &str) -> Result<()> {
-    let (path, temporary) = (link_of(name), link_of(".link"));
+    let path = link_of(name);
+    let temporary = link_of(".link");
     let replace = || {
         if temporary.is_symlink() {
             fs::remove_file(&temporary)?;
@@ -93,8 +94,10 @@ impl Memory {
         for directory in [WRITABLE, READABLE] {
             DirBuilder::new().recursive(true).mode(0o700).create(directory).context(directory)?;
         }
+
         let lock = File::open(PRIVATE).context(PRIVATE)?;
         lock.lock().context(PRIVATE)?;
+
         let mounts: [(_, &[_]); 2] = [
             (WRITABLE, &["-t", "ramfs", "-o", "mode=0755,nosuid,nodev,noexec", "casemate"]),
             (READABLE, &["--bind", "-o", "ro,nosuid,nodev,noexec", WRITABLE]),
@@ -145,10 +148,12 @@ impl Memory {
 
     pub(crate) fn announce(&self, report: &SealReport) -> Result<()> {
         let writable = |file: &str| self.path(&file[READABLE.len() + 1..]);
-        let (mut content, public) = (serde_json::to_vec(report)?, files::PUBLIC);
+        let mut content = serde_json::to_vec(report)?;
+        let public = files::PUBLIC;
         let file = PendingFile::create(&writable(REPORT_FILE), public)?;
         file.file().set_permissions(Permissions::from_mode(public))?;
         file.commit(&content)?;
+
         // Pool hosts keep this one open, so one write covers all that it had.
         let mut options = File::options();
         let file = options.write(true).create(true).open(writable(HOSTS_REPORT_FILE))?;

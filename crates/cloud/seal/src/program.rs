@@ -21,10 +21,13 @@ pub(crate) fn run(seconds: u32, line: &[&str], input: &[u8]) -> Result<Secret> {
     // systemd's programs would send their own status to the service manager.
     command.env_remove("NOTIFY_SOCKET");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
     let mut child = command.spawn().context("timeout")?;
     let sent = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input));
     let output = child.wait_with_output()?;
-    let (program, secret) = (line.first().unwrap_or(&""), Secret::from_vec(output.stdout));
+
+    let program = line.first().unwrap_or(&"");
+    let secret = Secret::from_vec(output.stdout);
     let cause = String::from_utf8_lossy(&output.stderr);
     match output.status.code() {
         Some(0) => Ok(sent.map(|()| secret)?),

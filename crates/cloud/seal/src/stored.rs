@@ -71,6 +71,7 @@ impl Stored {
         let encrypt = |context: &[u8], secret: &Secret| {
             key.encrypt_envelope(context, secret.expose()).map(hex::encode)
         };
+
         let mut files = BTreeMap::new();
         for (name, SecretFile { group, content }) in &secrets.files {
             let content = encrypt(&context(name, group.as_ref()), content)?;

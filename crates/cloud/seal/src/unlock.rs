@@ -31,7 +31,8 @@ const RECHECK_PAUSE: Duration = Duration::from_secs(10);
 fn ask(stored: &Stored, repeats: bool) -> Receiver<(String, Result<Secret>)> {
     let (sender, answers) = mpsc::channel();
     for binding in stored.bindings.iter().filter(|it| it.is_unattended()) {
-        let (binding, sender) = (binding.clone(), sender.clone());
+        let binding = binding.clone();
+        let sender = sender.clone();
         thread::spawn(move || {
             loop {
                 let answer = binding.release(None);
@@ -48,7 +49,8 @@ fn ask(stored: &Stored, repeats: bool) -> Receiver<(String, Result<Secret>)> {
 
 /// Has every unattended provider release the key. Returns one that opens the seal, if any does.
 pub(crate) fn test(stored: &Stored) -> (SealReport, Option<Secret>) {
-    let (mut failures, mut working) = (BTreeMap::new(), None);
+    let mut failures = BTreeMap::new();
+    let mut working = None;
     for (name, answer) in ask(stored, false) {
         match answer.and_then(|key| stored.open(&key)) {
             Ok(secrets) => working = Some(secrets.key),
@@ -131,6 +133,7 @@ pub fn watch() -> Result<()> {
         }
     }
     signals::notify("READY=1\nSTATUS=Unlocked");
+
     let mut is_due = true;
     while Stored::exists() {
         if is_due {
@@ -140,6 +143,7 @@ pub fn watch() -> Result<()> {
                 memory.announce(&report::new(None, failures))?;
             }
         }
+
         thread::sleep(RECHECK_PAUSE);
         let is_recent = |time| (0..CHECK_SECONDS).contains(&(Timestamp::now().seconds() - time));
         is_due = !SealReport::read().is_ok_and(|it| it.failures.is_empty() && is_recent(it.time));
@@ -149,10 +153,12 @@ pub fn watch() -> Result<()> {
 
 /// One round. An operator's command may unlock the host meanwhile.
 fn await_key(said: &mut String) -> Result<()> {
-    let (stored, start) = (Stored::read()?, Instant::now());
+    let stored = Stored::read()?;
+    let start = Instant::now();
     let answers = ask(&stored, true);
     let mut failures = SealReport::read().map(|it| it.failures).unwrap_or_default();
     failures.retain(|name, _| stored.bindings.iter().any(|it| it.name() == name));
+
     while is_locked() && start.elapsed() < ROUND {
         say(&report::new(Some(&stored), failures.clone()), said)?;
         match answers.recv_timeout(RETRY_PAUSE) {
