@@ -30,17 +30,7 @@ impl KeyFiles {
     pub fn unlock(files: &[PathBuf], passphrase_files: &[PathBuf]) -> Result<Self> {
         let passphrase_file = passphrase_files.to_vec();
         let mut this = Self { passphrase_file, given: Vec::new(), keys: Vec::new() };
-        let mut locked = Locked::new();
-        for file in files {
-            this.add(file.clone(), &mut locked)?;
-        }
-        if files.is_empty() && stdin().is_terminal() {
-            while let Some(file) = ask(&question(&locked))? {
-                if let Err(error) = this.add(file, &mut locked) {
-                    writeln!(stderr(), "{error}")?;
-                }
-            }
-        }
+        let locked = this.collect(files)?;
         if locked.is_empty() {
             return Err(
                 Exit::Configuration.because("name the recovery key's file with --recovery-key")
@@ -51,20 +41,42 @@ impl KeyFiles {
                 "{shortfall}: repeat --recovery-key for each; nothing was changed"
             )));
         }
+
+        this.keys = this.combine(locked)?;
+        Ok(this)
+    }
+
+    /// Reads the files. If there are none, it asks for their paths on a terminal.
+    fn collect(&mut self, files: &[PathBuf]) -> Result<Locked> {
+        let mut locked = Locked::new();
+        for file in files {
+            self.add(file.clone(), &mut locked)?;
+        }
+
+        if files.is_empty() && stdin().is_terminal() {
+            while let Some(file) = ask(&question(&locked))? {
+                if let Err(error) = self.add(file, &mut locked) {
+                    writeln!(stderr(), "{error}")?;
+                }
+            }
+        }
+        Ok(locked)
+    }
+
+    /// Decrypts the shares, and combines those of each key.
+    fn combine(&self, locked: Locked) -> Result<Vec<RecoveryKey>> {
         let mut encrypted = 0;
         let mut by_key = BTreeMap::<_, Vec<KeyShare>>::new();
         for (file, share, stored) in locked {
-            let unlocked = this.decrypt(&file, stored, &mut encrypted)?;
+            let unlocked = self.decrypt(&file, stored, &mut encrypted)?;
             if unlocked.has_lossy_passphrase() {
                 tracing::warn!(target: LOG_TARGET, file = %file.display(), "other passphrases may open it too: run `casemate cluster backup-key re-encrypt`");
             }
             // The keys keep the order in which they were given.
-            let first = this.given.iter().position(|it| it.1.is_some_and(|it| it.key == share.key));
+            let first = self.given.iter().position(|it| it.1.is_some_and(|it| it.key == share.key));
             by_key.entry((first, share.threshold)).or_default().push(unlocked);
         }
-        let keys = by_key.into_values().map(|shares| Ok(RecoveryKey::combine(shares)?));
-        this.keys = keys.collect::<Result<_>>()?;
-        Ok(this)
+        by_key.into_values().map(|shares| Ok(RecoveryKey::combine(shares)?)).collect()
     }
 
     /// Tries every passphrase file, the one in the share's own place first. `encrypted` counts the places.
@@ -76,9 +88,11 @@ impl KeyFiles {
                 named.map_or_else(|| passphrases::ask_existing(file), |it| passphrases::read(it))
             })
         };
+
         let mut is_needed = false;
         let first = attempt(stored, own.or_else(|| self.passphrase_file.first()), &mut is_needed);
         *encrypted += usize::from(is_needed);
+
         let mut again = |named| attempt(recovery_key::read(file)?.1, named, &mut is_needed);
         first.or_else(|error| {
             let others = self.passphrase_file.iter().filter(|it| Some(*it) != own);
@@ -135,6 +149,7 @@ fn shortfall(locked: &Locked) -> Option<String> {
             incomplete.entry((share.key, share.threshold)).or_insert((missing, file));
         }
     }
+
     let lines = incomplete.into_iter().map(|((_, threshold), (missing, file))| {
         let verb = if missing == 1 { "is" } else { "are" };
         format!(

@@ -36,6 +36,7 @@ impl KeyOptions {
         if !self.is_generated() {
             return Ok(KeyForm::External);
         }
+
         let (shares, threshold, was_encrypted) = match (self.shares, current) {
             (Some(shares), _) => (shares, self.threshold.unwrap_or(1), false),
             (None, KeyForm::Files { shares, threshold, encrypted }) => {
@@ -48,6 +49,7 @@ impl KeyOptions {
                 ));
             }
         };
+
         check_shares(shares, threshold, self.passphrase_file.len()).exit(Exit::Configuration)?;
         Ok(KeyForm::Files {
             shares,
@@ -105,6 +107,7 @@ impl KeyOptions {
             let file = recipient.with_extension("key");
             return Ok(NewKey { file, form, public_key, private: None });
         }
+
         if file.extension().is_none_or(|extension| extension != "key") {
             return Err("the recovery key's file name must end in .key".into());
         }
@@ -114,6 +117,7 @@ impl KeyOptions {
             }
             _ => self.passphrase_file.iter().map(|file| passphrases::read(file)).collect(),
         };
+
         let key = RecoveryKey::generate()?;
         let public_key = key.recipient("").key;
         Ok(NewKey { file: file.into(), form, public_key, private: Some((key, passphrases?)) })
@@ -125,6 +129,7 @@ impl KeyOptions {
         if Installation::exists(config) {
             return Err(HostingError::AlreadyInitialized.into());
         }
+
         let key = self.prepare(file, None)?;
         let init = || Ok(Installation::init(config, &key.public_key, key.form, fips_mode)?);
         let (keys, commit) = with_operators_files(init)?;
@@ -184,6 +189,7 @@ impl NewKey {
             }
         })?;
         kept.iter().try_for_each(|it| recovery_key::add_signer(it, keys))?;
+
         let directory = std::path::absolute(file)?.with_file_name("");
         with_operators_files(|| {
             File::open(&directory).and_then(|it| it.sync_all()).context(directory.display())

@@ -103,13 +103,16 @@ pub(crate) fn read_signer(file: &Path) -> Result<Option<Anchor<Signer>>> {
 
 pub(crate) fn read(file: &Path) -> Result<(Share, StoredShare)> {
     let stored = with_operators_files(|| Ok(StoredShare::read(file)?))?;
-    let (key, threshold, number) = (stored.key_fingerprint(), stored.threshold(), stored.number());
+    let key = stored.key_fingerprint();
+    let threshold = stored.threshold();
+    let number = stored.number();
     Ok((Share { key, threshold, number }, stored))
 }
 
 /// The intact shares of this key among the files that `file` stands for. It needs no passphrase.
 pub fn shares_at(file: &Path, public_key: &[u8]) -> Vec<Share> {
-    let (key, files) = (sha256(&[public_key]), possible_files(file));
+    let key = sha256(&[public_key]);
+    let files = possible_files(file);
     let files = files.iter().map(PathBuf::as_path).chain([file]);
     files.filter_map(|it| Some(read(it).ok()?.0)).filter(|it| it.key == key).collect()
 }

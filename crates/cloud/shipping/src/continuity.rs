@@ -64,7 +64,8 @@ pub(crate) fn supersede(installation: &Installation, tip: &Tip, state: &str) -> 
         settle_credentials(installation, own)?;
         lacks(own, &chain)
     } else {
-        let (copy, newest) = (link_at(&tip.cursor)?, link_at(state)?);
+        let copy = link_at(&tip.cursor)?;
+        let newest = link_at(state)?;
         installation.continuity(&tip.stream, &copy, Some(&newest))? == Continuity::Diverged
     };
     if has_diverged {

@@ -15,6 +15,7 @@ pub fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
     {
         return Ok(None);
     }
+
     let signer = recovery_key::identity(&config.hsms)?.signer();
     let archive =
         Store::open(store).and_then(|it| Archive::new(it, runtime.handle().clone(), signer, &[]));
@@ -24,6 +25,7 @@ pub fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
     if !archive.and_then(has_history).unwrap_or(false) {
         return Ok(None);
     }
+
     let restore = match driver.list().is_ok_and(|daemons| daemons.is_empty()) {
         true => Remedy::run(&["restore", "all"]),
         false => Remedy::run(&["restore", "database"]),

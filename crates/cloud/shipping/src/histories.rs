@@ -8,7 +8,8 @@ use casemate_custody::recovery_key;
 /// `None` without a store.
 pub fn open(Backend { config, database, runtime, .. }: &Backend) -> Result<Option<Histories>> {
     let Some(store) = &config.backup else { return Ok(None) };
-    let (store, identity) = (Store::open(store)?, recovery_key::identity(&config.hsms)?);
+    let store = Store::open(store)?;
+    let identity = recovery_key::identity(&config.hsms)?;
     Ok(Some(Histories::open(store, identity, database, runtime.handle())?))
 }
 

@@ -26,16 +26,22 @@ pub const READING_REQUEST: &str = "backup/oldest-requested";
 /// bound and the API's certificate in place.
 pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
     let Some(config) = &backend.config.backup else { return Ok(None) };
-    let (database, runtime) = (backend.database.clone(), backend.runtime.handle().clone());
+
+    let database = backend.database.clone();
+    let runtime = backend.runtime.handle().clone();
     backend
         .installation
         .require_shipping(move || runtime.block_on(casemate_backup::metadata_lag(&database)));
-    let (store, hsms) = (config.clone(), backend.config.hsms.clone());
-    let (database, runtime) = (backend.database.clone(), backend.runtime.handle().clone());
+
+    let store = config.clone();
+    let hsms = backend.config.hsms.clone();
+    let database = backend.database.clone();
+    let runtime = backend.runtime.handle().clone();
     backend.installation.use_store(Box::new(move || {
         let opened = StoredCopies::open((&store, &hsms), &database, &runtime, &[]);
         Ok(Box::new(opened.map_err(|error| std::io::Error::other(error.to_string()))?))
     }));
+
     let host = InstallationHost {
         installation: Arc::clone(&backend.installation),
         locations: Locations::of(&backend.config),

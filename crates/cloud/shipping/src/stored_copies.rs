@@ -46,6 +46,7 @@ impl StoredCopies {
         let mut archive =
             Archive::new(Store::open(store)?, runtime.clone(), identity.signer(), keys)?;
         archive.read_as(&identity);
+
         // A later generation is then the other installation's.
         let status = runtime.block_on(Status::read(database))?;
         let is_shared = status.is_some_and(|status| status.second_writer.is_some());
@@ -56,7 +57,8 @@ impl StoredCopies {
 
     /// The clusters that had HSMs when they were last backed up.
     pub fn running_clusters(&self) -> Result<Vec<String>> {
-        let (archive, mut running) = (self.archive.borrow(), Vec::new());
+        let archive = self.archive.borrow();
+        let mut running = Vec::new();
         for cluster in archive.clusters()? {
             let copies = archive.copies(&cluster, self.selection)?.copies;
             running.extend(copies.first().is_some_and(|it| !it.has_ended).then_some(cluster));
@@ -65,7 +67,9 @@ impl StoredCopies {
     }
 
     fn entry(&self, copy: StoredCopy) -> io::Result<StoreEntry<'_>> {
-        let (generation, link, lineage) = (copy.generation, link_of(&copy)?, copy.lineage.clone());
+        let generation = copy.generation;
+        let link = link_of(&copy)?;
+        let lineage = copy.lineage.clone();
         let is_locked = copy.is_locked;
         let download: Download<'_> = Box::new(move |file: &mut File| {
             self.archive.borrow_mut().write_copy(&copy, file).map_err(io::Error::other)
@@ -79,7 +83,8 @@ impl CopyStore for StoredCopies {
         let list =
             |selection| self.archive.borrow().copies(cluster, selection).map_err(io::Error::other);
         let newest = || list(Selection::default())?.copies.iter().map(link_of).collect();
-        let (found, left_out) = (list(self.selection)?, self.is_rollback.then(newest));
+        let found = list(self.selection)?;
+        let left_out = self.is_rollback.then(newest);
         Ok(StoreListing {
             entries: found
                 .copies
