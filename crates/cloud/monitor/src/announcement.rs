@@ -25,24 +25,30 @@ pub fn start(
     authority: impl Fn() -> String + Send + 'static,
     monitor: Arc<Monitor>,
 ) -> Result<()> {
-    let (database, name) = (backend.database.clone(), backend.lease_holder()?);
-    let (settings, pool) = (backend.config.shared.clone(), backend.config.pool().ok());
+    let database = backend.database.clone();
+    let name = backend.lease_holder()?;
+    let settings = backend.config.shared.clone();
+    let pool = backend.config.pool().ok();
     let mut own = Announcement {
         version: Some(env!("CARGO_PKG_VERSION").into()),
         settings,
         ..Announcement::default()
     };
+
     backend.runtime.spawn(async move {
         let mut announced = None::<Instant>;
         loop {
-            let (secrets, served) = (monitor.secrets(), monitor.observe().served_clusters());
+            let secrets = monitor.secrets();
+            let served = monitor.observe().served_clusters();
             // The others' findings about this machine end soon after their cause.
             let is_unchanged = secrets == own.secrets && served == own.served_clusters;
             if is_unchanged && announced.is_some_and(|at| at.elapsed() < RENEWAL) {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            (own.authority, own.secrets) = (Some(authority()), secrets);
+
+            own.authority = Some(authority());
+            own.secrets = secrets;
             own.served_clusters = served;
             let announce = async {
                 if let Some(pool) = &pool {

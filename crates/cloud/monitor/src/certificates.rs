@@ -53,6 +53,7 @@ fn files(config: &Config, database_url: &str) -> Vec<(String, Kind, PathBuf)> {
     let mut add = |name: &str, kind, file: Option<PathBuf>| {
         files.extend(file.map(|it| (name.to_owned(), kind, it)));
     };
+
     for name in OWN_ROOTS {
         add(name, Kind::Roots, Some(config.hsms.directory.join(name)));
     }
@@ -127,10 +128,12 @@ impl Server {
 
 /// A certificate that cannot be read keeps its last entry. What uses it reports that failure.
 pub(crate) fn follow(monitor: Arc<Monitor>, backend: &Backend) -> Result<()> {
-    let (config, url) = (&backend.config, backend.config.prepare_database_url()?);
+    let config = &backend.config;
+    let url = backend.config.prepare_database_url()?;
     let is_verified = parameter(&url, "sslmode").is_some_and(|it| it.starts_with("verify"));
     let hosts = (1..).zip(backend.database.hosts()).filter(|_| is_verified);
     let hosts = hosts.map(|(number, it)| (format!("database.host.{number}"), Server::Postgres(it)));
+
     let trail = config.trail.as_ref().map(TrailConfig::store);
     let stores = [("backup.endpoint", config.backup.as_ref()), ("trail.endpoint", trail)];
     let stores =
@@ -138,6 +141,7 @@ pub(crate) fn follow(monitor: Arc<Monitor>, backend: &Backend) -> Result<()> {
     for (name, server) in hosts.chain(stores) {
         backend.runtime.spawn(server.keep_reading(name, Arc::clone(&monitor)));
     }
+
     let files = files(config, &url);
     std::thread::Builder::new().name("health".into()).spawn(move || {
         loop {

@@ -52,6 +52,7 @@ pub async fn keep_probing(address: String, has_tls: bool, monitor: Arc<Monitor>)
     while lock(&monitor.polled).phase != Phase::Serving {
         sleep(PAUSE_AFTER_FAILURE).await;
     }
+
     let mut failing_since = None;
     loop {
         let began = Instant::now();
@@ -59,6 +60,7 @@ pub async fn keep_probing(address: String, has_tls: bool, monitor: Arc<Monitor>)
             Ok(result) => result.err().map(|error| format!("{address}: {error}")),
             Err(_) => Some(format!("{address}: there was no answer within {TIMEOUT:?}")),
         };
+
         failing_since = failing_since.or(Some(began)).filter(|_| failure.is_some());
         let lasts = failing_since.is_some_and(|since| since.elapsed() > GRACE);
         monitor.update(|seen| seen.clients_address_failure = failure.filter(|_| lasts));

@@ -27,7 +27,8 @@ impl std::fmt::Debug for Gauges {
 
 impl Collector for Gauges {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
-        let (seen, out) = (&self.0.observe(), &mut Output(encoder));
+        let seen = &self.0.observe();
+        let out = &mut Output(encoder);
         judgement(seen, out)?;
         keys_at_risk(seen, out)?;
         [front_end, database, caches, service_clusters, reconciler, pool, backup, checks, events]
@@ -68,6 +69,7 @@ fn judgement(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.gauge("healthy", "Whether /healthz answers 200", report.is_healthy())?;
     let claims = report.claims.iter().map(|(claim, it)| (claim.name(), it.answer == Answer::Yes));
     out.family(("claim", "claim"), "Whether the answer to a claim is yes", claims)?;
+
     if seen.checks.is_some() {
         let overdue = [("keys", "key_check_overdue"), ("read_back", "read_back_overdue")];
         let overdue = overdue.map(|(check, id)| (check, report.count(id)));
@@ -77,7 +79,9 @@ fn judgement(seen: &Observation, out: &mut Output<'_>) -> Result {
         let is_up = report.count("trail_behind") == 0;
         out.gauge("trail_up", "Whether events are delivered and signed in time", is_up)?;
     }
-    let (name, help) = ("finding", "The number of findings of each kind");
+
+    let name = "finding";
+    let help = "The number of findings of each kind";
     let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
     casemate_health::rows().try_for_each(|row| {
         let count = ConstGauge::new(i64::try_from(report.count(row.id)).unwrap_or(i64::MAX));
@@ -89,6 +93,7 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.family(("version", "version"), "The front end's version", [(&seen.version, 1)])?;
     out.family(("clusters", "state"), "Customers' clusters by state", seen.clusters.clone())?;
     out.family(("hsms", "state"), "Customers' HSMs by state", seen.hsms.clone())?;
+
     let disks = || seen.disks.iter();
     out.family(
         ("disk_free_bytes", "disk"),
@@ -96,6 +101,7 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
         disks().map(|(name, it)| (name, it.free)),
     )?;
     out.family(("disk_size_bytes", "disk"), "Capacity", disks().map(|(name, it)| (name, it.size)))?;
+
     out.gauge("front_ends", "The running front ends", seen.front_ends.len())?;
     let differing = seen.differing_settings().len();
     out.gauge("differing_settings", "Shared settings in which they differ", differing)?;
@@ -111,6 +117,7 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
         "Whether a rotation of the credentials is unfinished",
         rotating,
     )?;
+
     let expiry = ("certificate_expiry_timestamp_seconds", "certificate");
     let others = seen.other_certificates.iter().map(|(name, it)| (name.clone(), it.end));
     out.family(
@@ -129,7 +136,8 @@ fn database(seen: &Observation, out: &mut Output<'_>) -> Result {
     let records = &seen.records;
     out.gauge("database_refused_records", "Records that are not authentic", records.refused.len())?;
     out.counter("database_refusals", "Reads of such records", records.refusals)?;
-    let (name, help) = ("cache_staleness_seconds", "Age of the last poll");
+    let name = "cache_staleness_seconds";
+    let help = "Age of the last poll";
     let metric = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
     ConstGauge::new(database.staleness_seconds).encode(metric)
 }
@@ -156,6 +164,7 @@ fn service_clusters(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.family(("service_cluster_objects", "cluster"), "Its objects", objects)?;
     let most = counted().map(|(name, it)| (name, it.objects_max));
     out.family(("service_cluster_objects_max", "cluster"), "Up to which KMS fills it", most)?;
+
     let mut members = |name, help, value: fn(&Members) -> usize| {
         let values = clusters().filter_map(|(name, it)| Some((name, value(it.members.as_ref()?))));
         out.family((name, "cluster"), help, values)
@@ -168,6 +177,7 @@ fn service_clusters(seen: &Observation, out: &mut Output<'_>) -> Result {
 fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
     let Some(state) = &seen.reconciler else { return Ok(()) };
     out.gauge("reconciler_running", "Whether any front end has the lease", state.holder.is_some())?;
+
     let failing = state.jobs.iter().filter(|job| job.failure.is_some());
     let failing = [("provider", false), ("customers", true)].map(|(owner, customers)| {
         (owner, failing.clone().filter(|job| is_customers(&job.name) == customers).count())
@@ -182,12 +192,14 @@ fn reconciler(seen: &Observation, out: &mut Output<'_>) -> Result {
         });
         out.family((name, "owner"), help, counts)?;
     }
+
     let unprotected = state.without_recipient.len();
     out.gauge("clusters_without_backup", "Clusters that have no backup recipient", unprotected)?;
     let unreviewed = seen.recoveries.iter().filter(|it| it.needs_review).count();
     out.gauge("unreviewed_recoveries", "Restores from a copy that may lack writes", unreviewed)?;
     let age = state.jobs.iter().map(|job| seen.age(job.last_pass)).max().unwrap_or_default();
     out.gauge("reconciler_pass_age_seconds", "The longest time since a job's last pass", age)?;
+
     out.gauge("clock_alarm", "Whether the clock is distrusted", state.clock_alarm.is_some())?;
     let suspended = state.deletions_suspended.is_some();
     out.gauge("deletions_suspended", "Whether scheduled deletions wait", suspended)?;
@@ -218,16 +230,19 @@ fn pool(seen: &Observation, out: &mut Output<'_>) -> Result {
             faults,
         )?;
     }
+
     let Some(hosts) = &seen.hosts else { return Ok(()) };
     let count =
         |state: HostState| (state.name(), hosts.iter().filter(|it| it.state == state).count());
     out.family(("pool_hosts", "state"), "The pool's hosts by state", HostState::ALL.map(count))?;
+
     let mut free = BTreeMap::new();
     for host in hosts {
         let labels = (host.zone.to_string(), host.attested.to_string());
         *free.entry(labels).or_default() += i64::from(host.state == HostState::Free);
     }
-    let (name, help) = ("pool_free_hosts", "The hosts that a new HSM can take");
+    let name = "pool_free_hosts";
+    let help = "The hosts that a new HSM can take";
     let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
     free.into_iter().try_for_each(|((zone, attested), free): (_, i64)| {
         ConstGauge::new(free)
@@ -243,12 +258,14 @@ fn backup(seen: &Observation, out: &mut Output<'_>) -> Result {
     if let Some(oldest) = seen.restorable.oldest {
         out.gauge("backup_oldest_timestamp_seconds", "The oldest restorable time", oldest / 1000)?;
     }
+
     let mut lags = BTreeMap::new();
     for (name, stream) in &backup.streams {
         let lag = lags.entry(if is_customers(name) { "customers" } else { name }).or_insert(0.0);
         *lag = stream.lag().max(*lag);
     }
-    let (name, help) = ("backup_lag_seconds", "The store holds every older write");
+    let name = "backup_lag_seconds";
+    let help = "The store holds every older write";
     let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
     lags.into_iter().try_for_each(|(stream, lag)| {
         ConstGauge::new(lag).encode(family.encode_family(&[("stream", stream)])?)
@@ -265,6 +282,7 @@ fn checks(seen: &Observation, out: &mut Output<'_>) -> Result {
     ];
     let ages = times.into_iter().filter_map(|(check, time)| Some((check, checks.age(time)?)));
     out.family(("check_age_seconds", "check"), "The time since a check last completed", ages)?;
+
     let damaged = checks.age(read_back.and_then(|it| it.damage.as_ref()).map(|(time, _)| *time));
     let failed =
         read_back.is_some_and(|it| it.failure.is_some()) || damaged.is_some_and(|it| it < 3600);
@@ -273,6 +291,7 @@ fn checks(seen: &Observation, out: &mut Output<'_>) -> Result {
         "Whether it fails, or found damage within an hour",
         failed,
     )?;
+
     let locations = || checks.keys.locations.iter();
     let missing = [("provider", true), ("customers", false)].map(|(owner, is_service)| {
         (
@@ -300,6 +319,7 @@ fn events(seen: &Observation, out: &mut Output<'_>) -> Result {
     let archive = &events.archive;
     out.gauge("event_log_up", "Whether events reach the disk", events.log.failure.is_none())?;
     out.gauge("event_log_bytes", "The size of the compressed events", archive.bytes)?;
+
     let queues = seen.queue_ages();
     let help = "How long a file has waited to be shipped";
     out.gauge("event_log_unshipped_seconds", help, queues.event_archive)?;
@@ -308,6 +328,7 @@ fn events(seen: &Observation, out: &mut Output<'_>) -> Result {
         "How long the oldest item has waited",
         queues.by_name(),
     )?;
+
     out.counter("events_dropped", "Events that the log lacks", events.log.dropped)?;
     out.counter("history_events_dropped", "Events that the history lacks", events.history_dropped)
 }

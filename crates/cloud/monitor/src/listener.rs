@@ -33,11 +33,13 @@ impl Target {
             ip if ip.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
             _ => Ipv6Addr::LOCALHOST.into(),
         };
+
         let mut stream = TcpStream::connect((ip, self.address.port())).await?;
         let source = stream.local_addr()?.ip().to_canonical();
         if self.balancers.iter().any(|block| block.contains(&source)) {
             stream.write_all(b"PROXY UNKNOWN\r\n").await?;
         }
+
         if self.has_tls {
             handshake::certificates(stream, &ip.to_string()).await.map(drop)
         } else {

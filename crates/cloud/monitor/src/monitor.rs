@@ -83,6 +83,7 @@ impl Monitor {
         let mut renewed = lock(&self.renewed).clone();
         let mut seen = lock(&self.polled).clone();
         seen.time = Timestamp::now().seconds();
+
         let mut incomplete_export = None;
         if let Some(sources) = self.sources.get() {
             seen.rotating_credentials = sources.installation.rotation_stage().is_some();
@@ -105,6 +106,7 @@ impl Monitor {
                 corruption: state.corruption,
             };
         }
+
         let key_uses = lock(&self.key_uses).clone();
         renewed.extend(
             key_uses.values().copied().min().flatten().map(|at| (evidence::KEY_USE.id, at)),
@@ -113,15 +115,18 @@ impl Monitor {
             let serving = used.is_some_and(|at| at.elapsed() < KEY_USE_AGE_MAX);
             seen.service_clusters.entry(name).or_default().serving = Some(serving);
         }
+
         for (id, at) in renewed {
             seen.evidence.entry(id.into()).or_default().age_seconds = Some(at.elapsed().as_secs());
         }
+
         seen.backup = lock(&self.backup).clone().map(|(read, mut backup)| {
             let lags = backup.streams.values_mut().flat_map(|stream| &mut stream.lag_seconds);
             lags.for_each(|lag| *lag += read.elapsed().as_secs_f64());
             backup.failure = backup.failure.or(incomplete_export);
             backup
         });
+
         seen.caches = self.preloader.get().map(|it| it.states()).unwrap_or_default();
         seen.failing_proxies = self.kms.get().map(|it| it.failing_proxies()).unwrap_or_default();
         seen.events = self.events.get().map(|events| events.observe());

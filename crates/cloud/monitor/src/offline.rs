@@ -39,7 +39,8 @@ fn has_backups(store: &StoreConfig) -> Result<bool> {
 
 /// Says what the loss of the credentials means here. `None` unless they are lost.
 fn lost_credentials(config: &Config) -> Option<OpenFailure> {
-    let (file, directory) = (config.hsms.credentials_file(), &config.hsms.directory);
+    let file = config.hsms.credentials_file();
+    let directory = &config.hsms.directory;
     let (state, damaged_file) = match sealed_credentials::read(&file) {
         Ok(content) if RestoredCredentials::parse(&content).is_err() => {
             ("damaged", Some(file.display().to_string()))
@@ -47,6 +48,7 @@ fn lost_credentials(config: &Config) -> Option<OpenFailure> {
         Err(_) if file.try_exists().is_ok_and(|exists| !exists) => ("missing", None),
         _ => return None,
     };
+
     let mut cause = format!("{} is {state}", file.display());
     let has_run = directory.join("backups").exists() || config.driver == DriverKind::Kubernetes;
     let fault = if has_run || damaged_file.is_some() {
@@ -86,6 +88,7 @@ pub fn observe(file: &Path, config: &Config) -> (Observation, Option<Exit>) {
     let monitor = Monitor::new(config, Phase::NotRunning);
     let opened = Backend::open_even_if_handed_over(file);
     machines::poll(&monitor, config.database_machines_file.as_deref());
+
     match opened {
         Ok(backend) => {
             polls::run_once(&monitor, &backend);

@@ -66,7 +66,8 @@ const POLLS: &[(Poll, u64, Option<Evidence>)] = &[
 /// A poll that fails leaves its last result, whose evidence then ages.
 fn run(monitor: &Monitor, poll: Poll, evidence: Option<&Evidence>) {
     let Some(sources) = monitor.sources.get() else { return };
-    let (began, result) = (Instant::now(), poll(monitor, sources));
+    let began = Instant::now();
+    let result = poll(monitor, sources);
     evidence.inspect(|it| monitor.note(it, began, &result));
     if let Err(error) = result {
         tracing::debug!(target: LOG_TARGET, %error, "a health poll failed");
@@ -93,6 +94,7 @@ pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, events: &Arc<Events>) -
     monitor.events.get_or_init(|| Arc::clone(events));
     stores::follow(monitor, backend);
     certificates::follow(Arc::clone(monitor), backend)?;
+
     for (poll, pause, evidence) in POLLS {
         let monitor = Arc::clone(monitor);
         std::thread::Builder::new().name("health".into()).spawn(move || {
@@ -116,9 +118,11 @@ fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
         if let (Some(free), Some(size)) = (cluster.disk_free, cluster.disk_size) {
             seen.disks.insert(cluster.id.clone(), DiskSpace { free, size });
         }
+
         let entry = seen.service_clusters.entry(cluster.id).or_default();
         if let Some(objects) = cluster.objects.filter(|_| cluster.ready) {
-            (entry.objects, entry.objects_max) = (objects, sources.service_cluster_objects);
+            entry.objects = objects;
+            entry.objects_max = sources.service_cluster_objects;
         }
         entry.members = Some(Members {
             set_up: cluster.ready,
@@ -150,21 +154,26 @@ fn reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
         blocked: job.failure.as_ref().is_some_and(Failure::is_obstacle),
         failure: job.failure.map(|failure| format!("{}: {}", failure.step, failure.message)),
     });
+
     let obstacles = sources.installation.obstacles()?;
     monitor.update(|seen| {
         let reconciler = seen.reconciler.get_or_insert_default();
-        (reconciler.blocked, reconciler.exposed) = (obstacles.blocked, obstacles.exposed);
+        reconciler.blocked = obstacles.blocked;
+        reconciler.exposed = obstacles.exposed;
         reconciler.without_recipient = obstacles.without_recipient;
-        (reconciler.holder, reconciler.jobs) = (holder, jobs.collect());
+        reconciler.holder = holder;
+        reconciler.jobs = jobs.collect();
     });
+
     let deletions = sources.installation.deletion_state()?;
     let clocks_agree = deletions.clock_alarm.is_some() && sources.installation.clocks_agree()?;
     monitor.update(|seen| {
         let state = seen.reconciler.get_or_insert_default();
         state.clocks_agree = clocks_agree;
-        (state.clock_alarm, state.deletions_suspended) =
-            (deletions.clock_alarm, deletions.suspended);
-        (state.lost_writes, state.abandoned) = (deletions.lost_writes, deletions.abandoned);
+        state.clock_alarm = deletions.clock_alarm;
+        state.deletions_suspended = deletions.suspended;
+        state.lost_writes = deletions.lost_writes;
+        state.abandoned = deletions.abandoned;
         state.were_concurrent = deletions.were_concurrent;
     });
     merges(monitor, sources)
@@ -177,11 +186,13 @@ fn merges(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let mut accounts = Vec::from_iter(first.into_iter().map(|it| it.account));
     accounts.sort();
     accounts.dedup();
+
     let unexplained = runtime.block_on(casemate_backup::unexplained_generations(database))?;
     let leftovers = left_by_merges(&sources.state_directory);
     monitor.update(|seen| {
         let state = seen.reconciler.get_or_insert_default();
-        (state.conflicts, state.conflict_accounts) = (conflicts, accounts);
+        state.conflicts = conflicts;
+        state.conflict_accounts = accounts;
         state.unexplained_generations = unexplained;
         state.merge_leftovers = leftovers.iter().map(|it| it.display().to_string()).collect();
     });
@@ -231,7 +242,8 @@ fn network(monitor: &Monitor, sources: &Sources) -> Result<()> {
 fn count_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let Sources { database, runtime, .. } = sources;
     let label = |state: Value| state.as_str().unwrap_or_default().to_owned();
-    let (mut clusters, mut hsms) = (BTreeMap::new(), BTreeMap::new());
+    let mut clusters = BTreeMap::new();
+    let mut hsms = BTreeMap::new();
     for cluster in runtime.block_on(database.all::<Cluster>())? {
         *clusters.entry(label(json!(cluster.state))).or_default() += 1;
         for hsm in &cluster.hsms {
@@ -283,11 +295,13 @@ fn disks(monitor: &Monitor, sources: &Sources) -> Result<()> {
         let space = DiskSpace::of(path).map(|it| (name.into(), it));
         monitor.update(|seen| seen.disks.extend(space));
     }
+
     let are_hsms_here = matches!(sources.driver, DriverKind::Process | DriverKind::Netns);
     let device = sources.state_directory.metadata()?.dev();
     let is_beside = |path: &Path| path.metadata().map(|it| are_hsms_here && it.dev() == device);
     let credentials = is_beside(&sources.credentials).unwrap_or_default();
     monitor.update(|seen| seen.credentials_beside_hsms = credentials);
+
     let store = sources.store.as_ref().and_then(casemate_backup::StoreConfig::directory);
     let store = store.map_or(Ok(false), |it| is_beside(&it));
     monitor.update(|seen| seen.store_beside_hsms = matches!(store, Ok(true)));
@@ -343,12 +357,14 @@ fn backup(monitor: &Monitor, sources: &Sources) -> Result<()> {
     if lock(&monitor.backup).is_none() {
         return Ok(());
     }
+
     let read = Instant::now();
     let Some(status) =
         sources.runtime.block_on(casemate_backup::Status::read(&sources.database))?
     else {
         return Ok(());
     };
+
     let is_retired = status.is_retired();
     let recovery_key = sources.installation.backup_keys_in_use()?.recovery_public_key;
     let streams = status.streams.into_iter().map(|stream| {
@@ -358,6 +374,7 @@ fn backup(monitor: &Monitor, sources: &Sources) -> Result<()> {
     });
     let mut streams: BTreeMap<_, _> = streams.collect();
     streams.entry("metadata".into()).or_default();
+
     let backup = Backup {
         streams,
         second_writer: status.second_writer,

@@ -53,6 +53,7 @@ fn read_store(sources: &Sources, config: &StoreConfig, last: Option<&Reading>) -
     let signer = recovery_key::identity_of(&sources.installation.backup_keys_in_use()?).signer();
     let archive = Archive::new(Store::open(config)?, sources.runtime.clone(), signer, &[])?;
     let oldest = archive.oldest_time(&STREAMS)?.ok_or("the store has no complete backup")?;
+
     let next = Reading {
         time,
         oldest,
@@ -60,6 +61,7 @@ fn read_store(sources: &Sources, config: &StoreConfig, last: Option<&Reading>) -
         retention_days: config.retention_days,
         generation,
     };
+
     if let Some(last) = last.filter(|last| next.has_lost_since(last)) {
         let earlier: Option<(i64, i64)> = sources.note(ERASED)?;
         sources.set_note(ERASED, &(earlier.map_or(last.oldest, |(from, _)| from), oldest))?;
@@ -69,8 +71,10 @@ fn read_store(sources: &Sources, config: &StoreConfig, last: Option<&Reading>) -
 
 pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let Some(config) = &sources.store else { return Ok(()) };
-    let (seen, last) = (monitor.observe(), sources.note::<Reading>(READING)?);
+    let seen = monitor.observe();
+    let last = sources.note::<Reading>(READING)?;
     let now = sources.runtime.block_on(sources.database.now())?;
+
     let period = (seen.age(seen.started) * 1000).min(INTERVAL_MILLIS);
     let since =
         sources.note::<i64>(READING_REQUEST)?.filter(|it| *it <= now).max(Some(now - period));
@@ -79,11 +83,13 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let is_due = last
         .as_ref()
         .is_none_or(|it| Some(it.time) < since || it.time > now || it.generation != generation);
+
     let is_shipped = |name: &&str| {
         seen.backup.iter().filter_map(|it| it.streams.get(*name)).any(Stream::is_current)
     };
     let must_read = is_due && seen.phase == Phase::Serving && STREAMS.iter().all(is_shipped);
     let result = if must_read { read_store(sources, config, last.as_ref()) } else { Ok(()) };
+
     let oldest = sources.note::<Reading>(READING)?.filter(|it| it.url == config.url);
     let restorable =
         Restorable { oldest: oldest.map(|it| it.oldest), erased: sources.note(ERASED)? };

@@ -21,10 +21,12 @@ pub(crate) fn examine(config: &Config, sealing: Option<Sealing>) -> Secrets {
     if config.driver == DriverKind::Kubernetes {
         return declared;
     }
+
     let mut files = casemate_seal::plaintext_secrets(config);
     if config.has_database_password() && !is_in_memory(&config.file) {
         files.push(config.file.clone());
     }
+
     Secrets {
         credentials: match sealing {
             Some(Sealing::Sealed) => Storage::Sealed,

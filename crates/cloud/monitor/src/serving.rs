@@ -30,22 +30,28 @@ const CALLS_PAUSE: Duration = Duration::from_secs(1);
 pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, kms: Arc<Kms>, names: Vec<String>) {
     monitor.kms.get_or_init(|| Arc::clone(&kms));
     polls::report_room(monitor, &lock(&monitor.polled));
+
     backend.runtime.spawn(probe_stores(Arc::clone(monitor), Arc::clone(&kms)));
     let iam = Arc::clone(&backend.iam);
     backend.runtime.spawn(collect_certificates(Arc::clone(monitor), Arc::clone(&kms), iam));
     backend.runtime.spawn(sample_calls(Arc::clone(monitor)));
-    let (monitor, installation) = (Arc::clone(monitor), Arc::clone(&backend.installation));
-    let (lister, runtime) = (Arc::clone(&installation), backend.runtime.handle().clone());
+
+    let monitor = Arc::clone(monitor);
+    let installation = Arc::clone(&backend.installation);
+    let lister = Arc::clone(&installation);
+    let runtime = backend.runtime.handle().clone();
     let start = move |names: Vec<String>| {
         let mut uses = lock(&monitor.key_uses);
         for name in names {
             uses.entry(name.clone()).or_insert_with(|| {
-                let (kms, installation) = (Arc::clone(&kms), Arc::clone(&installation));
+                let kms = Arc::clone(&kms);
+                let installation = Arc::clone(&installation);
                 runtime.spawn(probe_cluster(Arc::clone(&monitor), kms, installation, name));
                 None
             });
         }
     };
+
     start(names);
     backend.runtime.spawn(async move {
         loop {
@@ -111,10 +117,12 @@ async fn collect_certificates(monitor: Arc<Monitor>, kms: Arc<Kms>, iam: Arc<Iam
         let issuers = iam.issuers().take_certificates();
         let issuers =
             issuers.map(|(number, it)| (format!("oidc_issuers.{number}"), vec![it], ISSUER_MEMORY));
+
         for (name, chain, memory) in proxies.chain(issuers) {
             certificates::enter(&monitor, &name, Kind::Chain, &chain);
             known_until.insert(name, Instant::now() + memory);
         }
+
         for (name, _) in known_until.extract_if(.., |_, until| *until < Instant::now()) {
             monitor.update(|seen| seen.other_certificates.retain(|it, _| *it != name));
         }
@@ -123,13 +131,15 @@ async fn collect_certificates(monitor: Arc<Monitor>, kms: Arc<Kms>, iam: Arc<Iam
 }
 
 async fn sample_calls(monitor: Arc<Monitor>) {
-    let (started, [mut reads, mut writes]) = (Instant::now(), <[CallWindow; 2]>::default());
+    let started = Instant::now();
+    let [mut reads, mut writes] = <[CallWindow; 2]>::default();
     let mut was_explained = false;
     loop {
         let mut calls = RecentCalls {
             reads: reads.advance(started.elapsed(), monitor.reads.take()),
             writes: writes.advance(started.elapsed(), monitor.writes.take()),
         };
+
         let has_failures = calls.reads.failed + calls.writes.failed > 0;
         let is_explained = has_failures && Report::of(&monitor.observe()).explains_failed_calls();
         if is_explained {
@@ -139,6 +149,7 @@ async fn sample_calls(monitor: Arc<Monitor>) {
             (calls, reads, writes) = Default::default();
         }
         was_explained = is_explained;
+
         monitor.update(|seen| seen.calls = calls);
         monitor.note(&evidence::CALLS, Instant::now(), &Ok(()));
         sleep(CALLS_PAUSE).await;

@@ -43,6 +43,7 @@ pub fn serve(listen: SocketAddr, monitor: Arc<Monitor>) -> io::Result<()> {
         stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(serde_json::to_writer(io::BufWriter::new(stream), &monitor.observe())?)
     };
+
     let thread = std::thread::Builder::new().name("status".into()).spawn(move || {
         for stream in listener.incoming() {
             if let Err(error) = stream.and_then(&answer) {

@@ -18,16 +18,20 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let Some(now) = sources.runtime.block_on(sources.database.replication())? else {
         return Ok(());
     };
-    let (synchronous, is_progress_hidden) = (now.synchronous, now.is_progress_hidden());
+    let synchronous = now.synchronous;
+    let is_progress_hidden = now.is_progress_hidden();
+
     let mut last = lock(&sources.last_replication);
     let streaming = last.as_ref().map(|earlier| now.streaming_since(earlier));
     *last = Some(now);
     let streaming = streaming.ok_or("a standby's progress shows only in a second reading")?;
+
     let mut expected: Vec<String> = sources.note(NOTE)?.unwrap_or_default();
     if streaming.len() >= expected.len() && streaming != expected {
         sources.set_note(NOTE, &streaming)?;
         expected.clone_from(&streaming);
     }
+
     let standbys = Standbys { streaming, expected, synchronous, is_progress_hidden };
     monitor.update(|seen| seen.standbys = Some(standbys));
     Ok(())

@@ -17,14 +17,17 @@ fn note_excess(usage: &mut Usage, quota: Quota, account: Option<String>) {
 
 /// What this front end knows by itself.
 pub(crate) fn poll_local(monitor: &Monitor, sources: &Sources) -> Result<()> {
-    let (on_use, mut bytes) = (sources.database.on_use(), BTreeMap::new());
+    let on_use = sources.database.on_use();
+    let mut bytes = BTreeMap::new();
     on_use.add_up(&mut bytes);
     monitor.preloader.get().inspect(|it| it.add_up(&mut bytes));
     // The outer keys of an external key store are charged to that store.
     bytes.retain(|owner, _| casemate_aws_wire::validate::is_account(owner));
-    let (oversized, unthrottled) = (on_use.oversized(), sources.iam.unthrottled_account());
+    let oversized = on_use.oversized();
+    let unthrottled = sources.iam.unthrottled_account();
     monitor.update(|seen| {
-        (seen.usage.memory, seen.usage.oversized) = (User::largest(&bytes), oversized);
+        seen.usage.memory = User::largest(&bytes);
+        seen.usage.oversized = oversized;
         note_excess(&mut seen.usage, Quota::Bytes, unthrottled);
     });
     Ok(())
@@ -36,13 +39,16 @@ pub(crate) fn poll_stored(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let bytes = runtime.block_on(casemate_events::monthly_bytes(database, &month))?;
     let mut objects = runtime.block_on(casemate_kms::objects_by_account(database))?;
     let largest = User::largest(&objects);
+
     let own = runtime.block_on(iam.accounts_with(Quota::HsmObjects))?;
     let unenforced = quotas.objects.filter(|it| !it.is_enforced);
     objects.retain(|account, count| {
         unenforced.is_some_and(|it| *count > it.value.into()) && !own.contains_key(account)
     });
+
     monitor.update(|seen| {
-        (seen.usage.objects, seen.usage.recorded_bytes) = (largest, User::largest(&bytes));
+        seen.usage.objects = largest;
+        seen.usage.recorded_bytes = User::largest(&bytes);
         note_excess(
             &mut seen.usage,
             Quota::HsmObjects,
