@@ -67,7 +67,8 @@ impl Backend {
 
     /// Like [`Self::open`], for the commands that finish or cancel a hand-over.
     pub fn open_even_if_handed_over(config_file: &Path) -> Result<Self> {
-        let (config, runtime) = (Self::load_config(config_file)?, Runtime::new()?);
+        let config = Self::load_config(config_file)?;
+        let runtime = Runtime::new()?;
         let url = config.prepare_database_url().exit(Exit::Configuration)?;
         let database = runtime.block_on(Database::open(&url))?;
         Self::with_database(config, runtime, database)
@@ -105,9 +106,11 @@ impl Backend {
             let details = json!({ "table": refusal.table, "id": refusal.id });
             Activity::service("casemate", "RefuseRecord").details(details).failed(refusal).record();
         });
+
         runtime.block_on(database.migrate(&model::SCHEMA))?;
         // A running front end needs it again after the database has returned to an older dump.
         runtime.block_on(database.migrate_history())?;
+
         let process = || {
             let driver = ProcessDriver::new(&config.hsms).exit(Exit::Configuration);
             driver.map(|it| if config.is_foreground { it.tethered(tether) } else { it })
@@ -129,6 +132,7 @@ impl Backend {
                 (Arc::new(NetnsDriver::new(process()?, Arc::clone(&fabric))), Some(fabric))
             }
         };
+
         let installation = Installation::open(
             config.hsms.clone(),
             database.clone(),
@@ -140,6 +144,7 @@ impl Backend {
             // The `[hsms]` table or the credentials file.
             other => Exit::Configuration.because(other),
         })?;
+
         let iam =
             runtime.block_on(Iam::open(database.clone(), Secrets::new(installation.clone())))?;
         Ok(Self { config, database, driver, fabric, installation, iam, runtime })

@@ -139,10 +139,10 @@ pub struct Config {
     /// Where this was read from.
     #[serde(skip)]
     pub file: PathBuf,
-    /// Whether the file begins with [`PLAYBOOK_MARK`]. Only the advice of `status` depends on it.
+    /// Whether the file begins with the playbook's mark. Only the advice of `status` depends on it.
     #[serde(skip)]
     pub is_from_playbook: bool,
-    /// See [`shared_settings::digests`].
+    /// A digest of each setting in which all front ends should agree, by its key.
     #[serde(skip)]
     pub shared: BTreeMap<String, String>,
 }
@@ -238,6 +238,7 @@ impl Config {
         config.file = std::path::absolute(path)?;
         let base = config.file.with_file_name("");
         config.is_dev = base.join(DEV_MARKER).exists();
+
         let Self { database_file, database_machines_file, events, tls, hsms, kubernetes, .. } =
             &mut config;
         let kubeconfig = kubernetes.as_mut().map(|table| &mut table.kubeconfig);
@@ -255,6 +256,7 @@ impl Config {
         }
         config.oidc_issuers.iter_mut().for_each(|issuer| issuer.resolve_paths(&base));
         config.xks_endpoints.iter_mut().for_each(|endpoint| endpoint.resolve_paths(&base));
+
         if let Some(backup) = &mut config.backup {
             backup.resolve_paths(&base);
             // Its messages also serve `--from`, so that about the URL names no key.
@@ -268,10 +270,12 @@ impl Config {
             trail.resolve_paths(&base);
             trail.check(config.backup.as_ref()).context(path.display())?;
         }
+
         config.check().context(path.display())?;
         if let Some(pool) = &config.pool {
             pool.check(config.hsms.network).context(path.display())?;
         }
+
         if config.hsms.directory.join(COPY_MARKER).exists() {
             config.isolate()?;
         }
@@ -299,7 +303,9 @@ impl Config {
     }
 
     fn isolate(&mut self) -> Result<()> {
-        (self.is_copy, self.backup, self.trail) = (true, None, None);
+        self.is_copy = true;
+        self.backup = None;
+        self.trail = None;
         self.clients_address = None;
         self.xks_endpoints.clear();
         self.check_copy()
@@ -358,6 +364,7 @@ impl Config {
             self.pool.is_some() == (self.driver == DriverKind::Pool),
             "`[pool]` and `driver = \"pool\"` must be set together",
         )?;
+
         // The hosts' addresses are the operator's choice.
         if self.driver == DriverKind::Pool {
             return Ok(());

@@ -73,6 +73,7 @@ impl Gaps {
             let events = self.events(&ended, STOPPED).await?;
             ended.remove(&self.database, &events).await?;
         }
+
         let mut reported = self.reported.lock().await;
         for ((count, message), reported) in self.counters().into_iter().zip(&mut *reported) {
             if reported.is_due(count, Instant::now()) {
@@ -101,7 +102,8 @@ impl Gaps {
     /// Ends this run, with the gaps that are still unrecorded. Call it only once its events are
     /// stored and delivered.
     pub(crate) async fn deregister(&self) -> Result<()> {
-        let (reported, mut events) = (*self.reported.lock().await, Vec::new());
+        let reported = *self.reported.lock().await;
+        let mut events = Vec::new();
         for ((count, message), reported) in self.counters().into_iter().zip(reported) {
             if !reported.covers(count) {
                 events.extend(self.events(&self.own, message).await?);

@@ -64,6 +64,7 @@ fn start_trail(backend: &Backend) -> Result<Option<Trail>> {
     let Backend { config, database, installation, runtime, .. } = backend;
     runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
     runtime.block_on(database.migrate(&casemate_events::UNDELIVERED_SCHEMA))?;
+
     let Some(trail) = &config.trail else { return Ok(None) };
     let settings = casemate_trail::Settings {
         events_directory: config.events_directory(),
@@ -101,7 +102,8 @@ pub struct Events {
 /// An upgrade must not change the codes on which an operator's rules match.
 fn event_settings(backend: &Backend) -> EventSettings {
     let is_earlier = !backend.installation.began_with_cloudtrail_error_codes();
-    let (configured, default) = (&backend.config.event_log, is_earlier.then_some(ErrorCodes::Api));
+    let configured = &backend.config.event_log;
+    let default = is_earlier.then_some(ErrorCodes::Api);
     EventSettings { error_codes: configured.error_codes.or(default), ..configured.clone() }
 }
 
@@ -115,6 +117,7 @@ impl Events {
         let log = EventLog::open_with_history(&directory, settings, Arc::clone(&history));
         let log = log.context(directory.display()).exit(Exit::Configuration)?;
         Activity::record_to(Arc::clone(&log));
+
         let store = config
             .backup
             .as_ref()
@@ -129,6 +132,7 @@ impl Events {
             refuses_when_full: settings.when_full == WhenFull::Refuse,
             ..observation::Events::default()
         };
+
         let handle = runtime.handle().clone();
         let store =
             store.map(|it| -> Box<dyn EventStore> { Box::new(BackupStore(it, handle.clone())) });
@@ -146,9 +150,11 @@ impl Events {
         let holder = backend.lease_holder()?;
         runtime.spawn(Arc::clone(&history).keep_pruning(settings.clone(), clock, holder));
         runtime.spawn(keep_storing_counts(Arc::clone(&log), database.clone()));
+
         let relay = Relay::new(database.clone(), Arc::clone(&log), backend.lease_holder()?);
         let relay = Arc::new(relay.with_trail(trail.as_ref().map(|_| UNDELIVERED_MAX)));
         runtime.spawn(Arc::clone(&relay).run());
+
         let gaps = Arc::new(Gaps {
             own: Writer { name: backend.lease_holder()?, started: now_millis() },
             database: database.clone(),
@@ -196,7 +202,9 @@ impl Events {
     /// fails, this run stays registered, so that the next front end records a gap. Then it ships.
     pub async fn finish(&self) {
         self.renewals.iter().for_each(AbortHandle::abort);
-        let (log, archive) = (Arc::clone(&self.log), Arc::clone(&self.archive));
+
+        let log = Arc::clone(&self.log);
+        let archive = Arc::clone(&self.archive);
         let write = spawn_blocking(move || {
             log.sync().or_else(|error| archive.ship_backlog().and(Err(error)))
         });
@@ -215,6 +223,7 @@ impl Events {
         if !is_stored {
             tracing::warn!(target: LOG_TARGET, "the last events may be missing from the event log or the history");
         }
+
         let archive = Arc::clone(&self.archive);
         let is_delivered =
             succeeds(async { Ok(spawn_blocking(move || archive.deliver_now()).await??) }).await;
@@ -231,6 +240,7 @@ impl Events {
             };
             succeeds(end).await;
         }
+
         // Last, because it keeps the directory locked while it waits for the store.
         let archive = Arc::clone(&self.archive);
         if !succeeds(async { Ok(spawn_blocking(move || archive.ship_now()).await??) }).await {

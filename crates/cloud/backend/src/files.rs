@@ -24,6 +24,7 @@ pub fn hold_pid_file(path: &Path, remedy: &str) -> Result<File> {
             return Err(error).context(format!("cannot lock {}", path.display())).exit(Exit::InUse);
         }
     }
+
     file.set_len(0)?;
     file.write_all(std::process::id().to_string().as_bytes())?;
     Ok(file)

@@ -37,6 +37,7 @@ impl Presence {
     pub fn start(backend: &Backend) -> Result<Self> {
         // It may have been down during a rotation.
         backend.installation.publish_roots()?;
+
         let mut follower = Follower {
             installation: Arc::clone(&backend.installation),
             database: backend.database.clone(),
@@ -45,6 +46,7 @@ impl Presence {
             renewed: None,
             complaint: None,
         };
+
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::Builder::new().name("credentials".into()).spawn(move || {
             follower.tick();
@@ -91,7 +93,8 @@ impl Follower {
     }
 
     fn renew(&mut self) -> Result<()> {
-        let (asked, fingerprint) = (Instant::now(), self.installation.credentials_fingerprint());
+        let asked = Instant::now();
+        let fingerprint = self.installation.credentials_fingerprint();
         match &self.renewed {
             Some((at, held)) if *held == fingerprint && at.elapsed() < RENEWAL => return Ok(()),
             Some((_, held)) if *held == fingerprint => {}

@@ -64,6 +64,7 @@ impl KmsClusters {
         if let Some(interface) = existing.filter(|it| it.cluster_id == cluster.id) {
             return Ok(interface);
         }
+
         let description = format!("KMS managed ENI for {store_id}");
         let mut failure = std::io::Error::other("the cluster has no subnet");
         for id in cluster.subnets.values() {

@@ -49,13 +49,16 @@ fn owner(config_file: &Path, config: &Config) -> Result<Option<(Uid, Gid)>> {
     if !Uid::effective().is_root() || config.driver == DriverKind::Netns {
         return Ok(None);
     }
-    let (directory, packaged) = (&config.hsms.directory, User::from_name(PACKAGED).ok().flatten());
+
+    let directory = &config.hsms.directory;
+    let packaged = User::from_name(PACKAGED).ok().flatten();
     let is_packaged = directory
         .metadata()
         .is_ok_and(|it| packaged.as_ref().is_some_and(|user| user.uid.as_raw() == it.uid()));
     if !is_packaged && is_only_for_root(&config.hsms.credentials_file()) {
         return Ok(None);
     }
+
     // systemd creates the directory only when the service first starts.
     if !directory.exists()
         && config_file == Path::new(config::INSTALLED)
@@ -68,6 +71,7 @@ fn owner(config_file: &Path, config: &Config) -> Result<Option<(Uid, Gid)>> {
             .and_then(|()| chown(directory, Some(user.uid.as_raw()), Some(user.gid.as_raw())))
             .context(directory.display())?;
     }
+
     let found = directory.metadata().ok().filter(|it| it.uid() != 0);
     Ok(found.map(|it| (it.uid().into(), group_of(&it))))
 }
@@ -93,6 +97,7 @@ pub fn assume(config_file: &Path, config: &Config, access: Access) -> Result<()>
         };
         groups.retain(|it| it.as_raw() != 0);
         unistd::setgroups(&groups)?;
+
         unistd::setgid(group)?;
         prctl::set_keepcaps(access == Access::OperatorsFiles)?;
         unistd::setuid(user)?;

@@ -11,10 +11,13 @@ const DIGEST_DIGITS: usize = 16;
 
 /// A digest of each setting's value, by its key. `file` is what `config` was read from.
 pub(crate) fn digests(config: &Config, file: &toml::Table) -> BTreeMap<String, String> {
-    let (Config { limits, hsms, .. }, api, file) = (config, config.api_settings(), json!(file));
+    let Config { limits, hsms, .. } = config;
+    let api = config.api_settings();
+    let file = json!(file);
     let hosts = config.pool().into_iter().flat_map(|pool| pool.hosts);
     let hosts = Vec::from_iter(hosts.map(|it| (it.address, it.zone, it.attested, it.machine)));
     let list = |key| file.get(key).cloned().unwrap_or_else(|| json!([]));
+
     let settings = [
         ("driver", file.get("driver").cloned().unwrap_or_else(|| "process".into())),
         ("regions", json!(api.regions)),
@@ -43,6 +46,7 @@ pub(crate) fn digests(config: &Config, file: &toml::Table) -> BTreeMap<String, S
         ("oidc_issuers", list("oidc_issuers")),
         ("xks_endpoints", list("xks_endpoints")),
     ];
+
     let digest =
         |value| sha256_hex(canonical(&value).as_bytes()).chars().take(DIGEST_DIGITS).collect();
     settings.into_iter().map(|(key, value)| (key.into(), digest(value))).collect()

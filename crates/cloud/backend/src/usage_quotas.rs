@@ -31,6 +31,7 @@ impl UsageQuotas {
                 Some(DefaultQuota { value: default, is_enforced: installation.has_usage_quotas() })
             }
         };
+
         let room = config.limits.service_cluster_objects * u64::from(config.hsms.service_clusters);
         let share = room.div_ceil(OBJECTS_DIVISOR).try_into().unwrap_or(u32::MAX);
         Self {
