@@ -23,6 +23,7 @@ TrailBehind CertificateExpires HsmCertificateExpires RotationUnfinished
 CredentialsUnreadable ListenerFails CredentialsUnsealed NoFailover MachineFault StandbyMissing RecordsUnverified MergeIncomplete GroupsNotEnforced
 ClustersFull ClustersFilling KeyStoreFails KeyStoreDown PendingDeletionCalled KeyMaterialExpires TenantBackupsDamaged BackupsErased StoreBesideHsms
 StoreUnsupported DrillNeeded QueueBehind TrustIgnored EvidenceMissing
+FrontEndMissing DiskFault QuotaNotEnforced RecordsTooLarge BackupStoreMoved BindingFails PlaintextSecrets ClientsAddressFails
 """
 # A metric, its label, the label's values, and a value that shows a fault.
 LABELLED_FAULTS = [
