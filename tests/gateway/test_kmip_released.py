@@ -7,9 +7,17 @@ from kmip_wire import Kmip, Kmip2, Refused, attribute, named, uid
 from released_objects import FIXTURES, GCM, ReleasedCluster, plain
 from test_kmip_model import key_value
 
+*OLDER, NEWEST = sorted(FIXTURES.glob("*.tar.gz"))
+
+
+def for_each_release(*without):
+    """The tests of all releases but the newest are slow."""
+    older = [pytest.param(it, marks=pytest.mark.slow) for it in OLDER if it.name not in without]
+    return pytest.mark.parametrize("fixture", [*older, NEWEST], ids=lambda path: path.name)
+
 
 @pytest.mark.parametrize(("client", "minor"), [(Kmip, 4), pytest.param(Kmip2, 0, marks=pytest.mark.slow), (Kmip2, 1)], ids=["1.4", "2.0", "2.1"])
-@pytest.mark.parametrize("fixture", sorted(FIXTURES.glob("*.tar.gz")), ids=lambda path: path.name)
+@for_each_release()
 def test_the_objects_of_a_release_are_found_used_and_changed(fixture, client, minor):
     with ReleasedCluster(fixture) as cluster:
         cluster.start()
@@ -42,7 +50,7 @@ def test_the_objects_of_a_release_are_found_used_and_changed(fixture, client, mi
             assert alice.get(ids["active"]).hex() == written["objects"]["active"]["material"]
 
 
-@pytest.mark.parametrize("fixture", sorted(set(FIXTURES.glob("*.tar.gz")) - {FIXTURES / "0.4.0.tar.gz"}), ids=lambda path: path.name)
+@for_each_release("0.4.0.tar.gz")
 def test_certificates_templates_large_secrets_and_linked_keys_of_a_release_are_whole(fixture):
     with ReleasedCluster(fixture) as cluster:
         cluster.start()
