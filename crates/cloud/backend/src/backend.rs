@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use casemate_control_plane::driver::{Driver, Fabric, NetnsDriver, ProcessDriver};
 use casemate_control_plane::pool::{Hosts, KeyStores, PoolDriver};
-use casemate_control_plane::{HostingError, Installation, Reconciler, model};
+use casemate_control_plane::{CredentialsFile, HostingError, Installation, Reconciler, model};
 use casemate_database::{Database, Secrets};
 use casemate_iam::{Activity, Iam};
 use serde_json::json;
@@ -38,7 +38,7 @@ pub struct Backend {
     /// The customers' networks, if the driver builds them.
     pub fabric: Option<Arc<Fabric>>,
     /// The control plane.
-    pub installation: Arc<Installation>,
+    pub installation: Installation,
     /// Accounts, principals and policies.
     pub iam: Arc<Iam>,
     /// Runs the database's connections. It is dropped last.
@@ -58,7 +58,7 @@ impl Backend {
     pub fn check_not_handed_over(&self) -> Result<()> {
         let refusal = "this installation has been handed over: use the new one, or run \
                        `casemate-cloud installation hand-over --cancel`";
-        match self.installation.hand_over() {
+        match self.installation.hand_overs.current() {
             Ok(Some(_)) => Err(Exit::Configuration.because(refusal)),
             Err(HostingError::Database(error)) if error.is_transient() => Err(error.into()),
             _ => Ok(()),
@@ -78,7 +78,7 @@ impl Backend {
     pub fn load_config(config_file: &Path) -> Result<Config> {
         let config = Config::load(config_file)?;
         let file = config.hsms.credentials_file();
-        if !Installation::exists(&config.hsms) || file.metadata().is_ok_and(|it| it.len() == 0) {
+        if !CredentialsFile::exists(&config.hsms) || file.metadata().is_ok_and(|it| it.len() == 0) {
             let has_run = config.hsms.directory.join("backups").exists();
             return Err(Exit::Configuration.because(match has_run {
                 true => format!(
@@ -145,15 +145,20 @@ impl Backend {
             other => Exit::Configuration.because(other),
         })?;
 
-        let iam =
-            runtime.block_on(Iam::open(database.clone(), Secrets::new(installation.clone())))?;
+        let secrets = Secrets::new(installation.secrets_key.clone());
+        let iam = runtime.block_on(Iam::open(database.clone(), secrets))?;
         Ok(Self { config, database, driver, fabric, installation, iam, runtime })
+    }
+
+    /// Encrypts and decrypts the secrets in the database.
+    pub fn secrets(&self) -> Secrets {
+        Secrets::new(self.installation.secrets_key.clone())
     }
 
     /// The lease holder's name is stable, so that a restarted front end resumes its lease at once.
     /// The caller must have bound the listen address, which makes the name unique.
     pub fn start_reconciler(&self) -> Result<Reconciler> {
-        Ok(Reconciler::start(Arc::clone(&self.installation), self.lease_holder()?)?)
+        Ok(self.installation.start_reconciler(self.lease_holder()?)?)
     }
 
     /// Stable across restarts, so that a front end resumes its leases at once.
@@ -164,7 +169,7 @@ impl Backend {
     /// The streams of the backup store whose lost writes await a merge.
     pub fn diverged_streams(&self) -> Result<Vec<String>> {
         let lost = self.runtime.block_on(self.database.lost_writes())?;
-        let chains = self.installation.open_chains()?.into_iter().map(|it| it.stream);
+        let chains = self.installation.chains.open()?.into_iter().map(|it| it.stream);
         Ok(lost.map(|_| casemate_backup::METADATA.into()).into_iter().chain(chains).collect())
     }
 }

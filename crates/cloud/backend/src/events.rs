@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use casemate_aws_wire::{Timestamp, now_millis};
 use casemate_backup::Store;
-use casemate_control_plane::Installation;
+use casemate_control_plane::TrailKey;
 use casemate_database::Database;
 use casemate_events::{
     Archive, ErrorCodes, EventHistory, EventLog, EventSettings, EventStore, ExpiryClock, Relay,
@@ -44,19 +44,19 @@ impl EventStore for BackupStore {
     }
 }
 
-struct ServiceClusterSigner(Arc<Installation>);
+struct ServiceClusterSigner(Arc<TrailKey>);
 
 impl Signer for ServiceClusterSigner {
     fn public_key(&self) -> Result<Vec<u8>> {
-        Ok(self.0.trail_public_key()?)
+        Ok(self.0.public_key()?)
     }
 
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>> {
-        Ok(self.0.sign_for_trail(message)?)
+        Ok(self.0.sign(message)?)
     }
 
     fn time(&self) -> Result<Timestamp> {
-        Ok(Timestamp(self.0.trail_time()?))
+        Ok(Timestamp(self.0.time()?))
     }
 }
 
@@ -70,7 +70,7 @@ fn start_trail(backend: &Backend) -> Result<Option<Trail>> {
         events_directory: config.events_directory(),
         delivery_interval: Duration::from_secs(config.event_log.segment_seconds.get().into()),
         regions: config.api_settings().regions,
-        signer: Box::new(ServiceClusterSigner(Arc::clone(installation))),
+        signer: Box::new(ServiceClusterSigner(Arc::clone(&installation.trail_key))),
         database: database.clone(),
         holder: backend.lease_holder()?,
         runtime: runtime.handle().clone(),
@@ -101,7 +101,7 @@ pub struct Events {
 
 /// An upgrade must not change the codes on which an operator's rules match.
 fn event_settings(backend: &Backend) -> EventSettings {
-    let is_earlier = !backend.installation.began_with_cloudtrail_error_codes();
+    let is_earlier = !backend.installation.credentials.began_with_cloudtrail_error_codes();
     let configured = &backend.config.event_log;
     let default = is_earlier.then_some(ErrorCodes::Api);
     EventSettings { error_codes: configured.error_codes.or(default), ..configured.clone() }
@@ -136,9 +136,9 @@ impl Events {
         let handle = runtime.handle().clone();
         let store =
             store.map(|it| -> Box<dyn EventStore> { Box::new(BackupStore(it, handle.clone())) });
-        let installation = Arc::clone(&backend.installation);
+        let deletions = Arc::clone(&backend.installation.deletions);
         let clock: ExpiryClock =
-            Arc::new(move || installation.deletion_time().unwrap_or_default().map(Timestamp));
+            Arc::new(move || deletions.time().unwrap_or_default().map(Timestamp));
         let archive =
             Archive::new(Arc::clone(&log), settings.clone(), store, Arc::clone(&clock), handle);
         let trail = start_trail(backend)?;

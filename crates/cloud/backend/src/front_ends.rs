@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use casemate_control_plane::Installation;
+use casemate_control_plane::ActiveCredentials;
 use casemate_control_plane::pool::FRONT_END_LEASES;
 use casemate_database::Database;
 use tokio::runtime::Handle;
@@ -36,10 +36,10 @@ impl Presence {
     /// Starts the thread that renews the entry and follows the credentials file.
     pub fn start(backend: &Backend) -> Result<Self> {
         // It may have been down during a rotation.
-        backend.installation.publish_roots()?;
+        backend.installation.credentials.publish_roots()?;
 
         let mut follower = Follower {
-            installation: Arc::clone(&backend.installation),
+            credentials: Arc::clone(&backend.installation.credentials),
             database: backend.database.clone(),
             runtime: backend.runtime.handle().clone(),
             lease: format!("{FRONT_END_LEASES}{}", backend.lease_holder()?),
@@ -70,7 +70,7 @@ impl Presence {
 }
 
 struct Follower {
-    installation: Arc<Installation>,
+    credentials: Arc<ActiveCredentials>,
     database: Database,
     runtime: Handle,
     lease: String,
@@ -82,7 +82,7 @@ struct Follower {
 
 impl Follower {
     fn tick(&mut self) {
-        let complaint = self.installation.reload_credentials().err().map(|it| it.to_string());
+        let complaint = self.credentials.reload().err().map(|it| it.to_string());
         if let Some(error) = complaint.as_ref().filter(|_| complaint != self.complaint) {
             tracing::error!(target: LOG_TARGET, error, "cannot follow the credentials file; keeping those in use");
         }
@@ -94,7 +94,7 @@ impl Follower {
 
     fn renew(&mut self) -> Result<()> {
         let asked = Instant::now();
-        let fingerprint = self.installation.credentials_fingerprint();
+        let fingerprint = self.credentials.fingerprint();
         match &self.renewed {
             Some((at, held)) if *held == fingerprint && at.elapsed() < RENEWAL => return Ok(()),
             Some((_, held)) if *held == fingerprint => {}

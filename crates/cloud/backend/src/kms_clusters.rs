@@ -7,7 +7,7 @@ use casemate_aws_wire::{Error, Result};
 use casemate_control_plane::driver::Fabric;
 use casemate_control_plane::model::{Cluster, ClusterState, HsmState};
 use casemate_control_plane::network::Subnet;
-use casemate_control_plane::{ApiSettings, Installation};
+use casemate_control_plane::{AgreedClock, ApiSettings, Deletions, ServiceAccess, TenantAccess};
 use casemate_database::{Database, LastKnown};
 use casemate_kms::{Clusters, CustomerCluster};
 use casemate_sdk::{Client, Config};
@@ -18,7 +18,10 @@ use crate::store_interface::StoreInterface;
 
 /// The service clusters and the custom key stores' clusters, as KMS reaches them.
 pub struct KmsClusters {
-    installation: Arc<Installation>,
+    service_access: Arc<ServiceAccess>,
+    tenant_access: Arc<TenantAccess>,
+    clock: Arc<AgreedClock>,
+    deletions: Arc<Deletions>,
     settings: ApiSettings,
     database: Database,
     known: LastKnown<Option<Cluster>>,
@@ -32,7 +35,10 @@ impl KmsClusters {
     /// It connects to a cluster when KMS first needs it.
     pub fn new(backend: &Backend) -> Self {
         Self {
-            installation: Arc::clone(&backend.installation),
+            service_access: Arc::clone(&backend.installation.service_access),
+            tenant_access: Arc::clone(&backend.installation.tenant_access),
+            clock: Arc::clone(&backend.installation.clock),
+            deletions: Arc::clone(&backend.installation.deletions),
             settings: backend.config.api_settings(),
             database: backend.database.clone(),
             known: LastKnown::new(&backend.database),
@@ -101,15 +107,15 @@ impl Clusters for KmsClusters {
     }
 
     fn service_clusters(&self) -> Result<Vec<String>> {
-        self.installation.known_service_clusters().map_err(Error::internal)
+        self.service_access.known_clusters().map_err(Error::internal)
     }
 
     fn service_client(&self, name: &str) -> Result<Client> {
-        self.installation.kms_client(name).map_err(Error::internal)
+        self.service_access.kms_client(name).map_err(Error::internal)
     }
 
     fn login_epoch(&self) -> usize {
-        self.installation.login_epoch()
+        self.service_access.login_epoch()
     }
 
     fn describe(&self, account: &str, region: &str, id: &str) -> Result<Option<CustomerCluster>> {
@@ -132,10 +138,10 @@ impl Clusters for KmsClusters {
         let cluster = self.last_known(cluster_id)?.ok_or_else(no_hsm)?;
         let config =
             cluster.client_config().filter(|it| !it.addresses.is_empty()).ok_or_else(no_hsm)?;
-        let identity = self.installation.kms_identity(store_id).map_err(Error::internal)?;
+        let identity = self.tenant_access.kms_identity(store_id).map_err(Error::internal)?;
         let client = Client::new(Config { identity: Some(Arc::new(identity)), ..config });
         let Some(fabric) = &self.fabric else {
-            return Ok(self.installation.through_provider_network(&cluster, client));
+            return Ok(self.tenant_access.through_provider_network(&cluster, client));
         };
         // A VPC address must never be dialed from the provider's network.
         let interface = self.interface(fabric, store_id, &cluster)?;
@@ -155,14 +161,14 @@ impl Clusters for KmsClusters {
     }
 
     fn deletion_time(&self) -> Result<Option<i64>> {
-        self.installation.deletion_time().map_err(Error::internal)
+        self.deletions.time().map_err(Error::internal)
     }
 
     fn clock_lag(&self) -> Result<i64> {
-        self.installation.clock_lag().map_err(Error::internal)
+        self.clock.lag().map_err(Error::internal)
     }
 
     fn requires_shipping(&self) -> bool {
-        self.installation.requires_shipping()
+        self.deletions.requires_shipping()
     }
 }

@@ -27,9 +27,10 @@ impl UsageQuotas {
             Some(0) => None,
             Some(value) => Some(DefaultQuota { value, is_enforced: true }),
             None if config.is_dev => None,
-            None => {
-                Some(DefaultQuota { value: default, is_enforced: installation.has_usage_quotas() })
-            }
+            None => Some(DefaultQuota {
+                value: default,
+                is_enforced: installation.credentials.has_usage_quotas(),
+            }),
         };
 
         let room = config.limits.service_cluster_objects * u64::from(config.hsms.service_clusters);

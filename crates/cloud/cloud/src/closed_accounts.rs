@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use casemate_aws_wire::{Error, Result};
-use casemate_control_plane::Installation;
+use casemate_control_plane::Deletions;
 use casemate_database::Database;
 use casemate_iam::Iam;
 use casemate_kms::Kms;
@@ -16,7 +16,7 @@ pub(crate) struct ClosedAccounts {
     pub(crate) database: Database,
     pub(crate) iam: Arc<Iam>,
     pub(crate) kms: Arc<Kms>,
-    pub(crate) installation: Arc<Installation>,
+    pub(crate) deletions: Arc<Deletions>,
 }
 
 impl ClosedAccounts {
@@ -34,8 +34,8 @@ impl ClosedAccounts {
 
     /// Does nothing while deletions are suspended or the clocks disagree.
     async fn advance(&self, account: &str) -> Result<()> {
-        let installation = Arc::clone(&self.installation);
-        let time = tokio::task::spawn_blocking(move || installation.deletion_time()).await;
+        let deletions = Arc::clone(&self.deletions);
+        let time = tokio::task::spawn_blocking(move || deletions.time()).await;
         let Some(now) = time.map_err(Error::internal)?.map_err(Error::internal)? else {
             return Ok(());
         };

@@ -193,10 +193,11 @@ impl FrontEnd {
         let (mut logged, mut has_waited) = (began, false);
         let may_use = || {
             let answer = |all: Vec<ClusterHealth>| all.iter().all(|it| it.has_majority);
-            !backend.config.is_foreground || backend.installation.cluster_health().is_ok_and(answer)
+            !backend.config.is_foreground
+                || backend.installation.clusters.health().is_ok_and(answer)
         };
         while !*self.stopping.borrow() {
-            match backend.installation.service_clusters() {
+            match backend.installation.clusters.service_clusters() {
                 Ok(names) if !names.is_empty() && may_use() => {
                     if has_waited {
                         polls::note_set_up(&self.monitor);

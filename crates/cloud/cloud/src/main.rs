@@ -15,8 +15,7 @@ mod tagging;
 
 use std::process::ExitCode;
 
-use casemate_backend::{self as backend, config, error};
-use casemate_monitor as health;
+use casemate_backend::error;
 use casemate_service::{Log, signals};
 
 const LOG: Log = Log { program: "casemate-cloud", variable: "CASEMATE_CLOUD_LOG" };

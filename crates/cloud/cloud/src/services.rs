@@ -8,8 +8,8 @@ use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_backend::events::Events;
 use casemate_backend::kms_clusters::KmsClusters;
 use casemate_backend::usage_quotas::UsageQuotas;
-use casemate_control_plane::{CloudHsm, Ec2, Installation};
-use casemate_database::{Preloader, Secrets};
+use casemate_control_plane::{CloudHsm, Ec2, ServiceAccess, TenantAccess};
+use casemate_database::Preloader;
 use casemate_iam::{AccountLimiter, DefaultQuota, Gateway, Iam, Quota, Sts};
 use casemate_kms::{Endpoints, Kms, Quotas};
 use casemate_oidc::Issuers;
@@ -31,7 +31,10 @@ impl Services {
         let preloader = Preloader::new(&backend.database, bytes_max);
         backend.iam.preload(&preloader);
         self.kms.preload(&preloader);
-        tokio::spawn(remember_clusters(Arc::clone(&backend.installation)));
+
+        let services = Arc::clone(&backend.installation.service_access);
+        let tenants = Arc::clone(&backend.installation.tenant_access);
+        tokio::spawn(remember_routes(services, tenants));
         preloader
     }
 }
@@ -50,15 +53,14 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     gateway.register(iam.clone(), rate());
     gateway.register(Arc::new(Sts(Arc::clone(iam))), rate());
     gateway.register(Arc::new(Ec2::new(database.clone(), config.api_settings())), rate());
-    let installation = Arc::clone(&backend.installation);
-    let cloud_hsm = CloudHsm::new(database.clone(), config.api_settings(), installation);
+    let cloud_hsm = CloudHsm::new(database.clone(), config.api_settings(), &backend.installation);
     gateway.register(Arc::new(cloud_hsm), rate());
     let tagging = Arc::new(Tagging::new(database.clone()));
     gateway.register(tagging.clone(), rate());
     let cloud_trail = CloudTrail::new(database.clone(), Arc::clone(&events.history));
     gateway.register(Arc::new(cloud_trail), AccountLimiter::new(CloudTrail::CALLS_PER_SECOND));
 
-    let secrets = Secrets::new(backend.installation.clone());
+    let secrets = backend.secrets();
     let clusters = Arc::new(KmsClusters::new(backend));
     let endpoints = Endpoints::new(&config.xks_endpoints).exit(Exit::Configuration)?;
     let objects = usage.objects.and_then(DefaultQuota::enforced);
@@ -78,7 +80,7 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
         database: database.clone(),
         iam: Arc::clone(iam),
         kms: Arc::clone(&kms),
-        installation: Arc::clone(&backend.installation),
+        deletions: Arc::clone(&backend.installation.deletions),
     };
     runtime.spawn(closed.keep_deleting());
     if let Some(fabric) = &backend.fabric {
@@ -89,10 +91,14 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     Ok(Services { gateway, kms })
 }
 
-async fn remember_clusters(installation: Arc<Installation>) {
+async fn remember_routes(services: Arc<ServiceAccess>, tenants: Arc<TenantAccess>) {
     loop {
-        let installation = Arc::clone(&installation);
-        let read = tokio::task::spawn_blocking(move || installation.remember_clusters());
+        let services = Arc::clone(&services);
+        let tenants = Arc::clone(&tenants);
+        let read = tokio::task::spawn_blocking(move || {
+            services.remember_routes()?;
+            tenants.remember_routes()
+        });
         if let Ok(Err(error)) = read.await {
             tracing::debug!(%error, "cannot read the clusters' addresses");
         }

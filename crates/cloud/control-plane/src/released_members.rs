@@ -2,12 +2,12 @@
 
 use casemate_database::Members;
 
+use crate::access::secrets_key::KeyInUse;
+use crate::backups::copies::RestoreHistory;
+use crate::clusters::ServiceCluster;
 use crate::deployment::record::Deployment;
-use crate::installation::secrets_key::KeyInUse;
-use crate::installation::service_access::ServiceCluster;
 use crate::model::{Backup, Cluster};
 use crate::network::{Allocation, NetworkInterface, SecurityGroup, Subnet, Vpc};
-use crate::reconciler::copies::RestoreHistory;
 use crate::{AbandonedChain, HandOver};
 
 const RELEASED: &str = "\

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_backend::service_user::{with_operators_files, with_roots_files};
 use casemate_control_plane::{
-    BackupKeys, HostingConfig, HostingError, Installation, KeyForm, quoted,
+    BackupKeys, CredentialsFile, HostingConfig, HostingError, KeyForm, quoted,
 };
 use casemate_crypto::hybrid;
 use casemate_keyfile::Passphrase;
@@ -126,12 +126,12 @@ impl KeyOptions {
     /// Creates an installation's credentials, after the whole of its recovery key is durable. Returns
     /// what to tell the operator.
     pub fn init(&self, config: &HostingConfig, file: &Path, fips_mode: bool) -> Result<String> {
-        if Installation::exists(config) {
+        if CredentialsFile::exists(config) {
             return Err(HostingError::AlreadyInitialized.into());
         }
 
         let key = self.prepare(file, None)?;
-        let init = || Ok(Installation::init(config, &key.public_key, key.form, fips_mode)?);
+        let init = || Ok(CredentialsFile::create(config, &key.public_key, key.form, fips_mode)?);
         let (keys, commit) = with_operators_files(init)?;
         key.write_as(&key.file, &keys)?;
         with_operators_files(|| Ok(commit()?))?;
@@ -140,11 +140,11 @@ impl KeyOptions {
 
     /// Gives the credentials a new recovery key, after the whole of that key is durable.
     pub fn rotate(&self, config: &HostingConfig, file: &Path) -> Result<NewKey> {
-        let keys = Installation::backup_keys(config)?;
+        let keys = CredentialsFile::read(config)?.backup_keys()?;
         let key = self.prepare(file, Some(&keys))?;
         key.write_as(&key.file, &keys)?;
 
-        let set = || Ok(Installation::set_recovery_key(config, &key.public_key, key.form)?);
+        let set = || Ok(CredentialsFile::set_recovery_key(config, &key.public_key, key.form)?);
         with_operators_files(set).context("the new key is not in use")?;
         Ok(key)
     }

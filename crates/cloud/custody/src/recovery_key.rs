@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use casemate_backend::error::{Context as _, Result};
 use casemate_backend::service_user::with_operators_files;
 use casemate_backup::{Identity, Signer};
-use casemate_control_plane::{BackupKeys, HostingConfig, Installation, KeyForm};
+use casemate_control_plane::{BackupKeys, CredentialsFile, HostingConfig, KeyForm};
 use casemate_crypto::digest::sha256;
 use casemate_recovery::shares::{Anchor, Share};
 use casemate_sdk::admin::backup::StoredShare;
@@ -29,7 +29,7 @@ const ROTATIONS_LINE: &str = "Rotations of the credentials:";
 
 /// The keys that sign and encrypt backups, according to the credentials file.
 pub fn identity(config: &HostingConfig) -> Result<Identity> {
-    Ok(identity_of(&Installation::backup_keys(config)?))
+    Ok(identity_of(&CredentialsFile::read(config)?.backup_keys()?))
 }
 
 /// Like [`identity`], for credentials that are in memory.

@@ -86,7 +86,7 @@ impl Monitor {
 
         let mut incomplete_export = None;
         if let Some(sources) = self.sources.get() {
-            seen.rotating_credentials = sources.installation.rotation_stage().is_some();
+            seen.rotating_credentials = sources.installation.credentials.rotation_stage().is_some();
             let state = sources.database.state();
             renewed.extend(state.last_commit.map(|at| (evidence::COMMIT.id, at)));
             seen.records.unverified = !sources.database.verifies_records();

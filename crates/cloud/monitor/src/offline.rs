@@ -93,7 +93,8 @@ pub fn observe(file: &Path, config: &Config) -> (Observation, Option<Exit>) {
         Ok(backend) => {
             polls::run_once(&monitor, &backend);
             let needed_restore = empty_database::needed_restore(&backend).unwrap_or_default();
-            let hand_over = backend.installation.hand_over().unwrap_or_default().map(|it| it.stage);
+            let hand_over =
+                backend.installation.hand_overs.current().unwrap_or_default().map(|it| it.stage);
             (Observation { needed_restore, hand_over, ..monitor.observe() }, None)
         }
         Err(error) => {

@@ -109,7 +109,7 @@ pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, events: &Arc<Events>) -
 
 fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let _polling = lock(&sources.polling_clusters);
-    let clusters = sources.installation.cluster_health()?;
+    let clusters = sources.installation.clusters.health()?;
     let seen = &mut *lock(&monitor.polled);
     for cluster in clusters {
         if let Some(expires) = cluster.certificate_expires {
@@ -148,14 +148,14 @@ pub(crate) fn report_room(monitor: &Monitor, seen: &Observation) {
 
 fn reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let holder = sources.runtime.block_on(sources.database.lease_holder(RECONCILER_LEASE))?;
-    let jobs = sources.installation.maintenance().jobs.into_iter().map(|job| Job {
+    let jobs = sources.installation.maintenance.state().jobs.into_iter().map(|job| Job {
         name: job.job,
         last_pass: job.last_pass / 1000,
         blocked: job.failure.as_ref().is_some_and(Failure::is_obstacle),
         failure: job.failure.map(|failure| format!("{}: {}", failure.step, failure.message)),
     });
 
-    let obstacles = sources.installation.obstacles()?;
+    let obstacles = sources.installation.maintenance.obstacles()?;
     monitor.update(|seen| {
         let reconciler = seen.reconciler.get_or_insert_default();
         reconciler.blocked = obstacles.blocked;
@@ -165,8 +165,9 @@ fn reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
         reconciler.jobs = jobs.collect();
     });
 
-    let deletions = sources.installation.deletion_state()?;
-    let clocks_agree = deletions.clock_alarm.is_some() && sources.installation.clocks_agree()?;
+    let deletions = sources.installation.deletions.state()?;
+    let clocks_agree =
+        deletions.clock_alarm.is_some() && sources.installation.clock.clocks_agree()?;
     monitor.update(|seen| {
         let state = seen.reconciler.get_or_insert_default();
         state.clocks_agree = clocks_agree;
@@ -200,7 +201,7 @@ fn merges(monitor: &Monitor, sources: &Sources) -> Result<()> {
 }
 
 fn damaged_backups(monitor: &Monitor, sources: &Sources) -> Result<()> {
-    let damaged = sources.installation.damaged_backups()?;
+    let damaged = sources.installation.backups.damaged()?;
     // Until its own poll has run, an empty state would say that no reconciler runs.
     monitor.update(|seen| {
         if let Some(reconciler) = &mut seen.reconciler {
@@ -211,8 +212,8 @@ fn damaged_backups(monitor: &Monitor, sources: &Sources) -> Result<()> {
 }
 
 fn daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
-    let unknown = sources.installation.unknown_daemons()?;
-    let remedy = sources.installation.remedy_for_unknown(&unknown)?;
+    let unknown = sources.installation.census.unknown_daemons()?;
+    let remedy = sources.installation.census.remedies(&unknown)?;
     monitor.update(|seen| {
         let reconciler = seen.reconciler.get_or_insert_default();
         reconciler.unknown_daemons = unknown.into_iter().map(|it| it.name).collect();
@@ -222,11 +223,11 @@ fn daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
 }
 
 fn hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
-    let hosts = sources.installation.hosts()?;
+    let hosts = sources.installation.hosts.reports()?;
     let is_pool = hosts.is_some();
     let down = Vec::from_iter(hosts.iter().flatten().filter(|it| is_down(it)));
     let mut stranded =
-        if down.is_empty() { Vec::new() } else { sources.installation.placements()? };
+        if down.is_empty() { Vec::new() } else { sources.installation.clusters.placements()? };
     stranded.retain(|daemon| down.iter().any(|host| host.address == daemon.address));
     monitor.update(|seen| (seen.hosts, seen.stranded) = (hosts, stranded));
     // The hosts have just named their daemons.
@@ -234,7 +235,7 @@ fn hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
 }
 
 fn network(monitor: &Monitor, sources: &Sources) -> Result<()> {
-    let network = sources.installation.network_report()?;
+    let network = sources.installation.hosts.network_report()?;
     monitor.update(|seen| seen.network = network);
     Ok(())
 }
@@ -259,7 +260,7 @@ fn records(monitor: &Monitor, sources: &Sources) -> Result<()> {
     if changes.borrow_and_update().has_changed() {
         count_clusters(monitor, sources).inspect_err(|_| changes.mark_changed())?;
     }
-    let recoveries = sources.installation.recoveries()?;
+    let recoveries = sources.installation.histories.recoveries()?;
     monitor.update(|seen| seen.recoveries = recoveries);
     Ok(())
 }
@@ -268,7 +269,7 @@ fn checks(
     monitor: &Monitor,
     Sources { database, runtime, installation, .. }: &Sources,
 ) -> Result<()> {
-    let recovery_key = installation.backup_keys_in_use()?.recovery_public_key;
+    let recovery_key = installation.credentials.backup_keys()?.recovery_public_key;
     let drills = runtime.block_on(drills::read(database, &recovery_key))?;
     let keys = runtime.block_on(KeyCheck::read(database))?;
     let checks = Checks { keys, time: runtime.block_on(database.now())?, ..drills };
@@ -279,7 +280,7 @@ fn checks(
 fn credentials(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let sealing = sealing(&sources.credentials).ok();
     let secrets = secrets::examine(&sources.config, sealing);
-    let need_restart = sources.installation.credentials_need_restart();
+    let need_restart = sources.installation.credentials.need_restart();
     monitor.update(|seen| {
         seen.credentials_sealing = sealing.filter(|_| sources.driver != DriverKind::Kubernetes);
         seen.secrets = Some(secrets);
@@ -366,7 +367,7 @@ fn backup(monitor: &Monitor, sources: &Sources) -> Result<()> {
     };
 
     let is_retired = status.is_retired();
-    let recovery_key = sources.installation.backup_keys_in_use()?.recovery_public_key;
+    let recovery_key = sources.installation.credentials.backup_keys()?.recovery_public_key;
     let streams = status.streams.into_iter().map(|stream| {
         let needs_other_key = stream.needs_other_key(&recovery_key);
         let lag_seconds = Some(stream.lag_seconds).filter(|lag| lag.is_finite());

@@ -50,7 +50,8 @@ pub async fn acknowledge_loss(database: &Database) -> Result<bool> {
 fn read_store(sources: &Sources, config: &StoreConfig, last: Option<&Reading>) -> Result<()> {
     let time = sources.runtime.block_on(sources.database.now())?;
     let generation = sources.runtime.block_on(own_generation(&sources.database))?;
-    let signer = recovery_key::identity_of(&sources.installation.backup_keys_in_use()?).signer();
+    let signer =
+        recovery_key::identity_of(&sources.installation.credentials.backup_keys()?).signer();
     let archive = Archive::new(Store::open(config)?, sources.runtime.clone(), signer, &[])?;
     let oldest = archive.oldest_time(&STREAMS)?.ok_or("the store has no complete backup")?;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_backend::Backend;
-use casemate_control_plane::Installation;
+use casemate_control_plane::ServiceAccess;
 use casemate_health::{CallWindow, RecentCalls, Report, evidence};
 use casemate_iam::Iam;
 use casemate_kms::{Kms, StoreHealth};
@@ -37,27 +37,27 @@ pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, kms: Arc<Kms>, names: V
     backend.runtime.spawn(sample_calls(Arc::clone(monitor)));
 
     let monitor = Arc::clone(monitor);
-    let installation = Arc::clone(&backend.installation);
-    let lister = Arc::clone(&installation);
+    let access = Arc::clone(&backend.installation.service_access);
     let runtime = backend.runtime.handle().clone();
     let start = move |names: Vec<String>| {
         let mut uses = lock(&monitor.key_uses);
         for name in names {
             uses.entry(name.clone()).or_insert_with(|| {
-                let kms = Arc::clone(&kms);
-                let installation = Arc::clone(&installation);
-                runtime.spawn(probe_cluster(Arc::clone(&monitor), kms, installation, name));
+                let monitor = Arc::clone(&monitor);
+                runtime.spawn(probe_cluster(monitor, Arc::clone(&kms), Arc::clone(&access), name));
                 None
             });
         }
     };
 
     start(names);
+
+    let clusters = Arc::clone(&backend.installation.clusters);
     backend.runtime.spawn(async move {
         loop {
             sleep(LIST_PAUSE).await;
-            let lister = Arc::clone(&lister);
-            if let Ok(Ok(names)) = spawn_blocking(move || lister.service_clusters()).await {
+            let clusters = Arc::clone(&clusters);
+            if let Ok(Ok(names)) = spawn_blocking(move || clusters.service_clusters()).await {
                 start(names);
             }
         }
@@ -67,14 +67,14 @@ pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, kms: Arc<Kms>, names: V
 async fn probe_cluster(
     monitor: Arc<Monitor>,
     kms: Arc<Kms>,
-    installation: Arc<Installation>,
+    access: Arc<ServiceAccess>,
     name: String,
 ) {
     loop {
         // Callers' credentials are decrypted over a login of their own.
-        let installation = Arc::clone(&installation);
+        let access = Arc::clone(&access);
         let secrets = async {
-            let ready = spawn_blocking(move || installation.wait_until_ready(Duration::ZERO));
+            let ready = spawn_blocking(move || access.wait_until_ready(Duration::ZERO));
             matches!(ready.await, Ok(Ok(())))
         };
         let (keys, secrets) =

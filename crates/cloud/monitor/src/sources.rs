@@ -20,7 +20,7 @@ use tokio::sync::watch;
 pub(crate) struct Sources {
     pub(crate) config: Config,
     pub(crate) database: Database,
-    pub(crate) installation: Arc<Installation>,
+    pub(crate) installation: Installation,
     pub(crate) iam: Arc<Iam>,
     pub(crate) quotas: UsageQuotas,
     pub(crate) runtime: Handle,
@@ -46,7 +46,7 @@ impl Sources {
         Self {
             config: config.clone(),
             database: database.clone(),
-            installation: Arc::clone(installation),
+            installation: installation.clone(),
             iam: Arc::clone(iam),
             quotas: UsageQuotas::of(backend),
             runtime: runtime.handle().clone(),

@@ -19,7 +19,7 @@ pub(crate) fn check_references(backend: &Backend, report: &Report) -> Result<()>
     report.note("Checking that everything exists which the records name.");
     show(&runtime.block_on(Box::pin(casemate_iam::gaps(database)))?, report);
     show(&runtime.block_on(Box::pin(casemate_kms::gaps(database)))?, report);
-    show(&installation.review_contents()?, report);
+    show(&installation.backups.review_contents()?, report);
     Ok(())
 }
 

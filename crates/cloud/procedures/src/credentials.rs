@@ -2,7 +2,7 @@
 
 use casemate_backend::error::Result;
 use casemate_backup::{Archive, Plan};
-use casemate_control_plane::Installation;
+use casemate_control_plane::ActiveCredentials;
 use casemate_crypto::digest::sha256;
 use casemate_custody::recovery_key;
 use casemate_sdk::admin::backup::RecoveryKey;
@@ -28,12 +28,12 @@ pub(crate) struct CaughtUp {
 
 impl CaughtUp {
     /// Lets this process use the restored database and service clusters.
-    pub(crate) fn accept(self, installation: &Installation) -> Result<()> {
+    pub(crate) fn accept(self, credentials: &ActiveCredentials) -> Result<()> {
         if let Some((oldest, has_macs)) = self.retired {
-            installation.accept_retired_records(oldest, has_macs);
+            credentials.accept_retired_records(oldest, has_macs);
         }
         // The best copy of a cluster can be older than the point.
-        Ok(installation.accept_retired_logins()?)
+        Ok(credentials.accept_retired_logins()?)
     }
 
     pub(crate) const fn has_retired_secrets(self) -> bool {

@@ -73,7 +73,7 @@ impl Request<'_> {
             .ok_or(NOT_FOUND)?;
 
         if self.is_behind {
-            installation.accept_retired_records(0, true);
+            installation.credentials.accept_retired_records(0, true);
         }
         let key = name.with_record(database, entry).map_err(refused)?;
         report.note(format!("Generation {generation} has the key up to {}.", format_time(time)));
@@ -109,10 +109,10 @@ impl Request<'_> {
         let installation = &backend.installation;
         let keys = self.source.keys()?;
         let found = scratch.use_once(|clone| {
-            Ok(installation.salvage_materials(
+            Ok(installation.salvage.materials(
                 location,
                 (path, &keys),
-                &clone.installation,
+                &clone.installation.salvage,
                 wanted,
             )?)
         })?;

@@ -68,7 +68,7 @@ impl Loss {
         let mut histories = histories::list(backend)?;
         histories.retain(|it| it.verdict.is_open());
         let noted = backend.runtime.block_on(backend.database.lost_writes())?;
-        let chains = backend.installation.open_chains()?;
+        let chains = backend.installation.chains.open()?;
         Ok(Self { histories, noted, chains })
     }
 
@@ -97,7 +97,7 @@ impl Loss {
         let given_up = Some(runtime.block_on(database.now())?);
         for chain in self.chains {
             let chain = AbandonedChain { given_up, ..chain };
-            installation.settle_chain(&chain, ChainState::Settled)?;
+            installation.chains.settle(&chain, ChainState::Settled)?;
             report.note(format!("Gave up {}.", chain.folder));
             note_undo(report, &chain.folder);
         }
@@ -131,7 +131,7 @@ pub fn accept_loss(
 
     loss.give_up(backend, report)?;
     if generation.is_none() {
-        backend.installation.resume_deletions()?;
+        backend.installation.deletions.resume()?;
         let found = keys::acknowledge(backend, &report.progress)?;
         let examined = found.iter().filter(|it| it.failure.is_none());
         examined.flat_map(keys::differences).for_each(|line| report.add(line));
@@ -146,14 +146,16 @@ pub fn reopen(backend: &Backend, name: &str) -> Result<()> {
         name.parse() == Ok(it.history.line.generation) && it.verdict != Verdict::Contained
     };
     let is_given_up = |it: &AbandonedChain| it.folder == name && it.given_up.is_some();
-    if let Some(chain) = installation.abandoned_chains()?.into_iter().find(is_given_up) {
-        installation.settle_chain(&AbandonedChain { given_up: None, ..chain }, ChainState::Open)?;
+    if let Some(chain) = installation.chains.all()?.into_iter().find(is_given_up) {
+        installation
+            .chains
+            .settle(&AbandonedChain { given_up: None, ..chain }, ChainState::Open)?;
     } else {
         let found = histories::list(backend)?.into_iter().find(is_named);
         let found = found.ok_or("the store has no discarded history of that name: see `casemate-cloud restore histories`")?;
         histories::record(backend, Some(Decision::Reopen(&found.history.line)))?;
     }
-    Ok(installation.suspend_deletions("a history was reopened")?)
+    Ok(installation.deletions.suspend("a history was reopened")?)
 }
 
 /// Lists what a restore has left out, and discards it if the operator meant that. Without a

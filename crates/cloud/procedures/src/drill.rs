@@ -6,7 +6,7 @@ use casemate_backend::Backend;
 use casemate_backend::config::Config;
 use casemate_backend::error::Result;
 use casemate_backup::{Selection, StoreConfig};
-use casemate_control_plane::Installation;
+use casemate_control_plane::CredentialsFile;
 use casemate_recovery::Fact;
 use casemate_shipping::{drills, table};
 use ipnet::Ipv4Net;
@@ -37,7 +37,7 @@ pub fn run(
     };
 
     let is_own =
-        |it: &&Config| Installation::exists(&it.hsms) && source.is_newest_of(it.backup.as_ref());
+        |it: &&Config| CredentialsFile::exists(&it.hsms) && source.is_newest_of(it.backup.as_ref());
     let own = production.as_ref().filter(is_own);
     let store = table::load(file)?;
 
@@ -102,7 +102,7 @@ fn restore_into(
     }
 
     let backend = Backend::with_database(config, runtime, import.database().clone())?;
-    caught_up.accept(&backend.installation)?;
+    caught_up.accept(&backend.installation.credentials)?;
     hand_over::accept(&backend, report)?;
 
     restore::relocate_clusters(&backend)?;

@@ -18,7 +18,7 @@ const UNFINISHED: &str = "the hand-over is unfinished; repeat it, or run `casema
 /// Begins or continues the hand-over, and stops the HSMs. `timeout` limits each wait for the store.
 pub fn run(backend: &Backend, timeout: Duration, report: &Report) -> Result<()> {
     let installation = &backend.installation;
-    if installation.hand_over()?.is_none_or(|it| it.stage != HandOverStage::Verified) {
+    if installation.hand_overs.current()?.is_none_or(|it| it.stage != HandOverStage::Verified) {
         check_ready(backend).context("nothing was changed")?;
         ship_everything(backend, timeout, report).context(UNFINISHED)?;
     }
@@ -40,12 +40,13 @@ pub fn run(backend: &Backend, timeout: Duration, report: &Report) -> Result<()> 
 
 /// Lets the installation serve again. Unless `is_forced`, it refuses if a successor may exist.
 pub fn cancel(backend: &Backend, is_forced: bool, report: &Report) -> Result<()> {
-    let hand_over = backend.installation.hand_over()?.ok_or("there is no hand-over to cancel")?;
+    let hand_over =
+        backend.installation.hand_overs.current()?.ok_or("there is no hand-over to cancel")?;
     if !is_forced && hand_over.stage == HandOverStage::Verified {
         check_no_successor(backend)
             .context("pass --force only if no restored installation runs or will run")?;
     }
-    backend.installation.set_hand_over(HandOverStage::Ended)?;
+    backend.installation.hand_overs.set_stage(HandOverStage::Ended)?;
     report.note(
         "The hand-over is cancelled. Start the front ends, which resume the clusters' writes.",
     );
@@ -54,7 +55,7 @@ pub fn cancel(backend: &Backend, is_forced: bool, report: &Report) -> Result<()>
 
 /// Says whether a restored database ends with a hand-over, and lets it serve.
 pub(crate) fn accept(backend: &Backend, report: &Report) -> Result<()> {
-    let Some(hand_over) = backend.installation.hand_over()? else { return Ok(()) };
+    let Some(hand_over) = backend.installation.hand_overs.current()? else { return Ok(()) };
     let time = format_time(hand_over.time);
     report.note(match hand_over.stage {
         HandOverStage::Begun => format!(
@@ -62,12 +63,12 @@ pub(crate) fn accept(backend: &Backend, report: &Report) -> Result<()> {
         ),
         _ => format!("The backup ends with the hand-over of {time}."),
     });
-    Ok(backend.installation.set_hand_over(HandOverStage::Ended).map(drop)?)
+    Ok(backend.installation.hand_overs.set_stage(HandOverStage::Ended).map(drop)?)
 }
 
 fn check_ready(backend: &Backend) -> Result<()> {
     check_no_successor(backend)?;
-    if backend.installation.rotation_stage().is_some() {
+    if backend.installation.credentials.rotation_stage().is_some() {
         return Err("run `casemate-cloud rotate credentials --resume` first".into());
     }
     if let Some(stream) = backend.diverged_streams()?.first() {
@@ -106,10 +107,13 @@ fn check_no_front_ends(backend: &Backend) -> Result<()> {
 fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Result<()> {
     let installation = &backend.installation;
     let mut streams =
-        [vec![FILES.into(), METADATA.into()], installation.service_clusters()?].concat();
-    for cluster in installation.set_hand_over(HandOverStage::Begun)?.paused {
-        installation.pause_writes(&cluster).context(format!("cannot pause {cluster}"))?;
-        match installation.backup_connection(&cluster)? {
+        [vec![FILES.into(), METADATA.into()], installation.clusters.service_clusters()?].concat();
+    for cluster in installation.hand_overs.set_stage(HandOverStage::Begun)?.paused {
+        installation
+            .hand_overs
+            .pause_writes(&cluster)
+            .context(format!("cannot pause {cluster}"))?;
+        match installation.clusters.backup_connection(&cluster)? {
             Some(_) => streams.push(cluster),
             None => {
                 report
@@ -123,12 +127,12 @@ fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Res
 
     // One may have started just before the hand-over was recorded.
     check_no_front_ends(backend)?;
-    installation.set_hand_over(HandOverStage::Shipped)?;
+    installation.hand_overs.set_stage(HandOverStage::Shipped)?;
     ship(backend, &streams, timeout, false)?;
 
     report.step("Reading the backup back");
     ship(backend, &streams, timeout, true)?;
-    Ok(installation.set_hand_over(HandOverStage::Verified).map(drop)?)
+    Ok(installation.hand_overs.set_stage(HandOverStage::Verified).map(drop)?)
 }
 
 /// A new shipper reads back what the store had at its start.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
 use casemate_backend::kms_clusters::KmsClusters;
-use casemate_database::Secrets;
 use casemate_kms::{ExternalKeys, Inventory, InventoryEntry, KeyCheck, Remark};
 use casemate_recovery::{Difference, Fact};
 
@@ -17,7 +16,7 @@ pub fn inventories(
     progress: &Progress,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<Inventory>> {
-    let secrets = Secrets::new(backend.installation.clone());
+    let secrets = backend.secrets();
     let clusters = Arc::new(KmsClusters::new(backend));
 
     // The inventory asks this just before it examines a location.
@@ -83,7 +82,7 @@ pub fn collisions(
     backend: &Backend,
     inventory: &Inventory,
 ) -> Result<Vec<(InventoryEntry, String)>> {
-    let secrets = Secrets::new(backend.installation.clone());
+    let secrets = backend.secrets();
     let clusters = Arc::new(KmsClusters::new(backend));
     let search = inventory.collisions(&backend.database, secrets, clusters.clone());
     let collisions = backend.runtime.block_on(search);

@@ -39,7 +39,7 @@ impl Request<'_> {
         let backend = Backend::open(self.config)?;
 
         // The best copy can be from before a rotation of the credentials.
-        backend.installation.accept_retired_logins()?;
+        backend.installation.credentials.accept_retired_logins()?;
 
         report.progress.step("Looking for the most advanced copy");
         let keys = self.keys.read()?;
@@ -52,12 +52,15 @@ impl Request<'_> {
             progress: &|line| report.step(line),
             chosen: &|copy| report.recovered(copy),
         };
-        let recovered = backend.installation.recover(&request).map_err(|error| match error {
-            HostingError::StoreUnreadable(_) => Error::from(format!("{error}; {WITHOUT_STORE}")),
-            error => error.into(),
-        })?;
+        let recovered =
+            backend.installation.restorer.recover(&request).map_err(|error| match error {
+                HostingError::StoreUnreadable(_) => {
+                    Error::from(format!("{error}; {WITHOUT_STORE}"))
+                }
+                error => error.into(),
+            })?;
 
-        if backend.installation.deletion_state()?.suspended.is_some() {
+        if backend.installation.deletions.state()?.suspended.is_some() {
             report.note(SUSPENDED);
         }
         if !recovered.is_empty() && catch_up::has_retired_logins(&backend)? {

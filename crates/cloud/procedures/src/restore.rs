@@ -17,7 +17,7 @@ use casemate_control_plane::copies::CopySource;
 use casemate_control_plane::driver::{Driver as _, ProcessDriver};
 use casemate_control_plane::model::{Cluster, ClusterState, HsmState};
 use casemate_control_plane::pool::Hosts;
-use casemate_control_plane::{HostingConfig, Installation, RestoreOutcome};
+use casemate_control_plane::{CredentialsFile, HostingConfig, RestoreOutcome};
 use casemate_custody::recovery_key;
 use casemate_database::{Database, Error as DatabaseError, Import};
 use casemate_kms::Inventory;
@@ -82,7 +82,7 @@ impl Request<'_> {
 
         // An older database may still schedule a deletion that its owner has cancelled, so this
         // precedes the start of any HSM.
-        backend.installation.suspend_deletions("the installation was restored")?;
+        backend.installation.deletions.suspend("the installation was restored")?;
         if scope != Scope::Copy && !source.selects_the_end() {
             trail_keys::after_earlier_restore(&backend, &archive, &plan, report);
         }
@@ -125,7 +125,7 @@ impl Request<'_> {
     /// A staging copy and a real installation never share a configuration.
     fn check_scope(&self, config: &Config) -> Result<()> {
         match (self.scope, config.is_copy) {
-            (Scope::Copy, false) if Installation::exists(&config.hsms) => {
+            (Scope::Copy, false) if CredentialsFile::exists(&config.hsms) => {
                 Err("this configuration has an installation: give the copy its own".into())
             }
             (Scope::Copy, false) => config.check_copy(),
@@ -159,9 +159,9 @@ impl Request<'_> {
     }
 
     fn accept_retired_secrets(&self, backend: &Backend, caught_up: CaughtUp) -> Result<()> {
-        caught_up.accept(&backend.installation)?;
+        caught_up.accept(&backend.installation.credentials)?;
         if self.is_behind {
-            backend.installation.accept_retired_records(0, true);
+            backend.installation.credentials.accept_retired_records(0, true);
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl Request<'_> {
         match self.scope {
             Scope::Copy => leave_the_original(backend),
             Scope::Everything => {
-                Ok(backend.installation.relocate_hsms(backend.fabric.is_some())?)
+                Ok(backend.installation.clusters.relocate_hsms(backend.fabric.is_some())?)
             }
             Scope::KeepHsms => Ok(()),
         }
@@ -192,7 +192,7 @@ impl Request<'_> {
         if self.scope == Scope::Copy {
             report.note("It is a staging copy. It has the original's keys and credentials, so guard it as well.");
         }
-        if backend.installation.rotation_stage().is_some() {
+        if backend.installation.credentials.rotation_stage().is_some() {
             report.note("A rotation was under way. Finish it with `casemate-cloud rotate credentials --resume`.");
         }
         if !backend.diverged_streams()?.is_empty() {
@@ -293,7 +293,7 @@ fn leave_the_original(backend: &Backend) -> Result<()> {
         return Ok(());
     }
 
-    let mut addresses = installation.placements()?.into_iter().map(|it| it.address);
+    let mut addresses = installation.clusters.placements()?.into_iter().map(|it| it.address);
     if let Some(address) = addresses.find(|it| config.hsms.network.contains(it)) {
         return Err(format!(
             "the original has an HSM at {address}: give the copy another `hsms.network`, empty its \
@@ -335,20 +335,20 @@ pub(crate) fn restore_clusters(
     let store = StoredCopies::selected(archive, source.selection());
     let clusters = backend.runtime.block_on(backend.database.all::<Cluster>())?;
 
-    let mut wanted = BTreeSet::from_iter(installation.deployed_clusters()?);
-    wanted.extend(installation.service_clusters()?);
+    let mut wanted = BTreeSet::from_iter(installation.clusters.deployed()?);
+    wanted.extend(installation.clusters.service_clusters()?);
     for cluster in wanted {
         report.progress.step(&format!("Reading the copies of {cluster}"));
         let attempt = plan.clusters.get(&cluster).and_then(|path| path.file_name()?.to_str());
         let prepared =
-            installation.prepare_restore(&cluster, &store, &keys, attempt.unwrap_or("none"));
+            installation.restorer.prepare(&cluster, &store, &keys, attempt.unwrap_or("none"));
         if let Some(copy) = prepared.context(&cluster)? {
             report.recovered(&copy);
         }
     }
-    installation.prepare_idle_clusters(&store)?;
+    installation.restorer.prepare_idle_clusters(&store)?;
 
-    let outcomes = installation.finish_restore(&keys, &|step| report.step(step))?;
+    let outcomes = installation.restorer.finish(&keys, &|step| report.step(step))?;
     Ok(report_outcomes(outcomes, plan, &clusters, report))
 }
 

@@ -2,7 +2,8 @@
 
 use casemate_backend::error::Result;
 use casemate_backup::{FILES, Files, Tip};
-use casemate_control_plane::{AbandonedChain, ChainState, Installation, RestoredCredentials};
+use casemate_control_plane::copies::Histories;
+use casemate_control_plane::{AbandonedChain, AbandonedChains, ChainState, RestoredCredentials};
 use casemate_recovery::CredentialsVersion;
 use casemate_recovery::merge::Continuity;
 use casemate_sdk::backup_chain::Link;
@@ -47,29 +48,32 @@ fn lacks(own: CredentialsVersion, chain: &AbandonedChain) -> bool {
 }
 
 /// Closes the chains of the files with which these credentials have caught up.
-pub fn settle_credentials(installation: &Installation, own: CredentialsVersion) -> Result<()> {
-    for chain in
-        installation.open_chains()?.iter().filter(|it| it.stream == FILES && !lacks(own, it))
-    {
-        installation.settle_chain(chain, ChainState::Settled)?;
+pub fn settle_credentials(chains: &AbandonedChains, own: CredentialsVersion) -> Result<()> {
+    for chain in chains.open()?.iter().filter(|it| it.stream == FILES && !lacks(own, it)) {
+        chains.settle(chain, ChainState::Settled)?;
     }
     Ok(())
 }
 
 /// See [`casemate_backup::Host::supersede`].
-pub(crate) fn supersede(installation: &Installation, tip: &Tip, state: &str) -> Result<()> {
+pub(crate) fn supersede(
+    chains: &AbandonedChains,
+    histories: &Histories,
+    tip: &Tip,
+    state: &str,
+) -> Result<()> {
     let chain = record_of(tip);
     let has_diverged = if tip.stream == FILES {
         let own = CredentialsVersion::parse(state).ok_or("the credentials have no version")?;
-        settle_credentials(installation, own)?;
+        settle_credentials(chains, own)?;
         lacks(own, &chain)
     } else {
         let copy = link_at(&tip.cursor)?;
         let newest = link_at(state)?;
-        installation.continuity(&tip.stream, &copy, Some(&newest))? == Continuity::Diverged
+        histories.continuity(&tip.stream, &copy, Some(&newest))? == Continuity::Diverged
     };
     if has_diverged {
-        installation.abandon_chain(&chain)?;
+        chains.abandon(&chain)?;
     }
     Ok(())
 }

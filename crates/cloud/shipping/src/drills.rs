@@ -3,7 +3,7 @@
 use casemate_backend::Backend;
 use casemate_backend::config::Config;
 use casemate_backend::error::Result;
-use casemate_control_plane::Installation;
+use casemate_control_plane::CredentialsFile;
 use casemate_crypto::digest::sha256;
 use casemate_database::Database;
 use casemate_health::observation::Checks;
@@ -27,7 +27,8 @@ pub fn fingerprints(keys: &[RecoveryKey]) -> Vec<String> {
 
 /// A retired key can still open the newest backup, but proves nothing about the next one.
 pub fn current_among(config: &Config, fingerprints: &[String]) -> Result<Option<String>> {
-    let current = fingerprint(&Installation::backup_keys(&config.hsms)?.recovery_public_key);
+    let current =
+        fingerprint(&CredentialsFile::read(&config.hsms)?.backup_keys()?.recovery_public_key);
     Ok(fingerprints.contains(&current).then_some(current))
 }
 

@@ -11,7 +11,8 @@ use casemate_custody::recovery_key;
 pub fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
     let Backend { config, driver, installation, runtime, .. } = backend;
     let Some(store) = &config.backup else { return Ok(None) };
-    if !installation.service_clusters()?.is_empty() || !installation.deployed_clusters()?.is_empty()
+    if !installation.clusters.service_clusters()?.is_empty()
+        || !installation.clusters.deployed()?.is_empty()
     {
         return Ok(None);
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use casemate_backend::Backend;
 use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_backup::{Error, Files, Host, HostedCluster, Identity, Settings, Shipper, Store, Tip};
-use casemate_control_plane::{ChainState, Installation};
+use casemate_control_plane::copies::Histories;
+use casemate_control_plane::{AbandonedChains, ActiveCredentials, ChainState, Clusters, Deletions};
 use casemate_custody::recovery_key;
 use casemate_database::Database;
 use casemate_iam::Activity;
@@ -31,19 +32,24 @@ pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
     let runtime = backend.runtime.handle().clone();
     backend
         .installation
+        .deletions
         .require_shipping(move || runtime.block_on(casemate_backup::metadata_lag(&database)));
 
     let store = config.clone();
     let hsms = backend.config.hsms.clone();
     let database = backend.database.clone();
     let runtime = backend.runtime.handle().clone();
-    backend.installation.use_store(Box::new(move || {
+    backend.installation.copies.use_store(Box::new(move || {
         let opened = StoredCopies::open((&store, &hsms), &database, &runtime, &[]);
         Ok(Box::new(opened.map_err(|error| std::io::Error::other(error.to_string()))?))
     }));
 
     let host = InstallationHost {
-        installation: Arc::clone(&backend.installation),
+        credentials: Arc::clone(&backend.installation.credentials),
+        clusters: Arc::clone(&backend.installation.clusters),
+        histories: Arc::clone(&backend.installation.histories),
+        chains: Arc::clone(&backend.installation.chains),
+        deletions: Arc::clone(&backend.installation.deletions),
         locations: Locations::of(&backend.config),
         database: backend.database.clone(),
         runtime: backend.runtime.handle().clone(),
@@ -59,7 +65,11 @@ pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
 }
 
 struct InstallationHost {
-    installation: Arc<Installation>,
+    credentials: Arc<ActiveCredentials>,
+    clusters: Arc<Clusters>,
+    histories: Arc<Histories>,
+    chains: Arc<AbandonedChains>,
+    deletions: Arc<Deletions>,
     locations: Locations,
     database: Database,
     runtime: Handle,
@@ -67,21 +77,19 @@ struct InstallationHost {
 
 impl Host for InstallationHost {
     fn identity(&self) -> casemate_backup::Result<Identity> {
-        Ok(recovery_key::identity_of(
-            &self.installation.backup_keys_in_use().map_err(Error::other)?,
-        ))
+        Ok(recovery_key::identity_of(&self.credentials.backup_keys().map_err(Error::other)?))
     }
 
     fn files(&self) -> casemate_backup::Result<Files> {
         let files = self.locations.read().map_err(Error::other)?;
-        self.installation.reload_credentials().map_err(Error::other)?;
+        self.credentials.reload().map_err(Error::other)?;
         Ok(files)
     }
 
     /// A service cluster counts as one once it is set up, because the metadata then waits for it.
     fn clusters(&self) -> casemate_backup::Result<Vec<HostedCluster>> {
-        let services = self.installation.service_clusters().map_err(Error::other)?;
-        let hosted = self.installation.hosted_clusters().map_err(Error::other)?;
+        let services = self.clusters.service_clusters().map_err(Error::other)?;
+        let hosted = self.clusters.hosted().map_err(Error::other)?;
         let others = hosted.into_iter().map(|it| it.id).filter(|id| !services.contains(id));
         let others = others.map(|id| HostedCluster { id, is_service: false });
         let services = services.iter().map(|id| HostedCluster { id: id.clone(), is_service: true });
@@ -89,16 +97,16 @@ impl Host for InstallationHost {
     }
 
     fn connect(&self, cluster: &str) -> casemate_backup::Result<Option<Connection>> {
-        let found = self.installation.backup_connection(cluster).map_err(Error::other)?;
+        let found = self.clusters.backup_connection(cluster).map_err(Error::other)?;
         Ok(found.map(|(connection, _)| connection))
     }
 
     fn lineage(&self, cluster: &str, incarnation: &str) -> casemate_backup::Result<String> {
-        self.installation.lineage(cluster, incarnation).map_err(Error::other)
+        self.histories.lineage(cluster, incarnation).map_err(Error::other)
     }
 
     fn may_share_contents(&self) -> bool {
-        self.installation.feature_level().is_ok_and(|level| level >= SHARED_CONTENTS_LEVEL)
+        self.clusters.feature_level().is_ok_and(|level| level >= SHARED_CONTENTS_LEVEL)
     }
 
     fn credentials_version(&self, files: &Files) -> casemate_backup::Result<String> {
@@ -106,11 +114,11 @@ impl Host for InstallationHost {
     }
 
     fn supersede(&self, tip: &Tip, state: &str) -> casemate_backup::Result<()> {
-        continuity::supersede(&self.installation, tip, state).map_err(Error::other)
+        continuity::supersede(&self.chains, &self.histories, tip, state).map_err(Error::other)
     }
 
     fn kept_chains(&self, cutoff: i64) -> casemate_backup::Result<Vec<String>> {
-        let all = self.installation.abandoned_chains().map_err(Error::other)?.into_iter();
+        let all = self.chains.all().map_err(Error::other)?.into_iter();
         Ok(all
             .filter(|it| it.state != ChainState::Settled || it.given_up >= Some(cutoff))
             .map(|it| it.folder)
@@ -119,7 +127,7 @@ impl Host for InstallationHost {
 
     /// An older chain may be the only copy of material that a service cluster lacks, whatever the cause.
     fn deletion_time(&self) -> Option<i64> {
-        let time = self.installation.deletion_time().ok().flatten()?;
+        let time = self.deletions.time().ok().flatten()?;
         let check = self.runtime.block_on(KeyCheck::read(&self.database)).ok()?;
         check.has_passed(self.runtime.block_on(self.database.now()).ok()?).then_some(time)
     }

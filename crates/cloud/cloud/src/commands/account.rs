@@ -133,7 +133,7 @@ fn wait_for_service_cluster(backend: &Backend) -> Result<()> {
             );
         }
     }
-    Ok(backend.installation.wait_until_ready(START_TIMEOUT)?)
+    Ok(backend.installation.service_access.wait_until_ready(START_TIMEOUT)?)
 }
 
 impl Action {
@@ -144,7 +144,7 @@ impl Action {
         }
         // A slow clock must not shorten the waiting period.
         let closes = matches!(self, Self::Close { .. });
-        let lag = if closes { backend.installation.clock_lag()? } else { 0 };
+        let lag = if closes { backend.installation.clock.lag()? } else { 0 };
         let changes_keys = matches!(
             self,
             Self::ResetRoot { .. }

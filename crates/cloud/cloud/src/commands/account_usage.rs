@@ -93,7 +93,7 @@ impl Usage {
             recorded_bytes: User::largest(&bytes),
             ..Default::default()
         };
-        let holdings = installation.holdings()?;
+        let holdings = installation.backups.holdings()?;
         let row = |(id, name): (String, String)| {
             let Holdings { clusters, hsms, backups, backup_bytes } =
                 holdings.get(&id).copied().unwrap_or_default();

@@ -3,7 +3,7 @@
 use casemate_aws_wire::Timestamp;
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
-use casemate_control_plane::Installation;
+use casemate_control_plane::Deletions;
 use casemate_database::Database;
 use casemate_kms::{CalledKey, ExpiringKey};
 
@@ -26,16 +26,16 @@ pub(crate) enum Action {
 impl Configured<Action> {
     pub(super) fn run(self) -> Result<()> {
         let backend = Backend::open(&self.config.path)?;
-        let installation = &backend.installation;
+        let deletions = &backend.installation.deletions;
         match self.action {
             Action::Status => {
-                print_state(installation)?;
+                print_state(deletions)?;
                 return backend.runtime.block_on(print_keys_at_risk(&backend.database));
             }
-            Action::Suspend { reason } => installation.suspend_deletions(&reason)?,
-            Action::Resume => installation.resume_deletions()?,
+            Action::Suspend { reason } => deletions.suspend(&reason)?,
+            Action::Resume => deletions.resume()?,
         }
-        print_state(installation)
+        print_state(deletions)
     }
 }
 
@@ -53,8 +53,8 @@ async fn print_keys_at_risk(database: &Database) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn print_state(installation: &Installation) -> Result<()> {
-    let state = installation.deletion_state()?;
+pub(super) fn print_state(deletions: &Deletions) -> Result<()> {
+    let state = deletions.state()?;
     state.lost_writes.iter().for_each(|it| println!("The database has lost writes: {it}."));
     state
         .abandoned
@@ -62,7 +62,7 @@ pub(super) fn print_state(installation: &Installation) -> Result<()> {
         .for_each(|it| println!("{} has lost the writes in {}.", it.stream, it.folder));
     state.suspended.iter().for_each(|reason| println!("Deletions are suspended: {reason}."));
     state.clock_alarm.iter().for_each(|cause| println!("Deletions are paused: {cause}."));
-    match installation.deletion_time()? {
+    match deletions.time()? {
         Some(_) => println!("Deletions run as scheduled."),
         None if state.suspended.or(state.clock_alarm).is_some() || !state.abandoned.is_empty() => {}
         None => println!("Deletions wait until a service HSM confirms the time."),

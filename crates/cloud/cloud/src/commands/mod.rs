@@ -42,7 +42,7 @@ use crate::shell::Shell;
 /// unreachable, a suspension of deletions, and each copy that it restores.
 const COMMAND_LOG: &str = "warn,sqlx=error,casemate_client=error,\
                            casemate_control_plane::site::suspension=error,\
-                           casemate_control_plane::reconciler::copies::import=error";
+                           casemate_control_plane::backups::copies::import=error";
 
 const OTHER_TOOLS: &casemate_usage::Vocabulary = &[
     (

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
-use casemate_control_plane::Installation;
+use casemate_control_plane::PoolHosts;
 use casemate_control_plane::driver::HostReport;
 use casemate_control_plane::network::{Subnet, bound_subnets};
 use casemate_control_plane::pool::Hosts;
@@ -110,7 +110,7 @@ impl Action {
             Self::Bind { subnet, link, gateway } => {
                 let wanted = Some(Link { name: link.clone(), gateway });
                 let Subnet { account, zone, cidr, .. } =
-                    Backend::open(config_file)?.installation.bind_subnet(&subnet, wanted)?;
+                    Backend::open(config_file)?.installation.hosts.bind_subnet(&subnet, wanted)?;
                 println!(
                     "New HSMs of account {account} in {zone} get addresses of {} on {link}.",
                     cidr.0
@@ -124,7 +124,7 @@ impl Action {
                 }
             }
             Self::Unbind { subnet } => {
-                Backend::open(config_file)?.installation.bind_subnet(&subnet, None)?;
+                Backend::open(config_file)?.installation.hosts.bind_subnet(&subnet, None)?;
                 println!("{subnet} has no link.");
             }
             Self::Subnets => {
@@ -133,7 +133,8 @@ impl Action {
             Self::List { json } => {
                 let hosts = Backend::open_even_if_handed_over(config_file)?
                     .installation
-                    .hosts()?
+                    .hosts
+                    .reports()?
                     .unwrap_or_default();
                 if json {
                     println!("{:#}", serde_json::json!(hosts));
@@ -146,7 +147,7 @@ impl Action {
             Self::Drain { address, timeout } => {
                 let backend = Backend::open_even_if_handed_over(config_file)?;
                 drain(
-                    &backend.installation,
+                    &backend.installation.hosts,
                     address,
                     Duration::from_secs(timeout),
                     &Shell::of(config_file),
@@ -155,13 +156,15 @@ impl Action {
             Self::Undrain { address } => {
                 Backend::open_even_if_handed_over(config_file)?
                     .installation
-                    .undrain_host(address)?;
+                    .hosts
+                    .undrain(address)?;
                 println!("{address} may take HSMs again.");
             }
             Self::Release { address, daemon } => {
                 Backend::open_even_if_handed_over(config_file)?
                     .installation
-                    .release_host(address, &daemon)?;
+                    .hosts
+                    .release(address, &daemon)?;
                 println!("{address} is zeroized, and returns to the pool.");
             }
         }
@@ -182,15 +185,10 @@ fn list_subnets(backend: &Backend) -> Result<()> {
     Ok(())
 }
 
-fn drain(
-    installation: &Installation,
-    address: Ipv4Addr,
-    timeout: Duration,
-    shell: &Shell,
-) -> Result<()> {
-    installation.drain_host(address)?;
+fn drain(hosts: &PoolHosts, address: Ipv4Addr, timeout: Duration, shell: &Shell) -> Result<()> {
+    hosts.drain(address)?;
     let (start, mut shown) = (Instant::now(), String::new());
-    while let Some(state) = installation.drain_progress(address)? {
+    while let Some(state) = hosts.drain_progress(address)? {
         if start.elapsed() >= timeout {
             return Err(format!(
                 "{address} is not empty yet, and stays marked as drained. {state}"

@@ -167,7 +167,7 @@ impl AcceptLoss {
         let report = outcome::printer(config, Operation::Merge);
         discard::accept_loss(&backend, self.generation, self.yes, &report)?;
         report.finish();
-        deletions::print_state(&backend.installation)
+        deletions::print_state(&backend.installation.deletions)
     }
 }
 
@@ -195,7 +195,7 @@ fn list_histories(config: &Path) -> Result<()> {
         };
         println!("{word} {it}{detail}");
     }
-    for it in backend.installation.abandoned_chains()? {
+    for it in backend.installation.chains.all()? {
         let word = it
             .given_up
             .map(|_| "discarded")

@@ -16,7 +16,7 @@ use super::{CloudHsm, probes::Observation};
 use crate::deployment::monitor::own_status;
 use crate::deployment::observation::{member_health, member_id};
 use crate::deployment::record::{Deployment, Instance, Phase};
-use crate::installation::reachability::{placed_hsms, read_report};
+use crate::hosts::reachability::{placed_hsms, read_report};
 use crate::model::Cluster;
 
 casemate_aws_wire::input! {

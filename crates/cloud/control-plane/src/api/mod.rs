@@ -86,14 +86,14 @@ pub struct CloudHsm {
 impl CloudHsm {
     /// The database must have [`crate::model::SCHEMA`].
     #[must_use]
-    pub fn new(database: Database, settings: ApiSettings, installation: Arc<Installation>) -> Self {
+    pub fn new(database: Database, settings: ApiSettings, installation: &Installation) -> Self {
         Self {
             backups: Views::new(&database, SCOPES_CACHED),
             shares: Views::new(&database, 1),
             database,
             settings,
             driver: Arc::clone(&installation.site.driver),
-            probes: Probes::new(installation),
+            probes: Probes::new(Arc::clone(&installation.site), Arc::clone(&installation.clock)),
         }
     }
 }

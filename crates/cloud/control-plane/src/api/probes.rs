@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use casemate_aws_wire::{Error, Result};
 use casemate_sdk::provider::Health;
 
+use crate::agreed_clock::AgreedClock;
 use crate::deployment::monitor::own_status;
 use crate::deployment::record::Instance;
-use crate::installation::Installation;
+use crate::site::Site;
 
 /// However many clients watch, a daemon is asked at most this often.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -50,13 +51,14 @@ impl Observation {
 
 #[derive(Clone)]
 pub(super) struct Probes {
-    installation: Arc<Installation>,
+    site: Arc<Site>,
+    clock: Arc<AgreedClock>,
     by_instance: Arc<Mutex<BTreeMap<String, Observation>>>,
 }
 
 impl Probes {
-    pub(super) fn new(installation: Arc<Installation>) -> Self {
-        Self { installation, by_instance: Arc::default() }
+    pub(super) fn new(site: Arc<Site>, clock: Arc<AgreedClock>) -> Self {
+        Self { site, clock, by_instance: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Observation>> {
@@ -65,8 +67,8 @@ impl Probes {
 
     /// By how many milliseconds this front end's clock is behind the HSMs'.
     pub(super) async fn clock_lag(&self) -> Result<i64> {
-        let installation = Arc::clone(&self.installation);
-        let lag = tokio::task::spawn_blocking(move || installation.clock_lag()).await;
+        let clock = Arc::clone(&self.clock);
+        let lag = tokio::task::spawn_blocking(move || clock.lag()).await;
         lag.map_err(Error::internal)?.map_err(Error::internal)
     }
 
@@ -92,7 +94,7 @@ impl Probes {
         observation.pending = true;
         let (probes, instance) = (self.clone(), instance.clone());
         Some(tokio::task::spawn_blocking(move || {
-            let connection = instance.connect(&probes.installation.site).ok();
+            let connection = instance.connect(&probes.site).ok();
             let health = connection.and_then(|mut it| it.health().ok());
             probes.lock().entry(instance.name).or_default().record(health, Instant::now());
         }))

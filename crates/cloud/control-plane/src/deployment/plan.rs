@@ -14,6 +14,7 @@ use super::observation::Unknown;
 use super::record::Slot;
 use crate::driver::Interface;
 use crate::model::Hsm;
+use crate::site::credentials::Credentials;
 use crate::site::error::Result;
 
 /// Whose cluster it is, and who can open its backups.
@@ -42,6 +43,12 @@ pub(crate) enum Recipient {
 impl Recipient {
     /// The feature level from which it can be replaced.
     pub(crate) const ROTATION_LEVEL: u32 = 3;
+
+    /// The recipient of a service cluster's backups.
+    pub(crate) fn recovery(credentials: &Credentials) -> Result<Self> {
+        let retired = credentials.retired_recovery_keys()?;
+        Ok(Self::Recovery { key: credentials.recovery_key()?, retired })
+    }
 
     /// The key that should replace `current`, if any.
     pub(crate) fn successor_of(&self, current: &[u8]) -> Option<&[u8]> {

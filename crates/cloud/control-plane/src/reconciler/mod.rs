@@ -1,47 +1,43 @@
 //! The reconciler: one front end holds the lease and runs a worker thread per cluster, so that a
 //! slow cluster delays no other.
-#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
-mod adoption;
-pub mod copies;
-mod manual_backup;
-mod recovery;
-mod restoration;
-mod restored_credentials;
+pub(crate) mod passes;
 mod retention;
-mod rotation;
-mod salvage;
-mod service;
-mod service_backups;
-mod tenant;
-mod tenant_backups;
+pub(crate) mod service;
+pub(crate) mod tenant;
 mod tenant_status;
 mod worker;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-pub use adoption::Adoption;
 use casemate_database::Record as _;
-pub use manual_backup::WrittenBackup;
-pub use recovery::Recovery;
-pub use restoration::RestoreOutcome;
-pub use restored_credentials::RestoredCredentials;
-pub use salvage::Salvaged;
-use worker::{Job, Shared, Worker};
 
-use crate::installation::Installation;
-use crate::installation::mirrors::Table;
+use self::passes::Passes;
+use self::retention::Retention;
+use self::worker::{Job, Shared, Worker};
+use crate::clusters::census::Census;
+use crate::deletions::Deletions;
+use crate::hosts::PoolHosts;
+use crate::maintenance::Maintenance;
+use crate::mirror::Table;
 use crate::model::{Cluster, ClusterState};
 use crate::site::error::Result;
 
-const LEASE: &str = "reconciler";
-const LEASE_TERM: Duration = Duration::from_secs(6);
-const TICK: Duration = Duration::from_secs(1);
-/// An HSM notices within this time that it has lost its majority.
-const MAJORITY_DELAY: Duration = Duration::from_secs(3);
+pub(crate) const LEASE: &str = "reconciler";
+pub(crate) const LEASE_TERM: Duration = Duration::from_secs(6);
+pub(crate) const TICK: Duration = Duration::from_secs(1);
+
+/// What the reconciler's jobs work with.
+pub(crate) struct Parts {
+    pub(crate) passes: Arc<Passes>,
+    pub(crate) census: Arc<Census>,
+    pub(crate) hosts: Arc<PoolHosts>,
+    pub(crate) deletions: Arc<Deletions>,
+    pub(crate) maintenance: Arc<Maintenance>,
+}
 
 /// Maintains all clusters whenever this front end holds the lease.
 pub struct Reconciler {
@@ -50,11 +46,27 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    /// `holder` must be unique among the front ends, and the same after a restart.
-    pub fn start(installation: Arc<Installation>, holder: String) -> Result<Self> {
+    pub(crate) fn start(parts: Parts, holder: String) -> Result<Self> {
+        let Parts { passes, census, hosts, deletions, maintenance } = parts;
         // Before the API can hand their addresses out. The census repeats it and reports failures.
-        drop(installation.reserve_unknown());
-        let shared = Arc::new(Shared::new(installation));
+        drop(census.reserve_unknown());
+
+        let retention = Retention {
+            site: Arc::clone(&passes.site),
+            clusters: Arc::clone(&passes.clusters),
+            backups: Arc::clone(&passes.backups),
+            deletions,
+        };
+        let shared = Arc::new(Shared {
+            passes,
+            census,
+            hosts,
+            maintenance,
+            retention,
+            stopping: false.into(),
+            findings: Mutex::default(),
+        });
+
         let supervisor = Supervisor {
             shared: Arc::clone(&shared),
             holder,
@@ -63,9 +75,10 @@ impl Reconciler {
         };
         let thread = std::thread::Builder::new().name("reconciler".into());
         let thread = thread.spawn(|| supervisor.run())?;
-        let site = &shared.installation.site;
-        let (mut changes, sleeper) =
-            (site.database.watch(&[Cluster::TABLE]), thread.thread().clone());
+
+        let site = &shared.passes.site;
+        let mut changes = site.database.watch(&[Cluster::TABLE]);
+        let sleeper = thread.thread().clone();
         site.runtime.spawn(async move {
             while changes.changed().await.is_ok() {
                 sleeper.unpark();
@@ -102,15 +115,15 @@ impl Supervisor {
         }
         self.workers.values().for_each(Worker::wake);
         self.workers.into_values().for_each(Worker::join);
-        self.shared.installation.lease.extend(Instant::now());
-        let site = &self.shared.installation.site;
+        self.shared.maintenance.lease.extend(Instant::now());
+        let site = &self.shared.passes.site;
         if let Err(error) = site.run(site.database.release_lease(LEASE, &self.holder)) {
             tracing::warn!(%error, "cannot release the reconciler's lease");
         }
     }
 
     fn renew_lease(&self) -> Result<()> {
-        let (site, left) = (&self.shared.installation.site, self.shared.lease_left());
+        let (site, left) = (&self.shared.passes.site, self.shared.lease_left());
         let expires = Instant::now() + LEASE_TERM;
         if left + TICK <= LEASE_TERM
             && site.run(site.database.acquire_lease(LEASE, &self.holder, LEASE_TERM))?
@@ -120,7 +133,7 @@ impl Supervisor {
                 self.shared.findings().unknown = None;
                 self.workers.get(&Job::Census).inspect(|worker| worker.wake());
             }
-            self.shared.installation.lease.extend(expires);
+            self.shared.maintenance.lease.extend(expires);
         }
         Ok(())
     }
@@ -131,12 +144,11 @@ impl Supervisor {
         if self.shared.lease_left().is_zero() {
             return Ok(());
         }
-        let installation = &self.shared.installation;
-        let site = &installation.site;
-        let table = site.run(installation.mirrors.clusters.read())?;
+        let Passes { site, clusters: hosted, .. } = &*self.shared.passes;
+        let table = site.run(hosted.cluster_table.read())?;
         let clusters =
             Vec::from_iter(table.records().filter(|it| it.state != ClusterState::Deleted));
-        let services = installation.wanted_service_clusters()?;
+        let services = hosted.wanted_service_clusters()?;
         let ids = services.iter().chain(clusters.iter().map(|cluster| &cluster.id));
         let ids: Vec<_> = ids.cloned().collect();
         let services = services.into_iter().map(Job::Service);
@@ -157,6 +169,6 @@ impl Supervisor {
             self.workers.get(&Job::Tenant(changed.id.clone())).inspect(|worker| worker.wake());
         }
         self.seen = table;
-        installation.publish_obstacles(&ids)
+        self.shared.maintenance.publish_obstacles(&ids)
     }
 }

@@ -13,36 +13,35 @@ use casemate_sdk::provider::{Health, JoinRequest, Lifecycle};
 use casemate_sdk::{AttributeType, Attributes, ClusterId, Credentials, KeySpec, Role};
 use zeroize::Zeroizing;
 
-use super::copies::Position;
-use super::service_backups::BackupFiles;
+use super::passes::Passes;
+use crate::access::service::{CONTROL_PLANE_USER, KMS_USER, SEALING_KEY, SECRETS_KEY};
+use crate::backups::lineage::Position;
+use crate::backups::service::BackupFiles;
+use crate::clusters::{FIRST_SERVICE_CLUSTER, ServiceCluster};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::View;
-use crate::deployment::plan::{ClusterKind, Custodian, Plan, with_witness};
+use crate::deployment::plan::{ClusterKind, Custodian, Plan, Recipient, with_witness};
 use crate::deployment::record::Slot;
 use crate::deployment::report::{IDLE_PAUSE, Overall, Report, start_up_pause};
-use crate::installation::Installation;
-use crate::installation::service_access::{
-    CONTROL_PLANE_USER, FIRST_SERVICE_CLUSTER, KMS_USER, SEALING_KEY, SECRETS_KEY, ServiceCluster,
-};
 use crate::site::error::{Result, invalid};
 use crate::{deployment, files};
 
 /// Every KMS key depends on these backups, so they are taken more often than customers'.
 const BACKUP_INTERVAL_MAX_SECONDS: u64 = 3_600;
 
-pub(super) struct Service<'a> {
-    pub(super) installation: &'a Installation,
+pub(crate) struct Service<'a> {
+    pub(super) passes: &'a Passes,
     pub(super) name: &'a str,
     /// Present only during disaster recovery.
     pub(super) recovery_keys: &'a [RecoveryKey],
 }
 
 impl Service<'_> {
-    pub(super) fn reconcile(&self, may_upgrade: bool, monitor: &mut Monitor) -> Result<Report> {
-        let site = &self.installation.site;
+    pub(crate) fn reconcile(&self, may_upgrade: bool, monitor: &mut Monitor) -> Result<Report> {
+        let site = &self.passes.site;
         let set_up = site.run(site.database.get::<ServiceCluster>(self.name))?.is_some();
         if !set_up
-            && self.installation.deployment(self.name)?.revision == 0
+            && self.passes.clusters.deployment(self.name)?.revision == 0
             && !self.files().list(None)?.is_empty()
         {
             return Err(invalid(format!(
@@ -63,8 +62,8 @@ impl Service<'_> {
         Ok(report)
     }
 
-    pub(super) fn plan(&self, may_upgrade: bool) -> Result<Plan> {
-        let config = &self.installation.site.config;
+    pub(crate) fn plan(&self, may_upgrade: bool) -> Result<Plan> {
+        let config = &self.passes.site.config;
         let zones = ["a", "b", "c"].map(String::from);
         let slots =
             (1..=config.service_hsms).zip(zones.iter().cycle()).map(|(number, zone)| Slot {
@@ -77,11 +76,11 @@ impl Service<'_> {
         Ok(Plan {
             id: self.name.to_owned(),
             kind: ClusterKind::Service,
-            recipient: self.installation.recovery_recipient()?,
+            recipient: Recipient::recovery(&self.passes.site.credentials)?,
             attested: None,
             ending: false,
             account: None,
-            fips: self.installation.site.credentials.fips_mode,
+            fips: self.passes.site.credentials.fips_mode,
             slots: with_witness(self.name, slots.collect(), &zones),
             backup_interval: Duration::from_secs(seconds),
             may_upgrade,
@@ -90,7 +89,7 @@ impl Service<'_> {
 
     /// Takes the next of the steps that a customer would take; returns whether one was due.
     fn set_up(&self, view: &View, overall: Overall, monitor: &mut Monitor) -> Result<bool> {
-        let site = &self.installation.site;
+        let site = &self.passes.site;
         let id =
             ClusterId::from_bytes(view.status.cluster.as_slice().try_into().unwrap_or_default());
         let cluster = ServiceCluster { name: self.name.to_owned(), cluster_id: id.to_string() };
@@ -102,7 +101,7 @@ impl Service<'_> {
                 hsm.initialize(&certificate, &root.certificate)?;
             }
             Some(Lifecycle::Initialized) => {
-                let admin = Admin::connect(self.installation.client_config(&cluster)?);
+                let admin = Admin::connect(self.passes.access.client_config(&cluster)?);
                 admin.activate(&site.credentials.service_admin_password, None)?;
             }
             Some(Lifecycle::Active) if overall == Overall::Converged => {
@@ -119,20 +118,20 @@ impl Service<'_> {
     }
 
     fn create_users_and_keys(&self, cluster: &ServiceCluster) -> Result<()> {
-        let installation = self.installation;
-        let password = &installation.site.credentials.service_admin_password;
+        let Passes { site, access, .. } = self.passes;
+        let password = &site.credentials.service_admin_password;
         let credentials = Credentials::new("admin", password).with_role(Role::Admin);
-        let admin = Admin::log_in(installation.client_config(cluster)?, credentials)?;
+        let admin = Admin::log_in(access.client_config(cluster)?, credentials)?;
         let existing = admin.users()?;
         for user in [CONTROL_PLANE_USER, KMS_USER] {
             if !existing.iter().any(|found| found.name == user) {
-                admin.create_user(user, Role::CryptoUser, &installation.password(cluster, user))?;
+                admin.create_user(user, Role::CryptoUser, &access.password(cluster, user))?;
             }
         }
         if self.name != FIRST_SERVICE_CLUSTER {
             return Ok(());
         }
-        let client = installation.log_in(cluster, CONTROL_PLANE_USER)?;
+        let client = access.log_in(cluster, CONTROL_PLANE_USER)?;
         for (label, spec, usages) in [
             (SECRETS_KEY, KeySpec::Aes256, [AttributeType::Encrypt, AttributeType::Decrypt]),
             (
@@ -157,17 +156,17 @@ impl Service<'_> {
     }
 
     fn files(&self) -> BackupFiles<'_> {
-        BackupFiles::of(&self.installation.site, self.name)
+        BackupFiles::of(&self.passes.site, self.name)
     }
 }
 
 impl Custodian for Service<'_> {
     fn passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
-        self.installation.service_passphrase(instance)
+        self.passes.access.service_passphrase(instance)
     }
 
     fn escrow_key(&self) -> Result<Vec<u8>> {
-        self.installation.site.credentials.recovery_key()
+        self.passes.site.credentials.recovery_key()
     }
 
     fn store_backup(&self, backup: File, link: &Link, _source: &Health) -> Result<String> {
@@ -194,6 +193,6 @@ impl Custodian for Service<'_> {
     }
 
     fn agreed_time(&self) -> Option<i64> {
-        self.installation.agreed_time().ok().flatten()
+        self.passes.clock.time().ok().flatten()
     }
 }

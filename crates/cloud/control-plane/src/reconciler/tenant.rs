@@ -10,16 +10,17 @@ use casemate_sdk::provider::{Health, JoinRequest, Lifecycle, ProviderError};
 use casemate_x509::{Validity, from_pem, parse_all};
 use zeroize::Zeroizing;
 
-use super::copies::RestoreHistory;
+use super::passes::Passes;
 use super::tenant_status::{self, custody};
-use super::{adoption, tenant_backups};
+use crate::backups::copies::RestoreHistory;
+use crate::backups::tenant as tenant_backups;
+use crate::clusters::adoption;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Unknown, View};
 use crate::deployment::plan::{ClusterKind, Custodian, Plan, Recipient, with_witness};
 use crate::deployment::record::{Deployment, LastBackup, Slot};
 use crate::deployment::report::{Condition, Problem, Report};
 use crate::driver::Inventory;
-use crate::installation::Installation;
 use crate::model::{Backup, Cluster, ClusterState, Custody, HsmState, Mode};
 use crate::network::PROVIDER_POOL;
 use crate::site::error::{HostingError, Result, invalid};
@@ -34,14 +35,14 @@ const WAITS_FOR_STORE: &str =
     "Waiting for the provider's backup store, which may hold the cluster's newest keys.";
 
 /// Runs one pass; returns `None` once the cluster is deleted.
-pub(super) fn reconcile(
-    installation: &Installation,
+pub(crate) fn reconcile(
+    passes: &Passes,
     id: &str,
     may_upgrade: bool,
     recipient: Recipient,
     monitor: &mut Monitor,
 ) -> Result<Option<Report>> {
-    let site = &installation.site;
+    let site = &passes.site;
     let cluster = site.run(site.database.get::<Cluster>(id))?;
     let Some(cluster) = cluster.filter(|it| it.state != ClusterState::Deleted) else {
         return Ok(None);
@@ -49,9 +50,9 @@ pub(super) fn reconcile(
     if cluster.state == ClusterState::CreateInProgress {
         adopt_source_backup(site, &cluster)?;
     }
-    let tenant = Tenant { installation, cluster };
+    let tenant = Tenant { passes, cluster };
     let mut plan = tenant.plan(may_upgrade, recipient);
-    let history = match installation.follow_history(id, !plan.slots.is_empty()) {
+    let history = match passes.copies.follow_history(id, !plan.slots.is_empty()) {
         Err(error @ HostingError::StoreUnreadable(_)) => Err(error),
         history => Ok(history?),
     };
@@ -65,7 +66,7 @@ pub(super) fn reconcile(
         None
     });
     if report.view.as_ref().is_some_and(|view| view.health.has_majority)
-        && let Err(error) = installation.resume_writes(id)
+        && let Err(error) = passes.hand_overs.resume_writes(id)
     {
         report.problem = Some(Problem { step: "resume-writes", error });
     }
@@ -149,7 +150,7 @@ fn is_recent(pem: &str) -> bool {
 }
 
 struct Tenant<'a> {
-    installation: &'a Installation,
+    passes: &'a Passes,
     cluster: Cluster,
 }
 
@@ -171,9 +172,7 @@ impl Tenant<'_> {
             account: Some(cluster.account.clone()),
             fips: cluster.mode == Mode::Fips,
             slots: with_witness(&cluster.id, wanted.map(Slot::from).collect(), &zones),
-            backup_interval: Duration::from_secs(
-                self.installation.site.config.backup_interval_seconds,
-            ),
+            backup_interval: Duration::from_secs(self.passes.site.config.backup_interval_seconds),
             may_upgrade,
         }
     }
@@ -181,12 +180,12 @@ impl Tenant<'_> {
     fn new_backup(&self, source: &Health) -> Result<Backup> {
         let attestation = source.custody.as_ref().map(Into::into);
         let record = Backup { custody: custody(source), attestation, ..Backup::of(&self.cluster) };
-        tenant_backups::as_newest(self.installation, record)
+        self.passes.backups.as_newest(record)
     }
 
     /// Publishes the CSR, and later installs the customer's certificate. Returns whether it acted.
     fn certify(&self, next: &mut Cluster, view: &View, monitor: &mut Monitor) -> Result<bool> {
-        let site = &self.installation.site;
+        let site = &self.passes.site;
         if view.lifecycle() != Some(Lifecycle::Uninitialized) || view.health.closed {
             return Ok(false);
         }
@@ -224,45 +223,45 @@ impl Tenant<'_> {
 
 impl Custodian for Tenant<'_> {
     fn passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
-        self.installation.tenant_passphrase(instance)
+        self.passes.access.tenant_passphrase(instance)
     }
 
     fn escrow_key(&self) -> Result<Vec<u8>> {
-        Ok(self.installation.escrow_holder()?.1.escrow_key)
+        Ok(self.passes.clusters.escrow_holder()?.1.escrow_key)
     }
 
     fn store_backup(&self, backup: File, link: &Link, source: &Health) -> Result<String> {
-        self.installation.note_backup(&self.cluster.id, link, source)?;
-        tenant_backups::store(&self.installation.site, &self.new_backup(source)?, backup)
+        self.passes.copies.note_backup(&self.cluster.id, link, source)?;
+        tenant_backups::store(&self.passes.site, &self.new_backup(source)?, backup)
     }
 
     fn repeat_backup(&self, name: &str, source: &Health) -> Result<()> {
         let record = Backup { content: name.into(), ..self.new_backup(source)? };
-        tenant_backups::store_sharing(&self.installation.site, &record)
+        tenant_backups::store_sharing(&self.passes.site, &record)
     }
 
     fn open_backup(&self, name: &str) -> Result<File> {
-        tenant_backups::open(&self.installation.site, name)
+        tenant_backups::open(&self.passes.site, name)
     }
 
     fn note_damage(&self, name: &str) -> Result<()> {
-        self.installation.note_damaged_content(name)
+        self.passes.backups.note_damaged_content(name)
     }
 
     fn agreed_time(&self) -> Option<i64> {
-        self.installation.agreed_time().ok().flatten()
+        self.passes.clock.time().ok().flatten()
     }
 
     fn enlist(&self, daemon: &Unknown) -> Result<()> {
-        adoption::enlist(&self.installation.site, &self.cluster.id, daemon)
+        adoption::enlist(&self.passes.site, &self.cluster.id, daemon)
     }
 
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {
         if self.cluster.custody == Custody::Attested {
             return Ok(None);
         }
-        let (mut service, health) = self.installation.escrow_holder()?;
-        let authority = self.installation.site.credentials.pinned_authority(&health.authority)?;
+        let (mut service, health) = self.passes.clusters.escrow_holder()?;
+        let authority = self.passes.site.credentials.pinned_authority(&health.authority)?;
         match service.rewrap(header, target, &authority) {
             Err(ProviderError::Refused(Refusal::BackupNotEscrowed)) => Ok(None),
             key => Ok(Some(key?)),

@@ -6,14 +6,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::service::Service;
-use super::{retention, tenant};
+use super::passes::Passes;
+use super::retention::Retention;
+use super::tenant;
+use crate::clusters::FIRST_SERVICE_CLUSTER;
+use crate::clusters::census::Census;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::Unknown;
 use crate::deployment::plan::Recipient;
 use crate::deployment::report::{IDLE_PAUSE, Overall, Problem, Report};
-use crate::installation::Installation;
-use crate::installation::service_access::FIRST_SERVICE_CLUSTER;
+use crate::hosts::PoolHosts;
+use crate::maintenance::Maintenance;
 use crate::site::error::{Result, invalid};
 
 const RETENTION_PAUSE: Duration = Duration::from_secs(600);
@@ -35,22 +38,22 @@ pub(super) struct Findings {
 }
 
 pub(super) struct Shared {
-    pub(super) installation: Arc<Installation>,
-    stopping: AtomicBool,
-    findings: Mutex<Findings>,
+    pub(super) passes: Arc<Passes>,
+    pub(super) census: Arc<Census>,
+    pub(super) hosts: Arc<PoolHosts>,
+    pub(super) maintenance: Arc<Maintenance>,
+    pub(super) retention: Retention,
+    pub(super) stopping: AtomicBool,
+    pub(super) findings: Mutex<Findings>,
 }
 
 impl Shared {
-    pub(super) fn new(installation: Arc<Installation>) -> Self {
-        Self { installation, stopping: false.into(), findings: Mutex::default() }
-    }
-
     pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn lease_left(&self) -> Duration {
-        self.installation.lease.left()
+        self.maintenance.lease.left()
     }
 
     pub(super) fn stop(&self) {
@@ -88,7 +91,6 @@ impl Job {
 
     /// Returns `None` when the job is over.
     fn run(&self, shared: &Shared, monitor: &mut Monitor) -> Result<Option<Outcome>> {
-        let installation = &*shared.installation;
         let (proven, escrow_key, unknown) = {
             let findings = shared.findings();
             (findings.release_proven, findings.escrow_key.clone(), findings.unknown.clone())
@@ -96,22 +98,22 @@ impl Job {
         let report = match (self, unknown) {
             (Self::Census, before) => return take_census(shared, before).map(Some),
             (Self::Network, _) => {
-                return installation.publish_network().map(|()| Some((NETWORK_PAUSE, None)));
+                return shared.hosts.publish_network().map(|()| Some((NETWORK_PAUSE, None)));
             }
             (Self::Retention, _) => {
-                let swept = retention::sweep(installation)?;
+                let swept = shared.retention.sweep()?;
                 return Ok(Some((if swept { RETENTION_PAUSE } else { RETENTION_RETRY }, None)));
             }
             (_, None) => return Ok(Some((CENSUS_WAIT, None))),
             (Self::Tenant(id), Some(unknown)) => {
                 monitor.unknown = unknown;
                 let recipient = escrow_key.map_or(Recipient::Unchanged, Recipient::Escrow);
-                tenant::reconcile(installation, id, proven, recipient, monitor)?
+                tenant::reconcile(&shared.passes, id, proven, recipient, monitor)?
             }
             (Self::Service(name), Some(unknown)) => {
                 monitor.unknown = unknown;
                 let first = name == FIRST_SERVICE_CLUSTER;
-                let service = Service { installation, name, recovery_keys: &[] };
+                let service = shared.passes.service(name, &[]);
                 let report = service.reconcile(first || proven, monitor)?;
                 if first {
                     let mut findings = shared.findings();
@@ -122,7 +124,7 @@ impl Job {
             }
         };
         Ok(report.map(|report| {
-            installation.note_obstacles(self.name(), &report);
+            shared.maintenance.note_obstacles(self.name(), &report);
             let lost = (report.overall == Overall::NoMajority).then(|| Problem {
                 step: "observe",
                 error: invalid("the cluster has no majority"),
@@ -139,18 +141,18 @@ fn backed_up_escrow_key(report: &Report) -> Option<Vec<u8>> {
 }
 
 fn take_census(shared: &Shared, before: Option<Vec<Unknown>>) -> Result<Outcome> {
-    let (unknown, before) = (shared.installation.census()?, before.unwrap_or_default());
+    let (unknown, before) = (shared.census.take()?, before.unwrap_or_default());
     for daemon in unknown.iter().filter(|it| before.iter().all(|old| old.name != it.name)) {
         tracing::warn!(instance = %daemon.name, "keeping a daemon that the database does not know");
     }
     shared.findings().unknown = Some(unknown);
-    let site = &shared.installation.site;
-    let records = shared.installation.deployments()?;
+    let site = &shared.passes.site;
+    let records = shared.passes.clusters.deployments()?;
     let rotations =
         records.iter().flat_map(|it| &it.instances).map(|it| site.driver.rotate_log(&it.name));
     let failure = rotations.fold(None, |first, result| first.or_else(|| result.err()));
     let failure = failure.map(|error| Problem { step: "rotate-log", error: error.into() });
-    let hosts = shared.installation.catch_up_on_hosts().map_err(Problem::in_step("catch-up"));
+    let hosts = shared.hosts.catch_up().map_err(Problem::in_step("catch-up"));
     Ok((CENSUS_PAUSE, hosts.err().or(failure)))
 }
 
@@ -180,8 +182,8 @@ impl Worker {
 }
 
 fn work(shared: &Shared, job: &Job) {
-    let (installation, mut monitor) = (&shared.installation, Monitor::default());
-    monitor.lease = Some(Arc::clone(&installation.lease));
+    let mut monitor = Monitor::default();
+    monitor.lease = Some(Arc::clone(&shared.maintenance.lease));
     while !shared.is_stopping() && !shared.lease_left().is_zero() {
         let span = tracing::info_span!("pass", cluster = %job.name()).entered();
         let failed = |error| Some((IDLE_PAUSE, Some(Problem { step: "pass", error })));
@@ -189,7 +191,7 @@ fn work(shared: &Shared, job: &Job) {
             break;
         };
         let failure = problem.map(|it| (it.step, it.error.to_string()));
-        if installation.note_pass(job.name(), failure.clone())
+        if shared.maintenance.note_pass(job.name(), failure.clone())
             && let Some((step, error)) = failure
         {
             tracing::warn!(?job, step, error, "maintenance failed and will be retried");
@@ -197,5 +199,5 @@ fn work(shared: &Shared, job: &Job) {
         drop(span);
         std::thread::park_timeout(pause);
     }
-    installation.forget_job(job.name());
+    shared.maintenance.forget_job(job.name());
 }

@@ -17,7 +17,7 @@ use crate::driver::{Driver, PROVIDER_PORT};
 
 pub(crate) struct Site {
     pub(crate) config: HostingConfig,
-    pub(crate) credentials: credentials::LiveCredentials,
+    pub(crate) credentials: Arc<credentials::LiveCredentials>,
     pub(crate) database: Database,
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) runtime: Handle,

@@ -39,7 +39,7 @@ impl Copies<'_> {
     fn chains(&self, stream: &str) -> Result<Vec<(Tip, Standing)>> {
         let Some(archive) = &self.archive else { return Ok(Vec::new()) };
         let tips = archive.tips(stream, usize::MAX)?;
-        let mut records = self.backend.installation.abandoned_chains()?;
+        let mut records = self.backend.installation.chains.all()?;
         records.retain(|it| it.stream == stream);
         self.close_vanished(&records, &tips)?;
 
@@ -73,7 +73,7 @@ impl Copies<'_> {
                 let what = &format!("the store no longer has the end of {}", record.folder);
                 self.report.add(Fact::Loss { stream: &record.stream, what });
                 if !self.is_dry_run {
-                    self.backend.installation.settle_chain(record, ChainState::Settled)?;
+                    self.backend.installation.chains.settle(record, ChainState::Settled)?;
                 }
             }
         }
@@ -85,7 +85,7 @@ impl Copies<'_> {
         let Some(archive) = self.archive.as_ref().filter(|_| self.is_own_store) else {
             return Ok(());
         };
-        for chain in self.backend.installation.open_chains()?.iter().filter(|it| it.stream != FILES)
+        for chain in self.backend.installation.chains.open()?.iter().filter(|it| it.stream != FILES)
         {
             let tips = archive.tips(&chain.stream, usize::MAX)?;
             tips.iter()
@@ -102,13 +102,13 @@ impl Copies<'_> {
         standing: Standing,
         wanted: &Wanted,
     ) -> Treatment {
-        let ask = || self.backend.installation.continuity(cluster, copy, None);
+        let ask = || self.backend.installation.histories.continuity(cluster, copy, None);
         treatment(standing, !wanted.is_empty(), || ask().unwrap_or(Continuity::Unknown))
     }
 
     fn settle(&self, tip: &Tip, state: ChainState) -> Result<()> {
         if !self.is_dry_run {
-            self.backend.installation.settle_chain(&record_of(tip), state)?;
+            self.backend.installation.chains.settle(&record_of(tip), state)?;
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ impl Copies<'_> {
             }
         }
 
-        let files = (!wanted.is_empty()).then(|| self.backend.installation.backup_files(location));
+        let files = (!wanted.is_empty()).then(|| self.backend.installation.backups.files(location));
         for (path, link) in files.transpose()?.unwrap_or_default() {
             if self.treatment(location, &link, Standing::Other, &wanted) == Treatment::Search {
                 self.report.note(format!("Searching {}.", path.display()));
@@ -180,7 +180,12 @@ impl Copies<'_> {
         let installation = &self.backend.installation;
         let ids = wanted.keys().cloned().collect();
         let salvaged = self.scratch.use_once(|clone| {
-            Ok(installation.salvage(location, (path, &self.keys), &clone.installation, &ids)?)
+            Ok(installation.salvage.all_keys(
+                location,
+                (path, &self.keys),
+                &clone.installation.salvage,
+                &ids,
+            )?)
         })?;
 
         for id in &salvaged.materials {
@@ -199,7 +204,7 @@ impl Copies<'_> {
 
     /// Only a cluster's owner can replicate its keys, so the owner gets each lost state as a backup.
     pub(super) fn offer_to_customers(&mut self) -> Result<()> {
-        let open = self.backend.installation.open_chains()?.into_iter();
+        let open = self.backend.installation.chains.open()?.into_iter();
         let mut clusters: BTreeSet<_> = open.map(|it| it.stream).collect();
         if let Some(archive) = &self.archive {
             clusters.extend(archive.clusters()?);
@@ -225,7 +230,7 @@ impl Copies<'_> {
             self.report
                 .note(format!("The owner of {cluster} would get its state of {time} as a backup."));
         } else if let Some(path) = self.download(tip)?
-            && let Some(backup) = &self.backend.installation.offer_backup(cluster, &path)?
+            && let Some(backup) = &self.backend.installation.copies.offer(cluster, &path)?
         {
             self.report.add(Fact::Offered { cluster, backup });
         }

@@ -2,7 +2,7 @@
 
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
-use casemate_control_plane::Installation;
+use casemate_control_plane::Backups;
 use casemate_database::{Conflict, Effect, Merge};
 use casemate_events::PendingEvent;
 use casemate_iam::Activity;
@@ -61,7 +61,7 @@ fn decide(backend: &Backend, conflict: &Conflict, takes_lost: bool, report: &Rep
     if takes_lost {
         conflict.values().ok_or("it has no lost value: deal with its cause, and pass --keep")?;
         // The lost value can be a deletion that is overdue.
-        installation.suspend_deletions_for_lost_writes()?;
+        installation.deletions.suspend_for_lost_writes()?;
     }
 
     let mut lines = Vec::new();
@@ -79,7 +79,7 @@ fn decide(backend: &Backend, conflict: &Conflict, takes_lost: bool, report: &Rep
             }
         }
 
-        Installation::release_content(conflict, &mut tx).await?;
+        Backups::release_content(conflict, &mut tx).await?;
         tx.delete::<Conflict>(&conflict.id).await?;
 
         let choice = if takes_lost { "lost" } else { "kept" };

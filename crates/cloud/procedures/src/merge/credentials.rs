@@ -4,7 +4,7 @@ use casemate_backend::config::Config;
 use casemate_backend::error::{Context as _, Result};
 use casemate_backend::service_user::with_operators_files;
 use casemate_backup::{Archive, FILES, Files};
-use casemate_control_plane::{Installation, sealed_credentials};
+use casemate_control_plane::{CredentialsFile, sealed_credentials};
 use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_shipping::continuity::{credentials_in, version_of};
 use casemate_shipping::installation_files::{CREDENTIALS, Locations};
@@ -23,7 +23,7 @@ pub(super) fn find_later(
 ) -> Result<Option<Files>> {
     let locations = Locations::of(config);
     let path = config.hsms.credentials_file();
-    let is_present = Installation::exists(&config.hsms) && path.metadata()?.len() > 0;
+    let is_present = CredentialsFile::exists(&config.hsms) && path.metadata()?.len() > 0;
     let mut own = is_present.then(|| locations.read()).transpose()?;
     let mut is_behind = false;
 

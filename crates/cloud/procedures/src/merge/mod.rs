@@ -118,10 +118,10 @@ impl Request<'_> {
 
     fn open(&self) -> Result<Backend> {
         let backend = Backend::open(self.config)?;
-        backend.installation.accept_retired_logins()?;
+        backend.installation.credentials.accept_retired_logins()?;
 
         if self.is_behind && self.is_dry_run {
-            backend.installation.accept_retired_records(0, true);
+            backend.installation.credentials.accept_retired_records(0, true);
         } else if self.is_behind {
             catch_up::accept_retired(&backend)?;
         } else if catch_up::has_retired_records(&backend)? {
@@ -133,7 +133,7 @@ impl Request<'_> {
             );
         }
 
-        if backend.installation.service_clusters()?.is_empty() {
+        if backend.installation.clusters.service_clusters()?.is_empty() {
             return Err(
                 "the database is empty: `casemate-cloud status` names the restore that it needs"
                     .into(),
@@ -169,13 +169,13 @@ impl Request<'_> {
         };
         copies.check_keys().context(UNCHANGED)?;
 
-        let services = installation.service_clusters()?;
-        let are_up = services.iter().all(|it| installation.answers(it));
+        let services = installation.clusters.service_clusters()?;
+        let are_up = services.iter().all(|it| installation.clusters.has_majority(it));
         let plan = records.plan(are_up)?;
 
         // A merged record can schedule a deletion that is overdue.
         if !is_dry_run && !records.is_empty() {
-            installation.suspend_deletions_for_lost_writes()?;
+            installation.deletions.suspend_for_lost_writes()?;
             // As a front end would, so that the loss outlasts an interruption.
             is_own_store.then(|| histories::record(backend, None)).transpose()?;
         }
@@ -183,7 +183,7 @@ impl Request<'_> {
         // Revocations must not wait for a cluster.
         if !is_dry_run && !are_up {
             records.apply(false)?;
-            installation.wake_service_clusters(&|step| report.step(step))?;
+            installation.restorer.wake_service_clusters(&|step| report.step(step))?;
         }
 
         // If the clusters are up, the material returns before the records that name it.
@@ -224,7 +224,7 @@ impl Request<'_> {
         if backend.runtime.block_on(backend.database.count::<Conflict>(""))? > 0 {
             report.note("Conflicts wait for a decision: see `casemate-cloud restore conflicts`.");
         }
-        if backend.installation.deletion_state()?.suspended.is_some() {
+        if backend.installation.deletions.state()?.suspended.is_some() {
             report.note(SUSPENDED);
         }
         Ok(())
@@ -294,7 +294,7 @@ impl Request<'_> {
             }
         }
 
-        for chain in backend.installation.open_chains()? {
+        for chain in backend.installation.chains.open()? {
             let remedy = match chain.stream.as_str() {
                 FILES => "with the newest recovery key",
                 _ => "from this installation's store, while the cluster runs",
@@ -308,7 +308,7 @@ impl Request<'_> {
 
 fn settle_credentials(backend: &Backend) -> Result<()> {
     let own = continuity::version_of(&Locations::of(&backend.config).read()?)?;
-    continuity::settle_credentials(&backend.installation, own)
+    continuity::settle_credentials(&backend.installation.chains, own)
 }
 
 /// The material that a service cluster lacks now or would lack after the merge, with each key's ARN.

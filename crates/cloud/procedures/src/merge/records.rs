@@ -8,7 +8,7 @@ use casemate_backend::Backend;
 use casemate_backend::error::Result;
 use casemate_backup::{Archive, LostHistories, METADATA};
 use casemate_control_plane::copies::{CopySource, format_time};
-use casemate_database::{Base, Conflict, Effect, LostWrites, Merge, Preview, Reported, Secrets};
+use casemate_database::{Base, Conflict, Effect, LostWrites, Merge, Preview, Reported};
 use casemate_events::PendingEvent;
 use casemate_iam::Activity;
 use casemate_kms::LostMaterial;
@@ -105,7 +105,8 @@ impl<'a> Records<'a> {
             }
 
             let merge = archive.read_lost(history, database)?;
-            let wanted = runtime.block_on(backend.installation.contents_to_merge(&merge))?;
+            let wanted =
+                runtime.block_on(backend.installation.backups.contents_to_merge(&merge))?;
             if !wanted.is_empty() {
                 let directory = scratch.directory.join(index.to_string());
                 records.blobs.extend(archive.read_lost_blobs(history, &wanted, &directory)?);
@@ -226,13 +227,10 @@ impl<'a> Records<'a> {
             return Ok(());
         }
 
-        if installation.take_secrets_key(&self.merges)? {
+        if installation.secrets_key.follow_merges(&self.merges)? {
             self.report.progress.step("Encrypting the stored secrets again");
             runtime.block_on(iam.reencrypt_secrets())?;
-            runtime.block_on(casemate_kms::reencrypt_secrets(
-                database,
-                &Secrets::new(installation.clone()),
-            ))?;
+            runtime.block_on(casemate_kms::reencrypt_secrets(database, &self.backend.secrets()))?;
         }
 
         runtime.block_on(casemate_backup::record_merge(

@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
-use casemate_database::{Conflict, Ledger, Merge, Record as _, Rules, Secrets};
+use casemate_database::{Conflict, Ledger, Merge, Record as _, Rules};
 use casemate_iam::InterimCalls;
 
 /// Only `can_decrypt` lets it use the service cluster.
 pub(super) fn rules(backend: &Backend, merge: &mut Merge, can_decrypt: bool) -> Result<Vec<Rules>> {
-    let Backend { database, installation, runtime, .. } = backend;
-    let secrets = can_decrypt.then(|| Secrets::new(installation.clone()));
+    let Backend { config, database, driver, runtime, .. } = backend;
+    let secrets = can_decrypt.then(|| backend.secrets());
     let calls = runtime.block_on(InterimCalls::read(database, merge))?;
     let material = runtime.block_on(casemate_kms::prepare_merge(merge, secrets.as_ref()))?;
-    Ok(in_order(calls, installation.merge_rules(), material))
+    let clusters =
+        casemate_control_plane::merge_rules(config.hsms.network, driver.inventory().is_some());
+    Ok(in_order(calls, clusters, material))
 }
 
 /// Revocations come first, so that no key returns to a caller who had lost access to it.

@@ -18,9 +18,9 @@ const TIMEOUT_AFTER_RESTORE: Duration = Duration::from_secs(30);
 
 /// Lets this process use the records and logins of every generation.
 pub(crate) fn accept_retired(backend: &Backend) -> Result<()> {
-    backend.installation.accept_retired_records(0, true);
-    backend.installation.accept_retired_logins()?;
-    Ok(backend.installation.record_current_authority()?)
+    backend.installation.credentials.accept_retired_records(0, true);
+    backend.installation.credentials.accept_retired_logins()?;
+    Ok(backend.installation.rotation.record_current_authority()?)
 }
 
 /// `rotate credentials --catch-up`.
@@ -40,24 +40,24 @@ pub fn run(steps: &Steps<'_>) -> Result<()> {
 pub(crate) fn has_retired_records(backend: &Backend) -> Result<bool> {
     let Backend { database, installation, runtime, .. } = backend;
     let count_refused = || Result::Ok(runtime.block_on(database.check_records())?.refused_count);
-    if installation.backup_keys_in_use()?.retired_seeds.is_empty() {
+    if installation.credentials.backup_keys()?.retired_seeds.is_empty() {
         return Ok(false);
     }
     let refused = count_refused()?;
     if refused == 0 {
         return Ok(false);
     }
-    installation.accept_retired_records(0, true);
+    installation.credentials.accept_retired_records(0, true);
     let remaining = count_refused();
-    installation.accept_retired_records(usize::MAX, true);
+    installation.credentials.accept_retired_records(usize::MAX, true);
     Ok(remaining? < refused)
 }
 
 /// Whether a service cluster was restored from before a rotation.
 pub(crate) fn has_retired_logins(backend: &Backend) -> Result<bool> {
     let mut is_behind = false;
-    for name in backend.installation.service_clusters()? {
-        is_behind |= backend.installation.has_retired_secrets(&name)?;
+    for name in backend.installation.clusters.service_clusters()? {
+        is_behind |= backend.installation.rotation.has_retired_secrets(&name)?;
     }
     Ok(is_behind)
 }

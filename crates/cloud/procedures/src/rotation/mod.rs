@@ -7,7 +7,7 @@ mod store;
 
 use casemate_backend::Backend;
 use casemate_backend::error::{Context as _, Result};
-use casemate_control_plane::{HostingConfig, Installation, RotationStage};
+use casemate_control_plane::{CredentialsFile, HostingConfig, RotationStage};
 use casemate_recovery::Fact;
 use casemate_recovery::rotation::{self, Stage, Step};
 
@@ -19,12 +19,12 @@ use crate::report::Report;
 pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> {
     let Backend { config, installation, .. } = steps.backend;
     let report = steps.report;
-    if resume && installation.backup_keys_in_use()?.retired_seeds.is_empty() {
+    if resume && installation.credentials.backup_keys()?.retired_seeds.is_empty() {
         return Err("no rotation has begun in these credentials".into());
     }
 
-    if resume || installation.rotation_stage().is_some() {
-        new_key.options.check_fulfilled(&Installation::backup_keys(&config.hsms)?)?;
+    if resume || installation.credentials.rotation_stage().is_some() {
+        new_key.options.check_fulfilled(&CredentialsFile::read(&config.hsms)?.backup_keys()?)?;
         report.note("Continuing an earlier rotation. For a leak since then, run another.");
         files::name_key(&config.hsms, report)?;
     } else {
@@ -42,14 +42,14 @@ pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> 
 fn check_ready(steps: &Steps<'_>) -> Result<()> {
     steps.check_no_lost_writes()?;
     steps.await_front_ends()?;
-    Ok(steps.backend.installation.check_rotation()?)
+    Ok(steps.backend.installation.rotation.check_versions()?)
 }
 
 fn roll(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     let mut previous = None;
     while previous != Some(Stage::Finished) {
         steps.await_front_ends()?;
-        let stage = match steps.backend.installation.rotation_stage() {
+        let stage = match steps.backend.installation.credentials.rotation_stage() {
             Some(RotationStage::Announced) => Stage::Announced,
             Some(RotationStage::Moving) => Stage::Moving,
             Some(RotationStage::Retired) => Stage::Retired,
@@ -74,9 +74,9 @@ fn roll(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
 /// Writes the next stage, or asks the operator to do that where the original is.
 fn advance(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     let Backend { config, installation, .. } = steps.backend;
-    let state = installation.credentials_fingerprint();
+    let state = installation.credentials.fingerprint();
     if !files::can_advance(&config.hsms)? {
-        let begins = installation.rotation_stage().is_none();
+        let begins = installation.credentials.rotation_stage().is_none();
         let options = if begins { new_key.options.words() } else { String::new() };
         let what = &format!(
             "run `casemate-cloud rotate credentials --advance {state}{options}` on the original, in its \
@@ -87,7 +87,7 @@ fn advance(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     }
 
     files::advance(&config.hsms, &state, new_key, steps.report)?;
-    Ok(installation.reload_credentials()?)
+    Ok(installation.credentials.reload()?)
 }
 
 /// `rotate credentials --advance`.

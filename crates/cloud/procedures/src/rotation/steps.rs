@@ -10,7 +10,7 @@ use casemate_backend::error::{Context as _, Result};
 use casemate_backend::kms_clusters::KmsClusters;
 use casemate_backend::{Backend, front_ends};
 use casemate_control_plane::{HostingError, Leftover};
-use casemate_database::{Secrets, Trust};
+use casemate_database::Trust;
 use casemate_kms::{Clusters, ExternalKeys, KeptPassword};
 use casemate_recovery::Fact;
 
@@ -111,7 +111,7 @@ impl<'a> Steps<'a> {
 
     pub(super) fn await_front_ends(&self) -> Result<()> {
         self.report.progress.step("Waiting for every front end to read the credentials");
-        let wanted = self.backend.installation.credentials_fingerprint();
+        let wanted = self.backend.installation.credentials.fingerprint();
         let start = Instant::now();
         loop {
             let mut behind = self.retry(|| front_ends::running(self.backend))?;
@@ -174,15 +174,16 @@ impl<'a> Steps<'a> {
     /// Shuts a thief out of the service clusters before it generates keys there.
     pub(super) fn move_secrets(&self) -> Result<()> {
         let Backend { config, installation, .. } = self.backend;
-        let services = installation.service_clusters()?;
+        let services = installation.clusters.service_clusters()?;
         self.secure(&services)?;
 
         self.authenticate_records()?;
         self.report.note("Authenticated every record under the new key.");
 
         self.report.progress.step("Replacing the escrow key and the trail's key");
-        self.retry(|| Ok(installation.rotate_escrow_key()?)).context("the escrow key")?;
-        self.retry(|| Ok(installation.replace_trail_key()?)).context("the trail's key")?;
+        self.retry(|| Ok(installation.recipients.rotate_escrow_key()?))
+            .context("the escrow key")?;
+        self.retry(|| Ok(installation.trail_key.replace()?)).context("the trail's key")?;
         self.report.note("Replaced the escrow key and the trail's key.");
 
         self.retry(|| replace_secrets_key(self.backend, self.report)).context("the secrets key")?;
@@ -190,7 +191,7 @@ impl<'a> Steps<'a> {
         // Last, so that the backups have the new passwords and keys.
         let backups = config.hsms.directory.join("backups");
         for name in &services {
-            self.retry(|| Ok(installation.back_up(name, &backups)?)).context(name)?;
+            self.retry(|| Ok(installation.backups.back_up(name, &backups)?)).context(name)?;
         }
         Ok(())
     }
@@ -201,7 +202,7 @@ impl<'a> Steps<'a> {
         let mut unknown = Vec::new();
         for name in services {
             self.report.progress.step(&format!("Replacing the passwords of {name}"));
-            let secure = || match installation.secure_service_cluster(name, self.ignored) {
+            let secure = || match installation.rotation.secure_service_cluster(name, self.ignored) {
                 Err(error @ HostingError::Invalid(_)) => Ok(Err(error)),
                 result => Ok(Ok(result?)),
             };
@@ -213,8 +214,8 @@ impl<'a> Steps<'a> {
 
     /// Returns the connected stores that it could not reach.
     fn replace_store_passwords(&self) -> Result<Vec<Leftover>> {
-        let Backend { database, installation, runtime, .. } = self.backend;
-        let secrets = Secrets::new(installation.clone());
+        let Backend { database, runtime, .. } = self.backend;
+        let secrets = self.backend.secrets();
         let own = Arc::new(KmsClusters::new(self.backend));
         let clusters: Arc<dyn Clusters> = own.clone();
 
@@ -250,7 +251,8 @@ impl<'a> Steps<'a> {
     /// Everything that depends on customers' clusters, or on the operator.
     pub(super) fn await_the_rest(&self) -> Result<()> {
         self.report.step("Waiting for every daemon to restart with its new CA and passphrase");
-        let mut left = self.wait_for(true, || Ok(self.backend.installation.leftovers()?))?;
+        let mut left =
+            self.wait_for(true, || Ok(self.backend.installation.rotation.leftovers()?))?;
         self.report.step("Replacing the passwords of custom key stores");
         left.extend(self.replace_store_passwords()?);
         store::await_shipped(self, Streams::Own)?;
@@ -264,9 +266,9 @@ impl<'a> Steps<'a> {
     /// accept the retired logins and records.
     pub(super) fn catch_up(&self) -> Result<()> {
         let installation = &self.backend.installation;
-        installation.record_current_authority()?;
+        installation.rotation.record_current_authority()?;
         self.authenticate_records()?;
-        installation.publish_roots()?;
+        installation.credentials.publish_roots()?;
         self.move_secrets()?;
         let left = self.replace_store_passwords()?;
         self.stop_for(left)?;
@@ -285,7 +287,7 @@ impl<'a> Steps<'a> {
         let Backend { config, installation, .. } = self.backend;
         let list = |name: &str, what: &str| self.report.add(Fact::NotReplaced { name, what });
         self.list_kept();
-        for daemon in installation.unrecorded_daemons()?.iter().filter(|it| it.set_aside) {
+        for daemon in installation.census.unrecorded_daemons()?.iter().filter(|it| it.set_aside) {
             list(&daemon.name, "the old passphrase opens this daemon that was set aside");
         }
         for ExternalKeys { store, account, .. } in keys::external_keys(self.backend)? {
@@ -312,16 +314,17 @@ impl<'a> Steps<'a> {
 pub fn replace_secrets_key(backend: &Backend, report: &Report) -> Result<()> {
     let Backend { config, database, installation, iam, runtime, .. } = backend;
     report.progress.step("Replacing the secrets key");
-    let generation = installation.create_secrets_key()?;
+    let generation = installation.secrets_key.create()?;
 
     // No secret may depend on a key that has no backup.
-    let backup = installation.back_up("service-1", &config.hsms.directory.join("backups"))?;
+    let backup =
+        installation.backups.back_up("service-1", &config.hsms.directory.join("backups"))?;
     if !backup.is_some_and(|backup| backup.has_majority) {
         return Err("service-1 has no backup with the new key, so the key is not in use".into());
     }
-    installation.use_secrets_key(generation)?;
+    installation.secrets_key.use_generation(generation)?;
 
-    let secrets = Secrets::new(installation.clone());
+    let secrets = backend.secrets();
     let count = runtime.block_on(iam.reencrypt_secrets())?
         + runtime.block_on(casemate_kms::reencrypt_secrets(database, &secrets))?;
     report.note(format!("Encrypted {count} secrets under secrets key {generation}."));

@@ -47,7 +47,7 @@ pub(super) fn lagging(steps: &Steps<'_>, streams: Streams) -> Result<Vec<Leftove
         }
     })?;
 
-    let mut own = installation.service_clusters()?;
+    let mut own = installation.clusters.service_clusters()?;
     own.extend([FILES, METADATA].map(String::from));
     let asked = Instant::now();
 

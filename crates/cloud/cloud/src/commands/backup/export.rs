@@ -18,12 +18,12 @@ impl Export {
     /// A cluster that fails does not keep the others from being backed up.
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
-        if backend.installation.service_clusters()?.is_empty() {
+        if backend.installation.clusters.service_clusters()?.is_empty() {
             return Err("the database knows no service cluster".into());
         }
         let mut failures = Vec::new();
-        for cluster in backend.installation.hosted_clusters()?.into_iter().map(|it| it.id) {
-            let back_up = || Ok(backend.installation.back_up(&cluster, &self.output)?);
+        for cluster in backend.installation.clusters.hosted()?.into_iter().map(|it| it.id) {
+            let back_up = || Ok(backend.installation.backups.back_up(&cluster, &self.output)?);
             match with_operators_files(back_up) {
                 Ok(Some(written)) => {
                     println!("{}", written.path.display());

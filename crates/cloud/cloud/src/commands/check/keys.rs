@@ -24,7 +24,7 @@ pub(crate) struct CheckKeys {
 impl CheckKeys {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
-        if backend.installation.service_clusters()?.is_empty() {
+        if backend.installation.clusters.service_clusters()?.is_empty() {
             return Err("the database knows no service cluster".into());
         }
         if (self.acknowledge || !self.release.is_empty())

@@ -34,7 +34,7 @@ pub(crate) struct Adopt {
 impl Adopt {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
-        let unknown = backend.installation.unrecorded_daemons()?;
+        let unknown = backend.installation.census.unrecorded_daemons()?;
         let cluster = match self.cluster.as_deref() {
             None => {
                 list(&unknown);
@@ -51,7 +51,7 @@ impl Adopt {
         let former = unknown.iter().find(|it| it.addresses.cluster.as_ref() == Some(&cluster));
         let former = former.and_then(|it| it.addresses.account.as_deref());
         let anchor = self.trust_anchor.as_deref().map(read_certificates).transpose()?;
-        let adopted = backend.installation.adopt(&Adoption {
+        let adopted = backend.installation.census.adopt(&Adoption {
             cluster: &cluster,
             daemons: &self.daemons,
             account: self.account.as_deref().or_else(|| former.filter(|it| accounts.contains(*it))),

@@ -19,7 +19,8 @@ pub(crate) struct List {
 
 impl List {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
-        let all = Backend::open_even_if_handed_over(config_file)?.installation.placements()?;
+        let all =
+            Backend::open_even_if_handed_over(config_file)?.installation.clusters.placements()?;
         if self.json {
             println!("{:#}", serde_json::json!(all));
             return Ok(());

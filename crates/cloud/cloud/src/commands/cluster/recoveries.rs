@@ -27,13 +27,17 @@ impl Action {
         let report = outcome::printer(config_file, Operation::Recover);
         match self {
             Self::List { json: true } => {
-                println!("{:#}", serde_json::json!(installation.recoveries()?));
+                println!("{:#}", serde_json::json!(installation.histories.recoveries()?));
             }
             Self::List { json: false } => {
-                installation.recoveries()?.iter().for_each(|it| report.recovered(it));
+                installation.histories.recoveries()?.iter().for_each(|it| report.recovered(it));
             }
             Self::Acknowledge => {
-                installation.acknowledge_recoveries()?.iter().for_each(|it| report.recovered(it));
+                installation
+                    .histories
+                    .acknowledge_recoveries()?
+                    .iter()
+                    .for_each(|it| report.recovered(it));
             }
         }
         Ok(())

@@ -14,7 +14,7 @@ pub(crate) struct RestartHsm {
 impl RestartHsm {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let (backend, daemon) = (Backend::open(config_file)?, &self.daemon);
-        if backend.installation.placements()?.iter().all(|it| it.daemon != *daemon) {
+        if backend.installation.clusters.placements()?.iter().all(|it| it.daemon != *daemon) {
             return Err(format!("`casemate-cloud cluster list` has no daemon {daemon}").into());
         }
         backend.driver.stop(daemon)?;

@@ -71,7 +71,7 @@ fn wait_until_serving(
         if TcpStream::connect_timeout(&backend.config.listen, CONNECT_TIMEOUT).is_ok()
             // A running front end of version 0.3 has no status socket.
             && socket::ask(&backend.config)?.is_none_or(|seen| casemate_health::Report::of(&seen).is_healthy())
-            && backend.installation.wait_until_ready(Duration::ZERO).is_ok()
+            && backend.installation.service_access.wait_until_ready(Duration::ZERO).is_ok()
         {
             return Ok(());
         }

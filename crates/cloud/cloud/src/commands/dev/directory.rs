@@ -10,7 +10,7 @@ use casemate_backend::config::{Config, DEV_MARKER};
 use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_backend::{Backend, files, schemas};
 use casemate_console::Sessions;
-use casemate_control_plane::{Installation, quoted};
+use casemate_control_plane::{CredentialsFile, quoted};
 use casemate_crypto::Secret;
 use casemate_custody::new_key::KeyOptions;
 use casemate_database::Database;
@@ -171,7 +171,7 @@ impl Directory {
             }
         }
         let config = Config::load(&self.config_file)?;
-        if !Installation::exists(&config.hsms) {
+        if !CredentialsFile::exists(&config.hsms) {
             // The tables wait for the disk, and the self-tests and keys for a processor.
             std::thread::scope(|scope| {
                 let tables = scope.spawn(|| create_tables(&config));

@@ -5,15 +5,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use casemate_backend::START_TIMEOUT;
+use casemate_backend::config::Config;
+use casemate_backend::error::Result;
 use casemate_health::observation::Observation;
 use casemate_health::{Report, Severity};
 use casemate_local::Daemon;
+use casemate_monitor::socket;
 use serde_json::json;
-
-use crate::backend::START_TIMEOUT;
-use crate::config::Config;
-use crate::error::Result;
-use crate::health::socket;
 
 /// How a daemon's fatal error begins in its log.
 const FATAL: &[u8] = b"casemate-hsmd: ";

@@ -9,8 +9,8 @@ use casemate_backend::error::Result;
 pub(super) fn run(config: &Path) -> Result<()> {
     let backend = Backend::open(config)?;
     let mut unready = Vec::new();
-    for cluster in backend.installation.hosted_clusters()?.into_iter().map(|it| it.id) {
-        match backend.installation.raise_feature_level(&cluster) {
+    for cluster in backend.installation.clusters.hosted()?.into_iter().map(|it| it.id) {
+        match backend.installation.clusters.raise_feature_level(&cluster) {
             Ok((before, after)) if before == after => {
                 println!(
                     "{cluster} is at feature level {after}, the highest that its HSMs support."

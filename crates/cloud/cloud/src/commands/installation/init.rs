@@ -7,7 +7,7 @@ use casemate_backend::config::{Config, DriverKind};
 use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_backend::{Backend, START_TIMEOUT};
 use casemate_backup::{Store, StoreConfig};
-use casemate_control_plane::Installation;
+use casemate_control_plane::CredentialsFile;
 use tokio::runtime::Runtime;
 
 use crate::commands::arguments::NewKeyArguments;
@@ -33,7 +33,8 @@ pub(crate) struct Init {
 impl Init {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let config = Config::load(config_file)?;
-        if let Some(store) = config.backup.as_ref().filter(|_| !Installation::exists(&config.hsms))
+        if let Some(store) =
+            config.backup.as_ref().filter(|_| !CredentialsFile::exists(&config.hsms))
         {
             check_unclaimed(store)?;
         }
@@ -72,7 +73,7 @@ impl Init {
             first_start::request_restart(&backend)?;
         }
         let reconciler = backend.start_reconciler()?;
-        let ready = backend.installation.wait_until_ready(START_TIMEOUT);
+        let ready = backend.installation.service_access.wait_until_ready(START_TIMEOUT);
         reconciler.stop();
         Ok(ready?)
     }

@@ -8,7 +8,7 @@ use casemate_backend::Backend;
 use casemate_backend::config::Config;
 use casemate_backend::error::Result;
 use casemate_backend::service_user::with_operators_files;
-use casemate_control_plane::Installation;
+use casemate_control_plane::CredentialsFile;
 use casemate_procedures::progress::Progress;
 use casemate_procedures::rotation::replace_secrets_key;
 use casemate_recovery::Operation;
@@ -37,7 +37,7 @@ impl Configured<Action> {
             Action::Credentials(rotate) => rotate.run(config_file),
             Action::Ca => {
                 let hsms = Config::load(config_file)?.hsms;
-                with_operators_files(|| Ok(Installation::rotate_authority(&hsms)?))?;
+                with_operators_files(|| Ok(CredentialsFile::rotate_authority(&hsms)?))?;
                 println!("The installation CA has a new key.");
                 Ok(())
             }
@@ -79,10 +79,10 @@ fn escrow_key(config: &Path) -> Result<()> {
     let backend = Backend::open(config)?;
     let progress = Progress::start();
     progress.step("Replacing the escrow key");
-    backend.installation.rotate_escrow_key()?;
+    backend.installation.recipients.rotate_escrow_key()?;
     progress.above(|| println!("The escrow key is replaced."));
     progress.step("Giving the new key to each managed cluster");
-    let behind = backend.installation.roll_out_recipients()?;
+    let behind = backend.installation.recipients.roll_out()?;
     drop(progress);
     behind.iter().for_each(|line| println!("{line}"));
     if !behind.is_empty() {

@@ -1,0 +1,232 @@
+//! Uses the service clusters. The first one protects stored secrets, passphrases and escrow.
+
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use casemate_database::LastKnown;
+use casemate_sdk::{Client, Config, Credentials, MechanismType, Refusal, SecretKey, Trust};
+use zeroize::Zeroizing;
+
+use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER, ServiceCluster, not_set_up};
+use crate::deployment::record::Deployment;
+use crate::driver::CLIENT_PORT;
+use crate::site::Site;
+use crate::site::credentials::Logins;
+use crate::site::error::{HostingError, Result, invalid};
+
+/// Separate users, so that KMS cannot reach the control plane's keys.
+pub(crate) const CONTROL_PLANE_USER: &str = "control-plane";
+pub(crate) const KMS_USER: &str = "kms";
+pub(crate) const SECRETS_KEY: &str = "stored-secrets";
+pub(crate) const SEALING_KEY: &str = "hsm-passphrases";
+const LOGIN_DELAY_MAX: Duration = Duration::from_secs(8);
+
+/// A service cluster and the addresses of its HSMs.
+type Route = (ServiceCluster, Vec<Ipv4Addr>);
+
+fn addresses(deployment: &Deployment) -> Vec<Ipv4Addr> {
+    let hsms = deployment.instances.iter().filter(|it| !it.slot.witness);
+    hsms.map(|hsm| hsm.provider_ip).collect()
+}
+
+pub(super) struct Session {
+    pub(super) client: Client,
+    pub(super) secrets_key: SecretKey,
+    sealing_key: SecretKey,
+    login_epoch: usize,
+}
+
+pub(crate) const fn refusal_of<T>(result: &Result<T>) -> Option<Refusal> {
+    match result {
+        Err(HostingError::Service(error)) => error.refusal(),
+        Err(HostingError::Admin(error)) => error.refusal(),
+        _ => None,
+    }
+}
+
+/// Logs in to the service clusters, and keeps the control plane's own login.
+pub struct ServiceAccess {
+    site: Arc<Site>,
+    clusters: Arc<Clusters>,
+    session: Mutex<Option<Arc<Session>>>,
+    names: LastKnown<Vec<String>>,
+    routes: LastKnown<Option<Route>>,
+}
+
+impl ServiceAccess {
+    pub(crate) fn new(site: &Arc<Site>, clusters: &Arc<Clusters>) -> Self {
+        Self {
+            site: Arc::clone(site),
+            clusters: Arc::clone(clusters),
+            session: Mutex::default(),
+            names: LastKnown::new(&site.database),
+            routes: LastKnown::new(&site.database),
+        }
+    }
+
+    /// Like [`Clusters::service_clusters`], but repeats its last answer while the database is down.
+    pub fn known_clusters(&self) -> Result<Vec<String>> {
+        self.site.run(self.names.read("", async {
+            let all = self.site.database.all::<ServiceCluster>().await?;
+            Ok(all.into_iter().map(|cluster| cluster.name).collect())
+        }))
+    }
+
+    /// Reads where the clusters are, so that logins find them while the database is down.
+    pub fn remember_routes(&self) -> Result<()> {
+        self.known_clusters()?.iter().try_for_each(|name| self.route(name).map(drop))
+    }
+
+    fn route(&self, name: &str) -> Result<Route> {
+        let database = &self.site.database;
+        let route = self.site.run(self.routes.read(name, async {
+            let Some(cluster) = database.get(name).await? else { return Ok(None) };
+            Ok(Some((cluster, addresses(&database.get(name).await?.unwrap_or_default()))))
+        }))?;
+        route.ok_or_else(|| not_set_up(name))
+    }
+
+    /// Logs in to a service cluster as the crypto user of KMS. The client follows membership changes.
+    pub fn kms_client(&self, service_cluster: &str) -> Result<Client> {
+        self.log_in_at(self.route(service_cluster)?, KMS_USER)
+    }
+
+    /// A client keeps the roots with which it was made, so replace it when this number changes.
+    #[must_use]
+    pub fn login_epoch(&self) -> usize {
+        self.site.credentials.login_epoch()
+    }
+
+    /// Waits until the first service cluster accepts a login. A reconciler must be running.
+    pub fn wait_until_ready(&self, timeout: Duration) -> Result<()> {
+        let start = Instant::now();
+        loop {
+            match self.session() {
+                Err(_) if start.elapsed() < timeout => {
+                    std::thread::sleep(Duration::from_millis(50));
+                }
+                result => return result.map(drop),
+            }
+        }
+    }
+
+    pub(crate) fn client_config(&self, cluster: &ServiceCluster) -> Result<Config> {
+        self.config_at(cluster, &addresses(&self.clusters.deployment(&cluster.name)?))
+    }
+
+    fn config_at(&self, cluster: &ServiceCluster, hsms: &[Ipv4Addr]) -> Result<Config> {
+        self.site.driver.inventory().inspect(|pool| pool.introduce(hsms));
+
+        let accepted = self.site.credentials.accepted();
+        let roots = accepted.iter().map(|it| it.service_root.certificate_der());
+        let trust = Trust {
+            cluster: cluster.cluster_id.parse().map_err(std::io::Error::other)?,
+            ca: roots.collect::<Result<Vec<_>>>()?.concat(),
+            key_sha256: None,
+        };
+
+        Ok(Config {
+            addresses: hsms.iter().map(|it| format!("{it}:{CLIENT_PORT}")).collect(),
+            every_hsm: true,
+            trust: Some(trust),
+            keep_password: true,
+            deadline: Duration::from_secs(10),
+            ..Config::uninitialized("")
+        })
+    }
+
+    pub(crate) fn password(&self, cluster: &ServiceCluster, user: &str) -> Zeroizing<String> {
+        self.site.credentials.current().password(&cluster.name, user)
+    }
+
+    pub(crate) fn log_in(&self, cluster: &ServiceCluster, user: &str) -> Result<Client> {
+        self.log_in_at(
+            (cluster.clone(), addresses(&self.clusters.deployment(&cluster.name)?)),
+            user,
+        )
+    }
+
+    fn log_in_at(&self, (cluster, addresses): Route, user: &str) -> Result<Client> {
+        let client = Client::new(self.config_at(&cluster, &addresses)?);
+        let attempt = |logins: Logins<'_>| {
+            Ok(client.login(&Credentials::new(user, &logins.password(&cluster.name, user)))?)
+        };
+        self.with_accepted_logins(attempt).map(|()| client)
+    }
+
+    /// During a rotation, a cluster may have the passwords of either generation.
+    pub(crate) fn with_accepted_logins<T>(
+        &self,
+        attempt: impl Fn(Logins<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let accepted = self.site.credentials.accepted();
+        let mut result = Err(invalid("the credentials have no login"));
+        for &logins in &accepted {
+            result = attempt(logins);
+            // Other front ends at this address may have used up the free attempts.
+            if let Some(Refusal::LogInDelayed(delay_ms)) = refusal_of(&result)
+                && accepted.len() > 1
+            {
+                std::thread::sleep(Duration::from_millis(delay_ms).min(LOGIN_DELAY_MAX));
+                result = attempt(logins);
+            }
+            if refusal_of(&result) != Some(Refusal::PasswordIncorrect) {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Repeats `work` once if a change of the password has ended the login.
+    pub(super) fn with_session<T>(&self, work: impl Fn(&Session) -> Result<T>) -> Result<T> {
+        let session = self.session()?;
+        match work(&session) {
+            Err(_) if !session.client.is_logged_in() => work(&*self.session()?),
+            // It may wait for a log index that a rollback has undone, or know only former addresses.
+            Err(HostingError::Service(error)) if error.refusal().is_none() => {
+                let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+                cached.take_if(|it| Arc::ptr_eq(it, &session));
+                Err(error.into())
+            }
+            result => result,
+        }
+    }
+
+    pub(super) fn session(&self) -> Result<Arc<Session>> {
+        let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let login_epoch = self.login_epoch();
+        let is_usable =
+            |it: &&Arc<Session>| it.login_epoch == login_epoch && it.client.is_logged_in();
+        if let Some(session) = cached.as_ref().filter(is_usable) {
+            return Ok(Arc::clone(session));
+        }
+
+        let client = self.log_in_at(self.route(FIRST_SERVICE_CLUSTER)?, CONTROL_PLANE_USER)?;
+        let secrets_key = client.find_secret_key(SECRETS_KEY)?;
+        let sealing_key = client.find_secret_key(SEALING_KEY)?;
+
+        let session = Session { client, secrets_key, sealing_key, login_epoch };
+        Ok(Arc::clone(cached.insert(Arc::new(session))))
+    }
+
+    pub(crate) fn service_passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
+        let label = format!("passphrase/{instance}");
+        self.site.credentials.passphrases(|logins| Ok(logins.derive(&label)))
+    }
+
+    /// Derived rather than stored, so that restoring an old database locks no HSM out. After a
+    /// rotation it depends on the new secret too, so an earlier login could not compute it.
+    pub(crate) fn tenant_passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
+        self.site.credentials.passphrases(|logins| {
+            let input = match logins.number {
+                0 => instance.to_owned().into(),
+                _ => logins.derive(&format!("tenant-passphrase/{instance}")),
+            };
+            self.with_session(|Session { client, sealing_key, .. }| {
+                let tag = client.sign(sealing_key, MechanismType::Sha256Hmac, input.as_bytes())?;
+                Ok(Zeroizing::new(hex::encode(&*tag)))
+            })
+        })
+    }
+}

@@ -1,0 +1,110 @@
+//! How a provider service connects to a customer's cluster as one of its clients.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use casemate_sdk::{Client, ClientIdentity, Config, Trust};
+use casemate_x509::{from_pem, parse_all};
+use rcgen::{ExtendedKeyUsagePurpose, KeyPair};
+
+use crate::clusters::Clusters;
+use crate::driver::CLIENT_PORT;
+use crate::hosts::reachability::placed_hsms;
+use crate::model::{Cluster, Hsm};
+use crate::site::Site;
+use crate::site::error::{Result, invalid};
+use crate::site::pki::DAEMON_VALIDITY;
+
+/// The pool's hosts, by cluster and by the address of the network interface that leads to each.
+type InterfaceHosts = Arc<Mutex<BTreeMap<(String, Ipv4Addr), Ipv4Addr>>>;
+
+/// Gives KMS's clients of customers' clusters their certificate and their route.
+pub struct TenantAccess {
+    site: Arc<Site>,
+    clusters: Arc<Clusters>,
+    interface_hosts: InterfaceHosts,
+}
+
+impl TenantAccess {
+    pub(crate) fn new(site: &Arc<Site>, clusters: &Arc<Clusters>) -> Self {
+        Self {
+            site: Arc::clone(site),
+            clusters: Arc::clone(clusters),
+            interface_hosts: Arc::default(),
+        }
+    }
+
+    /// Issues a certificate under `kms-client-root.crt` that names a custom key store. Its chain
+    /// also leads to that root's predecessors, which customers may still have registered.
+    pub fn kms_identity(&self, store_id: &str) -> Result<ClientIdentity> {
+        let credentials = &**self.site.credentials;
+        let root = &credentials.kms_client_root;
+        let issued = root.issue(store_id, ExtendedKeyUsagePurpose::ClientAuth, DAEMON_VALIDITY)?;
+
+        let chain = [&issued.certificate].into_iter().chain(&credentials.kms_client_links);
+        let chain: Option<_> = chain.map(|it| from_pem(it).map(Into::into)).collect();
+        Ok(ClientIdentity {
+            chain: chain.ok_or(rcgen::Error::CouldNotParseCertificate)?,
+            key: KeyPair::from_pem(&issued.key)?.serialize_der().try_into().map_err(invalid)?,
+        })
+    }
+
+    /// Reads which hosts a pool's HSMs are on, so that clients find them while the database is down.
+    pub fn remember_routes(&self) -> Result<()> {
+        if self.site.driver.inventory().is_some() {
+            let hsms = self.clusters.deployments()?.into_iter().flat_map(placed_hsms);
+            let hosts =
+                hsms.filter_map(|it| Some(((it.cluster?, it.interface?.ip), it.host))).collect();
+            *self.interface_hosts.lock().unwrap_or_else(PoisonError::into_inner) = hosts;
+        }
+        Ok(())
+    }
+
+    /// Has a client of a pool's cluster dial its hosts, and never an address of the customer's subnets.
+    #[must_use]
+    pub fn through_provider_network(&self, cluster: &Cluster, client: Client) -> Client {
+        let Some(pool) = self.site.driver.inventory() else { return client };
+        let network = self.site.config.network;
+        let own_hosts = cluster.hsms.iter().map(Hsm::host).filter(|it| network.contains(it));
+        pool.introduce(&Vec::from_iter(own_hosts));
+
+        // A command does not follow later changes.
+        let initial = BTreeMap::from_iter(cluster.hsms.iter().map(|it| (it.eni_ip, it.host())));
+        let hosts = Arc::clone(&self.interface_hosts);
+        let id = cluster.id.clone();
+
+        client.with_address_map(Arc::new(move |address| {
+            let IpAddr::V4(ip) = address.ip() else { return None };
+            let key = (id.clone(), ip);
+            let latest = hosts.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied();
+            let host = latest.or_else(|| initial.get(&ip).copied()).unwrap_or(ip);
+            network.contains(&host).then(|| SocketAddr::from((host, CLIENT_PORT)))
+        }))
+    }
+}
+
+impl Cluster {
+    /// The cluster's identity and CA, once it is initialized. Clones share the identity.
+    #[must_use]
+    pub fn trust(&self) -> Option<Trust> {
+        let chain = from_pem(self.certificates.cluster_certificate.as_ref()?)?;
+        let chain = parse_all(&chain)?;
+        let cluster = chain.first()?.common_names().find_map(|name| name.parse().ok())?;
+        Some(Trust { cluster, ca: from_pem(self.trust_anchor.as_ref()?)?, key_sha256: None })
+    }
+
+    /// The configuration of a client in the cluster's VPC.
+    #[must_use]
+    pub fn client_config(&self) -> Option<Config> {
+        Some(Config {
+            addresses: self.hsms.iter().map(|it| format!("{}:{CLIENT_PORT}", it.eni_ip)).collect(),
+            every_hsm: true,
+            trust: Some(self.trust()?),
+            keep_password: true,
+            deadline: Duration::from_secs(10),
+            ..Config::uninitialized("")
+        })
+    }
+}

@@ -1,0 +1,158 @@
+//! The time on which this process, the database and the HSMs agree.
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::now_millis;
+use casemate_database::Engine;
+use casemate_iam::Activity;
+use serde_json::json;
+
+use crate::clock::{Clocks, Mark, Verdict};
+use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER};
+use crate::site::Site;
+use crate::site::error::{Result, invalid};
+
+const MARK_NOTE: &str = "clock";
+/// The time that is handed out is up to this old, so it errs on the safe side.
+const READING_AGE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Watch {
+    /// The last verdict and lag.
+    reading: Option<(Instant, Verdict, i64)>,
+    agreed: Option<(Instant, i64)>,
+    alarmed: bool,
+}
+
+impl Watch {
+    /// What the clocks should show, by the monotonic time since they last agreed.
+    fn expected_time(&self) -> Option<i64> {
+        let (at, then) = self.agreed?;
+        Some(then.saturating_add(at.elapsed().as_millis().try_into().unwrap_or(i64::MAX)))
+    }
+
+    fn announce(&mut self, verdict: &Verdict) {
+        match verdict {
+            Verdict::Alarm(cause) if !self.alarmed => {
+                tracing::error!(cause, "the time is not trusted, so deletions are paused");
+                let event = Activity::service("casemate", "RaiseClockAlarm");
+                event.details(json!({ "cause": cause })).record();
+                self.alarmed = true;
+            }
+            Verdict::Trusted(_) if self.alarmed => {
+                tracing::info!("the time is trusted again");
+                Activity::service("casemate", "ClearClockAlarm").record();
+                self.alarmed = false;
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Compares the clocks, and notices when they jump.
+pub struct AgreedClock {
+    site: Arc<Site>,
+    clusters: Arc<Clusters>,
+    watch: Mutex<Watch>,
+}
+
+impl AgreedClock {
+    pub(crate) fn new(site: &Arc<Site>, clusters: &Arc<Clusters>) -> Self {
+        Self { site: Arc::clone(site), clusters: Arc::clone(clusters), watch: Mutex::default() }
+    }
+
+    /// By how many milliseconds this process's clock is slow. Add it to the end of a waiting period.
+    pub fn lag(&self) -> Result<i64> {
+        Ok(self.judge()?.1)
+    }
+
+    /// Whether the clocks show the same time now, even if they have jumped.
+    pub fn clocks_agree(&self) -> Result<bool> {
+        Ok(self.read()?.agreed().is_ok())
+    }
+
+    /// `None` unless the clocks agree and have not jumped.
+    pub(crate) fn time(&self) -> Result<Option<i64>> {
+        Ok(match self.judge()?.0 {
+            Verdict::Trusted(time) => Some(time),
+            Verdict::Unconfirmed | Verdict::Alarm(_) => None,
+        })
+    }
+
+    /// Why the time is not trusted, unless it is only that no HSM answers.
+    pub(crate) fn alarm(&self) -> Result<Option<String>> {
+        Ok(match self.judge()?.0 {
+            Verdict::Alarm(cause) => Some(cause),
+            Verdict::Trusted(_) | Verdict::Unconfirmed => None,
+        })
+    }
+
+    /// Trusts the present time, even after a jump. It fails while the clocks disagree.
+    pub(crate) fn accept_jump(&self) -> Result<()> {
+        let mut watch = self.watch();
+        match self.read()?.agreed() {
+            Ok(now) => self.store_mark(Mark::at(now))?,
+            Err(Verdict::Alarm(cause)) => {
+                return Err(invalid(format!("{cause}: correct it first")));
+            }
+            Err(_) => {}
+        }
+
+        *watch = Watch::default();
+        Ok(())
+    }
+
+    pub(crate) fn read(&self) -> Result<Clocks> {
+        let hsms = self.clusters.survey(FIRST_SERVICE_CLUSTER)?.1.clocks();
+
+        let database = &self.site.database;
+        let is_remote = database.engine() != Engine::Sqlite;
+        let database = is_remote.then(|| self.site.run(database.now())).transpose()?;
+
+        Ok(Clocks { own: now_millis(), database, hsms })
+    }
+
+    fn watch(&self) -> MutexGuard<'_, Watch> {
+        self.watch.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the verdict and the lag.
+    fn judge(&self) -> Result<(Verdict, i64)> {
+        let mut watch = self.watch();
+        if let Some((at, verdict, lag)) = &watch.reading
+            && at.elapsed() < READING_AGE
+        {
+            return Ok((verdict.clone(), *lag));
+        }
+
+        let clocks = self.read()?;
+        let verdict = match clocks.agreed() {
+            Ok(now) => self.advance_mark(&mut watch, now)?.verdict(now),
+            Err(verdict) => verdict,
+        };
+
+        watch.announce(&verdict);
+        watch.reading = Some((Instant::now(), verdict.clone(), clocks.lag()));
+        Ok((verdict, clocks.lag()))
+    }
+
+    fn advance_mark(&self, watch: &mut Watch, now: i64) -> Result<Mark> {
+        let stored = self.site.run(self.site.database.note(MARK_NOTE))?;
+        let stored = stored.and_then(|text| serde_json::from_str::<Mark>(&text).ok());
+
+        let mark = stored.unwrap_or_else(|| Mark::at(now)).advance(now, watch.expected_time());
+        if stored != Some(mark) {
+            self.store_mark(mark)?;
+        }
+
+        watch.agreed = Some((Instant::now(), now));
+        Ok(mark)
+    }
+
+    fn store_mark(&self, mark: Mark) -> Result<()> {
+        let text = serde_json::to_string(&mark).map_err(std::io::Error::other)?;
+        self.site.run(self.site.database.set_note(MARK_NOTE, Some(&text)))
+    }
+}

@@ -1,0 +1,88 @@
+//! Finds and remembers the tenants' backups whose content is missing or has failed its verification.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::PoisonError;
+
+use casemate_database::{Gap, Record as _};
+use serde_json::json;
+
+use super::Backups;
+use crate::clusters::is_service_cluster;
+use crate::deployment::record::Deployment;
+use crate::model::{BackupState, BackupSummary};
+use crate::site::error::Result;
+
+/// A note, because the damage is a property of this copy of the database.
+const NOTE: &str = "damaged-backups";
+/// The most recently found ones are kept.
+const LISTED_MAX: usize = 1000;
+
+impl Backups {
+    /// By account, the ids of the damaged backups that are still listed as `READY`.
+    pub fn damaged(&self) -> Result<BTreeMap<String, Vec<String>>> {
+        let site = &self.site;
+        let backups = site.run(site.database.get_many::<BackupSummary>(&self.damaged_ids()?))?;
+
+        let mut accounts = BTreeMap::<_, Vec<_>>::new();
+        for backup in backups.into_iter().filter(|it| it.state == BackupState::Ready) {
+            accounts.entry(backup.account).or_default().push(backup.id);
+        }
+        Ok(accounts)
+    }
+
+    /// The records whose content the database lacks. It lists those backups as damaged, and tells
+    /// their owners. Nobody may write meanwhile.
+    pub fn review_contents(&self) -> Result<Vec<Gap>> {
+        let site = &self.site;
+        let stored = site.run(site.database.blob_sizes())?;
+        let gap = |table: &str, id: &str, name: &str| {
+            Gap::new(table, id, format!("its content {name} is missing"))
+        };
+
+        let mut gaps = Vec::new();
+        let mut damaged = BTreeSet::new();
+        site.run(site.database.visit_unverified(
+            |BackupSummary { id, state, content, .. }| {
+                let is_usable = matches!(state, BackupState::Ready | BackupState::PendingDeletion);
+                if is_usable && !stored.contains_key(&content) {
+                    // Deleting a damaged backup is its owner's only remedy, so that ends the gap.
+                    let is_offered = state == BackupState::Ready;
+                    gaps.extend(is_offered.then(|| gap(BackupSummary::TABLE, &id, &content)));
+                    damaged.insert(content);
+                }
+            },
+        ))?;
+
+        site.run(site.database.visit_unverified(|Deployment { id, backup, .. }| {
+            let last = backup.filter(|_| !is_service_cluster(&id)).map(|it| it.content);
+            let missing = last.filter(|name| !stored.contains_key(name));
+            gaps.extend(missing.map(|name| gap(Deployment::TABLE, &id, &name)));
+        }))?;
+
+        damaged.iter().try_for_each(|content| self.note_damaged_content(content))?;
+        Ok(gaps)
+    }
+
+    /// Lists each backup that has this content, and tells its owner in an event.
+    pub(crate) fn note_damaged_content(&self, content: &str) -> Result<()> {
+        let _writer = self.noting_damage.lock().unwrap_or_else(PoisonError::into_inner);
+        let backups = self.site.run(self.table.read())?;
+        let mut ids = self.damaged_ids()?;
+        ids.retain(|id| backups.get(id).is_some());
+
+        for backup in backups.records().filter(|it| it.content == content) {
+            if !ids.contains(&backup.id) {
+                ids.insert(0, backup.id.clone());
+                backup.event("BackupDamaged").record();
+            }
+        }
+
+        ids.truncate(LISTED_MAX);
+        self.site.run(self.site.database.set_note(NOTE, Some(&json!(ids).to_string())))
+    }
+
+    fn damaged_ids(&self) -> Result<Vec<String>> {
+        let stored = self.site.run(self.site.database.note(NOTE))?;
+        Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+    }
+}

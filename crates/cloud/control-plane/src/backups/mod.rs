@@ -1,0 +1,89 @@
+//! The clusters' backups: files for a service cluster, and the database for a customer's.
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+pub mod copies;
+mod damage;
+pub(crate) mod lineage;
+mod manual;
+pub(crate) mod service;
+pub(crate) mod tenant;
+mod usage;
+
+use std::fs::File;
+use std::io::{BufReader, Seek as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use casemate_sdk::backup_chain::{Link, Verifier};
+
+pub use self::manual::WrittenBackup;
+use self::service::BackupFiles;
+pub use self::usage::Holdings;
+use crate::agreed_clock::AgreedClock;
+use crate::clusters::Clusters;
+use crate::files;
+use crate::mirror::Mirror;
+use crate::model::BackupSummary;
+use crate::site::Site;
+use crate::site::error::{Result, invalid};
+
+/// Takes, lists and checks the backups that the installation keeps itself.
+pub struct Backups {
+    pub(crate) site: Arc<Site>,
+    clusters: Arc<Clusters>,
+    clock: Arc<AgreedClock>,
+    /// The customers' backups.
+    pub(crate) table: Mirror<BackupSummary>,
+    /// Held while the list of damaged backups is rewritten, which the workers of all clusters do.
+    noting_damage: Mutex<()>,
+}
+
+impl Backups {
+    pub(crate) fn new(
+        site: &Arc<Site>,
+        clusters: &Arc<Clusters>,
+        clock: &Arc<AgreedClock>,
+    ) -> Self {
+        Self {
+            site: Arc::clone(site),
+            clusters: Arc::clone(clusters),
+            clock: Arc::clone(clock),
+            table: Mirror::new(&site.database),
+            noting_damage: Mutex::default(),
+        }
+    }
+
+    /// A service cluster's intact files in `backups/` with their last links, the newest first.
+    pub fn files(&self, cluster: &str) -> Result<Vec<(PathBuf, Link)>> {
+        let listed = BackupFiles::of(&self.site, cluster).list(None)?;
+        let read = |(path, _): (PathBuf, _)| last_link_of(&path).ok().map(|link| (path, link));
+
+        let mut files: Vec<_> = listed.into_iter().filter_map(read).collect();
+        files.sort_by_key(|(_, link)| std::cmp::Reverse(link.time_ms()));
+        Ok(files)
+    }
+}
+
+pub(crate) fn first_link_of(path: &Path) -> Result<Link> {
+    let file = File::open(path).map_err(files::at(path))?;
+    Link::read(file).map_err(|error| invalid(format!("{}: {error}", path.display())))
+}
+
+pub(crate) fn last_link_of(path: &Path) -> Result<Link> {
+    let file = File::open(path).map_err(files::at(path))?;
+    last_link(&file).map_err(|error| invalid(format!("{}: {error}", path.display())))
+}
+
+/// The last link of a file that is whole. It does not check who wrote it, and rewinds the file.
+fn last_link(mut file: &File) -> Result<Link> {
+    file.rewind()?;
+    let first = Link::read(file).map_err(|error| invalid(error.to_string()))?;
+    let certificates = casemate_x509::parse_all(first.certificate()).unwrap_or_default();
+    let key = certificates.first().map(|it| it.spki().to_vec()).unwrap_or_default();
+
+    file.rewind()?;
+    let last = Verifier::new(&key).verify(BufReader::new(file));
+
+    file.rewind()?;
+    last.map_err(|error| invalid(error.to_string()))
+}

@@ -1,0 +1,72 @@
+//! The backups of a customer's cluster, which are kept in the database.
+
+use std::fs::File;
+use std::io::Seek as _;
+
+use casemate_database::Record as _;
+
+use super::Backups;
+use crate::deployment::record::Deployment;
+use crate::files;
+use crate::model::Backup;
+use crate::site::Site;
+use crate::site::error::{HostingError, Result, invalid};
+
+impl Backups {
+    /// Dates a new record so that it sorts after its cluster's other backups.
+    pub(crate) fn as_newest(&self, mut record: Backup) -> Result<Backup> {
+        // A slow clock must not make it expire early.
+        record.created += self.clock.lag()?;
+        if self.clock.time()?.is_none() {
+            return Ok(record);
+        }
+
+        // A fast clock dated these, and they would sort after the newest.
+        let site = &self.site;
+        let is_future =
+            |it: &Backup| it.cluster_id == record.cluster_id && it.created > record.created;
+        for backup in site.run(site.database.list(&record.scope()))?.into_iter().filter(is_future) {
+            let date_back = |it: &mut Backup| it.created = record.created - 1;
+            site.run(site.database.update(&backup.id, date_back))?;
+        }
+        Ok(record)
+    }
+}
+
+/// Stores a new record together with its content, and returns the name of that.
+pub(crate) fn store(site: &Site, record: &Backup, content: File) -> Result<String> {
+    site.run(async {
+        // Nobody knows the record yet, so the account's calls need not wait for its content.
+        let mut transaction = site.database.begin_for(&record.id).await?;
+        transaction.put_blob_from(&record.content, content).await?;
+        transaction.put(record).await?;
+        transaction.commit().await.map(|()| record.content.clone())
+    })
+}
+
+/// Stores a new record that names the content of its cluster's last backup.
+pub(crate) fn store_sharing(site: &Site, record: &Backup) -> Result<()> {
+    site.runtime.block_on(async {
+        let mut transaction = site.database.begin_for(&record.account).await?;
+
+        // As long as the deployment names the content, retention cannot have destroyed it.
+        let last =
+            transaction.get::<Deployment>(&record.cluster_id).await?.and_then(|it| it.backup);
+        if last.is_none_or(|it| it.content != record.content) {
+            return Err(HostingError::Superseded);
+        }
+
+        transaction.put(record).await?;
+        Ok(transaction.commit().await?)
+    })
+}
+
+/// Copies the content into a temporary file.
+pub(crate) fn open(site: &Site, name: &str) -> Result<File> {
+    let mut file = files::temporary(&site.config.directory)?;
+    if !site.run(site.database.get_blob_into(name, &mut file))? {
+        return Err(invalid(format!("the content of {name} is missing")));
+    }
+    file.rewind()?;
+    Ok(file)
+}

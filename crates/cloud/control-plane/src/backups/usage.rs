@@ -1,0 +1,47 @@
+//! What each account has of the provider's HSMs and storage.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Backups;
+use crate::model::{BackupState, ClusterState};
+use crate::site::error::Result;
+
+/// An account's resources in all regions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Holdings {
+    /// Clusters that are not deleted.
+    pub clusters: u64,
+    /// Their HSMs, without witnesses.
+    pub hsms: u64,
+    /// Backups that are not deleted, with region copies.
+    pub backups: u64,
+    /// The size of their contents. Content that several share counts once.
+    pub backup_bytes: u64,
+}
+
+impl Backups {
+    /// By account. One that has nothing is absent.
+    pub fn holdings(&self) -> Result<BTreeMap<String, Holdings>> {
+        let site = &self.site;
+        let mut accounts = BTreeMap::<String, Holdings>::new();
+
+        let clusters = site.run(self.clusters.cluster_table.read())?;
+        for cluster in clusters.records().filter(|it| it.state != ClusterState::Deleted) {
+            let holdings = accounts.entry(cluster.account.clone()).or_default();
+            holdings.clusters += 1;
+            holdings.hsms += cluster.hsms.len() as u64;
+        }
+
+        let backups = site.run(self.table.read())?;
+        let sizes = site.run(site.database.blob_sizes())?;
+        let mut counted = BTreeSet::new();
+        for backup in backups.records().filter(|it| it.state != BackupState::Deleted) {
+            let holdings = accounts.entry(backup.account.clone()).or_default();
+            holdings.backups += 1;
+            if counted.insert(&backup.content) {
+                holdings.backup_bytes += sizes.get(&backup.content).unwrap_or(&0);
+            }
+        }
+        Ok(accounts)
+    }
+}

@@ -1,0 +1,134 @@
+//! Finds the daemons that the database does not know. They are kept, with their addresses, because
+//! the database may have been restored from an old backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Clusters;
+use crate::deployment::monitor::reading;
+use crate::deployment::observation::{Unknown, View, peer_ip};
+use crate::deployment::remedy::Remedy;
+use crate::driver::Addresses;
+use crate::model::{Cluster, ClusterState};
+use crate::network::reserve_for_unknown_daemons;
+use crate::site::Site;
+use crate::site::error::Result;
+
+/// A daemon that no cluster's record names.
+#[derive(Clone, Debug)]
+pub struct UnknownDaemon {
+    /// Its name.
+    pub name: String,
+    /// Where it was started, and for whom.
+    pub addresses: Addresses,
+    /// Whether maintenance or `cluster recover` stopped it on purpose.
+    pub set_aside: bool,
+}
+
+/// Compares the driver's daemons with the database's.
+pub struct Census {
+    pub(crate) site: Arc<Site>,
+    pub(crate) clusters: Arc<Clusters>,
+}
+
+impl Census {
+    /// The daemons that wait for `casemate-cloud cluster adopt`.
+    pub fn unknown_daemons(&self) -> Result<Vec<UnknownDaemon>> {
+        Ok(self.unrecorded_daemons()?.into_iter().filter(|it| !it.set_aside).collect())
+    }
+
+    /// Like [`Self::unknown_daemons`], with those that were set aside.
+    pub fn unrecorded_daemons(&self) -> Result<Vec<UnknownDaemon>> {
+        // In this order, because a daemon is recorded before it exists.
+        let names = self.site.driver.list()?;
+        let records = self.clusters.deployments()?;
+        let known: BTreeSet<_> =
+            records.iter().flat_map(|it| &it.instances).map(|it| &it.name).collect();
+
+        let mut daemons = Vec::new();
+        for name in names.into_iter().filter(|name| !known.contains(name)) {
+            if let Some(addresses) = self.site.driver.address(&name)? {
+                let set_aside = records.iter().any(|it| it.abandoned.contains(&name));
+                daemons.push(UnknownDaemon { name, addresses, set_aside });
+            }
+        }
+        Ok(daemons)
+    }
+
+    /// The steps that adopt the daemons of clusters that have no other, and give up
+    /// those that their cluster does without. A cluster that lacks its majority names its own remedy.
+    pub fn remedies(&self, daemons: &[UnknownDaemon]) -> Result<Vec<Remedy>> {
+        let mut steps = Vec::new();
+        for daemon in daemons {
+            let step = self.remedy(daemon, daemons)?;
+            steps.extend(step.filter(|it| !steps.contains(it)));
+        }
+        Ok(steps)
+    }
+
+    fn remedy(&self, daemon: &UnknownDaemon, all: &[UnknownDaemon]) -> Result<Option<Remedy>> {
+        let UnknownDaemon { name, addresses, .. } = daemon;
+        let Some(id) = &addresses.cluster else { return Ok(None) };
+
+        let owner = self.site.run(self.site.database.get::<Cluster>(id))?;
+        let is_deleted = owner.is_some_and(|it| it.state == ClusterState::Deleted);
+        let is_empty = self.clusters.deployment(id)?.instances.is_empty();
+        let has_hsm = all.iter().any(|it| {
+            it.addresses.cluster == addresses.cluster && it.addresses.client_ip.is_some()
+        });
+        if is_empty && has_hsm && !is_deleted {
+            return Ok(Some(Remedy::run(&["cluster", "adopt", id])));
+        }
+
+        let host = addresses.provider_ip;
+        let is_spare = |view: View| {
+            view.health.has_majority
+                && view.status.hsms.iter().all(|member| peer_ip(member) != Some(host))
+        };
+        if !(is_empty || self.clusters.view_of(id).is_ok_and(is_spare)) {
+            return Ok(None);
+        }
+
+        Ok(Some(match self.site.driver.inventory() {
+            Some(_) => Remedy::run(&["pool", "release", &host.to_string(), "--daemon", name]),
+            None => Remedy::RepairDaemon { daemon: name.clone() },
+        }))
+    }
+
+    /// Keeps the addresses of the unknown daemons out of the provider's pool, and returns the daemons.
+    pub(crate) fn reserve_unknown(&self) -> Result<Vec<UnknownDaemon>> {
+        let daemons = self.unknown_daemons()?;
+
+        let mut addresses = BTreeMap::new();
+        for UnknownDaemon { name, addresses: own, .. } in &daemons {
+            addresses.insert(name.clone(), own.provider_ip);
+            let client_ip = own.client_ip.filter(|ip| self.site.config.network.contains(ip));
+            addresses.extend(client_ip.map(|ip| (format!("{name}/client"), ip)));
+        }
+
+        self.site.run(reserve_for_unknown_daemons(&self.site.database, &addresses))?;
+        Ok(daemons)
+    }
+
+    /// Reserves the addresses of the unknown daemons, and asks each for its health.
+    pub(crate) fn take(&self) -> Result<Vec<Unknown>> {
+        Ok(self.reserve_unknown()?.into_iter().map(|it| self.examine(it)).collect())
+    }
+
+    /// Tries each generation of the installation CA, the newest first.
+    pub(super) fn examine(&self, UnknownDaemon { name, addresses, .. }: UnknownDaemon) -> Unknown {
+        let site = &self.site;
+        let silent = reading(site, &name, None);
+
+        let ask = |generation| {
+            let mut connection = site.connect(&name, addresses.provider_ip, generation).ok()?;
+            Some((generation, reading(site, &name, Some(Ok(connection.health().ok()?)))))
+        };
+        let generations = 0..site.credentials.trusted_authorities().end;
+        let answer = generations.rev().filter(|_| silent.may_run()).find_map(ask);
+
+        let (authority, reading) =
+            answer.unwrap_or_else(|| (site.credentials.generation(), silent));
+        Unknown { name, addresses, reading, authority }
+    }
+}

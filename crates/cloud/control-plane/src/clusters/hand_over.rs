@@ -1,0 +1,119 @@
+//! The record of a hand-over, and the pause of customers' writes that goes with it.
+
+use std::sync::Arc;
+
+use casemate_database::{Migration, Record, Schema};
+use casemate_sdk::Refusal;
+use casemate_sdk::provider::ProviderError;
+use serde::{Deserialize, Serialize};
+
+use super::{Clusters, is_service_cluster};
+use crate::site::Site;
+use crate::site::error::{Result, invalid};
+
+pub(crate) const SCHEMA: Schema =
+    Schema { component: "hand-over", migrations: &[Migration::Tables(&[HandOver::TABLE])] };
+const ID: &str = "current";
+
+/// A planned move of the installation. As a record it reaches the backup store, in a signed object
+/// that names the newest object of every other stream.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HandOver {
+    /// How far it has come.
+    pub stage: HandOverStage,
+    /// When it reached that stage, in Unix milliseconds.
+    pub time: i64,
+    /// The customers' clusters that may be refusing writes.
+    pub paused: Vec<String>,
+}
+
+/// How far a hand-over has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HandOverStage {
+    /// No front end starts.
+    Begun,
+    /// Writes have ended, and the store has all of them.
+    Shipped,
+    /// The store has returned them, and this record too.
+    Verified,
+    /// It was cancelled or restored, and the clusters have yet to resume their writes.
+    Ended,
+}
+
+impl Record for HandOver {
+    const TABLE: &'static str = "hand_over";
+
+    fn id(&self) -> String {
+        ID.into()
+    }
+
+    fn scope(&self) -> String {
+        String::new()
+    }
+}
+
+/// Takes the installation through the stages of a hand-over.
+pub struct HandOvers {
+    pub(crate) site: Arc<Site>,
+    pub(crate) clusters: Arc<Clusters>,
+}
+
+impl HandOvers {
+    fn record(&self) -> Result<Option<HandOver>> {
+        self.site.run(self.site.database.get(ID))
+    }
+
+    /// The hand-over that keeps this installation from serving.
+    pub fn current(&self) -> Result<Option<HandOver>> {
+        Ok(self.record()?.filter(|it| it.stage != HandOverStage::Ended))
+    }
+
+    /// Begins, advances or ends a hand-over.
+    pub fn set_stage(&self, stage: HandOverStage) -> Result<HandOver> {
+        let site = &self.site;
+        let hosted = self.clusters.hosted()?.into_iter().map(|it| it.id);
+        // Only front ends write to a service cluster.
+        let paused = hosted.filter(|id| !is_service_cluster(id)).collect();
+
+        let record = HandOver { stage, time: site.run(site.database.now())?, paused };
+        site.run(site.database.put(&record))?;
+        Ok(record)
+    }
+
+    /// Makes a cluster refuse its users' writes and its activation.
+    pub fn pause_writes(&self, cluster: &str) -> Result<()> {
+        match self.clusters.view_of(cluster)?.from.connect(&self.site)?.pause_writes(true) {
+            Err(ProviderError::Refused(Refusal::FeatureLevel | Refusal::UnknownRequest)) => {
+                Err(invalid("that needs feature level 5: cancel, and finish the upgrade first"))
+            }
+            paused => Ok(paused?),
+        }
+    }
+
+    /// Lets a cluster write again, if a hand-over has paused it and has ended.
+    pub(crate) fn resume_writes(&self, cluster: &str) -> Result<()> {
+        let site = &self.site;
+        let is_due = |it: &HandOver| {
+            it.stage == HandOverStage::Ended && it.paused.iter().any(|id| id == cluster)
+        };
+        if !self.record()?.as_ref().is_some_and(is_due) {
+            return Ok(());
+        }
+
+        match self.clusters.view_of(cluster)?.from.connect(site)?.pause_writes(false) {
+            // Such a cluster was never paused.
+            Err(ProviderError::Refused(Refusal::FeatureLevel | Refusal::UnknownRequest)) => {}
+            resumed => resumed?,
+        }
+
+        site.run(async {
+            let mut transaction = site.database.begin().await?;
+            if let Some(mut record) = transaction.get::<HandOver>(ID).await?.filter(is_due) {
+                record.paused.retain(|id| id != cluster);
+                transaction.put(&record).await?;
+            }
+            transaction.commit().await
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! The state of the service clusters, for the operator.
+
+use std::net::Ipv4Addr;
+
+use casemate_sdk::admin::MemberHealth;
+use serde::{Deserialize, Serialize};
+
+use super::Clusters;
+use crate::deployment::observation::{Observation, member_health, member_id, own_status};
+use crate::deployment::record::{Deployment, Phase};
+use crate::site::error::Result;
+use crate::site::pki::DAEMON_VALIDITY;
+
+/// A member that counts toward its cluster's majority.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Voter {
+    /// On a pool, that of its host.
+    pub address: Ipv4Addr,
+    /// Whether it serves, both by its own account and by the cluster's.
+    pub is_healthy: bool,
+}
+
+/// A service cluster as this front end sees it. Times are Unix milliseconds.
+#[derive(Clone, Debug, Serialize)]
+pub struct ClusterHealth {
+    /// Its name.
+    pub id: String,
+    /// Whether it has been set up.
+    pub ready: bool,
+    /// Whether it accepts writes.
+    pub has_majority: bool,
+    /// The configured number of HSMs.
+    pub hsms_wanted: usize,
+    /// The HSMs that serve and are in contact with the majority.
+    pub hsms_healthy: usize,
+    /// Empty if no HSM answers.
+    pub voters: Vec<Voter>,
+    /// The daemons that are in the error state.
+    pub failed: Vec<String>,
+    /// What is wrong, if anything.
+    pub cause: Option<String>,
+    /// 0 if no HSM answers.
+    pub feature_level: u32,
+    /// The number of its token objects. Absent if no HSM answers.
+    pub objects: Option<u64>,
+    /// When the first of its certificates expires.
+    pub certificate_expires: Option<i64>,
+    /// When its last local backup was taken.
+    pub last_backup: Option<i64>,
+    /// The free bytes on the HSM that has the fewest.
+    pub disk_free: Option<u64>,
+    /// The size of that HSM's disk.
+    pub disk_size: Option<u64>,
+}
+
+impl Clusters {
+    /// Polls the service clusters. A silent HSM takes up to two seconds.
+    pub fn health(&self) -> Result<Vec<ClusterHealth>> {
+        let ready = self.service_clusters()?;
+        let health = |name: String| {
+            let (record, seen) = self.survey(&name)?;
+            let wanted = self.site.config.service_hsms.into();
+            Ok(summarize(ready.contains(&name), wanted, &Deployment { id: name, ..record }, &seen))
+        };
+        self.wanted_service_clusters()?.into_iter().map(health).collect()
+    }
+}
+
+fn voters(record: &Deployment, seen: &Observation) -> Vec<Voter> {
+    let members = seen.view.iter().flat_map(|view| &view.status.hsms).filter(|it| it.votes);
+    let voters = members.map(|member| {
+        let id = Some(member_id(&member.hsm));
+        let daemon = record.instances.iter().find(|it| it.member_id == id);
+        Voter {
+            address: daemon.map_or(Ipv4Addr::UNSPECIFIED, |it| it.provider_ip),
+            is_healthy: member_health(member) == MemberHealth::Healthy
+                && daemon.is_some_and(|it| seen.is_healthy(it)),
+        }
+    });
+    voters.collect()
+}
+
+fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation) -> ClusterHealth {
+    let hsms = || record.instances.iter().filter(|it| !it.slot.witness);
+    let own = || hsms().filter_map(|it| own_status(seen.health(it)?));
+    let has_majority = seen.view.as_ref().is_some_and(|view| view.health.has_majority);
+    let hsms_healthy = hsms().filter(|it| seen.is_healthy(it)).count();
+
+    let summary = match (ready, has_majority) {
+        (false, _) => Some("it is not set up yet".to_owned()),
+        (true, false) => Some("it has no majority".to_owned()),
+        _ => (hsms_healthy < wanted).then(|| format!("{hsms_healthy} of {wanted} HSMs serve")),
+    };
+    let complaints = record.instances.iter().filter(|it| it.phase != Phase::Destroying);
+    let complaints = complaints.filter_map(|it| seen.complaint(it));
+    let causes: Vec<_> = summary.into_iter().chain(complaints).collect();
+
+    let status = seen.view.as_ref().map(|view| &view.status);
+    let seconds = own()
+        .map(|it| it.certificate_end)
+        .chain(status.into_iter().flat_map(|it| [it.cluster_certificate_end, it.trust_anchor_end]));
+    let ends = seconds.filter_map(|it| i64::try_from(it).ok()?.checked_mul(1_000));
+    let validity = DAEMON_VALIDITY.whole_seconds() * 1_000;
+    let starts = record.instances.iter().map(|it| it.started).filter(|it| *it > 0);
+
+    let fullest = own().filter(|it| it.disk_size > 0).min_by_key(|it| it.disk_free);
+    let failed = hsms().filter(|it| {
+        seen.health(it).and_then(own_status).map(member_health) == Some(MemberHealth::Failed)
+    });
+
+    ClusterHealth {
+        id: record.id.clone(),
+        ready,
+        has_majority,
+        hsms_wanted: wanted,
+        hsms_healthy,
+        voters: voters(record, seen),
+        failed: failed.map(|it| it.name.clone()).collect(),
+        cause: (!causes.is_empty()).then(|| causes.join("; ")),
+        feature_level: status.map_or(0, |it| it.feature_level),
+        objects: status.map(|it| it.objects),
+        certificate_expires: ends.filter(|it| *it > 0).chain(starts.map(|it| it + validity)).min(),
+        last_backup: record.backup.as_ref().map(|it| it.taken).filter(|it| *it > 0),
+        disk_free: fullest.map(|it| it.disk_free),
+        disk_size: fullest.map(|it| it.disk_size),
+    }
+}

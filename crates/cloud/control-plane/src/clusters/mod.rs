@@ -1,0 +1,220 @@
+//! Which clusters and daemons the installation has, and what their HSMs say.
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+pub(crate) mod adoption;
+pub(crate) mod census;
+mod feature_level;
+pub(crate) mod hand_over;
+pub(crate) mod health;
+mod relocation;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use casemate_database::{Migration, Record, Schema};
+use casemate_sdk::provider::{Connection, Health};
+use serde::{Deserialize, Serialize};
+
+use crate::deployment::monitor::Monitor;
+use crate::deployment::observation::{Observation, View};
+use crate::deployment::plan::ClusterKind;
+use crate::deployment::record::{Deployment, Phase};
+use crate::mirror::Mirror;
+use crate::model::{Cluster, Custody};
+use crate::site::Site;
+use crate::site::error::{HostingError, Result, invalid};
+
+pub(crate) const SCHEMA: Schema = Schema {
+    component: "maintenance",
+    migrations: &[Migration::Tables(&["deployments", "service_clusters"])],
+};
+pub(crate) const FIRST_SERVICE_CLUSTER: &str = "service-1";
+/// An HSM notices within this time that it has lost its majority.
+pub(crate) const MAJORITY_DELAY: Duration = Duration::from_secs(3);
+
+/// A service cluster whose users and keys exist and are backed up.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ServiceCluster {
+    pub(crate) name: String,
+    /// The id that its certificate names.
+    pub(crate) cluster_id: String,
+}
+
+impl Record for ServiceCluster {
+    const TABLE: &'static str = "service_clusters";
+
+    fn id(&self) -> String {
+        self.name.clone()
+    }
+
+    fn scope(&self) -> String {
+        String::new()
+    }
+}
+
+/// A service cluster or a customer's cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostedCluster {
+    /// A service cluster's name, or the API id.
+    pub id: String,
+    /// Who can open its backups.
+    pub kind: ClusterKind,
+}
+
+/// An HSM or a witness, by each of its names.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Placement {
+    /// A service cluster's name, or the API id.
+    pub cluster: String,
+    /// The `HsmId` of a customer's HSM, which its replacement inherits.
+    pub hsm: Option<String>,
+    /// The id by which its cluster knows it, once it has reported one.
+    pub member: Option<String>,
+    /// The name of its daemon.
+    pub daemon: String,
+    /// Its availability zone.
+    pub zone: String,
+    /// Where the front ends reach it. On a pool, that is its host.
+    pub address: Ipv4Addr,
+}
+
+/// Whether `id` has the form of a service cluster's name.
+pub(crate) fn is_service_cluster(id: &str) -> bool {
+    id.strip_prefix("service-").is_some_and(|number| number.parse::<u8>().is_ok())
+}
+
+pub(crate) fn not_set_up(name: &str) -> HostingError {
+    invalid(format!("the service cluster {name} is not set up: see the log"))
+}
+
+/// The service clusters and the customers' clusters.
+pub struct Clusters {
+    site: Arc<Site>,
+    /// The customers' clusters, as the API shows them.
+    pub(crate) cluster_table: Mirror<Cluster>,
+    pub(crate) deployment_table: Mirror<Deployment>,
+    /// By service cluster, the connections of [`Self::survey`].
+    surveys: Mutex<BTreeMap<String, Monitor>>,
+}
+
+impl Clusters {
+    pub(crate) fn new(site: &Arc<Site>) -> Self {
+        Self {
+            site: Arc::clone(site),
+            cluster_table: Mirror::new(&site.database),
+            deployment_table: Mirror::new(&site.database),
+            surveys: Mutex::default(),
+        }
+    }
+
+    /// Names the service clusters that are ready for use.
+    pub fn service_clusters(&self) -> Result<Vec<String>> {
+        let all = self.site.run(self.site.database.all::<ServiceCluster>())?;
+        Ok(all.into_iter().map(|cluster| cluster.name).collect())
+    }
+
+    /// The configured service clusters, and any further ones that exist.
+    pub(crate) fn wanted_service_clusters(&self) -> Result<BTreeSet<String>> {
+        let configured = (1..=self.site.config.service_clusters).map(|it| format!("service-{it}"));
+        Ok(configured.chain(self.service_clusters()?).collect())
+    }
+
+    pub(crate) fn service_cluster(&self, name: &str) -> Result<ServiceCluster> {
+        let found = self.site.run(self.site.database.get(name))?;
+        found.ok_or_else(|| not_set_up(name))
+    }
+
+    /// The clusters that have a member, service clusters first. It reads only the database.
+    pub fn hosted(&self) -> Result<Vec<HostedCluster>> {
+        let clusters = self.site.run(self.cluster_table.read())?;
+        let kind_of = |id: &str| match clusters.get(id).map(|it| it.custody) {
+            _ if is_service_cluster(id) => ClusterKind::Service,
+            Some(Custody::Managed) => ClusterKind::Managed,
+            _ => ClusterKind::CustomerCustody,
+        };
+
+        let is_running = |record: &Deployment| {
+            record.instances.iter().any(|it| matches!(it.phase, Phase::Member | Phase::Leaving))
+        };
+        let running = self.deployments()?.into_iter().filter(is_running);
+        Ok(running.map(|it| HostedCluster { kind: kind_of(&it.id), id: it.id }).collect())
+    }
+
+    /// Names the clusters that have any recorded daemon, service clusters first.
+    pub fn deployed(&self) -> Result<Vec<String>> {
+        let records = self.deployments()?.into_iter();
+        Ok(records.filter(|it| !it.instances.is_empty()).map(|it| it.id).collect())
+    }
+
+    /// Every daemon that the database has, those of service clusters first.
+    pub fn placements(&self) -> Result<Vec<Placement>> {
+        let mut all = Vec::new();
+        for Deployment { id, instances, .. } in self.deployments()? {
+            all.extend(instances.into_iter().map(|it| Placement {
+                hsm: (!it.slot.witness && !is_service_cluster(&id)).then_some(it.slot.id),
+                cluster: id.clone(),
+                member: it.member_id,
+                daemon: it.name,
+                zone: it.slot.zone,
+                address: it.provider_ip,
+            }));
+        }
+        Ok(all)
+    }
+
+    /// An unknown cluster has an empty record.
+    pub(crate) fn deployment(&self, id: &str) -> Result<Deployment> {
+        Ok(self.site.run(self.site.database.get(id))?.unwrap_or_default())
+    }
+
+    /// Those of service clusters come first.
+    pub(crate) fn deployments(&self) -> Result<Vec<Deployment>> {
+        let table = self.site.run(self.deployment_table.read())?;
+        let mut records = Vec::from_iter(table.records().cloned());
+        records.sort_by_key(|it| !is_service_cluster(&it.id));
+        Ok(records)
+    }
+
+    /// Whether a majority of the cluster's HSMs answers now.
+    pub fn has_majority(&self, id: &str) -> bool {
+        self.view_of(id).is_ok_and(|view| view.health.has_majority)
+    }
+
+    /// Connects to an HSM of the majority or, without one, to the most advanced survivor. Returns
+    /// `None` if the cluster cannot be backed up yet: it is not active, or has no recipient.
+    pub fn backup_connection(&self, id: &str) -> Result<Option<(Connection, Health)>> {
+        let view = self.view_of(id)?;
+        if !view.is_active() || view.status.backup_recipients.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some((view.from.connect(&self.site)?, view.health)))
+    }
+
+    /// Connects to an HSM that holds the escrow key and has its majority.
+    pub(crate) fn escrow_holder(&self) -> Result<(Connection, Health)> {
+        for instance in self.deployment(FIRST_SERVICE_CLUSTER)?.instances {
+            let mut connection = instance.connect(&self.site)?;
+            if let Some(health) = connection.health().ok().filter(|health| health.has_majority) {
+                return Ok((connection, health));
+            }
+        }
+        Err(invalid("the service cluster has no majority"))
+    }
+
+    /// Polls a cluster over new connections.
+    pub(crate) fn view_of(&self, id: &str) -> Result<View> {
+        let record = self.deployment(id)?;
+        let view = Monitor::default().poll(&self.site, &record)?.view;
+        view.ok_or_else(|| invalid(format!("no HSM of {id} answers")))
+    }
+
+    /// Polls a service cluster over connections that are kept for the purpose.
+    pub(crate) fn survey(&self, name: &str) -> Result<(Deployment, Observation)> {
+        let record = self.deployment(name)?;
+        let mut monitors = self.surveys.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = monitors.entry(name.to_owned()).or_default().poll(&self.site, &record)?;
+        Ok((record, seen))
+    }
+}

@@ -1,0 +1,59 @@
+//! Gives customers' HSMs new addresses, if a restore's driver or network cannot serve the recorded ones.
+
+use casemate_database::Transaction;
+
+use super::Clusters;
+use crate::model::Cluster;
+use crate::network::{self, Addressing, PROVIDER_POOL, Subnet};
+use crate::site::error::{Result, invalid};
+
+impl Clusters {
+    /// Keeps each HSM's id and zone. Call it before [`crate::Restorer::prepare`]; it can be repeated.
+    pub fn relocate_hsms(&self, private_networks: bool) -> Result<()> {
+        let site = &self.site;
+        let on_hosts = site.driver.inventory().is_some();
+        let addressing = Addressing::of(on_hosts, private_networks, site.config.network);
+
+        // On a pool a daemon owns its address, and elsewhere its slot does.
+        let instances = self.deployments()?.into_iter().flat_map(|it| it.instances);
+        let foreign: Vec<_> =
+            instances.map(|it| if on_hosts { it.slot.id } else { it.name }).collect();
+        let clusters = site.run(site.database.all::<Cluster>())?;
+
+        site.runtime.block_on(async {
+            let mut transaction = site.database.begin().await?;
+            for owner in &foreign {
+                network::release_address(&mut transaction, PROVIDER_POOL, owner).await?;
+            }
+            for cluster in clusters {
+                relocate(&mut transaction, cluster, addressing).await?;
+            }
+            Ok(transaction.commit().await?)
+        })
+    }
+}
+
+async fn relocate(
+    transaction: &mut Transaction,
+    mut cluster: Cluster,
+    addressing: Addressing,
+) -> Result<()> {
+    for mut hsm in std::mem::take(&mut cluster.hsms) {
+        // An HSM from before its subnet was bound keeps its host's address.
+        let is_served = |it: &Subnet| {
+            [addressing, addressing.within(it)].iter().any(|way| way.serves(&hsm, it.cidr.0))
+        };
+        // An adopted cluster may have no subnet.
+        if let Some(subnet) = transaction.get(&hsm.subnet_id).await?.filter(|it| !is_served(it)) {
+            network::delete_interface(transaction, &std::mem::take(&mut hsm.eni_id)).await?;
+            let interface = addressing.attach(transaction, &cluster, &subnet, None).await?;
+            if let Some(it) =
+                interface.map_err(|range| invalid(format!("{range} has no free address")))?
+            {
+                (hsm.eni_id, hsm.eni_ip) = (it.id, it.address);
+            }
+        }
+        cluster.hsms.push(hsm);
+    }
+    Ok(transaction.put(&cluster).await?)
+}

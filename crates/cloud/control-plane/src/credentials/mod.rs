@@ -1,0 +1,106 @@
+//! The installation's credentials: those that this process uses, their file, and those of a backup.
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+mod backup_keys;
+mod file;
+mod restored;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use casemate_database::Database;
+
+pub use self::backup_keys::BackupKeys;
+pub use self::file::CredentialsFile;
+pub use self::restored::RestoredCredentials;
+use crate::driver::Driver;
+use crate::site::Site;
+use crate::site::credentials::{LiveCredentials, RotationStage};
+use crate::site::error::Result;
+
+/// The credentials that this process uses. It keeps the database's record keys, the driver and
+/// the public roots in step with them.
+pub struct ActiveCredentials {
+    live: Arc<LiveCredentials>,
+    file: PathBuf,
+    /// Where the public roots are written.
+    directory: PathBuf,
+    database: Database,
+    driver: Arc<dyn Driver>,
+}
+
+impl ActiveCredentials {
+    pub(crate) fn new(site: &Site) -> Self {
+        Self {
+            live: Arc::clone(&site.credentials),
+            file: site.config.credentials_file(),
+            directory: site.config.directory.clone(),
+            database: site.database.clone(),
+            driver: Arc::clone(&site.driver),
+        }
+    }
+
+    /// Takes over the credentials file if a rotation has advanced in it.
+    pub fn reload(&self) -> Result<()> {
+        self.live.reload(&self.file, |credentials| {
+            if let Some(pool) = self.driver.inventory() {
+                pool.reload_credentials(&self.file)?;
+            }
+            credentials.publish_roots(&self.directory)?;
+            self.database.use_record_keys(credentials.record_keys());
+            Ok(())
+        })
+    }
+
+    /// Whether the file has a CA or a recovery key that this process takes only at its start.
+    pub fn need_restart(&self) -> Result<bool> {
+        self.live.need_restart(&self.file)
+    }
+
+    /// Writes the public roots into the state directory.
+    pub fn publish_roots(&self) -> Result<()> {
+        self.live.publish_roots(&self.directory)
+    }
+
+    /// Equal in two processes whose credentials are at the same stage of the same rotation.
+    #[must_use]
+    pub fn fingerprint(&self) -> String {
+        self.live.fingerprint()
+    }
+
+    /// `None` unless a rotation is under way.
+    #[must_use]
+    pub fn rotation_stage(&self) -> Option<RotationStage> {
+        self.live.stage()
+    }
+
+    /// The keys with which this process writes to the backup store.
+    pub fn backup_keys(&self) -> Result<BackupKeys> {
+        BackupKeys::of(&self.live)
+    }
+
+    /// Whether the installation was created by a release that has the quotas on objects and bytes.
+    #[must_use]
+    pub fn has_usage_quotas(&self) -> bool {
+        self.live.usage_quotas
+    }
+
+    /// Whether the installation was created by a release whose events have CloudTrail's error codes.
+    #[must_use]
+    pub fn began_with_cloudtrail_error_codes(&self) -> bool {
+        self.live.cloudtrail_error_codes
+    }
+
+    /// Lets this process use service clusters that are restored from before a rotation.
+    pub fn accept_retired_logins(&self) -> Result<()> {
+        self.live.accept_retired_logins(&self.file)
+    }
+
+    /// Lets this process read a database from the time when generation `oldest` of the credentials
+    /// was in use. `has_macs` is whether its records were verified then.
+    pub fn accept_retired_records(&self, oldest: usize, has_macs: bool) {
+        let mut keys = self.live.record_keys_since(oldest.min(self.live.oldest_in_use()));
+        keys.required &= has_macs;
+        self.database.use_record_keys(keys);
+    }
+}

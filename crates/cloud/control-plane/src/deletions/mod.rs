@@ -1,0 +1,166 @@
+//! The guards on everything irreversible that runs on a schedule.
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+pub(crate) mod abandoned;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use casemate_aws_wire::Timestamp;
+use casemate_database::LostWrites;
+use serde::Serialize;
+
+use self::abandoned::{AbandonedChain, AbandonedChains};
+use crate::agreed_clock::AgreedClock;
+use crate::site::Site;
+use crate::site::error::{Result, invalid};
+
+/// What holds scheduled deletions back.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct DeletionState {
+    /// Why the time is not trusted.
+    pub clock_alarm: Option<String>,
+    /// Why the operator has to resume them.
+    pub suspended: Option<String>,
+    /// Describes the writes that the database has lost, until the operator merges or accepts them.
+    pub lost_writes: Option<String>,
+    /// Whether they were made while this database was in use, and so by a copy of it.
+    pub were_concurrent: bool,
+    /// The same for the clusters and the credentials.
+    pub abandoned: Vec<AbandonedChain>,
+}
+
+/// How long ago the backup store was last known to hold exactly the database's history.
+type ShippingLag = Box<dyn Fn() -> Option<Duration> + Send + Sync>;
+
+fn describe(lost: &LostWrites) -> String {
+    let time = |millis| Timestamp(millis).iso8601();
+    let until = time(lost.until().unwrap_or_default());
+    let Some(branch) = lost.branches.last() else {
+        return format!(
+            "it failed over, was rolled back or is an older copy, and lacks writes up to {until} that a front end saw"
+        );
+    };
+
+    let since =
+        branch.base.as_ref().map(|it| format!("from {} ", time(it.time))).unwrap_or_default();
+    let writer = branch.writer.as_deref().unwrap_or("an earlier release");
+    format!("it lacks writes {since}up to {until} that the backup store has from {writer}")
+}
+
+/// Decides whether scheduled deletions may run, and by which time.
+pub struct Deletions {
+    site: Arc<Site>,
+    clock: Arc<AgreedClock>,
+    chains: Arc<AbandonedChains>,
+    shipping_lag: OnceLock<ShippingLag>,
+}
+
+impl Deletions {
+    pub(crate) fn new(
+        site: &Arc<Site>,
+        clock: &Arc<AgreedClock>,
+        chains: &Arc<AbandonedChains>,
+    ) -> Self {
+        Self {
+            site: Arc::clone(site),
+            clock: Arc::clone(clock),
+            chains: Arc::clone(chains),
+            shipping_lag: OnceLock::new(),
+        }
+    }
+
+    /// The time by which to delete or prune, in Unix milliseconds. `None` while deletions are
+    /// suspended, the clocks disagree or have jumped, or the database may have lost a cancellation.
+    pub fn time(&self) -> Result<Option<i64>> {
+        let time = self.clock.time()?;
+
+        // In this order, because a loss is recorded before the history counts as confirmed.
+        let may_delete = self.is_history_confirmed()
+            && self.lost_writes()?.is_none()
+            && self.chains.open()?.is_empty()
+            && self.site.suspension()?.is_none();
+        Ok(time.filter(|_| may_delete))
+    }
+
+    /// Why [`Self::time`] gives no time, unless it is only that no HSM answers or the backup store
+    /// has not been compared yet.
+    pub fn state(&self) -> Result<DeletionState> {
+        let clock_alarm = self.clock.alarm()?;
+
+        let lost = self.lost_writes()?;
+        let is_concurrent = |it: &LostWrites| {
+            it.seen_until.is_none() && it.branches.iter().any(|it| it.is_concurrent)
+        };
+
+        Ok(DeletionState {
+            clock_alarm,
+            suspended: self.site.suspension()?,
+            lost_writes: lost.as_ref().map(describe),
+            were_concurrent: lost.as_ref().is_some_and(is_concurrent),
+            abandoned: self.chains.open()?,
+        })
+    }
+
+    /// Holds back scheduled deletions, on all front ends and across restarts.
+    pub fn suspend(&self, reason: &str) -> Result<()> {
+        self.site.suspend_deletions(reason)
+    }
+
+    /// [`Self::suspend`], with the reason that the database has lost writes.
+    pub fn suspend_for_lost_writes(&self) -> Result<()> {
+        self.suspend("the database lost writes")
+    }
+
+    /// Ends a suspension, and accepts a jump of the clocks. It fails while they disagree, and if
+    /// anything has lost writes.
+    pub fn resume(&self) -> Result<()> {
+        if self.lost_writes()?.is_some() {
+            return Err(invalid(
+                "the database has lost writes, which can include cancelled deletions: run \
+                 `casemate-cloud restore merge` first, or give them up with `casemate-cloud restore \
+                 accept-loss`",
+            ));
+        }
+        if let Some(AbandonedChain { stream, .. }) = self.chains.open()?.first() {
+            return Err(invalid(format!(
+                "{stream} has lost writes that only the backup store has: run `casemate-cloud \
+                 restore merge` first, or give them up with `casemate-cloud restore \
+                 accept-loss`"
+            )));
+        }
+
+        self.clock.accept_jump()?;
+        self.site.resume_deletions()
+    }
+
+    /// From now on, KMS destroys material only after its deletion has reached the backup store,
+    /// and nothing is deleted until the store has been compared with the database. `lag` gives the
+    /// age of the last comparison, and may block.
+    pub fn require_shipping(&self, lag: impl Fn() -> Option<Duration> + Send + Sync + 'static) {
+        self.shipping_lag.get_or_init(|| Box::new(lag));
+    }
+
+    /// Whether [`Self::require_shipping`] was called.
+    pub fn requires_shipping(&self) -> bool {
+        self.shipping_lag.get().is_some()
+    }
+
+    /// Whether the database has been compared with the backup store since this process last
+    /// connected to it.
+    fn is_history_confirmed(&self) -> bool {
+        // This is read first, so that the time for reading the lag counts against the lag.
+        let Some(continuous) = self.site.database.continuous_for() else { return false };
+        self.shipping_lag.get().is_none_or(|lag| lag().is_some_and(|lag| lag < continuous))
+    }
+
+    /// Also suspends deletions if there is a loss, which outlasts the loss's record and holds back
+    /// front ends of earlier releases.
+    fn lost_writes(&self) -> Result<Option<LostWrites>> {
+        let lost = self.site.run(self.site.database.lost_writes())?;
+        if lost.is_some() {
+            self.suspend_for_lost_writes()?;
+        }
+        Ok(lost)
+    }
+}

@@ -1,0 +1,146 @@
+//! The operator's and the reconciler's work on the hosts of a pool.
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+pub(crate) mod reachability;
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use crate::clusters::{Clusters, is_service_cluster};
+use crate::deployment::record::Phase;
+use crate::driver::{HostReport, HostState};
+use crate::maintenance::Maintenance;
+use crate::model::Cluster;
+use crate::pool::drains;
+use crate::site::Site;
+use crate::site::error::{Result, invalid};
+
+/// The hosts of a pool, and the network that leads to them.
+pub struct PoolHosts {
+    pub(crate) site: Arc<Site>,
+    pub(crate) clusters: Arc<Clusters>,
+    pub(crate) maintenance: Arc<Maintenance>,
+}
+
+impl PoolHosts {
+    /// Asks every host of the pool. `None` for the other drivers.
+    pub fn reports(&self) -> Result<Option<Vec<HostReport>>> {
+        let Some(pool) = self.site.driver.inventory() else { return Ok(None) };
+        let mut hosts = pool.hosts()?;
+
+        let records = self.clusters.deployments()?;
+        let abandoned = BTreeSet::from_iter(records.iter().flat_map(|it| &it.abandoned));
+        for host in &mut hosts {
+            host.set_aside = host.daemon.as_ref().is_some_and(|it| abandoned.contains(it));
+        }
+        Ok(Some(hosts))
+    }
+
+    /// Has the reconciler move a host's daemon elsewhere, and keeps new ones off the host.
+    pub fn drain(&self, address: Ipv4Addr) -> Result<()> {
+        if self.site.driver.inventory().and_then(|pool| pool.zone(address)).is_none() {
+            return Err(invalid(format!("{address} is not in `pool.hosts`")));
+        }
+
+        // The front ends learn a new HSM's address from the others, so they would lose the cluster.
+        for record in self.clusters.deployments()?.iter().filter(|it| is_service_cluster(&it.id)) {
+            let hsms: Vec<_> = record.instances.iter().filter(|it| !it.slot.witness).collect();
+            if matches!(hsms[..], [only] if only.provider_ip == address) {
+                return Err(invalid(format!(
+                    "{address} has the only HSM of {}: raise `hsms.service_hsms` first",
+                    record.id
+                )));
+            }
+        }
+
+        self.site.run(drains::set(&self.site.database, address, true))
+    }
+
+    /// Ends [`Self::drain`], also for a host that has left the inventory.
+    pub fn undrain(&self, address: Ipv4Addr) -> Result<()> {
+        let site = &self.site;
+        if site.run(drains::among(&site.database, vec![address]))?.is_empty() {
+            return Err(invalid(format!("{address} is not drained")));
+        }
+        site.run(drains::set(&site.database, address, false))
+    }
+
+    /// Says what a drained host still has, and what that waits for. `None` once it is empty.
+    pub fn drain_progress(&self, address: Ipv4Addr) -> Result<Option<String>> {
+        for record in self.clusters.deployments()? {
+            let Some(daemon) = record.instances.iter().find(|it| it.provider_ip == address) else {
+                continue;
+            };
+
+            let obstacle = self
+                .maintenance
+                .obstacles()?
+                .blocked
+                .into_iter()
+                .find(|it| it.cluster == record.id);
+            let cluster = self.site.run(self.site.database.get::<Cluster>(&record.id))?;
+            let why = obstacle.map(|it| format!("Blocked: {}. {}", it.message, it.action));
+            let why = why.or_else(|| cluster.map(|it| it.state_message)).unwrap_or_default();
+            return Ok(Some(
+                format!("Moving {} of {}. {why}", daemon.name, record.id).trim().into(),
+            ));
+        }
+
+        let host = self.reports()?.into_iter().flatten().find(|it| it.address == address);
+        Ok(host.and_then(|HostReport { state, daemon, fault, .. }| match (daemon, fault) {
+            (Some(daemon), _) if state == HostState::Retired => {
+                Some(format!("{daemon} is about to be zeroized."))
+            }
+            (Some(daemon), _) => Some(format!(
+                "No cluster uses {daemon}. To destroy its keys, run `casemate-cloud pool release \
+                 {address} --daemon {daemon}`."
+            )),
+            (None, Some(fault)) => {
+                Some(format!("The host cannot confirm that it is empty: {fault}."))
+            }
+            (None, None) => None,
+        }))
+    }
+
+    /// Zeroizes a daemon that belongs to no cluster's record, which frees its host.
+    pub fn release(&self, address: Ipv4Addr, daemon: &str) -> Result<()> {
+        let pool =
+            self.site.driver.inventory().ok_or_else(|| invalid("the driver is not `pool`"))?;
+
+        let records = self.clusters.deployments()?;
+        if let Some(record) =
+            records.iter().find(|it| it.instances.iter().any(|it| it.name == daemon))
+        {
+            return Err(invalid(format!(
+                "{daemon} belongs to {}, which still needs it",
+                record.id
+            )));
+        }
+
+        let is_there =
+            |it: &HostReport| it.address == address && it.daemon.as_deref() == Some(daemon);
+        if !pool.hosts()?.iter().any(is_there) {
+            return Err(invalid(format!(
+                "{address} does not report {daemon}: see `casemate-cloud pool list`"
+            )));
+        }
+
+        pool.connect(daemon, address)?.zeroize()?;
+        pool.await_standby(daemon, address);
+        Ok(())
+    }
+
+    /// Deals with the hosts that have come back. A removed member's copy is kept while its cluster
+    /// has no majority, because it may be the last one.
+    pub(crate) fn catch_up(&self) -> Result<()> {
+        let Some(pool) = self.site.driver.inventory() else { return Ok(()) };
+        let is_safe = |cluster: &str| {
+            let record = self.clusters.deployment(cluster);
+            let has_ended =
+                record.is_ok_and(|it| it.instances.iter().all(|it| it.phase == Phase::Destroying));
+            has_ended || self.clusters.has_majority(cluster)
+        };
+        Ok(pool.catch_up(&is_safe)?)
+    }
+}

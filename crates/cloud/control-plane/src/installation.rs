@@ -1,0 +1,149 @@
+//! Opens an installation, and connects its parts.
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+use std::sync::Arc;
+
+use casemate_database::{Database, Schema};
+use tokio::runtime::Handle;
+
+use crate::access::secrets_key::{self, SecretsKey};
+use crate::access::service::ServiceAccess;
+use crate::access::tenant::TenantAccess;
+use crate::access::trail_key::TrailKey;
+use crate::agreed_clock::AgreedClock;
+use crate::backups::Backups;
+use crate::backups::copies::{self, Copies, Histories};
+use crate::clusters::census::Census;
+use crate::clusters::hand_over::{self, HandOvers};
+use crate::clusters::{self, Clusters};
+use crate::config::HostingConfig;
+use crate::credentials::ActiveCredentials;
+use crate::deletions::Deletions;
+use crate::deletions::abandoned::{self, AbandonedChains};
+use crate::driver::Driver;
+use crate::hosts::PoolHosts;
+use crate::maintenance::Maintenance;
+use crate::reconciler::passes::Passes;
+use crate::reconciler::{Parts, Reconciler};
+use crate::recovery::{Restorer, Salvage};
+use crate::rotation::{Recipients, Rotation};
+use crate::site::Site;
+use crate::site::credentials::LiveCredentials;
+use crate::site::error::{Result, invalid};
+
+/// The control plane's tables.
+pub const SCHEMAS: &[&Schema] = &[
+    &crate::model::SCHEMA,
+    &clusters::SCHEMA,
+    &secrets_key::SCHEMA,
+    &copies::SCHEMA,
+    &abandoned::SCHEMA,
+    &hand_over::SCHEMA,
+];
+
+/// The provider's side of all clusters. Each part uses only those above it, and its methods block.
+#[derive(Clone)]
+#[expect(missing_docs, reason = "each part's type describes it")]
+pub struct Installation {
+    pub(crate) site: Arc<Site>,
+    pub credentials: Arc<ActiveCredentials>,
+    pub maintenance: Arc<Maintenance>,
+    pub clusters: Arc<Clusters>,
+    pub census: Arc<Census>,
+    pub hand_overs: Arc<HandOvers>,
+    pub hosts: Arc<PoolHosts>,
+    pub clock: Arc<AgreedClock>,
+    pub chains: Arc<AbandonedChains>,
+    pub deletions: Arc<Deletions>,
+    pub service_access: Arc<ServiceAccess>,
+    pub tenant_access: Arc<TenantAccess>,
+    pub secrets_key: Arc<SecretsKey>,
+    pub trail_key: Arc<TrailKey>,
+    pub backups: Arc<Backups>,
+    pub histories: Arc<Histories>,
+    pub copies: Arc<Copies>,
+    pub recipients: Arc<Recipients>,
+    pub rotation: Arc<Rotation>,
+    passes: Arc<Passes>,
+    pub restorer: Arc<Restorer>,
+    pub salvage: Arc<Salvage>,
+}
+
+/// Builds a shared part from the variables that are named like its fields.
+macro_rules! part {
+    ($kind:ident { $($field:ident),+ }) => {
+        Arc::new($kind { $($field: Arc::clone(&$field)),+ })
+    };
+}
+
+impl Installation {
+    /// Reads the credentials and migrates the control plane's tables. It contacts no HSM.
+    pub fn open(
+        config: HostingConfig,
+        database: Database,
+        driver: Arc<dyn Driver>,
+        runtime: Handle,
+    ) -> Result<Self> {
+        config.check().map_err(invalid)?;
+        let credentials = Arc::new(LiveCredentials::read(&config.credentials_file())?);
+        database.use_record_keys(credentials.record_keys());
+
+        let site = Site { config, credentials, database, driver, runtime };
+        site.run(site.database.migrate_all(SCHEMAS))?;
+        Ok(Self::assemble(Arc::new(site)))
+    }
+
+    /// `holder` must be unique among the front ends, and the same after a restart.
+    pub fn start_reconciler(&self, holder: String) -> Result<Reconciler> {
+        let Self { passes, census, hosts, deletions, maintenance, .. } = self.clone();
+        Reconciler::start(Parts { passes, census, hosts, deletions, maintenance }, holder)
+    }
+
+    fn assemble(site: Arc<Site>) -> Self {
+        let credentials = Arc::new(ActiveCredentials::new(&site));
+        let maintenance = Arc::new(Maintenance::new(&site));
+
+        let clusters = Arc::new(Clusters::new(&site));
+        let census = part!(Census { site, clusters });
+        let hand_overs = part!(HandOvers { site, clusters });
+        let hosts = part!(PoolHosts { site, clusters, maintenance });
+
+        let clock = Arc::new(AgreedClock::new(&site, &clusters));
+        let chains = part!(AbandonedChains { site });
+        let deletions = Arc::new(Deletions::new(&site, &clock, &chains));
+
+        let access = Arc::new(ServiceAccess::new(&site, &clusters));
+        let backups = Arc::new(Backups::new(&site, &clusters, &clock));
+        let histories = Arc::new(Histories::new(&site, &clusters));
+        let copies = Arc::new(Copies::new(&site, &clusters, &access, &histories));
+
+        let recipients = part!(Recipients { site, clusters });
+        let passes = part!(Passes { site, clusters, access, clock, backups, copies, hand_overs });
+        let restorer = part!(Restorer { site, clusters, census, histories, copies, passes });
+
+        Self {
+            tenant_access: Arc::new(TenantAccess::new(&site, &clusters)),
+            secrets_key: part!(SecretsKey { site, access }),
+            trail_key: part!(TrailKey { site, access, clock }),
+            rotation: part!(Rotation { site, clusters, census, hosts, access }),
+            salvage: part!(Salvage { site, credentials, clusters, access, recipients, restorer }),
+            service_access: access,
+            site,
+            credentials,
+            maintenance,
+            clusters,
+            census,
+            hand_overs,
+            hosts,
+            clock,
+            chains,
+            deletions,
+            backups,
+            histories,
+            copies,
+            recipients,
+            passes,
+            restorer,
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! What the reconciler is doing and waiting for, for the operator.
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+mod obstacles;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use casemate_aws_wire::now_millis;
+use serde::Serialize;
+
+pub use self::obstacles::Obstacles;
+use crate::deployment::monitor::Lease;
+use crate::deployment::report::BLOCKED;
+use crate::site::Site;
+
+/// What the reconciler of this front end is doing.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct MaintenanceState {
+    /// Whether it holds the lease.
+    pub leader: bool,
+    /// Empty unless it does.
+    pub jobs: Vec<JobState>,
+}
+
+/// The maintenance of one cluster, or one of the jobs `retention` and `census`.
+#[derive(Clone, Debug, Serialize)]
+pub struct JobState {
+    /// The cluster's id or the job's name.
+    pub job: String,
+    /// When its last pass ended, in Unix milliseconds.
+    pub last_pass: i64,
+    /// Set if that pass failed.
+    pub failure: Option<Failure>,
+}
+
+/// A step that keeps failing.
+#[derive(Clone, Debug, Serialize)]
+pub struct Failure {
+    /// The step's name.
+    pub step: &'static str,
+    /// Its latest error.
+    pub message: String,
+    /// When the job began to fail, in Unix milliseconds.
+    pub since: i64,
+}
+
+impl Failure {
+    /// Whether it only repeats an entry of [`Maintenance::obstacles`].
+    #[must_use]
+    pub fn is_obstacle(&self) -> bool {
+        self.step == BLOCKED
+    }
+}
+
+/// The reconciler's lease, and the results of its last passes.
+pub struct Maintenance {
+    site: Arc<Site>,
+    pub(crate) lease: Arc<Lease>,
+    jobs: Mutex<BTreeMap<String, JobState>>,
+    /// By cluster.
+    obstacles: Mutex<BTreeMap<String, Obstacles>>,
+}
+
+impl Maintenance {
+    pub(crate) fn new(site: &Arc<Site>) -> Self {
+        Self {
+            site: Arc::clone(site),
+            lease: Arc::default(),
+            jobs: Mutex::default(),
+            obstacles: Mutex::default(),
+        }
+    }
+
+    /// Answers from memory.
+    pub fn state(&self) -> MaintenanceState {
+        let leader = !self.lease.left().is_zero();
+        let jobs = lock(&self.jobs).values().filter(|_| leader).cloned().collect();
+        MaintenanceState { leader, jobs }
+    }
+
+    /// Records the end of a pass. Returns whether its failure is news.
+    pub(crate) fn note_pass(&self, job: &str, failure: Option<(&'static str, String)>) -> bool {
+        let mut jobs = lock(&self.jobs);
+        let before = jobs.remove(job).and_then(|it| it.failure);
+        let is_news = failure.as_ref().map(|it| &it.1) != before.as_ref().map(|it| &it.message);
+
+        let now = now_millis();
+        let since = before.map_or(now, |it| it.since);
+        let failure = failure.map(|(step, message)| Failure { step, message, since });
+        jobs.insert(job.to_owned(), JobState { job: job.to_owned(), last_pass: now, failure });
+        is_news
+    }
+
+    pub(crate) fn forget_job(&self, job: &str) {
+        lock(&self.jobs).remove(job);
+        lock(&self.obstacles).remove(job);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,55 @@
+//! In-memory copies of the tables that periodic work needs whole. They follow the journal, so a
+//! tick reads only the records that have changed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use casemate_database::{Database, Record, View, Views};
+
+/// A table's records by id.
+#[derive(Clone)]
+pub(crate) struct Table<R>(BTreeMap<String, Arc<R>>);
+
+impl<R> Table<R> {
+    pub(crate) fn get(&self, id: &str) -> Option<&R> {
+        self.0.get(id).map(Arc::as_ref)
+    }
+
+    /// In id order.
+    pub(crate) fn records(&self) -> impl Iterator<Item = &R> + Clone {
+        self.0.values().map(Arc::as_ref)
+    }
+}
+
+impl<R> Default for Table<R> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<R: Record + Clone + 'static> View for Table<R> {
+    type Record = R;
+
+    const WHOLE_TABLE: bool = true;
+
+    fn insert(&mut self, record: R) {
+        self.0.insert(record.id(), Arc::new(record));
+    }
+
+    fn remove(&mut self, id: &str) {
+        self.0.remove(id);
+    }
+}
+
+pub(crate) struct Mirror<R>(Views<Table<R>>);
+
+impl<R: Record + Clone + 'static> Mirror<R> {
+    pub(crate) fn new(database: &Database) -> Self {
+        Self(Views::new(database, 1))
+    }
+
+    /// The table with every write that was committed before this call. The first call loads it.
+    pub(crate) async fn read(&self) -> casemate_database::Result<Arc<Table<R>>> {
+        self.0.latest("").await
+    }
+}

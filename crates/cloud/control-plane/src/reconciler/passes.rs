@@ -1,0 +1,36 @@
+//! One pass over one cluster, which the reconciler and a restore both repeat.
+
+use std::sync::Arc;
+
+use casemate_sdk::admin::backup::RecoveryKey;
+
+use super::service::Service;
+use crate::access::service::ServiceAccess;
+use crate::agreed_clock::AgreedClock;
+use crate::backups::Backups;
+use crate::backups::copies::Copies;
+use crate::clusters::Clusters;
+use crate::clusters::hand_over::HandOvers;
+use crate::site::Site;
+
+/// What a pass works with.
+pub(crate) struct Passes {
+    pub(crate) site: Arc<Site>,
+    pub(crate) clusters: Arc<Clusters>,
+    pub(crate) access: Arc<ServiceAccess>,
+    pub(crate) clock: Arc<AgreedClock>,
+    pub(crate) backups: Arc<Backups>,
+    pub(crate) copies: Arc<Copies>,
+    pub(crate) hand_overs: Arc<HandOvers>,
+}
+
+impl Passes {
+    /// Only a restore has `recovery_keys`.
+    pub(crate) const fn service<'a>(
+        &'a self,
+        name: &'a str,
+        recovery_keys: &'a [RecoveryKey],
+    ) -> Service<'a> {
+        Service { passes: self, name, recovery_keys }
+    }
+}

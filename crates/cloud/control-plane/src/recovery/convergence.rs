@@ -1,0 +1,133 @@
+//! Repeats the reconciler's passes over a restored cluster until it serves, or cannot.
+
+use std::time::{Duration, Instant};
+
+use casemate_sdk::admin::backup::RecoveryKey;
+
+use super::Restorer;
+use crate::deployment::monitor::Monitor;
+use crate::deployment::plan::Recipient;
+use crate::deployment::reason::Reason;
+use crate::deployment::report::{Condition, Overall, Report};
+use crate::reconciler::{TICK, tenant};
+use crate::site::error::{Result, invalid};
+
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a step may keep failing.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// What became of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RestoreOutcome {
+    /// It serves.
+    Restored,
+    /// Only its customer can unlock the backup. `DescribeClusters` tells them how.
+    WaitsForCustomer,
+    /// It is attested, and this driver has no host on which its customer could unlock the backup.
+    WaitsForPool,
+    /// Why it is not restored. Maintenance keeps trying.
+    Failed(String),
+}
+
+impl Restorer {
+    /// A pool may have too few free hosts for all HSMs. The keys are back once one serves.
+    pub(super) fn converge_service(
+        &self,
+        name: &str,
+        keys: &[RecoveryKey],
+        progress: &dyn Fn(&str),
+    ) -> Result<()> {
+        let service = self.passes.service(name, keys);
+        let pass = |monitor: &mut Monitor| service.reconcile(true, monitor);
+
+        let mut has_advised = false;
+        let is_complete = self.converge(pass, |report| {
+            let is_short = report.lacks_capacity() && !report.pause.is_zero();
+            if is_short && !std::mem::replace(&mut has_advised, true) {
+                self.advise_on_hosts(name, progress);
+            }
+
+            let serves = !report.slots.is_empty()
+                && report.slots.values().all(|it| *it == Condition::Ready)
+                && report.view.as_ref().is_some_and(|it| it.health.has_majority && it.is_active());
+            (report.overall == Overall::Converged || is_short && serves).then_some(!is_short)
+        })?;
+
+        if !is_complete {
+            progress(&format!("{name} serves, and gets its other HSMs when hosts are free"));
+        }
+        Ok(())
+    }
+
+    fn advise_on_hosts(&self, name: &str, progress: &dyn Fn(&str)) {
+        progress(&format!("The pool has too few free hosts for {name}"));
+        for daemon in self.census.unrecorded_daemons().unwrap_or_default() {
+            if daemon.set_aside && daemon.addresses.cluster.as_deref() == Some(name) {
+                let address = daemon.addresses.provider_ip;
+                let daemon = daemon.name;
+                progress(&format!(
+                    "`casemate-cloud pool release {address} --daemon {daemon}` frees a host and \
+                     destroys the old data on it"
+                ));
+            }
+        }
+    }
+
+    pub(super) fn converge_tenant(&self, id: &str) -> RestoreOutcome {
+        let pass = |monitor: &mut Monitor| {
+            let report = tenant::reconcile(&self.passes, id, true, Recipient::Unchanged, monitor)?;
+            report.ok_or_else(|| invalid("the cluster is deleted"))
+        };
+
+        let outcome = |report: &Report| match &report.advice {
+            _ if report.backup.is_none() => Some(RestoreOutcome::Failed(
+                "it has no backup, and starts again as an uninitialized cluster".into(),
+            )),
+            _ if report.overall == Overall::Converged => Some(RestoreOutcome::Restored),
+            None if report.slots.is_empty()
+                && !report.pause.is_zero()
+                && report.problem.is_none() =>
+            {
+                Some(RestoreOutcome::Restored)
+            }
+            _ if report.blocked.contains(&Reason::NeedsAttestedHosts) => {
+                Some(RestoreOutcome::WaitsForPool)
+            }
+            _ if report.lacks_capacity() => None,
+            Some(_) => Some(RestoreOutcome::WaitsForCustomer),
+            None => None,
+        };
+
+        self.converge(pass, outcome)
+            .unwrap_or_else(|error| RestoreOutcome::Failed(error.to_string()))
+    }
+
+    /// Runs passes until `outcome` has one.
+    fn converge<T>(
+        &self,
+        pass: impl Fn(&mut Monitor) -> Result<Report>,
+        mut outcome: impl FnMut(&Report) -> Option<T>,
+    ) -> Result<T> {
+        let start = Instant::now();
+        let mut monitor = Monitor::default();
+        monitor.unknown = self.census.take()?;
+
+        let mut failing = None;
+        loop {
+            let (pause, problem) = match pass(&mut monitor) {
+                Ok(report) => match outcome(&report) {
+                    Some(outcome) => return Ok(outcome),
+                    None => (report.pause, report.problem.map(|it| it.error)),
+                },
+                Err(error) => (TICK, Some(error)),
+            };
+
+            failing = problem.as_ref().map(|_| failing.unwrap_or_else(Instant::now));
+            if start.elapsed() > TIMEOUT || failing.is_some_and(|it| it.elapsed() > FAILURE_TIMEOUT)
+            {
+                return Err(problem.unwrap_or_else(|| invalid("the HSMs did not become healthy")));
+            }
+            std::thread::sleep(pause);
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The clusters' part in rotations: their backup recipients in [`recipients`], the service clusters'
+//! logins in [`service`], and what still has old secrets in [`leftovers`].
+#![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
+
+mod leftovers;
+mod recipients;
+mod service;
+
+use std::sync::Arc;
+
+pub use self::leftovers::Leftover;
+pub use self::recipients::Recipients;
+use crate::access::service::ServiceAccess;
+use crate::clusters::census::Census;
+use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER};
+use crate::hosts::PoolHosts;
+use crate::pool::takes_passphrase_lists;
+use crate::site::Site;
+use crate::site::error::{Result, invalid};
+
+/// The daemons and front ends of the release that has this level can follow a rotation.
+const FEATURE_LEVEL: u32 = 4;
+
+/// Moves the clusters to the current credentials, for `rotate credentials`.
+pub struct Rotation {
+    pub(crate) site: Arc<Site>,
+    pub(crate) clusters: Arc<Clusters>,
+    pub(crate) census: Arc<Census>,
+    pub(crate) hosts: Arc<PoolHosts>,
+    pub(crate) access: Arc<ServiceAccess>,
+}
+
+impl Rotation {
+    /// Fails if a rotation would lock out an HSM or a front end of an older release.
+    pub fn check_versions(&self) -> Result<()> {
+        if self.clusters.feature_level()? < FEATURE_LEVEL {
+            return Err(invalid(format!(
+                "{FIRST_SERVICE_CLUSTER} is below feature level {FEATURE_LEVEL}: upgrade all front \
+                 ends, and run `casemate-cloud installation finish-upgrade`"
+            )));
+        }
+
+        for host in self.hosts.reports()?.unwrap_or_default() {
+            if let Some(version) = host.version.filter(|it| !takes_passphrase_lists(it)) {
+                return Err(invalid(format!("{} runs {version}: upgrade it first", host.address)));
+            }
+        }
+        Ok(())
+    }
+}

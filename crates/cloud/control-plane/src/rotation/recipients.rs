@@ -1,0 +1,83 @@
+//! Rotation of the recovery key and of the escrow key, on the operator's request.
+
+use std::sync::Arc;
+
+use crate::backups::lineage::Position;
+use crate::backups::service::BackupFiles;
+use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER};
+use crate::deployment::observation::View;
+use crate::deployment::plan::{ClusterKind, Recipient};
+use crate::deployment::take_backup;
+use crate::site::Site;
+use crate::site::error::{Result, invalid};
+
+/// Changes the provider's key among the recipients of the clusters' backups.
+pub struct Recipients {
+    pub(crate) site: Arc<Site>,
+    pub(crate) clusters: Arc<Clusters>,
+}
+
+impl Recipients {
+    /// Gives the first service cluster a new random escrow key, and backs that cluster up. The old
+    /// keys still open old backups. Maintenance then moves the customers' clusters to the new one.
+    pub fn rotate_escrow_key(&self) -> Result<()> {
+        // Otherwise a retired recovery key would open the backup that holds the new escrow key.
+        let recovery = Recipient::recovery(&self.site.credentials)?;
+        let view = self.move_recipient(FIRST_SERVICE_CLUSTER, &recovery)?;
+
+        let authority = self.site.credentials.pinned_authority(&view.health.authority)?;
+        let generation = view.health.escrow_generation + 1;
+        view.from.connect(&self.site)?.rotate_escrow_key(generation, &authority)?;
+
+        self.back_up_escrow_key().map(drop)
+    }
+
+    /// Moves every cluster to the current recovery key or escrow key now. Returns a line for each
+    /// cluster that remains on an old one, with the reason.
+    pub fn roll_out(&self) -> Result<Vec<String>> {
+        let recovery = Recipient::recovery(&self.site.credentials)?;
+        let (services, tenants): (Vec<_>, Vec<_>) =
+            self.clusters.hosted()?.into_iter().partition(|it| it.kind == ClusterKind::Service);
+        let behind = |id: &str, recipient: &Recipient| {
+            self.move_recipient(id, recipient).err().map(|error| format!("{id}: {error}"))
+        };
+
+        let mut lines: Vec<_> =
+            services.iter().filter_map(|it| behind(&it.id, &recovery)).collect();
+
+        let escrow = Recipient::Escrow(self.back_up_escrow_key()?);
+        lines.extend(tenants.iter().filter_map(|it| behind(&it.id, &escrow)));
+        Ok(lines)
+    }
+
+    /// Returns the view from before the change.
+    fn move_recipient(&self, id: &str, recipient: &Recipient) -> Result<View> {
+        let view = self.clusters.view_of(id)?;
+        if view.status.feature_level < Recipient::ROTATION_LEVEL {
+            return Err(invalid(format!(
+                "keys can be rotated from feature level {}, which {id} reaches a day after its upgrade",
+                Recipient::ROTATION_LEVEL
+            )));
+        }
+
+        if let Some(key) = recipient.successor_of(&view.health.recipient_key) {
+            let authority = self.site.credentials.pinned_authority(&view.health.authority)?;
+            view.from.connect(&self.site)?.rotate_recipient(key, &authority)?;
+        }
+        Ok(view)
+    }
+
+    /// Returns the escrow key once a backup holds it.
+    fn back_up_escrow_key(&self) -> Result<Vec<u8>> {
+        let view = self.clusters.view_of(FIRST_SERVICE_CLUSTER)?;
+        if !view.health.has_majority {
+            return Err(invalid(format!("{FIRST_SERVICE_CLUSTER} has no majority")));
+        }
+
+        let site = &self.site;
+        let mut hsm = view.from.connect(site)?;
+        let (file, link) = take_backup(&site.config.directory, &mut hsm, &view.health)?;
+        BackupFiles::of(site, FIRST_SERVICE_CLUSTER).store(file, &Position::of(&link))?;
+        Ok(view.health.escrow_key)
+    }
+}
