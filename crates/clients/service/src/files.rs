@@ -7,7 +7,7 @@ use std::path::Path;
 use casemate_keyfile::PendingFile;
 use serde::de::DeserializeOwned;
 
-use crate::{Context as _, Error, Exit, Result};
+use crate::{Context as _, Error, Result};
 
 /// The mode of a file that only its owner reads.
 pub const PRIVATE: u32 = 0o600;
@@ -26,7 +26,7 @@ pub fn with_keys(error: Error, path: &Path) -> Error {
     // A pipe cannot be read again.
     match path.is_file().then(|| casemate_keyfile::read_text(path)) {
         Some(Ok(text)) => {
-            Exit::of(&error).because(casemate_config::with_keys(&error.to_string(), &text))
+            crate::reword(error, |it| casemate_config::with_keys(&it.to_string(), &text))
         }
         _ => error,
     }

@@ -12,5 +12,5 @@ pub mod signals;
 pub mod socket;
 pub mod tls;
 
-pub use error::{Context, Error, Exit, Result};
+pub use error::{Cause, Context, Error, Exit, Result, causes, reword};
 pub use log::{Log, with_request_id};

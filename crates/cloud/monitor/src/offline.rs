@@ -5,9 +5,9 @@ use std::path::Path;
 use casemate_aws_wire::Timestamp;
 use casemate_backend::Backend;
 use casemate_backend::config::{Config, DriverKind};
-use casemate_backend::error::{Error, Exit, Result, exit_of};
+use casemate_backend::error::{Error, Exit, Result, database_cause, exit_of};
 use casemate_backup::{Store, StoreConfig};
-use casemate_control_plane::{HostingError, RestoredCredentials, sealed_credentials};
+use casemate_control_plane::{RestoredCredentials, sealed_credentials};
 use casemate_database::Error as DatabaseError;
 use casemate_health::observation::{Observation, OpenFailure, OpenFault, Phase};
 use casemate_shipping::empty_database;
@@ -67,11 +67,7 @@ fn lost_credentials(config: &Config) -> Option<OpenFailure> {
 }
 
 fn enter_error(seen: &mut Observation, config: &Config, error: &Error) {
-    let database = match error.downcast_ref() {
-        Some(HostingError::Database(error)) => Some(error),
-        _ => error.downcast_ref(),
-    };
-    match (exit_of(error), database) {
+    match (exit_of(error), database_cause(error)) {
         (Exit::Corrupt, Some(DatabaseError::Engine(_))) => {
             seen.database.corruption = Some(error.to_string());
         }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use casemate_backend::Backend;
-use casemate_backend::error::{Error, Result};
+use casemate_backend::error::{Result, reword};
 use casemate_control_plane::copies::CopyStore;
 use casemate_control_plane::{HostingError, Recovery};
 use casemate_custody::key_files::KeyFiles;
@@ -55,7 +55,7 @@ impl Request<'_> {
         let recovered =
             backend.installation.restorer.recover(&request).map_err(|error| match error {
                 HostingError::StoreUnreadable(_) => {
-                    Error::from(format!("{error}; {WITHOUT_STORE}"))
+                    reword(error, |it| format!("{it}; {WITHOUT_STORE}"))
                 }
                 error => error.into(),
             })?;
@@ -76,9 +76,9 @@ impl Request<'_> {
         };
         match StoredCopies::open((store, &config.hsms), database, runtime.handle(), keys) {
             Err(_) if self.exact => Ok(None),
-            Err(error) => {
-                Err(format!("cannot open the backup store: {error}; {WITHOUT_STORE}").into())
-            }
+            Err(error) => Err(reword(error, |it| {
+                format!("cannot open the backup store: {it}; {WITHOUT_STORE}")
+            })),
             opened => opened.map(Some),
         }
     }

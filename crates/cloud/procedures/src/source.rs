@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use casemate_aws_wire::now_millis;
-use casemate_backend::error::{Context as _, Error, Result};
+use casemate_backend::error::{Context as _, Error, Result, reword};
 use casemate_backup::{Archive, Plan, RestoreError, Selection, Signer, Store, StoreConfig};
 use casemate_control_plane::copies::format_time;
 use casemate_custody::key_files::KeyFiles;
@@ -196,6 +196,6 @@ impl Source {
             }
             _ => String::new(),
         };
-        format!("{error}{advice}").into()
+        reword(error, |it| format!("{it}{advice}"))
     }
 }

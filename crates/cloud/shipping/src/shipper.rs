@@ -41,7 +41,7 @@ pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
     let runtime = backend.runtime.handle().clone();
     backend.installation.copies.use_store(Box::new(move || {
         let opened = StoredCopies::open((&store, &hsms), &database, &runtime, &[]);
-        Ok(Box::new(opened.map_err(|error| std::io::Error::other(error.to_string()))?))
+        Ok(Box::new(opened.map_err(|error| std::io::Error::other(error))?))
     }));
 
     let host = InstallationHost {

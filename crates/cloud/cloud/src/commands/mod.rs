@@ -131,7 +131,7 @@ impl Command {
         invocation.config_file = invocation.config_file.filter(|_| self.has_installation());
         self.run_as(&invocation).map_err(|error| match &invocation.config_file {
             Some(file) => {
-                let completed = error::exit_of(&error).because(Shell::of(file).complete(&error));
+                let completed = error::reword(error, |it| Shell::of(file).complete(it));
                 casemate_service::files::with_keys(completed, file)
             }
             None => error,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use casemate_sdk::provider::{Connection, Health, ProviderError, Stage};
+use rustls::CertificateError;
 
 pub(crate) use super::observation::own_status;
 use super::observation::{ConditionTimers, Observation, Reading, Unknown};
@@ -58,11 +59,18 @@ impl Default for Monitor {
 
 type Answer = std::result::Result<Health, ProviderError>;
 
-/// Recognizes rustls's errors for a server certificate outside its validity.
+/// Whether the handshake failed because the daemon's certificate is outside its validity.
 fn is_out_of_date(error: &ProviderError) -> bool {
-    let text = error.to_string().to_lowercase().replace(' ', "");
-    text.contains("invalidpeercertificate")
-        && (text.contains("expired") || text.contains("notvalidyet"))
+    let ProviderError::Unreachable { cause, .. } = error else { return false };
+    matches!(
+        cause.get_ref().and_then(|it| it.downcast_ref()),
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::Expired
+                | CertificateError::ExpiredContext { .. }
+                | CertificateError::NotValidYet
+                | CertificateError::NotValidYetContext { .. }
+        ))
+    )
 }
 
 /// Completes a daemon's answer with what the driver knows.
@@ -132,5 +140,49 @@ impl Monitor {
                 tracing::warn!(cluster = %record.id, instance = %instance.name, cause, "a daemon failed");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+    use rustls::{ServerConfig, ServerConnection};
+
+    use super::*;
+
+    /// What a health check of `name` gets from a server whose certificate is for `hsm.test`.
+    fn failure(name: &str, [first_year, last_year]: [i32; 2]) -> ProviderError {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(["hsm.test".to_owned()]).unwrap();
+        params.not_before = date_time_ymd(first_year, 1, 1);
+        params.not_after = date_time_ymd(last_year, 1, 1);
+        let certificate = params.self_signed(&key).unwrap();
+
+        let crypto = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let config = ServerConfig::builder_with_provider(crypto)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(
+                vec![certificate.der().clone()],
+                key.serialize_der().try_into().unwrap(),
+            );
+        let mut server = ServerConnection::new(Arc::new(config.unwrap())).unwrap();
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || server.complete_io(&mut listener.accept()?.0));
+
+        let pem = certificate.pem();
+        let connection = Connection::new(address, name, &pem, &pem, &key.serialize_pem());
+        connection.unwrap().health().unwrap_err()
+    }
+
+    #[test]
+    fn only_a_certificate_outside_its_validity_is_out_of_date() {
+        assert!(is_out_of_date(&failure("hsm.test", [2000, 2001])));
+        assert!(is_out_of_date(&failure("hsm.test", [3000, 3001])));
+        assert!(!is_out_of_date(&failure("expired.test", [2000, 3000])));
     }
 }
