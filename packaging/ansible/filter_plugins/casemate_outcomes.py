@@ -23,7 +23,7 @@ RECORDS = ("damage", "gap", "change", "conflict")
 STREAMS = ("copy", "loss")
 CLUSTERS = ("not_restored", "offered", "moved")
 # A note says what the command was doing, or advises a step that the playbook takes, so only the log has notes.
-REPORTED = (*SECRETS, *KEYS, *RECORDS, *STREAMS, *CLUSTERS)
+REPORTED = (*SECRETS, *KEYS, *RECORDS, *STREAMS, *CLUSTERS, "advice")
 
 AGAIN = "Resolve this, and run the playbook again."
 OLDER_RELEASE = (
@@ -65,7 +65,7 @@ def is_outcome(printed: object, exit_code: object) -> bool:
         return False
     facts = printed.get("facts")
     return (
-        exit_code in {"complete": [0], "incomplete": [1], "unneeded": [1]}.get(printed["result"], range(1, 124))
+        exit_code in ([0] if printed["result"] == "complete" else range(1, 124))
         and isinstance(printed.get("message"), (str, type(None)))
         and isinstance(printed.get("needs"), list)
         and isinstance(facts, list)
@@ -149,11 +149,6 @@ def rotation_stop_report(command: Outcome) -> list[str]:
     return [*report, "Resolve this, or list what may stay in casemate_rotation_ignore. Then run the playbook again, instead of --resume."]
 
 
-def rotation_summary(command: Outcome) -> list[str]:
-    """The command says the added line in a note."""
-    return [*lines(command["facts"]), "not replaced: the clusters' own keys, and the material of KMS keys", *command["message"]]
-
-
 def final_keys(recovery: Outcome, merge: Outcome | None) -> list[Fact]:
     """A merge ends with a check of all keys, which replaces the recovery's wherever the cluster has answered."""
     earlier = [it for it in recovery["facts"] if it["kind"] in KEYS]
@@ -200,5 +195,5 @@ def recovery_report(recovery: Outcome, merge: Outcome | None, status: Status) ->
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., object]]:
         functions: list[Callable[..., object]] = [outcome, has_outcome, has_ended, summary, stop_report, restore_stop_report]
-        functions += [rotation_after, rotation_is_stuck, rotation_stop_report, rotation_summary, recovery_has_failed, recovery_report]
+        functions += [rotation_after, rotation_is_stuck, rotation_stop_report, recovery_has_failed, recovery_report]
         return {f"casemate_{it.__name__}": it for it in functions}

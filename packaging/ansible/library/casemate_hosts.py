@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.casemate_cloud import MERGEABLE, STEADY_SECONDS, await_redundancy, cloud, pool, redundant, serving
-from ansible.module_utils.casemate_findings import needs_config
 from ansible.module_utils.casemate_secrets import write_secret
 from ansible.module_utils.casemate_system import StepError, Unit, is_newer, retry, serve
 
@@ -48,7 +47,7 @@ class Host:
         return is_newer([str(self.config)] + ([] if has_daemon else ["/usr/bin/casemate-hsmd"]), self.unit.started_at())
 
     def offer(self, is_configured: bool, report: dict[str, Any]) -> dict[str, Any]:
-        return {"config": "" if is_configured and not needs_config(report) else self.issue(), "has_daemon": bool(report.get("daemon"))}
+        return {"config": "" if is_configured and not report.get("needs_config") else self.issue(), "has_daemon": bool(report.get("daemon"))}
 
     def supply(self, config: str, has_daemon: bool, restarts: bool) -> dict[str, Any]:
         if config:
@@ -60,7 +59,7 @@ class Host:
         return {"changed": bool(config), "is_outdated": not restarts and self.is_outdated(has_daemon)}
 
     def renew(self, report: dict[str, Any]) -> bool:
-        if needs_config(report):
+        if report.get("needs_config"):
             self.configure()
         if not self.is_outdated(bool(report["daemon"])):
             return False

@@ -14,10 +14,3 @@ def is_moving_members(state: dict[str, Any]) -> bool:
     # Such a cluster has no remedy either, because only another `service_hsms` spreads it.
     too_small = [name for name, it in state["service_clusters"].items() if it["members"] and it["members"]["wanted"] < 3]
     return any(not it["remedy"] and it["cluster"] not in too_small for it in (state["reconciler"] or {}).get("exposed", []))
-
-
-def needs_config(host: dict[str, Any]) -> bool:
-    """Whether the host trusts a former installation CA."""
-    if "needs_config" in host:
-        return host["needs_config"]
-    return "pool host-config" in (host.get("fault") or "")

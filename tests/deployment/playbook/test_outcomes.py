@@ -10,7 +10,7 @@ import pytest
 ANSIBLE = Path(__file__).resolve().parents[3] / "packaging/ansible"
 sys.path[:0] = [str(ANSIBLE / "filter_plugins"), str(ANSIBLE / "module_utils")]
 import casemate_outcomes as outcomes
-from casemate_findings import describe, is_moving_members, needs_config
+from casemate_findings import describe, is_moving_members
 
 HEALTHY = {"findings": [], "releases": [], "has_losses": False}
 NOTE = {"kind": "note", "text": "The installation is restored. Start the front ends."}
@@ -138,8 +138,9 @@ def test_a_stopped_rotation_names_what_is_left_and_the_playbooks_remedies():
 
 def test_a_rotations_summary_has_what_was_not_replaced():
     kept = {"kind": "not_replaced", "text": "not replaced: cks-1: it is not connected"}
-    first, material_line, *rest = outcomes.rotation_summary(read("complete", NOTE, kept, message="Complete.\nKeep the old one."))
-    assert first == kept["text"] and "material of KMS keys" in material_line and rest == ["Complete.", "Keep the old one."]
+    advice = {"kind": "advice", "text": "not replaced: the material of KMS keys"}
+    summary = outcomes.summary(read("complete", NOTE, kept, advice, message="Complete.\nKeep the old one."))
+    assert summary == [kept["text"], advice["text"], "Complete.", "Keep the old one."]
 
 
 def test_a_key_that_the_merge_has_brought_back_is_not_shown_as_unknown():
@@ -216,8 +217,3 @@ def test_only_an_exposure_that_the_reconciler_ends_is_awaited():
     assert is_moving_members(state("service-1")) and is_moving_members(state("cluster-a", wanted=1))
     assert not is_moving_members(state("service-1", [{"do": "add_host", "zone": "c"}]))
     assert not is_moving_members(state("service-1", wanted=2)) and not is_moving_members({"service_clusters": {}, "reconciler": None})
-
-
-def test_a_host_says_whether_it_needs_a_configuration():
-    assert needs_config({"needs_config": True, "fault": None}) and not needs_config({"needs_config": False, "fault": "pool host-config"})
-    assert not needs_config({"fault": None}) and not needs_config({})

@@ -47,7 +47,7 @@ pub(crate) fn compare(
                  `casemate-cloud backup claim`, and repeat the drill.",
             );
         }
-        Ok(None) => report.note("Not compared: its journal does not continue from this backup."),
-        Err(error) => report.note(format!("Not compared: {error}.")),
+        Ok(None) => report.advise("Not compared: its journal does not continue from this backup."),
+        Err(error) => report.advise(format!("Not compared: {error}.")),
     }
 }

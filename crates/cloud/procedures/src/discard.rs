@@ -171,7 +171,7 @@ pub(crate) fn after_restore(
         left.iter().map(|it| it.history.line.clone()).find(|it| it.generation == plan.generation);
     left.retain(|it| it.verdict.is_open());
     left.iter()
-        .for_each(|it| report.note(format!("The restored database lacks writes of {it}.")));
+        .for_each(|it| report.advise(format!("The restored database lacks writes of {it}.")));
 
     let is_earlier = selection.at.is_some() || selection.partial;
     if !left.is_empty() && (is_earlier || selection.generation.is_some()) {

@@ -72,13 +72,13 @@ fn record(result: &Result<()>, own: Option<&Config>, source: &Source, report: &R
 
     if let Some(config) = own {
         if let Err(error) = drills::record_drill(config, &outcome) {
-            report.note(format!("`casemate-cloud status` will not show this drill: {error}."));
+            report.advise(format!("`casemate-cloud status` will not show this drill: {error}."));
         }
     } else if let (Ok(keys), Selection { at: None, generation: None, .. }) =
         (outcome, source.selection())
     {
         let keys = keys.join(" ");
-        report.note(format!("Run `casemate-cloud backup record-drill {keys}` on a front end, so that it knows of this drill."));
+        report.advise(format!("Run `casemate-cloud backup record-drill {keys}` on a front end, so that it knows of this drill."));
     }
 }
 
@@ -110,7 +110,7 @@ fn restore_into(
 
     completeness::check_references(&backend, report)?;
     restore::check_keys(&backend, &waiting, report)?;
-    keys::outer_key_notes(&backend)?.iter().for_each(|note| report.note(note));
+    keys::outer_key_notes(&backend)?.iter().for_each(|note| report.advise(note));
     for stream in &backend.diverged_streams()? {
         report.add(Fact::Loss { stream, what: "it awaits `casemate-cloud restore merge`" });
     }

@@ -57,7 +57,7 @@ pub fn cancel(backend: &Backend, is_forced: bool, report: &Report) -> Result<()>
 pub(crate) fn accept(backend: &Backend, report: &Report) -> Result<()> {
     let Some(hand_over) = backend.installation.hand_overs.current()? else { return Ok(()) };
     let time = format_time(hand_over.time);
-    report.note(match hand_over.stage {
+    report.advise(match hand_over.stage {
         HandOverStage::Begun => format!(
             "Warning: the backup ends during the hand-over of {time}, and may lack the last writes."
         ),

@@ -7,6 +7,7 @@ use casemate_backend::error::{Result, reword};
 use casemate_control_plane::copies::CopyStore;
 use casemate_control_plane::{HostingError, Recovery};
 use casemate_custody::key_files::KeyFiles;
+use casemate_recovery::Ending;
 use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_shipping::stored_copies::StoredCopies;
 
@@ -57,11 +58,15 @@ impl Request<'_> {
                 HostingError::StoreUnreadable(_) => {
                     reword(error, |it| format!("{it}; {WITHOUT_STORE}"))
                 }
+                HostingError::HasMajority(_) => {
+                    report.failure_means(Ending::Unneeded);
+                    error.into()
+                }
                 error => error.into(),
             })?;
 
         if backend.installation.deletions.state()?.suspended.is_some() {
-            report.note(SUSPENDED);
+            report.advise(SUSPENDED);
         }
         if !recovered.is_empty() && catch_up::has_retired_logins(&backend)? {
             catch_up::after_restore(&backend, report);

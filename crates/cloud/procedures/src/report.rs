@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use casemate_control_plane::copies::{CopySource, Recovered, format_time};
-use casemate_recovery::{Fact, Operation, Outcome};
+use casemate_recovery::{Ending, Fact, Operation, Outcome};
 
 use crate::progress::Progress;
 
@@ -14,6 +14,7 @@ pub const SUSPENDED: &str =
 /// The facts of one command.
 pub struct Report {
     outcome: Cell<Outcome>,
+    ending_on_failure: Cell<Ending>,
     show: Box<dyn Fn(Fact<'_>)>,
     /// The line that shows the present step.
     pub(crate) progress: Progress,
@@ -23,12 +24,27 @@ impl Report {
     /// `show` prints a fact.
     pub fn new(operation: Operation, show: impl Fn(Fact<'_>) + 'static) -> Self {
         let outcome = Cell::new(Outcome::new(operation));
-        Self { outcome, show: Box::new(show), progress: Progress::start() }
+        Self {
+            outcome,
+            ending_on_failure: Cell::new(Ending::Stopped),
+            show: Box::new(show),
+            progress: Progress::start(),
+        }
     }
 
     /// Ends the display of progress.
     pub fn finish(self) -> Outcome {
         self.outcome()
+    }
+
+    /// How the command ends if the procedure fails now.
+    pub const fn ending_on_failure(&self) -> Ending {
+        self.ending_on_failure.get()
+    }
+
+    /// Declares that, until further notice, a failure ends the command in this way.
+    pub(crate) fn failure_means(&self, ending: Ending) {
+        self.ending_on_failure.set(ending);
     }
 
     pub(crate) const fn outcome(&self) -> Outcome {
@@ -44,6 +60,11 @@ impl Report {
     /// Shows a line that does not change the outcome.
     pub fn note(&self, text: impl AsRef<str>) {
         self.add(Fact::Note(text.as_ref()));
+    }
+
+    /// Shows a line that still matters after the end.
+    pub(crate) fn advise(&self, text: impl AsRef<str>) {
+        self.add(Fact::Advice(text.as_ref()));
     }
 
     pub(crate) fn copy(&self, stream: &str, time: i64, source: CopySource, losses: &[String]) {

@@ -21,8 +21,8 @@ use casemate_control_plane::{CredentialsFile, HostingConfig, RestoreOutcome};
 use casemate_custody::recovery_key;
 use casemate_database::{Database, Error as DatabaseError, Import};
 use casemate_kms::Inventory;
-use casemate_recovery::Fact;
 use casemate_recovery::restore::{Scope, excuse, objection};
+use casemate_recovery::{Ending, Fact};
 use casemate_shipping::installation_files::Locations;
 use casemate_shipping::stored_copies::StoredCopies;
 use casemate_shipping::{drills, installation_files, table};
@@ -59,6 +59,8 @@ impl Request<'_> {
     /// Restores the installation, or continues an interrupted restore.
     pub fn run(&self) -> Result<()> {
         let &Self { source, scope, report, .. } = self;
+        report.failure_means(Ending::Refused);
+
         let mut config = Config::load(self.config)?;
         let runtime = Runtime::new()?;
 
@@ -68,6 +70,7 @@ impl Request<'_> {
             self.download(&config, &runtime, &downloads)?;
 
         // The import begins before the credentials are in place, because it keeps front ends out.
+        report.failure_means(Ending::Stopped);
         let mut import = begin(&config, &runtime, &plan).inspect_err(|_| remove(&downloads))?;
         if scope == Scope::Copy {
             // Before it has the credentials, with which it could damage the original.
@@ -104,11 +107,12 @@ impl Request<'_> {
 
         // Front ends can start from here on, and the restore can no longer be continued.
         backend.runtime.block_on(import.finish(&plan.position))?;
+        report.failure_means(Ending::Incomplete);
         remove(&downloads);
 
         drills::record_restore(&backend, source.keys());
         if let Err(error) = discard::after_restore(&backend, &plan, source.selection(), report) {
-            report.note(format!("The store's other histories were not examined: {error}."));
+            report.advise(format!("The store's other histories were not examined: {error}."));
         }
 
         self.advise(&backend)?;
@@ -187,18 +191,19 @@ impl Request<'_> {
     fn advise(&self, backend: &Backend) -> Result<()> {
         let report = self.report;
         report.note("The installation is restored. Start the front ends.");
-        report.note(SUSPENDED);
+        report.advise(SUSPENDED);
 
         if self.scope == Scope::Copy {
-            report.note("It is a staging copy. It has the original's keys and credentials, so guard it as well.");
+            report.advise("It is a staging copy. It has the original's keys and credentials, so guard it as well.");
         }
         if backend.installation.credentials.rotation_stage().is_some() {
-            report.note("A rotation was under way. Finish it with `casemate-cloud rotate credentials --resume`.");
+            report.advise("A rotation was under way. Finish it with `casemate-cloud rotate credentials --resume`.");
         }
         if !backend.diverged_streams()?.is_empty() {
-            report.note("It had lost writes. Bring them back with `casemate-cloud restore merge`.");
+            report
+                .advise("It had lost writes. Bring them back with `casemate-cloud restore merge`.");
         }
-        keys::external_store_notes(backend)?.iter().for_each(|note| report.note(note));
+        keys::external_store_notes(backend)?.iter().for_each(|note| report.advise(note));
         Ok(())
     }
 
@@ -372,11 +377,11 @@ fn report_outcomes(
         match outcome {
             RestoreOutcome::Restored => report.note(format!("{cluster} is restored.")),
             RestoreOutcome::WaitsForCustomer => {
-                report.note(format!("{cluster} waits for its customer's recovery key."));
+                report.advise(format!("{cluster} waits for its customer's recovery key."));
                 waiting.push(cluster);
             }
             RestoreOutcome::WaitsForPool => {
-                report.note(format!(
+                report.advise(format!(
                     "{cluster} waits for its customer, and for a pool with attested hosts."
                 ));
                 waiting.push(cluster);

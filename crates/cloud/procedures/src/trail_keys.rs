@@ -26,7 +26,7 @@ pub(crate) fn after_earlier_restore(
     if let Err(error) = add_later_keys(backend, archive, plan)
         && backend.config.trail.is_some()
     {
-        report.note(format!(
+        report.advise(format!(
             "If the trail's key was replaced after this point, `casemate-cloud check trail` will \
              not know the later key: {error}."
         ));

@@ -9,8 +9,10 @@ use crate::Shortfall;
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "each field is a word of the variant's line")]
 pub enum Fact<'a> {
-    /// Progress or advice, which does not affect the outcome.
+    /// Progress, which does not affect the outcome.
     Note(&'a str),
+    /// What the operator must still know after the end. It does not affect the outcome either.
+    Advice(&'a str),
     /// The copy that is used, which has every write before `time`.
     Copy { stream: &'a str, time: &'a str, source: &'a str },
     /// Writes that are known to be missing.
@@ -42,8 +44,8 @@ pub enum Fact<'a> {
     Moved { cluster: &'a str, hsm: &'a str, address: Ipv4Addr },
     /// Secrets that a rotation has retired are in use.
     Retired(&'a str),
-    /// What keeps a rotation from finishing.
-    Leftover { name: &'a str, what: &'a str },
+    /// What keeps a rotation from finishing. A pool's host or relay may only need a new configuration.
+    Leftover { name: &'a str, what: &'a str, needs_config: bool },
     /// What a rotation finishes without.
     NotReplaced { name: &'a str, what: &'a str },
 }
@@ -113,7 +115,7 @@ impl Difference {
 impl fmt::Display for Fact<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Note(text) => out.write_str(text),
+            Self::Note(text) | Self::Advice(text) => out.write_str(text),
             Self::Copy { stream, time, source } => write!(out, "copy {stream} {time} {source}"),
             Self::Loss { stream, what } => write!(out, "loss {stream} {what}"),
             Self::Damage(what) => {
@@ -154,7 +156,7 @@ impl fmt::Display for Fact<'_> {
             Self::Offered { cluster, backup } => write!(out, "offered {cluster} {backup}"),
             Self::Moved { cluster, hsm, address } => write!(out, "moved {cluster} {hsm} {address}"),
             Self::Retired(what) => write!(out, "Warning: {what}."),
-            Self::Leftover { name, what } => write!(out, "left {}: {what}", one_line(name)),
+            Self::Leftover { name, what, .. } => write!(out, "left {}: {what}", one_line(name)),
             Self::NotReplaced { name, what } => {
                 write!(out, "not replaced: {}: {what}", one_line(name))
             }

@@ -15,4 +15,4 @@ pub mod shares;
 
 pub use credentials::CredentialsVersion;
 pub use fact::{Difference, Excuse, Fact};
-pub use outcome::{Operation, Outcome, Shortfall};
+pub use outcome::{Ending, Operation, Outcome, Shortfall};

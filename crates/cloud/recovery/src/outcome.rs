@@ -36,7 +36,24 @@ pub enum Shortfall {
     Keys,
 }
 
-/// How a procedure has ended.
+/// What a program that has run a command does next. Exit code 1 does not tell these apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Ending {
+    /// It has succeeded.
+    Complete,
+    /// It has run to its end, so repeating it does not help, but something is lost or left.
+    Incomplete,
+    /// It had nothing to do.
+    Unneeded,
+    /// It has failed before it changed anything.
+    #[default]
+    Refused,
+    /// It has failed before its end, and may have changed something.
+    Stopped,
+}
+
+/// What a procedure has achieved.
 #[derive(Clone, Copy, Debug)]
 pub struct Outcome {
     operation: Operation,

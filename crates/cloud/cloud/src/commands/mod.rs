@@ -126,16 +126,35 @@ impl Command {
         }
     }
 
+    /// Of the commands that can print their outcome as JSON.
+    const fn output(&self) -> Option<&outcome::Output> {
+        use restore::Action::{All, Copy, Database, Merge};
+        Some(match self {
+            Self::Restore(Configured { action: All(it) | Database(it) | Copy(it), .. }) => {
+                &it.output
+            }
+            Self::Restore(Configured { action: Merge(it), .. }) => &it.output,
+            Self::Backup(Configured { action: backup::Action::Drill(it), .. }) => &it.output,
+            Self::Cluster(Configured { action: cluster::Action::Recover(it), .. }) => &it.output,
+            Self::Rotate(Configured { action: rotate::Action::Credentials(it), .. }) => &it.output,
+            _ => return None,
+        })
+    }
+
     pub(crate) fn run(self) -> Result<ExitCode> {
+        let output = self.output().cloned().unwrap_or_default();
         let mut invocation = audit::Invocation::of(command_line());
         invocation.config_file = invocation.config_file.filter(|_| self.has_installation());
-        self.run_as(&invocation).map_err(|error| match &invocation.config_file {
+
+        let result = self.run_as(&invocation).map_err(|error| match &invocation.config_file {
             Some(file) => {
                 let completed = error::reword(error, |it| Shell::of(file).complete(it));
                 casemate_service::files::with_keys(completed, file)
             }
             None => error,
-        })
+        });
+        output.finish(&result);
+        result
     }
 
     fn run_as(self, invocation: &audit::Invocation) -> Result<ExitCode> {

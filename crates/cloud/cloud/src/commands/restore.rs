@@ -15,7 +15,8 @@ use casemate_shipping::histories;
 use serde_json::{Value, json};
 
 use super::arguments::{Configured, OriginArguments, SourceArguments};
-use super::{deletions, outcome};
+use super::deletions;
+use super::outcome::{self, Output};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -82,6 +83,8 @@ pub(crate) struct Restore {
     /// The database was rolled back to before `rotate credentials`: trust its retired MACs
     #[arg(long)]
     catch_up: bool,
+    #[command(flatten)]
+    pub(super) output: Output,
 }
 
 #[derive(clap::Args)]
@@ -94,6 +97,8 @@ pub(crate) struct Merge {
     /// The database was rolled back to before `rotate credentials`: trust its retired MACs
     #[arg(long)]
     catch_up: bool,
+    #[command(flatten)]
+    pub(super) output: Output,
 }
 
 #[derive(clap::Args)]
@@ -134,7 +139,7 @@ impl Restore {
     fn run(self, config: &Path, scope: Scope) -> Result<()> {
         let source = &self.source.unlock()?;
         let is_behind = self.catch_up;
-        outcome::run(config, Operation::Restore, |report| {
+        self.output.run(config, Operation::Restore, |report| {
             restore::Request { config, source, scope, is_behind, report }.run()
         })
     }
@@ -143,9 +148,9 @@ impl Restore {
 impl Merge {
     fn run(self, config: &Path) -> Result<()> {
         let source = &self.origin.unlock()?;
-        let (is_behind, is_dry_run) = (self.catch_up, self.dry_run);
+        let Self { catch_up: is_behind, dry_run: is_dry_run, .. } = self;
         let operation = if is_dry_run { Operation::Plan } else { Operation::Merge };
-        outcome::run(config, operation, |report| {
+        self.output.run(config, operation, |report| {
             merge::Request { config, source, is_behind, is_dry_run, report }.run()
         })
     }

@@ -112,6 +112,9 @@ pub struct HostReport {
     pub version: Option<String>,
     /// What the operator should fix.
     pub fault: Option<String>,
+    /// Whether it trusts a former installation CA, so that it needs a new `pool host-config`.
+    #[serde(default)]
+    pub needs_config: bool,
     /// Which accept list a host in standby has last declined, and why. It may suit other clusters.
     #[serde(default)]
     pub declined: Option<String>,

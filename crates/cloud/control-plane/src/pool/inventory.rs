@@ -154,6 +154,7 @@ impl Inventory for PoolDriver {
                 daemon,
                 version,
                 fault,
+                needs_config: host.is_some() && self.hosts.is_outdated(address),
                 declined: declined.filter(|it| !it.is_empty()),
                 drained,
                 set_aside: false,

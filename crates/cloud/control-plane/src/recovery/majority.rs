@@ -64,7 +64,7 @@ impl Restorer {
         }
         clusters.retain(|id| !works(id));
         if clusters.is_empty() {
-            return Err(invalid(format!("{all} has a majority and needs no recovery")));
+            return Err(HostingError::HasMajority(all));
         }
 
         self.while_holding_lease(|| {

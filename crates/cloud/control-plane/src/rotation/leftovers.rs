@@ -18,17 +18,23 @@ pub struct Leftover {
     pub what: String,
     /// If not, maintenance should resolve it.
     pub needs_operator: bool,
+    /// Whether it is a host or relay that a new configuration resolves.
+    pub needs_config: bool,
 }
 
 impl Leftover {
     /// One that waiting does not resolve.
     pub fn for_operator(name: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { name: name.into(), what: what.into(), needs_operator: true }
+        Self { needs_operator: true, ..Self::pending(name, what) }
     }
 
     /// One that may go away by itself.
     pub fn pending(name: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { name: name.into(), what: what.into(), needs_operator: false }
+        Self { name: name.into(), what: what.into(), needs_operator: false, needs_config: false }
+    }
+
+    fn outdated(name: String, what: String) -> Self {
+        Self { needs_config: true, ..Self::for_operator(name, what) }
     }
 }
 
@@ -127,7 +133,7 @@ fn outdated_hosts(pool: &dyn Inventory) -> Result<Vec<Leftover>> {
                 "the host trusts the old CA; give it a new `casemate-cloud pool host-config \
                  {name}` and restart it, one host at a time"
             );
-            found.push(Leftover::for_operator(name, what));
+            found.push(Leftover::outdated(name, what));
         } else if host.version.is_none() {
             let what = "the host does not answer, and may trust the old CA";
             found.push(Leftover::pending(name, what));
@@ -147,7 +153,7 @@ fn outdated_relays(pool: &dyn Inventory) -> Vec<Leftover> {
                     "the relay trusts the old CA; give it a new `casemate-cloud pool relay-config \
                      {address}` and restart it"
                 );
-                found.push(Leftover::for_operator(name, what));
+                found.push(Leftover::outdated(name, what));
             }
             Err(error) => {
                 let what = format!("the relay may trust the old CA: {error}");

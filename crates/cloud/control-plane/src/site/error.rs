@@ -23,6 +23,9 @@ pub enum HostingError {
     /// No host of the pool is free in this zone. The text is shown to the customer too.
     #[error("We currently do not have sufficient HSM capacity in the Availability Zone {0}.")]
     NoCapacity(String),
+    /// These clusters were to be recovered, but they serve.
+    #[error("{0} has a majority and needs no recovery")]
+    HasMajority(String),
     /// Another reconciler has changed the cluster's record.
     #[error("another front end has taken over maintenance")]
     Superseded,

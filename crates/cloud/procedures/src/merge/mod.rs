@@ -18,7 +18,7 @@ use casemate_backend::scratch_directories::left_by_merges;
 use casemate_backup::{Archive, FILES};
 use casemate_database::{Conflict, Database};
 use casemate_kms::{Inventory, InventoryEntry, LostMaterial, Remark};
-use casemate_recovery::{Excuse, Fact};
+use casemate_recovery::{Ending, Excuse, Fact};
 use casemate_shipping::installation_files::Locations;
 use casemate_shipping::{continuity, histories};
 use tokio::runtime::Runtime;
@@ -54,6 +54,7 @@ pub struct Request<'a> {
 impl Request<'_> {
     /// Brings back what the store has and the installation lacks.
     pub fn run(&self) -> Result<()> {
+        self.report.failure_means(Ending::Refused);
         let config = Config::load(self.config)?;
         let runtime = Runtime::new()?;
         self.remove_killed_merges(&config)?;
@@ -102,6 +103,7 @@ impl Request<'_> {
             self.report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
             return Ok(ControlFlow::Break(()));
         }
+        self.report.failure_means(Ending::Stopped);
         credentials::write(config, &files, self.report)?;
         Ok(ControlFlow::Continue(()))
     }
@@ -123,6 +125,7 @@ impl Request<'_> {
         if self.is_behind && self.is_dry_run {
             backend.installation.credentials.accept_retired_records(0, true);
         } else if self.is_behind {
+            self.report.failure_means(Ending::Stopped);
             catch_up::accept_retired(&backend)?;
         } else if catch_up::has_retired_records(&backend)? {
             return Err(
@@ -173,6 +176,8 @@ impl Request<'_> {
         let are_up = services.iter().all(|it| installation.clusters.has_majority(it));
         let plan = records.plan(are_up)?;
 
+        report.failure_means(Ending::Stopped);
+
         // A merged record can schedule a deletion that is overdue.
         if !is_dry_run && !records.is_empty() {
             installation.deletions.suspend_for_lost_writes()?;
@@ -222,10 +227,10 @@ impl Request<'_> {
     fn advise(&self, backend: &Backend) -> Result<()> {
         let report = self.report;
         if backend.runtime.block_on(backend.database.count::<Conflict>(""))? > 0 {
-            report.note("Conflicts wait for a decision: see `casemate-cloud restore conflicts`.");
+            report.advise("Conflicts wait for a decision: see `casemate-cloud restore conflicts`.");
         }
         if backend.installation.deletions.state()?.suspended.is_some() {
-            report.note(SUSPENDED);
+            report.advise(SUSPENDED);
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ mod store;
 use casemate_backend::Backend;
 use casemate_backend::error::{Context as _, Result};
 use casemate_control_plane::{CredentialsFile, HostingConfig, RotationStage};
-use casemate_recovery::Fact;
 use casemate_recovery::rotation::{self, Stage, Step};
+use casemate_recovery::{Ending, Fact};
 
 pub use self::files::NextKey;
 pub use self::steps::{Steps, replace_secrets_key};
@@ -20,6 +20,7 @@ pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> 
     let Backend { config, installation, .. } = steps.backend;
     let report = steps.report;
     if resume && installation.credentials.backup_keys()?.retired_seeds.is_empty() {
+        report.failure_means(Ending::Refused);
         return Err("no rotation has begun in these credentials".into());
     }
 
@@ -28,8 +29,7 @@ pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> 
         report.note("Continuing an earlier rotation. For a leak since then, run another.");
         files::name_key(&config.hsms, report)?;
     } else {
-        check_ready(steps).context("nothing was changed")?;
-        advance(steps, new_key)?;
+        begin(steps, new_key)?;
         report.note("Added new secrets to the credentials.");
     }
 
@@ -37,6 +37,20 @@ pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> 
         "the rotation is not complete; continue it with `casemate-cloud rotate credentials --resume`",
     )?;
     steps.list_not_replaced()
+}
+
+/// A caller that resumed a rotation which has not begun would finish the one before it instead.
+/// So the credentials file decides whether a failure has changed anything.
+fn begin(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
+    let Backend { config, installation, .. } = steps.backend;
+    let before = installation.credentials.fingerprint();
+
+    let ready = check_ready(steps).context("nothing was changed");
+    ready.and_then(|()| advance(steps, new_key)).inspect_err(|_| {
+        if CredentialsFile::read(&config.hsms).is_ok_and(|it| it.fingerprint() == before) {
+            steps.report.failure_means(Ending::Refused);
+        }
+    })
 }
 
 fn check_ready(steps: &Steps<'_>) -> Result<()> {
@@ -82,7 +96,7 @@ fn advance(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
             "run `casemate-cloud rotate credentials --advance {state}{options}` on the original, in its \
              directory, and give the changed file to every front end"
         );
-        steps.report.add(Fact::Leftover { name: "credentials", what });
+        steps.report.add(Fact::Leftover { name: "credentials", what, needs_config: false });
         return Err(format!("{} is read-only", config.hsms.credentials_file().display()).into());
     }
 

@@ -100,8 +100,8 @@ impl<'a> Steps<'a> {
         let (ignored, left): (Vec<_>, Vec<_>) =
             left.into_iter().partition(|it| self.ignored.contains(&it.name));
         self.kept.borrow_mut().extend(ignored.into_iter().map(|it| (it.name, it.what)));
-        for Leftover { name, what, .. } in &left {
-            self.report.add(Fact::Leftover { name, what });
+        for Leftover { name, what, needs_config, .. } in &left {
+            self.report.add(Fact::Leftover { name, what, needs_config: *needs_config });
         }
         if left.is_empty() {
             return Ok(());
@@ -126,7 +126,7 @@ impl<'a> Steps<'a> {
                 let file = self.backend.config.hsms.credentials_file();
                 for (name, _) in &behind {
                     let what = &format!("this front end needs a copy of {}", file.display());
-                    self.report.add(Fact::Leftover { name, what });
+                    self.report.add(Fact::Leftover { name, what, needs_config: false });
                 }
                 return Err(match is_any_running {
                     true => {
@@ -237,7 +237,7 @@ impl<'a> Steps<'a> {
                 let what =
                     format!("this custom key store fails with {code}; repair it, or {remedy}");
                 let needs_operator = matches!(code, "INVALID_CREDENTIALS" | "USER_LOCKED_OUT");
-                left.push(Leftover { name: store, what, needs_operator });
+                left.push(Leftover { needs_operator, ..Leftover::pending(store, what) });
             }
             let pending = left.iter().filter(|it| !it.needs_operator).count();
             failed = Some(left.iter().map(|it| it.name.clone()).collect::<Vec<String>>());
@@ -305,7 +305,7 @@ impl<'a> Steps<'a> {
             "the old kms-client-root.crt in customers' clusters",
             "they must register the new one, and deregister the old one",
         );
-        self.report.note("not replaced: the clusters' own keys, and the material of KMS keys");
+        self.report.advise("not replaced: the clusters' own keys, and the material of KMS keys");
         Ok(())
     }
 }

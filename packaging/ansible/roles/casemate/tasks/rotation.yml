@@ -27,7 +27,7 @@
 
 - name: Note what was not replaced
   ansible.builtin.set_fact:
-    casemate_summary: "{{ casemate_outcome | casemate_rotation_summary }}"
+    casemate_summary: "{{ casemate_outcome | casemate_summary }}"
   when: casemate_is_first
 
 - name: Verify the installation

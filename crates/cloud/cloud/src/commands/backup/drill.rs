@@ -10,7 +10,7 @@ use casemate_shipping::drills;
 use ipnet::Ipv4Net;
 
 use crate::commands::arguments::SourceArguments;
-use crate::commands::outcome;
+use crate::commands::outcome::Output;
 
 #[derive(clap::Args)]
 pub(crate) struct Drill {
@@ -22,13 +22,15 @@ pub(crate) struct Drill {
     /// Unused loopback addresses for the scratch HSMs
     #[arg(long, value_name = "CIDR", default_value = "127.255.128.0/17")]
     network: Ipv4Net,
+    #[command(flatten)]
+    pub(in crate::commands) output: Output,
 }
 
 impl Drill {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let source = self.source.unlock()?;
         let parent = self.scratch.unwrap_or_else(std::env::temp_dir);
-        outcome::run(config_file, Operation::Drill, |report| {
+        self.output.run(config_file, Operation::Drill, |report| {
             drill::run(config_file, &source, (&parent, self.network.trunc()), report)
         })
     }

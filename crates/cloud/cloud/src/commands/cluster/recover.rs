@@ -7,7 +7,7 @@ use casemate_procedures::recover;
 use casemate_recovery::Operation;
 
 use crate::commands::arguments::KeyArguments;
-use crate::commands::outcome;
+use crate::commands::outcome::Output;
 
 #[derive(clap::Args)]
 pub(crate) struct Recover {
@@ -22,6 +22,8 @@ pub(crate) struct Recover {
     without_store: bool,
     #[command(flatten)]
     keys: KeyArguments,
+    #[command(flatten)]
+    pub(in crate::commands) output: Output,
 }
 
 impl Recover {
@@ -29,7 +31,7 @@ impl Recover {
         let keys = &self.keys.unlock()?;
         let backup = self.backup.as_deref();
         let Self { exact, without_store, .. } = self;
-        outcome::run(config, Operation::Recover, |report| {
+        self.output.run(config, Operation::Recover, |report| {
             recover::Request { config, backup, exact, without_store, keys, report }.run()
         })
     }

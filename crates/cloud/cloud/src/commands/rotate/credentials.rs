@@ -12,7 +12,7 @@ use casemate_procedures::rotation::{NextKey, Steps, catch_up};
 use casemate_recovery::Operation;
 
 use crate::commands::arguments::NewKeyArguments;
-use crate::commands::outcome;
+use crate::commands::outcome::Output;
 
 #[derive(clap::Args)]
 pub(crate) struct RotateCredentials {
@@ -36,6 +36,8 @@ pub(crate) struct RotateCredentials {
     /// Only move a database or service cluster from before a rotation to the current credentials
     #[arg(long, group = "part", conflicts_with_all = ["new_key", "NewKeyArguments"])]
     catch_up: bool,
+    #[command(flatten)]
+    pub(in crate::commands) output: Output,
 }
 
 impl RotateCredentials {
@@ -43,7 +45,7 @@ impl RotateCredentials {
         let new_key = NextKey { file: self.new_key.as_deref(), options: &self.key.options() };
         if let Some(state) = &self.advance {
             let hsms = Config::load(config_file)?.hsms;
-            return outcome::run(config_file, Operation::RotatePart, |report| {
+            return self.output.run(config_file, Operation::RotatePart, |report| {
                 rotation::advance_file(&hsms, state, new_key, report)
             });
         }
@@ -53,7 +55,7 @@ impl RotateCredentials {
             "a rotation is in progress; wait for it, or stop it and continue with --resume",
         )?;
         let operation = if self.catch_up { Operation::RotatePart } else { Operation::Rotate };
-        outcome::run(config_file, operation, |report| {
+        self.output.run(config_file, operation, |report| {
             let steps =
                 Steps::new(&backend, &self.ignored, Duration::from_secs(self.timeout), report);
             if self.catch_up {
