@@ -183,8 +183,6 @@ fn applications_see_no_error_during_an_upgrade_from_the_previous_release_or_a_re
     let signature = sign(&cluster.user().unwrap(), &first);
     let load = Load::start(&cluster);
     cluster.dev(&["upgrade"]).unwrap();
-    let longest = load.finish(&cluster);
-    assert!(longest < Duration::from_secs(15), "{longest:?}");
     for number in 1..=3 {
         assert_eq!(version(&cluster, number), NEW, "HSM {number}");
     }
@@ -196,17 +194,15 @@ fn applications_see_no_error_during_an_upgrade_from_the_previous_release_or_a_re
     cluster.casemate(&["cluster", "rotate-masking-key"]).unwrap();
     cluster.casemate(&["audit", "export", &changes]).unwrap();
     cluster.casemate(&["audit", "export", "--logins", &logins]).unwrap();
-    wait_for_convergence(&cluster, &[1, 2, 3]);
     assert_eq!(sign(&cluster.user().unwrap(), &first), signature);
 
     // The older daemon reads all that this one has written.
-    let later = generate_key(&cluster.user().unwrap(), "after the upgrade");
-    let later_signature = sign(&cluster.user().unwrap(), &later);
-    let load = Load::start(&cluster);
+    let writer = cluster.user().unwrap();
+    let later = generate_key(&writer, "after the upgrade");
+    let later_signature = sign(&writer, &later);
     downgrade(&cluster);
     let longest = load.finish(&cluster);
     assert!(longest < Duration::from_secs(15), "{longest:?}");
-    wait_for_convergence(&cluster, &[1, 2, 3]);
     for number in 1..=3 {
         assert_eq!(version(&cluster, number), old, "HSM {number}");
         let user = user_of(&cluster, number);
