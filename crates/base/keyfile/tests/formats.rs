@@ -164,6 +164,7 @@ fn bundles_are_sorted_into_a_chain() {
 }
 
 #[test]
+#[ignore = "needs Java's keytool, which `make test` installs"]
 fn a_keytool_store_is_read_unless_it_has_two_keys() {
     let files = Files::ec();
     files.write("pass", "changeit\r\n");
