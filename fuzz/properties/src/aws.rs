@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use casemate_aws_wire::sigv4::{Signature, Signer, SigningKey};
 use casemate_aws_wire::{
-    Blob, Data, Error, Input, Member as _, Number, PageRequest, Params, Path, Protocol, Timestamp,
-    limits,
+    AccountId, Blob, Data, Error, Input, Member as _, Number, PageRequest, Params, Path, Protocol,
+    Region, Timestamp, limits,
 };
 use casemate_crypto::Secret;
 use casemate_iam::policy::{
@@ -17,7 +17,7 @@ use serde_json::Value;
 
 /// The time of AWS's SigV4 test suite.
 const NOW: Timestamp = Timestamp(1_440_938_160_000);
-const ACCOUNT: &str = "111111111111";
+const ACCOUNT: &AccountId = &AccountId::from_static("111111111111");
 
 /// Reads `METHOD URI`, header lines, an empty line and a body.
 pub(crate) fn http_request(input: &[u8]) -> Option<(Parts, &[u8])> {
@@ -51,7 +51,8 @@ pub fn sigv4(input: &[u8]) {
     assert_eq!(verify(&request, body, secret).unwrap_err().status, 400);
 
     request.headers.remove("authorization");
-    let signer = Signer { access_key_id: "AKID", secret, region: "us-east-1", service: "kms" };
+    let region = &Region::new("us-east-1");
+    let signer = Signer { access_key_id: "AKID", secret, region, service: "kms" };
     signer.sign(&mut request, body, NOW).unwrap();
     if Signature::parse(&request).is_err() {
         // It has no host, or its query is malformed or holds a second signature.
@@ -214,7 +215,8 @@ pub fn policy(input: &[u8]) {
             Principal::Arn(_) | Principal::External(_) => false,
         };
         if !policy.principals().any(names_others) {
-            let decision = decide(&Caller::root("999999999999"), &access, &Budget::default());
+            let decision =
+                decide(&Caller::root(&AccountId::new("999999999999")), &access, &Budget::default());
             assert_eq!(decision, Err(Denial::NOT_SHARED));
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use aws_lc_rs::digest::{SHA256, digest};
 use casemate_crypto::random;
 
-use crate::SmallString;
+use crate::{AccountId, SmallString};
 
 /// A UUID in its usual form, with hyphens.
 pub type Uuid = SmallString<36>;
@@ -32,8 +32,8 @@ pub fn hex(prefix: &str, length: usize) -> String {
 
 /// A 12-digit account id.
 #[must_use]
-pub fn account() -> String {
-    from_alphabet("", b"0123456789", 12)
+pub fn account() -> AccountId {
+    AccountId::new(&from_alphabet("", b"0123456789", 12))
 }
 
 /// A version 4 UUID.

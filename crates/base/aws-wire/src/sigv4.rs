@@ -7,7 +7,7 @@ use casemate_crypto::{Secret, constant_time_eq};
 use http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::{Code, Error, Params, Result, SmallString, Timestamp, limits, validate};
+use crate::{Code, Error, Params, Region, Result, SmallString, Timestamp, limits, validate};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const PRESIGNED_SECONDS_MAX: i64 = 7 * 24 * 3600;
@@ -268,7 +268,7 @@ pub struct Signer<'a> {
     /// The secret access key.
     pub secret: &'a Secret,
     /// The region of the call.
-    pub region: &'a str,
+    pub region: &'a Region,
     /// The service's signing name.
     pub service: &'a str,
 }
@@ -364,7 +364,7 @@ fn canonical_query(query: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Parts, Result, Secret, Signature, Signer, SigningKey, Timestamp};
+    use super::{Parts, Region, Result, Secret, Signature, Signer, SigningKey, Timestamp};
 
     const NOW: Timestamp = Timestamp(1_440_938_160_000);
 
@@ -376,7 +376,8 @@ mod tests {
     fn signed() -> Parts {
         let request = http::Request::get("/").header("host", "example.amazonaws.com");
         let mut request = request.body(()).unwrap().into_parts().0;
-        let (region, service) = ("us-east-1", "service");
+        let region = &Region::new("us-east-1");
+        let service = "service";
         let signer = Signer { access_key_id: "AKIDEXAMPLE", secret: &secret(), region, service };
         signer.sign(&mut request, b"", NOW).unwrap();
         request

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use casemate_aws_wire::Timestamp;
 use casemate_aws_wire::sigv4::{Signature, Signer, SigningKey};
+use casemate_aws_wire::{Region, Timestamp};
 use casemate_crypto::Secret;
 use http::request::Parts;
 
@@ -46,7 +46,7 @@ impl Credential {
         &self,
         request: &mut Parts,
         body: &[u8],
-        region: &str,
+        region: &Region,
         now: Timestamp,
     ) -> Result<()> {
         let Self { access_key_id, secret, .. } = self;
@@ -95,7 +95,12 @@ mod tests {
         let secret = Secret::from_slice(&[b'a'; 43]);
         let request = http::Request::post("/kms/xks/v1/health").header("host", "xks.example.com");
         let mut request = request.body(()).unwrap().into_parts().0;
-        let signer = Signer { access_key_id: ID, secret: &secret, region: "eu-west-1", service };
+        let signer = Signer {
+            access_key_id: ID,
+            secret: &secret,
+            region: &Region::new("eu-west-1"),
+            service,
+        };
         signer.sign(&mut request, b"{}", Timestamp(NOW.0 - age_seconds * 1000)).unwrap();
         let credentials = [Credential::new(ID, secret.expose()).unwrap()];
         authenticate(&credentials, &request, b"{}", NOW) == Ok(ID)
@@ -109,7 +114,7 @@ mod tests {
             let now = Timestamp(NOW.0 + days * 86_400_000);
             let request = http::Request::post("/").header("host", "xks.example.com");
             let mut request = request.body(()).unwrap().into_parts().0;
-            signer.sign(&mut request, b"{}", region, now).unwrap();
+            signer.sign(&mut request, b"{}", &Region::new(region), now).unwrap();
             assert_eq!(authenticate(&[credential()], &request, b"{}", now), Ok(ID));
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Input, Output, Protocol, Result};
+use casemate_aws_wire::{Error, Input, Output, Protocol, Region, Result};
 use casemate_iam::{Call, Caller, Origin};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -21,7 +21,7 @@ pub(crate) struct Context<'a> {
     services: &'a dyn Services,
     origin: &'a Origin<'a>,
     pub(crate) caller: Arc<Caller>,
-    pub(crate) region: &'a str,
+    pub(crate) region: &'a Region,
     /// `/console/REGION`
     pub(crate) base: String,
     pub(crate) path: &'a str,
@@ -42,7 +42,7 @@ impl<'a> Context<'a> {
         services: &'a dyn Services,
         request: &'a Request<'a>,
         caller: Arc<Caller>,
-        region: &'a str,
+        region: &'a Region,
         csrf: String,
     ) -> Self {
         let Request { uri, origin, query, form, is_post, .. } = request;
@@ -91,7 +91,7 @@ impl<'a> Context<'a> {
         self.services.call(service, &call).await
     }
 
-    pub(crate) fn regions(&self) -> &[String] {
+    pub(crate) fn regions(&self) -> &[Region] {
         self.services.regions()
     }
 

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use askama::Template;
-use casemate_aws_wire::{Code, Error, Result, validate};
+use casemate_aws_wire::{Code, Error, Region, Result, validate};
 use casemate_iam::{Origin, RateLimiter};
 use http::request::Parts;
 
@@ -16,7 +16,7 @@ use crate::sessions::Sessions;
 use crate::shared::Shared;
 use crate::{assets, fields, pages, sign_in};
 
-const DEFAULT_REGION: &str = "us-east-1";
+const DEFAULT_REGION: &Region = &Region::from_static("us-east-1");
 const SIGN_INS_PER_SECOND: u32 = 10;
 
 /// Serves everything under `/console/`.
@@ -96,22 +96,23 @@ impl Console {
                 Ok(redirect("/console/sign-in"))
             }
             "" => {
-                let default = regions.first().map_or(DEFAULT_REGION, String::as_str);
+                let default = regions.first().unwrap_or(DEFAULT_REGION);
                 let region = request.query.optional("region").unwrap_or(default);
-                self.check_region(region)?;
+                self.check_region(&Region::new(region))?;
                 let section = pages::section(request.query.text("section"));
                 Ok(redirect(&format!("/console/{region}/{section}")))
             }
             _ => {
-                self.check_region(region)?;
+                let region = Region::new(region);
+                self.check_region(&region)?;
                 let context =
-                    Context::new(&*self.shared.services, request, caller, region, token.csrf());
+                    Context::new(&*self.shared.services, request, caller, &region, token.csrf());
                 Box::pin(pages::serve(&context, page)).await
             }
         }
     }
 
-    fn check_region(&self, region: &str) -> Result<()> {
+    fn check_region(&self, region: &Region) -> Result<()> {
         let regions = self.shared.services.regions();
         let served = regions.is_empty() || regions.iter().any(|served| served == region);
         if served && validate::is_region(region) {

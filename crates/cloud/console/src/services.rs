@@ -1,6 +1,6 @@
 //! What the console needs from the front end that serves it.
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Region, Result};
 use casemate_iam::{Call, CallLog, Federation, Reply};
 
 /// A key spec with one of its usages, as KMS offers it.
@@ -31,7 +31,7 @@ pub trait Services: Send + Sync {
     fn federation(&self) -> &Federation;
 
     /// The regions that are served. Empty means any.
-    fn regions(&self) -> &[String];
+    fn regions(&self) -> &[Region];
 
     /// The root of the API's TLS certificate in PEM, if the front end has it.
     fn certificate_authority(&self) -> Option<String>;

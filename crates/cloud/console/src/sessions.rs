@@ -113,7 +113,7 @@ impl Sessions {
         let mut sessions = self.database.all::<Session>().await?;
         sessions.retain(|session| session.expires <= now_millis());
         for batch in sessions.chunks(200) {
-            let mut transaction = self.database.begin_for(Session::TABLE).await?;
+            let mut transaction = self.database.begin_named(Session::TABLE).await?;
             for session in batch {
                 transaction.delete::<Session>(&session.id).await?;
             }
@@ -130,7 +130,7 @@ impl Sessions {
             access_key_version: caller.access_key_version,
             expires: now_millis() + lifetime,
         };
-        let mut transaction = self.database.begin_for(&session.access_key_id).await?;
+        let mut transaction = self.database.begin_named(&session.access_key_id).await?;
         let mut others = transaction.list::<Session>(&session.scope()).await?;
         others.sort_by_key(|other| std::cmp::Reverse(other.expires));
         for oldest in others.iter().skip(SESSIONS_PER_KEY - 1) {
@@ -153,7 +153,7 @@ impl Sessions {
     async fn take(&self, id: &str) -> Result<Option<Session>> {
         // An unknown id must not take a write lock.
         let Some(found) = self.database.get::<Session>(id).await? else { return Ok(None) };
-        let mut transaction = self.database.begin_for(&found.access_key_id).await?;
+        let mut transaction = self.database.begin_named(&found.access_key_id).await?;
         let session = transaction.get(id).await?;
         transaction.delete::<Session>(id).await?;
         transaction.commit().await?;

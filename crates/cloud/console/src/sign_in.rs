@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
-use casemate_aws_wire::{Error, Input, Protocol, Result};
+use casemate_aws_wire::{Error, Input, Protocol, Region, Result};
 use casemate_crypto::Secret;
 use casemate_iam::{Call, Caller};
 
@@ -80,7 +80,8 @@ async fn complete_sign_in(
     }
     let token = shared.sessions.begin(&caller).await?;
     let input = Input { protocol: Protocol::Json, body: &[] };
-    let call = Call::new("ConsoleLogin", "us-east-1", &caller, &request.origin, input);
+    let region = Region::new("us-east-1");
+    let call = Call::new("ConsoleLogin", &region, &caller, &request.origin, input);
     shared.services.events().record_sign_in(&call);
     Ok(request.set_cookie(response::redirect(destination(&next)), &token))
 }

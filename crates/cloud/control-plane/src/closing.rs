@@ -1,6 +1,6 @@
 //! Asks the reconciler to delete the clusters and backups of a closed account.
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{AccountId, Result};
 use casemate_database::Database;
 
 use crate::model::{Backup, BackupState, Cluster, ClusterState, HsmState};
@@ -23,7 +23,7 @@ fn dismantle(cluster: &mut Cluster, now: i64) {
 /// # Errors
 ///
 /// If the database fails.
-pub async fn delete_account(database: &Database, account: &str, now: i64) -> Result<bool> {
+pub async fn delete_account(database: &Database, account: &AccountId, now: i64) -> Result<bool> {
     let mut clusters = database.mentioning::<Cluster>(account, "").await?;
     clusters.retain(|it| it.account == account && it.state != ClusterState::Deleted);
     for cluster in &clusters {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use casemate_aws_wire::{Tags, ids, now_millis};
+use casemate_aws_wire::{AccountId, Region, Tags, ids, now_millis};
 use casemate_database::{Migration, Record, Schema};
 use casemate_iam::Activity;
 use casemate_iam::policy::PrincipalIds;
@@ -28,7 +28,7 @@ pub(crate) const DEFAULT_RETENTION_DAYS: u16 = 90;
 
 /// The scope under which an account's records in one region are listed.
 #[must_use]
-pub fn regional_scope(account: &str, region: &str) -> String {
+pub fn regional_scope(account: &AccountId, region: &Region) -> String {
     format!("{account}/{region}")
 }
 
@@ -60,9 +60,9 @@ pub struct Cluster {
     /// `cluster-...`
     pub id: String,
     /// The owning account.
-    pub account: String,
+    pub account: AccountId,
     /// The region.
-    pub region: String,
+    pub region: Region,
     /// The lifecycle state.
     pub state: ClusterState,
     /// Explains the state to the customer.
@@ -263,9 +263,9 @@ pub struct Backup {
     /// `backup-...`
     pub id: String,
     /// The owning account.
-    pub account: String,
+    pub account: AccountId,
     /// The region.
-    pub region: String,
+    pub region: Region,
     /// The cluster that was backed up.
     pub cluster_id: String,
     /// The lifecycle state.
@@ -354,8 +354,8 @@ impl Backup {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BackupSummary {
     pub(crate) id: String,
-    pub(crate) account: String,
-    pub(crate) region: String,
+    pub(crate) account: AccountId,
+    pub(crate) region: Region,
     pub(crate) cluster_id: String,
     pub(crate) state: BackupState,
     pub(crate) content: String,
@@ -378,7 +378,7 @@ impl BackupSummary {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BackupSource {
     /// The source's region.
-    pub region: String,
+    pub region: Region,
     /// The source's id.
     pub backup_id: String,
     /// When it was copied.

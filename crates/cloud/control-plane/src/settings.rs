@@ -1,5 +1,6 @@
 //! What the operator decides about the APIs.
 
+use casemate_aws_wire::Region;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +31,7 @@ pub struct ApiSettings {
     /// Limits per account and region.
     pub quotas: Quotas,
     /// The regions that are served. Empty means any.
-    pub regions: Vec<String>,
+    pub regions: Vec<Region>,
     /// The provider's network.
     pub provider_network: Ipv4Net,
     /// Whether the driver builds customers' networks. If not, network interfaces get addresses of
@@ -51,7 +52,7 @@ impl ApiSettings {
 
     /// Whether the installation serves `region`.
     #[must_use]
-    pub fn serves(&self, region: &str) -> bool {
+    pub fn serves(&self, region: &Region) -> bool {
         casemate_aws_wire::validate::is_region(region)
             && (self.regions.is_empty() || self.regions.iter().any(|served| served == region))
     }

@@ -8,6 +8,8 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::AccountId;
+
 use crate::{Database, Error, Result, lock};
 
 const WAIT: Duration = Duration::from_secs(1);
@@ -22,7 +24,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The tenants' calls that write and have not been answered.
 pub(crate) struct Backlog {
-    by_account: HashMap<String, u32>,
+    by_account: HashMap<AccountId, u32>,
     total: u32,
     /// The time from the end of one transaction to that of the next, without idle time.
     pace: Duration,
@@ -36,20 +38,20 @@ impl Backlog {
         Self { by_account, total, pace: WAIT / AHEAD_MIN, last_turn, last_warning }
     }
 
-    fn enter(&mut self, account: &str) -> bool {
+    fn enter(&mut self, account: &AccountId) -> bool {
         let own = self.by_account.get(account).copied().unwrap_or(0);
         let others = u32::try_from(self.by_account.len()).unwrap_or(u32::MAX) - own.min(1);
         let ahead = others.saturating_mul(own + 1).min(self.total);
         let is_soon = ahead < AHEAD_MAX && self.pace * ahead < WAIT;
         let is_admitted = own < CALLS_PER_ACCOUNT && (ahead < AHEAD_MIN || is_soon);
         if is_admitted {
-            self.by_account.insert(account.into(), own + 1);
+            self.by_account.insert(account.clone(), own + 1);
             self.total += 1;
         }
         is_admitted
     }
 
-    fn leave(&mut self, account: &str) {
+    fn leave(&mut self, account: &AccountId) {
         self.total -= 1;
         match self.by_account.get_mut(account) {
             Some(calls) if *calls > 1 => *calls -= 1,
@@ -86,7 +88,7 @@ impl Backlog {
 /// Counts a call as in progress until it is dropped.
 pub struct Admission<'a> {
     backlog: &'a Mutex<Backlog>,
-    account: &'a str,
+    account: &'a AccountId,
 }
 
 impl Drop for Admission<'_> {
@@ -97,7 +99,7 @@ impl Drop for Admission<'_> {
 
 impl Database {
     /// Admits a call of `account` that is going to write, or fails with [`Error::Overloaded`].
-    pub fn admit_write<'a>(&'a self, account: &'a str) -> Result<Admission<'a>> {
+    pub fn admit_write<'a>(&'a self, account: &'a AccountId) -> Result<Admission<'a>> {
         let backlog = &*self.shared.queues.backlog;
         let mut locked = lock(backlog);
         if locked.enter(account) {
@@ -124,7 +126,9 @@ mod tests {
     }
 
     fn admitted(backlog: &mut Backlog, accounts: usize) -> usize {
-        (0..1_000).filter(|call| backlog.enter(&(call % accounts).to_string())).count()
+        (0..1_000)
+            .filter(|call| backlog.enter(&AccountId::new(&(call % accounts).to_string())))
+            .count()
     }
 
     #[test]
@@ -138,7 +142,10 @@ mod tests {
         for accounts in [1, 2, 50] {
             let mut backlog = backlog(1, 10);
             assert!(admitted(&mut backlog, accounts) <= 256);
-            assert!(!backlog.enter("0") && backlog.enter("quiet"), "{accounts}");
+            assert!(
+                !backlog.enter(&AccountId::new("0")) && backlog.enter(&AccountId::new("quiet")),
+                "{accounts}"
+            );
         }
     }
 
@@ -146,7 +153,7 @@ mod tests {
     fn an_answered_call_makes_room_and_is_forgotten() {
         let mut backlog = backlog(1, 10);
         let count = admitted(&mut backlog, 1_000);
-        (0..count).for_each(|account| backlog.leave(&account.to_string()));
+        (0..count).for_each(|account| backlog.leave(&AccountId::new(&account.to_string())));
         assert!(backlog.by_account.is_empty());
         assert_eq!(admitted(&mut backlog, 1_000), count);
     }

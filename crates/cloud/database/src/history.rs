@@ -1,5 +1,7 @@
 //! The table of the event history. It holds opaque batches, takes no lock, and is not exported.
 
+use casemate_aws_wire::AccountId;
+
 use crate::engine::{Engine, Purpose, Statement};
 use crate::locks::Exclude;
 use crate::records::placeholders;
@@ -21,7 +23,7 @@ const ROWS_PER_DELETE: usize = 1000;
 /// Events of one account from one second, or from a few.
 pub struct HistoryBatch {
     /// The account that received the events.
-    pub account: String,
+    pub account: AccountId,
     /// Whether they are changes and failed calls.
     pub notable: bool,
     /// The last of them, in Unix seconds.
@@ -72,7 +74,7 @@ impl HistoryFilter {
 
 /// The notable batches of an account, or its other ones.
 pub struct HistoryStream {
-    account: String,
+    account: AccountId,
     notable: i64,
     /// The space that they take.
     pub bytes: i64,
@@ -109,7 +111,7 @@ impl Database {
     /// first.
     pub async fn history(
         &self,
-        account: &str,
+        account: &AccountId,
         filter: &HistoryFilter,
         first_second: i64,
         before: (i64, i64),
@@ -125,7 +127,7 @@ impl Database {
         let mut batches = Vec::new();
         for row in self.read(select).await? {
             batches.push(HistoryBatch {
-                account: account.into(),
+                account: account.clone(),
                 notable: row.integer(0)? == 1,
                 second: row.integer(1)?,
                 id: row.integer(2)?,
@@ -139,7 +141,7 @@ impl Database {
     /// more. As its `first_second`, it bounds the work of a query that leaves out most batches.
     pub async fn history_second_after(
         &self,
-        account: &str,
+        account: &AccountId,
         filter: &HistoryFilter,
         first_second: i64,
         before: (i64, i64),
@@ -158,7 +160,7 @@ impl Database {
         let mut streams = Vec::new();
         for row in self.read(Statement::new(sql)).await? {
             streams.push(HistoryStream {
-                account: row.text(0)?.into(),
+                account: AccountId::new(row.text(0)?),
                 notable: row.integer(1)?,
                 bytes: row.integer(2)?,
                 first_second: row.integer(3)?,

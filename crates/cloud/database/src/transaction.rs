@@ -2,6 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use casemate_aws_wire::AccountId;
+
 use crate::engine::{Boxed, Connection, Engine, Purpose, Row, Statement};
 use crate::journal::{self, Change};
 use crate::locks::{Exclude, Writer, advisory_lock};
@@ -22,12 +24,18 @@ impl Database {
 
     /// Like [`Self::begin`], but excludes only the transactions of `account` and those that
     /// exclude everyone. It is serializable if all writers of the records it reads do the same.
-    pub async fn begin_for(&self, account: &str) -> Result<Transaction> {
+    pub async fn begin_for(&self, account: &AccountId) -> Result<Transaction> {
         self.transaction(Exclude::Account(account)).await
     }
 
+    /// Like [`Self::begin_for`], for records whose writers agree on another lock than an account's,
+    /// such as the name of their table.
+    pub async fn begin_named(&self, lock: &str) -> Result<Transaction> {
+        self.transaction(Exclude::Account(lock)).await
+    }
+
     /// Like [`Self::begin_for`], for a tenant's call. Every other kind of writer goes first.
-    pub async fn begin_call(&self, account: &str) -> Result<Transaction> {
+    pub async fn begin_call(&self, account: &AccountId) -> Result<Transaction> {
         self.transaction(Exclude::Call(account)).await
     }
 
@@ -51,8 +59,13 @@ impl Database {
     }
 
     /// Inserts or replaces one record of `account`.
-    pub async fn put_for<R: Record>(&self, account: &str, record: &R) -> Result<()> {
+    pub async fn put_for<R: Record>(&self, account: &AccountId, record: &R) -> Result<()> {
         self.begin_for(account).await?.put_and_commit(record).await
+    }
+
+    /// Inserts or replaces one record, under the lock of [`Self::begin_named`].
+    pub async fn put_named<R: Record>(&self, lock: &str, record: &R) -> Result<()> {
+        self.begin_named(lock).await?.put_and_commit(record).await
     }
 
     /// Deletes one record if it exists, excluding every other writer.
@@ -75,7 +88,7 @@ impl Database {
     /// Like [`Self::update`], for a record of `account`.
     pub async fn update_for<R: Record>(
         &self,
-        account: &str,
+        account: &AccountId,
         id: &str,
         change: impl FnOnce(&mut R),
     ) -> Result<Option<R>> {

@@ -1,5 +1,6 @@
 //! Events that commit together with their change, and then wait in the database for the relay.
 
+use casemate_aws_wire::AccountId;
 use casemate_database::{Record, Result, Transaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -14,7 +15,7 @@ pub(crate) static COMMITTED: Notify = Notify::const_new();
 #[derive(Clone, Serialize, Deserialize)]
 pub struct PendingEvent {
     id: String,
-    pub(crate) account: String,
+    pub(crate) account: AccountId,
     pub(crate) kind: Kind,
     pub(crate) order: u64,
     pub(crate) event: String,
@@ -28,17 +29,17 @@ impl Record for PendingEvent {
     }
 
     fn scope(&self) -> String {
-        self.account.clone()
+        self.account.to_string()
     }
 }
 
 impl PendingEvent {
     /// `account` receives the event, and is empty if only the operator does.
     #[must_use]
-    pub fn new(account: &str, kind: Kind, event: String) -> Self {
+    pub fn new(account: &AccountId, kind: Kind, event: String) -> Self {
         let order = next_order();
         let id = format!("{order:016x}-{}", casemate_aws_wire::ids::uuid());
-        Self { id, account: account.into(), kind, order, event }
+        Self { id, account: account.clone(), kind, order, event }
     }
 
     /// The size of the event's line.

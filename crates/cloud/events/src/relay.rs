@@ -129,7 +129,7 @@ impl Relay {
         if !packed.others.is_empty() {
             self.database.add_history(&packed.others).await?;
         }
-        let mut transaction = self.database.begin_for(PendingEvent::TABLE).await?;
+        let mut transaction = self.database.begin_named(PendingEvent::TABLE).await?;
         transaction.put_many(&packed.changes).await?;
         if let Some(round) = &round {
             transaction.put(round).await?;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use casemate_aws_wire::{Timestamp, ids};
+use casemate_aws_wire::{AccountId, Timestamp, ids};
 use casemate_database::{Database, Migration, Record, Result, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ pub(crate) struct Totals {
     /// For bytes, it has the form of [`bytes_scope`].
     month: String,
     writer: String,
-    accounts: BTreeMap<String, u64>,
+    accounts: BTreeMap<AccountId, u64>,
 }
 
 impl Record for Totals {
@@ -62,7 +62,7 @@ struct Run {
 }
 
 impl Run {
-    fn add(&mut self, month: &str, account: String, count: u64) {
+    fn add(&mut self, month: &str, account: AccountId, count: u64) {
         let new = || Totals { month: month.into(), writer: ids::uuid(), accounts: BTreeMap::new() };
         let totals = self.totals.entry((month.into(), account.chars().next_back()));
         *totals.or_insert_with(new).accounts.entry(account).or_default() += count;
@@ -74,19 +74,19 @@ impl Run {
 #[derive(Default)]
 pub struct RequestCounts {
     /// The requests and their bytes, by Unix day and account. `run` does not have them yet.
-    recent: Mutex<BTreeMap<i64, HashMap<String, [u64; 2]>>>,
+    recent: Mutex<BTreeMap<i64, HashMap<AccountId, [u64; 2]>>>,
     run: tokio::sync::Mutex<Run>,
 }
 
 impl RequestCounts {
     /// Counts one request. It never waits for I/O.
-    pub fn add(&self, account: &str, time: Timestamp, bytes: usize) {
+    pub fn add(&self, account: &AccountId, time: Timestamp, bytes: usize) {
         let mut recent = lock(&self.recent);
         let counts = recent.entry(time.0.div_euclid(DAY_MILLIS)).or_default();
         if let Some([count, sum]) = counts.get_mut(account) {
             (*count, *sum) = (*count + 1, *sum + bytes as u64);
         } else if !account.is_empty() {
-            counts.insert(account.into(), [1, bytes as u64]);
+            counts.insert(account.clone(), [1, bytes as u64]);
         }
     }
 
@@ -104,7 +104,7 @@ impl RequestCounts {
         if !run.has_changed {
             return Ok(());
         }
-        let mut transaction = database.begin_for(Totals::TABLE).await?;
+        let mut transaction = database.begin_named(Totals::TABLE).await?;
         for totals in run.totals.values() {
             transaction.put(totals).await?;
         }
@@ -128,17 +128,20 @@ impl RequestCounts {
 
 /// The requests of each account that made any in `month`, which is `YYYY-MM` in UTC. A running
 /// front end has not yet stored up to a minute of them.
-pub async fn monthly_requests(database: &Database, month: &str) -> Result<BTreeMap<String, u64>> {
+pub async fn monthly_requests(
+    database: &Database,
+    month: &str,
+) -> Result<BTreeMap<AccountId, u64>> {
     database.migrate(&REQUESTS_SCHEMA).await?;
     add_up(database, month).await
 }
 
 /// Like [`monthly_requests`], for the bytes of their events and records. It creates no table.
-pub async fn monthly_bytes(database: &Database, month: &str) -> Result<BTreeMap<String, u64>> {
+pub async fn monthly_bytes(database: &Database, month: &str) -> Result<BTreeMap<AccountId, u64>> {
     add_up(database, &bytes_scope(month)).await
 }
 
-async fn add_up(database: &Database, month: &str) -> Result<BTreeMap<String, u64>> {
+async fn add_up(database: &Database, month: &str) -> Result<BTreeMap<AccountId, u64>> {
     let (mut sums, mut after) = (BTreeMap::new(), String::new());
     loop {
         let page = database.page::<Totals>(month, &after, RECORDS_PER_QUERY).await?;
@@ -155,7 +158,7 @@ pub(crate) async fn prune(database: &Database, now: Timestamp) -> Result<()> {
     let first = month_of((now.0 - RETENTION_DAYS * DAY_MILLIS).max(0));
     let oldest = database.scan::<Totals>("", 1).await?.pop();
     let Some(expired) = oldest.filter(|totals| totals.month < first) else { return Ok(()) };
-    let mut transaction = database.begin_for(Totals::TABLE).await?;
+    let mut transaction = database.begin_named(Totals::TABLE).await?;
     let month = format!("{:.7}", expired.month);
     transaction.delete_scope::<Totals>(&month).await?;
     transaction.delete_scope::<Totals>(&bytes_scope(&month)).await?;
@@ -178,7 +181,8 @@ mod tests {
         let front_ends = [RequestCounts::default(), RequestCounts::default()];
         for has_table in [false, true, true] {
             for counts in &front_ends {
-                (0..1000).for_each(|account| counts.add(&account.to_string(), now, 7));
+                (0..1000)
+                    .for_each(|account| counts.add(&AccountId::new(&account.to_string()), now, 7));
                 assert_eq!(counts.store(&database).await.is_ok(), has_table);
             }
             database.migrate(&REQUESTS_SCHEMA).await.unwrap();
@@ -197,7 +201,7 @@ mod tests {
         database.migrate(&REQUESTS_SCHEMA).await.unwrap();
         let february = Timestamp::parse("2020-02-01T00:00:00Z").unwrap().0;
         for time in [february - 1, february, february - 1] {
-            counts.add("a", Timestamp(time), 1);
+            counts.add(&AccountId::new("a"), Timestamp(time), 1);
             counts.store(&database).await.unwrap();
         }
         let expiry = february + RETENTION_DAYS * DAY_MILLIS;

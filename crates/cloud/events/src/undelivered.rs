@@ -86,7 +86,7 @@ impl Batch {
         if oldest.is_empty() {
             return Ok(None);
         }
-        let mut transaction = database.begin_for(Self::TABLE).await?;
+        let mut transaction = database.begin_named(Self::TABLE).await?;
         if let Some(chosen) = transaction.get::<Self>(BATCH_ID).await? {
             return Ok(Some(chosen));
         }
@@ -97,7 +97,7 @@ impl Batch {
 
     /// Deletes the batch and its rounds, unless another front end has already done so.
     async fn delete(&self, database: &Database) -> Result<()> {
-        let mut transaction = database.begin_for(Self::TABLE).await?;
+        let mut transaction = database.begin_named(Self::TABLE).await?;
         if transaction.get::<Self>(BATCH_ID).await?.as_ref() != Some(self) {
             return Ok(());
         }

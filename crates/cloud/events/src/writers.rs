@@ -44,7 +44,7 @@ impl Writer {
         database.acquire_lease(&self.lease(), &self.name, LEASE_TERM).await?;
         let (known, mut ended) = (database.all::<Self>().await?, Vec::new());
         if !known.contains(self) {
-            database.put_for(Self::TABLE, self).await?;
+            database.put_named(Self::TABLE, self).await?;
         }
         for other in known.into_iter().filter(|other| other != self) {
             if other.name == self.name {
@@ -59,7 +59,7 @@ impl Writer {
 
     /// Replaces the record with `events`, unless another front end has already done so.
     pub async fn remove(&self, database: &Database, events: &[PendingEvent]) -> Result<()> {
-        let mut transaction = database.begin_for(Self::TABLE).await?;
+        let mut transaction = database.begin_named(Self::TABLE).await?;
         if transaction.get::<Self>(&self.id()).await?.is_none() {
             return Ok(());
         }

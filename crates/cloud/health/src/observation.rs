@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use casemate_aws_wire::AccountId;
 use casemate_backup::ReadBack;
 use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::{HostReport, NetworkReport};
@@ -354,7 +355,7 @@ pub struct Reconciler {
     pub abandoned: Vec<AbandonedChain>,
     /// The number of a merge's undecided conflicts, and the accounts of the first ones.
     pub conflicts: usize,
-    pub conflict_accounts: Vec<String>,
+    pub conflict_accounts: Vec<AccountId>,
     pub unexplained_generations: Vec<u64>,
     /// The directories on this machine that killed merges have left.
     pub merge_leftovers: Vec<String>,
@@ -365,7 +366,7 @@ pub struct Reconciler {
     pub exposed: Vec<Obstacle>,
     pub without_recipient: Vec<String>,
     /// The ids of tenants' backups that cannot be restored, by account.
-    pub damaged_backups: BTreeMap<String, Vec<String>>,
+    pub damaged_backups: BTreeMap<AccountId, Vec<String>>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use casemate_aws_wire::AccountId;
 use serde::{Deserialize, Serialize};
 
 use crate::units::size;
@@ -11,7 +12,7 @@ use crate::units::size;
 #[serde(default)]
 pub struct User {
     /// Its id.
-    pub account: String,
+    pub account: AccountId,
     /// In objects or bytes.
     pub amount: u64,
 }
@@ -19,7 +20,7 @@ pub struct User {
 impl User {
     /// The account with the largest amount, unless that is zero.
     #[must_use]
-    pub fn largest(amounts: &BTreeMap<String, u64>) -> Option<Self> {
+    pub fn largest(amounts: &BTreeMap<AccountId, u64>) -> Option<Self> {
         let largest = amounts.iter().filter(|(_, it)| **it > 0).max_by_key(|(_, it)| **it);
         largest.map(|(account, amount)| Self { account: account.clone(), amount: *amount })
     }
@@ -38,7 +39,7 @@ pub struct Usage {
     /// The memory of what this front end has cached on use.
     pub on_use_bytes: u64,
     /// For each quota that is not enforced, an account that exceeds it.
-    pub unenforced: BTreeMap<String, String>,
+    pub unenforced: BTreeMap<String, AccountId>,
     /// The owner of each table and scope whose records exceed `limits.on_use_mib`.
     pub oversized: BTreeMap<String, String>,
 }

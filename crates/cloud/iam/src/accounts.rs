@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use casemate_aws_wire::{Code, Error, Result, ids, now_millis, validate};
+use casemate_aws_wire::{AccountId, Code, Error, Result, ids, now_millis, validate};
 use casemate_crypto::Secret;
 use casemate_database::Transaction;
 use serde_json::json;
@@ -59,14 +59,14 @@ impl Iam {
     /// The record for new credentials, not yet stored.
     pub(crate) async fn access_key(
         &self,
-        account: &str,
+        account: &AccountId,
         owner: &str,
         credentials: &Credentials,
     ) -> Result<AccessKey> {
         let context = AccessKey::secret_context(&credentials.access_key_id, account, owner);
         Ok(AccessKey {
             id: credentials.access_key_id.clone(),
-            account: account.into(),
+            account: account.clone(),
             owner: owner.into(),
             secret: self.secrets.encrypt(&context, &credentials.secret).await?,
             active: true,
@@ -85,7 +85,7 @@ impl Iam {
     /// Creates an account whose root user has `credentials`.
     pub async fn create_account(
         &self,
-        id: &str,
+        id: &AccountId,
         name: &str,
         credentials: &Credentials,
     ) -> Result<()> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey, sha256_hex};
-use casemate_aws_wire::{Code, Error, Result};
+use casemate_aws_wire::{AccountId, Code, Error, Region, Result};
 use casemate_crypto::{Secret, constant_time_eq};
 use casemate_database::{
     Cache, Charge, Database, OnUse, Preload, Record as _, Schema, Secrets, Sorted, Ticket, Views,
@@ -207,7 +207,7 @@ impl Iam {
                 &caller,
                 origin,
                 signature.service(),
-                signature.region(),
+                &Region::new(signature.region()),
             );
         }
         Ok(caller)
@@ -227,7 +227,7 @@ impl Iam {
             return Err(unrecognized());
         }
         let caller = self.resolve(&credential, origin).await?;
-        self.note_call(&credential.key, &caller, origin, "signin", UNKNOWN);
+        self.note_call(&credential.key, &caller, origin, "signin", &Region::new(UNKNOWN));
         Ok(caller)
     }
 
@@ -245,7 +245,7 @@ impl Iam {
         caller: &Caller,
         origin: &Origin<'_>,
         service: &str,
-        region: &str,
+        region: &Region,
     ) {
         let id = match (&key.session, caller.kind) {
             (None, _) => &key.id,
@@ -296,14 +296,14 @@ impl Iam {
         }
         let outdated = self.suspensions.outdated("");
         let session = key.session.as_ref();
-        match outdated.and_then(|(view, changed)| view.despite(changed, &key.account, session)) {
+        match outdated.and_then(|(view, changed)| view.despite(&changed, &key.account, session)) {
             Some(view) => Ok(Arc::new(view)),
             None => Ok(self.suspensions.get("").await?),
         }
     }
 
     /// The directory of an account that a request names. Invented ids do not fill the cache.
-    pub(crate) async fn directory(&self, account: &str) -> Result<Arc<Directory>> {
+    pub(crate) async fn directory(&self, account: &AccountId) -> Result<Arc<Directory>> {
         if self.directories.cached(account).is_none()
             && self.database.get::<Account>(account).await?.is_none()
         {

@@ -2,13 +2,14 @@
 
 use std::sync::LazyLock;
 
+use casemate_aws_wire::AccountId;
 use casemate_crypto::digest::sha256;
 use serde_json::json;
 
 use crate::records::{Entity, Kind};
 
 /// The account field of their ARNs.
-pub(crate) const ACCOUNT: &str = "aws";
+pub(crate) const ACCOUNT: &AccountId = &AccountId::from_static("aws");
 
 const ACTIONS: &[(&str, &[&str])] = &[
     ("AdministratorAccess", &["*"]),

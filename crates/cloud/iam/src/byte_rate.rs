@@ -7,7 +7,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 
 use crate::limits::{PARAMETER_ALLOWANCE_BYTES, RECORD_ALLOWANCE_BYTES};
 use crate::rate::AccountLimiter;
@@ -34,7 +34,7 @@ pub(crate) struct ByteRate {
     default: Option<DefaultQuota>,
     buckets: AccountLimiter,
     /// The last account that a default which is not enforced would have throttled.
-    excess: Mutex<Option<(String, Instant)>>,
+    excess: Mutex<Option<(AccountId, Instant)>>,
 }
 
 impl ByteRate {
@@ -71,7 +71,7 @@ impl Iam {
 
     /// An account that has exceeded that quota within the last hour, without being throttled.
     #[must_use]
-    pub fn unthrottled_account(&self) -> Option<String> {
+    pub fn unthrottled_account(&self) -> Option<AccountId> {
         let excess = self.byte_rate.get()?.excess.lock().unwrap_or_else(PoisonError::into_inner);
         excess.as_ref().filter(|(_, at)| at.elapsed() < REPORTED).map(|(it, _)| it.clone())
     }
@@ -123,7 +123,7 @@ mod tests {
     }
 
     /// How many of a hundred calls of 10 KiB are admitted.
-    fn admitted(rate: &ByteRate, account: &str, may_refuse: bool, now: Instant) -> usize {
+    fn admitted(rate: &ByteRate, account: &AccountId, may_refuse: bool, now: Instant) -> usize {
         let caller = Caller::root(account);
         (0..100).filter(|_| rate.take(&caller, 10 << 10, may_refuse, now).is_ok()).count()
     }
@@ -131,18 +131,25 @@ mod tests {
     #[test]
     fn an_account_gets_two_seconds_of_bytes_and_owes_for_what_cannot_be_refused() {
         let (rate, now) = (rate(true), Instant::now());
-        assert_eq!(["a", "b"].map(|it| admitted(&rate, it, true, now)), [20, 20]);
-        assert_eq!(admitted(&rate, "a", false, now), 100);
+        assert_eq!(["a", "b"].map(|it| admitted(&rate, &AccountId::new(it), true, now)), [20, 20]);
+        assert_eq!(admitted(&rate, &AccountId::new("a"), false, now), 100);
         let later =
             |account, seconds| admitted(&rate, account, true, now + Duration::from_secs(seconds));
-        assert_eq!([later("a", 5), later("b", 5), later("a", 13)], [0, 20, 20]);
+        assert_eq!(
+            [
+                later(&AccountId::new("a"), 5),
+                later(&AccountId::new("b"), 5),
+                later(&AccountId::new("a"), 13)
+            ],
+            [0, 20, 20]
+        );
         assert!(rate.excess.lock().unwrap().is_none());
     }
 
     #[test]
     fn a_default_that_is_not_enforced_only_names_the_account() {
         let rate = rate(false);
-        assert_eq!(admitted(&rate, "a", true, Instant::now()), 100);
+        assert_eq!(admitted(&rate, &AccountId::new("a"), true, Instant::now()), 100);
         assert_eq!(rate.excess.lock().unwrap().as_ref().unwrap().0, "a");
     }
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Input, Member, Output, Path, Result, Timestamp, ids};
+use casemate_aws_wire::{Error, Input, Member, Output, Path, Region, Result, Timestamp, ids};
 use serde::Serialize;
 
 use crate::caller::Caller;
@@ -64,7 +64,7 @@ pub struct Call<'a> {
     /// For example `CreateCluster`.
     pub operation: &'a str,
     /// The region of the credential scope.
-    pub region: &'a str,
+    pub region: &'a Region,
     /// Who calls.
     pub caller: &'a Caller,
     /// From where.
@@ -81,7 +81,7 @@ impl<'a> Call<'a> {
     #[must_use]
     pub fn new(
         operation: &'a str,
-        region: &'a str,
+        region: &'a Region,
         caller: &'a Caller,
         origin: &'a Origin<'a>,
         input: Input<'a>,
@@ -99,7 +99,7 @@ impl<'a> Call<'a> {
 
     /// The same call, with the same event, as if it were made in `region`.
     #[must_use]
-    pub fn in_region(&'a self, region: &'a str) -> Self {
+    pub fn in_region(&'a self, region: &'a Region) -> Self {
         Self { region, progress: Progress::default(), shared: Some(self.progress()), ..*self }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Tags, Timestamp, now_millis};
+use casemate_aws_wire::{AccountId, Tags, Timestamp, now_millis};
 use casemate_database::{Charge, footprint, heap_bytes};
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +57,7 @@ pub struct Session {
     pub(crate) source: Option<Source>,
     /// How often each account of the role chain had been suspended.
     #[serde(default)]
-    pub(crate) suspensions: BTreeMap<String, u32>,
+    pub(crate) suspensions: BTreeMap<AccountId, u32>,
 }
 
 impl Session {
@@ -70,7 +70,7 @@ impl Session {
     }
 
     /// The ARN and the user id that it has as a federated user of `account`.
-    pub(crate) fn federated_names(&self, account: &str) -> (String, String) {
+    pub(crate) fn federated_names(&self, account: &AccountId) -> (String, String) {
         let name = &self.name;
         (format!("arn:aws:sts::{account}:federated-user/{name}"), format!("{account}:{name}"))
     }
@@ -130,7 +130,7 @@ pub struct Caller {
     /// The type of the principal.
     pub kind: CallerKind,
     /// The account id.
-    pub account: String,
+    pub account: AccountId,
     /// The ARN of the root user, user, role session or federated user.
     pub arn: String,
     /// The same, except that a session has the ARN of its role, or of who federated it.
@@ -167,11 +167,11 @@ pub struct Caller {
 impl Caller {
     /// The root user of an account.
     #[must_use]
-    pub fn root(account: &str) -> Self {
+    pub fn root(account: &AccountId) -> Self {
         let arn = format!("arn:aws:iam::{account}:root");
         Self {
             kind: CallerKind::Root,
-            account: account.into(),
+            account: account.clone(),
             principal_arn: arn.clone(),
             arn,
             user_id: account.into(),
@@ -206,7 +206,7 @@ impl Caller {
 
     /// Whether it has the root user's permissions, before session policies narrow them.
     pub(crate) fn draws_on_root(&self) -> bool {
-        self.kind == CallerKind::Root || self.federated_by.as_ref() == Some(&self.account)
+        self.kind == CallerKind::Root || self.federated_by.as_deref() == Some(&self.account)
     }
 
     /// Whether [`Self::confirm`] checks the same for both.
@@ -251,7 +251,7 @@ impl Caller {
         Some(match key {
             _ if self.kind == CallerKind::WebIdentity => return None,
             "aws:principalarn" => self.aws_principal_arn().into(),
-            "aws:principalaccount" => self.account.clone(),
+            "aws:principalaccount" => self.account.to_string(),
             "aws:principaltype" => String::from(match self.kind {
                 CallerKind::Root => "Account",
                 CallerKind::User | CallerKind::WebIdentity => "User",

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::AccountId;
 use casemate_database::View as _;
 use serde_json::{Value, json};
 
@@ -62,7 +63,7 @@ fn policies(count: usize) -> Vec<String> {
 
 /// A user who has `count` of everything, in its stored form.
 fn user(name: usize, count: usize) -> String {
-    let mut user = json!(Entity::new(Kind::User, "1", "/", &name.to_string()));
+    let mut user = json!(Entity::new(Kind::User, &AccountId::new("1"), "/", &name.to_string()));
     let names = || (0..count).map(move |it| format!("{name}-{it}"));
     let version = json!({ "document": "d", "created": 0 });
     (user["tags"], user["trusted_ids"], user["unique_id"]) =

@@ -1,6 +1,6 @@
 //! Suspending, closing, resuming, emptying and deleting an account.
 
-use casemate_aws_wire::{Error, Result, Timestamp, now_millis};
+use casemate_aws_wire::{AccountId, Error, Result, Timestamp, now_millis};
 use casemate_database::Transaction;
 use serde_json::json;
 
@@ -20,7 +20,7 @@ fn enter(account: &mut Account, state: AccountState, now: i64) {
     account.state = state;
 }
 
-async fn delete_identities(transaction: &mut Transaction, account: &str) -> Result<()> {
+async fn delete_identities(transaction: &mut Transaction, account: &AccountId) -> Result<()> {
     transaction.delete_scope::<Entity>(account).await?;
     transaction.delete_scope::<Provider>(account).await?;
     transaction.delete_scope::<InstanceProfile>(account).await?;
@@ -29,7 +29,7 @@ async fn delete_identities(transaction: &mut Transaction, account: &str) -> Resu
 
 impl Iam {
     /// Leaves the account only its quotas, and a root user with `credentials`.
-    pub async fn reset_account(&self, id: &str, credentials: &Credentials) -> Result<()> {
+    pub async fn reset_account(&self, id: &AccountId, credentials: &Credentials) -> Result<()> {
         existing(id, self.database.get(id).await?)?;
         let key = self.access_key(id, id, credentials).await?;
         let mut transaction = self.delete_credentials(id).await?;
@@ -38,25 +38,25 @@ impl Iam {
     }
 
     /// Shuts the account out and ends its sessions. For a closed account, it cancels the deletion.
-    pub async fn suspend_account(&self, id: &str) -> Result<Account> {
+    pub async fn suspend_account(&self, id: &AccountId) -> Result<Account> {
         self.change_state(id, AccountState::Suspended, Activity::operator("SuspendAccount")).await
     }
 
     /// Like [`Self::suspend_account`], and schedules the deletion of its resources.
-    pub async fn close_account(&self, id: &str, delete_at: Timestamp) -> Result<Account> {
+    pub async fn close_account(&self, id: &AccountId, delete_at: Timestamp) -> Result<Account> {
         let details = json!({ "deletionDate": delete_at.iso8601() });
         let event = Activity::operator("CloseAccount").details(details);
         self.change_state(id, AccountState::Closed { delete_at: delete_at.0 }, event).await
     }
 
     /// Undoes a suspension, or a closure whose deletion has not begun.
-    pub async fn resume_account(&self, id: &str) -> Result<Account> {
+    pub async fn resume_account(&self, id: &AccountId) -> Result<Account> {
         self.change_state(id, AccountState::Active, Activity::operator("ResumeAccount")).await
     }
 
     async fn change_state(
         &self,
-        id: &str,
+        id: &AccountId,
         state: AccountState,
         event: Activity,
     ) -> Result<Account> {
@@ -70,13 +70,13 @@ impl Iam {
     }
 
     /// The closed accounts whose waiting period is over by this process's clock.
-    pub async fn accounts_to_delete(&self) -> Result<Vec<String>> {
+    pub async fn accounts_to_delete(&self) -> Result<Vec<AccountId>> {
         Ok(self.suspensions.get("").await?.due(now_millis()))
     }
 
     /// Returns whether the account's resources are to be deleted at the trusted time `now`. Once
     /// it has returned true, the account cannot be resumed.
-    pub async fn begin_account_deletion(&self, id: &str, now: i64) -> Result<bool> {
+    pub async fn begin_account_deletion(&self, id: &AccountId, now: i64) -> Result<bool> {
         let mut transaction = self.database.begin_for(id).await?;
         let Some(mut account) = transaction.get::<Account>(id).await? else { return Ok(false) };
         if matches!(account.state, AccountState::Closed { delete_at } if delete_at <= now) {
@@ -89,7 +89,7 @@ impl Iam {
     }
 
     /// Deletes the account's IAM records, after the other services have deleted theirs.
-    pub async fn finish_account_deletion(&self, id: &str) -> Result<()> {
+    pub async fn finish_account_deletion(&self, id: &AccountId) -> Result<()> {
         let mut transaction = self.delete_credentials(id).await?;
         let account = transaction.get::<Account>(id).await?;
         let account = account.ok_or_else(|| Error::internal("a closed account has no record"))?;
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn deletions_wait_from_a_suspension_until_a_week_after_it() {
-        let mut account = Account::new("a", "");
+        let mut account = Account::new(&AccountId::new("a"), "");
         enter(&mut account, AccountState::Active, 0);
         assert!(!account.holds_deletions(0));
         for state in [AccountState::Suspended, AccountState::Closed { delete_at: 0 }] {

@@ -4,7 +4,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::{Code, Error, Output, Protocol, Result};
+use casemate_aws_wire::{Code, Error, Output, Protocol, Region, Result};
 use casemate_database::Database;
 use casemate_events::EventLog;
 
@@ -18,7 +18,7 @@ use crate::rate::AccountLimiter;
 const THROTTLING_DELAY: Duration = Duration::from_millis(50);
 
 /// The one region of IAM and STS, whichever a client signs for.
-const GLOBAL_REGION: &str = "us-east-1";
+const GLOBAL_REGION: &Region = &Region::from_static("us-east-1");
 
 /// How a service appears on the wire.
 pub struct ServiceInfo {

@@ -1,6 +1,6 @@
 //! Instance profiles. No instance can use one here, but tools create one with each role.
 
-use casemate_aws_wire::{Tags, ids, now_millis};
+use casemate_aws_wire::{AccountId, Tags, ids, now_millis};
 use casemate_database::{Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ pub(crate) const SCHEMA: Schema = Schema {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct InstanceProfile {
-    pub(crate) account: String,
+    pub(crate) account: AccountId,
     pub(crate) name: String,
     pub(crate) path: String,
     pub(crate) unique_id: String,
@@ -25,9 +25,9 @@ pub(crate) struct InstanceProfile {
 }
 
 impl InstanceProfile {
-    pub(crate) fn new(account: &str, path: &str, name: &str) -> Self {
+    pub(crate) fn new(account: &AccountId, path: &str, name: &str) -> Self {
         Self {
-            account: account.into(),
+            account: account.clone(),
             name: name.into(),
             path: path.into(),
             unique_id: ids::base32("AIPA", 17).to_ascii_uppercase(),
@@ -60,6 +60,6 @@ impl Record for InstanceProfile {
     }
 
     fn scope(&self) -> String {
-        self.account.clone()
+        self.account.to_string()
     }
 }

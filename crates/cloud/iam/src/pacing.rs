@@ -12,7 +12,7 @@ use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 use nix::time::ClockId;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -45,7 +45,7 @@ struct Account {
 pub(crate) struct Pacer {
     /// In processors.
     share: f64,
-    accounts: Mutex<HashMap<String, Account>>,
+    accounts: Mutex<HashMap<AccountId, Account>>,
 }
 
 impl Pacer {
@@ -56,7 +56,7 @@ impl Pacer {
         Self { share: processors * f64::from(percent) / 100.0, accounts: Mutex::default() }
     }
 
-    fn accounts(&self) -> MutexGuard<'_, HashMap<String, Account>> {
+    fn accounts(&self) -> MutexGuard<'_, HashMap<AccountId, Account>> {
         self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -98,7 +98,7 @@ impl Pacer {
             accounts.retain(|_, account| account.paid_at > now);
         }
         let new = || Account { paid_at: now, estimates: HashMap::new(), turns: HashMap::new() };
-        let account = accounts.entry(bill.account.into()).or_insert_with(new);
+        let account = accounts.entry(bill.account.clone()).or_insert_with(new);
         let charged = account.paid_at.max(now) + excess.div_f64(self.share);
         account.paid_at = charged.checked_sub(bill.advance.div_f64(self.share)).unwrap_or(now);
         let earlier = account.estimates.remove(bill.operation).unwrap_or_default();
@@ -138,7 +138,7 @@ impl Pacer {
 
 struct Bill<'a> {
     pacer: &'a Pacer,
-    account: &'a str,
+    account: &'a AccountId,
     operation: &'a str,
     advance: Duration,
     used: Duration,
@@ -179,7 +179,7 @@ mod tests {
     /// Returns how long the call had to wait.
     fn call(
         pacer: &Pacer,
-        account: &str,
+        account: &AccountId,
         operation: &str,
         used: Duration,
         now: Instant,
@@ -196,23 +196,33 @@ mod tests {
     fn only_the_expensive_operations_of_an_account_over_its_share_wait() {
         let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
         let second = Duration::from_secs(1);
-        assert!(call(&pacer, "a", "List", ALLOWANCE + BURST + second, now).unwrap().is_zero());
+        assert!(
+            call(&pacer, &AccountId::new("a"), "List", ALLOWANCE + BURST + second, now)
+                .unwrap()
+                .is_zero()
+        );
         for (account, operation) in [("a", "Encrypt"), ("b", "List")] {
-            assert!(
-                (0..1000)
-                    .all(|_| call(&pacer, account, operation, ALLOWANCE, now).unwrap().is_zero())
-            );
+            assert!((0..1000).all(|_| {
+                call(&pacer, &AccountId::new(account), operation, ALLOWANCE, now).unwrap().is_zero()
+            }));
         }
-        let waits = [(); 3].map(|()| call(&pacer, "a", "List", ALLOWANCE + second, now));
+        let waits =
+            [(); 3].map(|()| call(&pacer, &AccountId::new("a"), "List", ALLOWANCE + second, now));
         assert_eq!(waits, [Ok(2 * second), Ok(4 * second), Err(Error::throttled())]);
-        assert!(call(&pacer, "a", "List", ALLOWANCE, now + 6 * second).unwrap().is_zero());
+        assert!(
+            call(&pacer, &AccountId::new("a"), "List", ALLOWANCE, now + 6 * second)
+                .unwrap()
+                .is_zero()
+        );
     }
 
     #[test]
     fn a_principal_that_fills_the_queue_does_not_keep_another_out() {
         let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
-        while call(&pacer, "a", "Update", ALLOWANCE + Duration::from_secs(1), now).is_ok() {}
-        let other = Caller { user_id: "other".into(), ..Caller::root("a") };
+        while call(&pacer, &AccountId::new("a"), "Update", ALLOWANCE + Duration::from_secs(1), now)
+            .is_ok()
+        {}
+        let other = Caller { user_id: "other".into(), ..Caller::root(&AccountId::new("a")) };
         assert_eq!(pacer.admit(&other, "Update", now).unwrap().1, LONGEST_WAIT);
         assert_eq!(pacer.admit(&other, "Update", now), Err(Error::throttled()));
     }
@@ -220,10 +230,10 @@ mod tests {
     #[test]
     fn one_slow_call_does_not_delay_a_cheap_operation() {
         let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
-        call(&pacer, "a", "Encrypt", BURST / 2, now).unwrap();
-        assert!(
-            (0..200).all(|_| pacer.admit(&Caller::root("a"), "Encrypt", now).unwrap().1.is_zero())
-        );
+        call(&pacer, &AccountId::new("a"), "Encrypt", BURST / 2, now).unwrap();
+        assert!((0..200).all(|_| {
+            pacer.admit(&Caller::root(&AccountId::new("a")), "Encrypt", now).unwrap().1.is_zero()
+        }));
     }
 
     #[test]

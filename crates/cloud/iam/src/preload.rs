@@ -36,7 +36,7 @@ impl Iam {
 async fn load_credentials(iam: Arc<Iam>, ids: Vec<String>, _room: usize) -> Result<Loaded> {
     let reservation = iam.credentials.reserve(&ids);
     let keys = iam.database.get_many::<AccessKey>(&reservation.keys()).await?;
-    let accounts = BTreeSet::from_iter(keys.iter().map(|key| key.account.clone()));
+    let accounts = BTreeSet::from_iter(keys.iter().map(|key| key.account.to_string()));
     let accounts = iam.database.get_many::<Account>(&Vec::from_iter(accounts)).await?;
     // A key whose account has no record is refused when it is used.
     let accounts = BTreeSet::from_iter(accounts.into_iter().map(|account| account.id));

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Arn, Result};
+use casemate_aws_wire::{AccountId, Arn, Result};
 use casemate_database::{Database, Record};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ const VERIFIED_BATCH: usize = 16;
 #[derive(Serialize, Deserialize)]
 struct Identity {
     kind: Kind,
-    account: String,
+    account: AccountId,
     name: String,
     path: String,
     unique_id: String,
@@ -31,7 +31,7 @@ impl Record for Identity {
     }
 
     fn scope(&self) -> String {
-        self.account.clone()
+        self.account.to_string()
     }
 }
 
@@ -39,8 +39,10 @@ impl Record for Identity {
 fn record_id(arn: &str) -> Option<String> {
     let arn = Arn::parse(arn)?;
     match Vec::from_iter(arn.resource.split('/'))[..] {
-        ["user", .., name] => Some(Kind::User.key(arn.account, name)),
-        ["role", .., name] | ["assumed-role", name, _] => Some(Kind::Role.key(arn.account, name)),
+        ["user", .., name] => Some(Kind::User.key(&AccountId::new(arn.account), name)),
+        ["role", .., name] | ["assumed-role", name, _] => {
+            Some(Kind::Role.key(&AccountId::new(arn.account), name))
+        }
         _ => None,
     }
 }
@@ -82,7 +84,7 @@ pub async fn first_missing(
     ids: &PrincipalIds,
 ) -> Result<Option<usize>> {
     let named = BTreeSet::from_iter(principals.iter().filter_map(|principal| match principal {
-        Principal::Account(id) => Some(id.clone()),
+        Principal::Account(id) => Some(id.to_string()),
         _ => None,
     }));
     let accounts = database.get_many::<Account>(&Vec::from_iter(named)).await?;
@@ -95,7 +97,7 @@ pub async fn first_missing(
 }
 
 /// The unique ids of an account's entities. A user keeps its id when it is renamed.
-pub async fn unique_ids(database: &Database, account: &str) -> Result<BTreeSet<String>> {
+pub async fn unique_ids(database: &Database, account: &AccountId) -> Result<BTreeSet<String>> {
     Ok(database.list::<Identity>(account).await?.into_iter().map(|it| it.unique_id).collect())
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 use casemate_database::{Draft, Migration, Record, Rules, Schema, Shape, Transaction, View};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -108,13 +108,13 @@ impl DefaultQuota {
 /// an earlier release would drop it.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Override {
-    account: String,
+    account: AccountId,
     /// A name that only a later release knows is ignored.
     quota: String,
     value: u32,
 }
 
-fn record_id(account: &str, quota: &str) -> String {
+fn record_id(account: &AccountId, quota: &str) -> String {
     format!("{account}/{quota}")
 }
 
@@ -132,10 +132,10 @@ impl Record for Override {
 
 /// The overrides of all accounts, by account id.
 #[derive(Clone, Default)]
-pub(crate) struct Overrides(BTreeMap<String, BTreeMap<Quota, u32>>);
+pub(crate) struct Overrides(BTreeMap<AccountId, BTreeMap<Quota, u32>>);
 
 impl Overrides {
-    pub(crate) fn get(&self, account: &str, quota: Quota) -> Option<u32> {
+    pub(crate) fn get(&self, account: &AccountId, quota: Quota) -> Option<u32> {
         self.0.get(account)?.get(&quota).copied()
     }
 }
@@ -167,20 +167,20 @@ impl Caller {
 
     /// Like [`Self::quota`], for the account that owns a resource.
     #[must_use]
-    pub fn quota_of(&self, account: &str, quota: Quota, default: usize) -> usize {
+    pub fn quota_of(&self, account: &AccountId, quota: Quota, default: usize) -> usize {
         self.basis.quotas.get(account, quota).map_or(default, |value| value as usize)
     }
 }
 
 impl Iam {
     /// The quotas that the operator has set for an account.
-    pub async fn account_quotas(&self, account: &str) -> Result<BTreeMap<Quota, u32>> {
+    pub async fn account_quotas(&self, account: &AccountId) -> Result<BTreeMap<Quota, u32>> {
         existing(account, self.database.get(account).await?)?;
         Ok(self.quotas.latest("").await?.0.get(account).cloned().unwrap_or_default())
     }
 
     /// The accounts for which the operator has set `quota`, with its values.
-    pub async fn accounts_with(&self, quota: Quota) -> Result<BTreeMap<String, u32>> {
+    pub async fn accounts_with(&self, quota: Quota) -> Result<BTreeMap<AccountId, u32>> {
         let all = self.overrides().await?;
         Ok(all.0.iter().filter_map(|(id, own)| Some((id.clone(), *own.get(&quota)?))).collect())
     }
@@ -188,7 +188,7 @@ impl Iam {
     /// Sets some of an account's quotas, all or none. `None` restores the installation's default.
     pub async fn set_account_quotas(
         &self,
-        account: &str,
+        account: &AccountId,
         values: &BTreeMap<Quota, Option<u32>>,
     ) -> Result<()> {
         let mut transaction = self.database.begin_for(account).await?;
@@ -204,7 +204,7 @@ impl Iam {
                     )));
                 }
                 Some(value) => {
-                    let record = Override { account: account.into(), quota: name.into(), value };
+                    let record = Override { account: account.clone(), quota: name.into(), value };
                     transaction.put(&record).await?;
                 }
                 None => transaction.delete::<Override>(&record_id(account, name)).await?,
@@ -228,7 +228,7 @@ impl Iam {
     }
 }
 
-pub(crate) async fn delete_all(transaction: &mut Transaction, account: &str) -> Result<()> {
+pub(crate) async fn delete_all(transaction: &mut Transaction, account: &AccountId) -> Result<()> {
     let ids = Vec::from_iter(Quota::ALL.iter().map(|quota| record_id(account, quota.name())));
     Ok(transaction.delete_many::<Override>(&ids).await?)
 }

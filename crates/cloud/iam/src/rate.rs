@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 
 use crate::{Caller, Quota};
 
@@ -60,7 +60,7 @@ impl RateLimiter {
 pub struct AccountLimiter {
     interval: Duration,
     quota: Option<Quota>,
-    accounts: Mutex<HashMap<String, SharedBucket>>,
+    accounts: Mutex<HashMap<AccountId, SharedBucket>>,
 }
 
 /// Tokens are measured by the time that it takes to replace them.
@@ -124,7 +124,7 @@ impl AccountLimiter {
     }
 
     /// Takes a token that [`Self::take`] has just refused.
-    pub(crate) fn owe(&self, account: &str, token: Duration, now: Instant) {
+    pub(crate) fn owe(&self, account: &AccountId, token: Duration, now: Instant) {
         const DEBT_MAX: Duration = Duration::from_secs(60);
         let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(SharedBucket { full_at, .. }) = accounts.get_mut(account) {
@@ -134,7 +134,7 @@ impl AccountLimiter {
 
     pub(crate) fn take(
         &self,
-        account: &str,
+        account: &AccountId,
         principal: &str,
         token: Duration,
         now: Instant,
@@ -147,17 +147,19 @@ impl AccountLimiter {
             accounts.retain(|_, bucket| bucket.full_at > now);
         }
         let bucket = SharedBucket { full_at: now + token, taken: HashMap::new() };
-        accounts.insert(account.into(), bucket);
+        accounts.insert(account.clone(), bucket);
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::AccountId;
+
     use super::{AccountLimiter, Duration, Instant, RateLimiter, Result};
 
     impl AccountLimiter {
-        fn admit_at(&self, account: &str, principal: &str, now: Instant) -> Result<()> {
+        fn admit_at(&self, account: &AccountId, principal: &str, now: Instant) -> Result<()> {
             self.take(account, principal, self.interval, now)
         }
     }
@@ -165,8 +167,10 @@ mod tests {
     #[test]
     fn a_principal_that_is_alone_gets_the_accounts_burst_and_rate() {
         let (limiter, start) = (AccountLimiter::new(8), Instant::now());
-        let admitted =
-            |account, now| (0..100).filter(|_| limiter.admit_at(account, "", now).is_ok()).count();
+        let admitted = |account, now| {
+            let account = AccountId::new(account);
+            (0..100).filter(|_| limiter.admit_at(&account, "", now).is_ok()).count()
+        };
         assert_eq!([admitted("a", start), admitted("b", start)], [16, 16]);
         let later = (1..=1000).map(|step| admitted("a", start + step * Duration::from_millis(10)));
         assert!((79..=81).contains(&later.sum::<usize>()));
@@ -180,10 +184,15 @@ mod tests {
             for step in 0..2000 {
                 let now = start + step * Duration::from_millis(10);
                 for (principal, count) in admitted.iter_mut().enumerate() {
-                    *count += u32::from(limiter.admit_at("a", &principal.to_string(), now).is_ok());
+                    *count += u32::from(
+                        limiter.admit_at(&AccountId::new("a"), &principal.to_string(), now).is_ok(),
+                    );
                 }
                 if step % 200 == 199 {
-                    assert!(limiter.admit_at("a", "quiet", now).is_ok(), "{rate} {floods} {step}");
+                    assert!(
+                        limiter.admit_at(&AccountId::new("a"), "quiet", now).is_ok(),
+                        "{rate} {floods} {step}"
+                    );
                 }
             }
             assert!(admitted.iter().sum::<u32>() <= rate * 24, "{rate} {admitted:?}");

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Tags, ids, now_millis};
+use casemate_aws_wire::{AccountId, Tags, ids, now_millis};
 use casemate_database::{Encrypted, Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,7 @@ pub(crate) const FEDERATED_BY: &str = "federated-by:";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Account {
     /// Twelve digits.
-    pub id: String,
+    pub id: AccountId,
     /// The operator's label.
     pub name: String,
     /// When it was created.
@@ -64,8 +64,8 @@ pub enum AccountState {
 }
 
 impl Account {
-    pub(crate) fn new(id: &str, name: &str) -> Self {
-        let (id, name, state) = (id.into(), name.into(), AccountState::Active);
+    pub(crate) fn new(id: &AccountId, name: &str) -> Self {
+        let (id, name, state) = (id.clone(), name.into(), AccountState::Active);
         Self { id, name, created: now_millis(), state, suspensions: 0, resumed: None }
     }
 
@@ -90,7 +90,7 @@ impl Record for Account {
     const TABLE: &'static str = "accounts";
 
     fn id(&self) -> String {
-        self.id.clone()
+        self.id.to_string()
     }
 
     fn scope(&self) -> String {
@@ -117,12 +117,12 @@ impl Kind {
         }
     }
 
-    pub(crate) fn arn(self, account: &str, path: &str, name: &str) -> String {
+    pub(crate) fn arn(self, account: &AccountId, path: &str, name: &str) -> String {
         format!("arn:aws:iam::{account}:{}{path}{name}", self.noun().to_ascii_lowercase())
     }
 
     /// The record id. Names are unique regardless of case.
-    pub(crate) fn key(self, account: &str, name: &str) -> String {
+    pub(crate) fn key(self, account: &AccountId, name: &str) -> String {
         format!("{account}/{}/{name}", self.noun()).to_ascii_lowercase()
     }
 }
@@ -131,7 +131,7 @@ impl Kind {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entity {
     pub(crate) kind: Kind,
-    pub(crate) account: String,
+    pub(crate) account: AccountId,
     pub(crate) name: String,
     pub(crate) path: String,
     /// Differs when a name is used again, so that old credentials do not pass to the new owner.
@@ -181,7 +181,7 @@ impl Versions {
 }
 
 impl Entity {
-    pub(crate) fn new(kind: Kind, account: &str, path: &str, name: &str) -> Self {
+    pub(crate) fn new(kind: Kind, account: &AccountId, path: &str, name: &str) -> Self {
         let prefix = match kind {
             Kind::User => "AIDA",
             Kind::Group => "AGPA",
@@ -190,7 +190,7 @@ impl Entity {
         };
         Self {
             kind,
-            account: account.into(),
+            account: account.clone(),
             name: name.into(),
             path: path.into(),
             unique_id: ids::base32(prefix, 17).to_ascii_uppercase(),
@@ -228,14 +228,14 @@ impl Record for Entity {
     }
 
     fn scope(&self) -> String {
-        self.account.clone()
+        self.account.to_string()
     }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct AccessKey {
     pub(crate) id: String,
-    pub(crate) account: String,
+    pub(crate) account: AccountId,
     /// The unique id of a user or role, or the account id for the root user. See [`FEDERATED_BY`].
     pub(crate) owner: String,
     pub(crate) secret: Encrypted,
@@ -249,7 +249,7 @@ pub(crate) struct AccessKey {
 
 impl AccessKey {
     /// Binds the encrypted secret to its key and its owner.
-    pub(crate) fn secret_context(id: &str, account: &str, owner: &str) -> String {
+    pub(crate) fn secret_context(id: &str, account: &AccountId, owner: &str) -> String {
         format!("access-key/{account}/{owner}/{id}")
     }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::Arn;
+use casemate_aws_wire::{AccountId, Arn};
 use casemate_database::{Database, Gap, Record as _, Reference, Result};
 
 use crate::records::{AccessKey, Account, Entity, Kind};
 
 /// The built-in policies have no records.
-fn own_policy(account: &str, arn: &str) -> Option<Reference> {
+fn own_policy(account: &AccountId, arn: &str) -> Option<Reference> {
     let name = Arn::parse(arn).filter(|it| it.account == account)?.resource.rsplit('/').next()?;
     Some(Reference::to::<Entity>(Kind::Policy.key(account, name)))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::{Code, Error, Result, now_millis};
+use casemate_aws_wire::{AccountId, Code, Error, Result, now_millis};
 use casemate_database::{Migration, Record, Schema, Transaction};
 use casemate_events::PendingEvent;
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ impl Record for Cutoff {
 impl Cutoff {
     /// The ids of those that apply to a key.
     pub(crate) fn ids_for(key: &AccessKey) -> [String; 3] {
-        ["*".into(), key.account.clone(), format!("{}/root", key.owner)]
+        ["*".into(), key.account.to_string(), format!("{}/root", key.owner)]
     }
 }
 
@@ -56,7 +56,7 @@ pub struct Ended {
 }
 
 /// By the account to which the credentials belonged.
-pub type EndedByAccount = BTreeMap<String, Ended>;
+pub type EndedByAccount = BTreeMap<AccountId, Ended>;
 
 /// What becomes of a long-term key. A session is always deleted.
 #[derive(Clone, Copy, PartialEq)]
@@ -179,20 +179,20 @@ impl Iam {
     }
 
     /// Deletes everything that can sign for the account.
-    pub(crate) async fn delete_credentials(&self, account: &str) -> Result<Transaction> {
+    pub(crate) async fn delete_credentials(&self, account: &AccountId) -> Result<Transaction> {
         Ok(self.end_credentials(Ending::Delete, |key| key.account == account).await?.0)
     }
 
     /// Makes `credentials` the root user's only ones, and ends the sessions of its earlier keys.
     pub async fn set_root_credentials(
         &self,
-        account: &str,
+        account: &AccountId,
         credentials: &Credentials,
     ) -> Result<()> {
         existing(account, self.database.get(account).await?)?;
         let key = self.access_key(account, account, credentials).await?;
         let of_root = |key: &AccessKey| {
-            key.owner == account || source(key).is_some_and(|it| it.owner == account)
+            key.owner == *account || source(key).is_some_and(|it| it.owner == *account)
         };
         let (mut transaction, _) = self.end_credentials(Ending::Delete, of_root).await?;
         transaction.put(&Cutoff { id: format!("{account}/root"), time: key.created - 1 }).await?;
@@ -218,7 +218,7 @@ impl Iam {
 
     /// Deletes the access keys and sessions of one account, or of all. A session belongs to each
     /// account of its role chain.
-    pub async fn revoke_credentials(&self, account: Option<&str>) -> Result<EndedByAccount> {
+    pub async fn revoke_credentials(&self, account: Option<&AccountId>) -> Result<EndedByAccount> {
         if let Some(id) = account {
             existing(id, self.database.get(id).await?)?;
         }
@@ -227,9 +227,11 @@ impl Iam {
             account.is_none_or(|id| key.account == id || on_chain(id))
         };
         let (mut transaction, mut ended) = self.end_credentials(Ending::Delete, selected).await?;
-        transaction.put(&Cutoff { id: account.unwrap_or("*").into(), time: now_millis() }).await?;
+        transaction
+            .put(&Cutoff { id: account.map_or("*", AccountId::as_str).into(), time: now_millis() })
+            .await?;
         if let Some(id) = account {
-            ended.entry(id.into()).or_default();
+            ended.entry(id.clone()).or_default();
         }
         let events = Vec::from_iter(ended.iter().map(|(account, ended)| {
             let details = json!({ "accessKeys": ended.access_keys, "sessions": ended.sessions });

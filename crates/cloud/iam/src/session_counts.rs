@@ -8,12 +8,14 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::AccountId;
+
 /// A smaller count is never reused, so a small quota is exact.
 const REUSED_FROM: usize = 1_000;
 const REUSE_PER_SESSION: Duration = Duration::from_micros(100);
 
 /// An account, and one of its principals or `None` for all.
-pub(crate) type Holder = (String, Option<String>);
+pub(crate) type Holder = (AccountId, Option<String>);
 
 struct Count {
     sessions: usize,

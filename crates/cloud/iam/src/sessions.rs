@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use casemate_aws_wire::{Code, Error, Result, now_millis};
+use casemate_aws_wire::{AccountId, Code, Error, Result, now_millis};
 use casemate_database::{Migration, Record, Schema, Transaction, Writes};
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ const PAGE: usize = 200;
 /// have none, and do not count.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Expiry {
-    account: String,
+    account: AccountId,
     owner: String,
     expires: i64,
     access_key_id: String,
@@ -90,7 +90,7 @@ impl AccessKey {
 /// `GetFederationToken`.
 pub(crate) async fn delete_root_sessions(
     transaction: &mut Transaction,
-    account: &str,
+    account: &AccountId,
 ) -> Result<()> {
     let expiries = transaction.list::<Expiry>(account).await?;
     let ids = Vec::from_iter(expiries.into_iter().map(|expiry| expiry.access_key_id));
@@ -168,7 +168,7 @@ impl Iam {
         session.source = Some(source(caller, &key));
         session.suspensions =
             caller.session.as_ref().map(|it| it.suspensions.clone()).unwrap_or_default();
-        let mut ids = vec![caller.account.clone(), key.account.clone()];
+        let mut ids = vec![caller.account.to_string(), key.account.to_string()];
         ids.dedup();
         let accounts = transaction.get_many::<Account>(&ids).await?;
         session.suspensions.extend(accounts.into_iter().map(|it| (it.id, it.suspensions)));
@@ -220,7 +220,7 @@ impl Iam {
         let (keys, ids): (Vec<_>, Vec<_>) =
             expired.iter().map(|it| (it.access_key_id.clone(), it.id())).unzip();
         // No decision depends on an expired session, so no account is locked.
-        let mut transaction = self.database.begin_for(SESSIONS).await?;
+        let mut transaction = self.database.begin_named(SESSIONS).await?;
         transaction.delete_many::<AccessKey>(&keys).await?;
         transaction.delete_many::<Expiry>(&ids).await?;
         transaction.commit().await

@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use casemate_aws_wire::{
-    Arn, Code, Error, Hidden, Member, Node, Number, Path, Protocol, Result, Tags, Text, Timestamp,
-    ids, input, validate,
+    AccountId, Arn, Code, Error, Hidden, Member, Node, Number, Path, Protocol, Result, Tags, Text,
+    Timestamp, ids, input, validate,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -194,7 +194,7 @@ async fn assume_role(iam: &Iam, call: &Call<'_>, mut input: AssumeRole) -> Resul
     validate::length("externalId", external_id.map_or(0, str::len), 0..=1224)?;
     let account = Arn::parse(arn).map(|arn| arn.account).filter(|id| validate::is_account(id));
     let account = account.ok_or_else(|| Error::validation(format!("{arn} is invalid")))?;
-    let directory = iam.directory(account).await?;
+    let directory = iam.directory(&AccountId::new(account)).await?;
     let role = authorize(call, arn, external_id, directory.find(arn), &session);
     // Release 0.4.0 took any external id, so one that the trust policy asks for stays valid.
     let trust = role.as_ref().ok().and_then(|role| role.trust_policy.as_deref());
@@ -409,7 +409,7 @@ fn authorize<'a>(
         (!session.tags.is_empty()).then_some("sts:TagSession"),
         session.source_identity.is_some().then_some("sts:SetSourceIdentity"),
     ];
-    let owner = Some(role.account.as_str());
+    let owner = Some(&role.account);
     let policy = ResourcePolicy::Required(&trust, &role.trusted_ids);
     for action in actions.into_iter().flatten() {
         call.authorize(&Access { owner, policy, context: &context, ..Access::new(action, arn) })?;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 use casemate_database::View;
 
 use crate::Session;
@@ -15,7 +15,7 @@ use crate::records::{Account, AccountState};
 
 /// The accounts that were ever suspended or closed, by id.
 #[derive(Clone, Default)]
-pub(crate) struct Suspensions(Arc<BTreeMap<String, (u32, AccountState)>>);
+pub(crate) struct Suspensions(Arc<BTreeMap<AccountId, (u32, AccountState)>>);
 
 impl View for Suspensions {
     type Record = Account;
@@ -46,7 +46,7 @@ impl Suspensions {
     }
 
     /// The accounts whose deletion has begun, or is due at the time `now`.
-    pub(crate) fn due(&self, now: i64) -> Vec<String> {
+    pub(crate) fn due(&self, now: i64) -> Vec<AccountId> {
         let is_due = |state: AccountState| match state {
             AccountState::Closed { delete_at } => delete_at <= now,
             other => other == AccountState::Deleting,
@@ -58,12 +58,12 @@ impl Suspensions {
     /// `None` if the caller depends on one of them.
     pub(crate) fn despite(
         &self,
-        changed: Vec<String>,
-        account: &str,
+        changed: &[String],
+        account: &AccountId,
         session: Option<&Session>,
     ) -> Option<Self> {
         let mut view = self.clone();
-        for id in changed {
+        for id in changed.iter().map(|id| AccountId::new(id)) {
             if id == account || session.is_some_and(|it| it.suspensions.contains_key(&id)) {
                 return None;
             }
@@ -72,16 +72,16 @@ impl Suspensions {
         Some(view)
     }
 
-    pub(crate) fn count(&self, account: &str) -> u32 {
+    pub(crate) fn count(&self, account: &AccountId) -> u32 {
         self.0.get(account).map_or(0, |(count, _)| *count)
     }
 
-    pub(crate) fn is_shut_out(&self, account: &str) -> bool {
+    pub(crate) fn is_shut_out(&self, account: &AccountId) -> bool {
         self.0.get(account).is_some_and(|(_, state)| *state != AccountState::Active)
     }
 
     /// Fails if the account is shut out, or a suspension has ended the session.
-    pub(crate) fn admit(&self, account: &str, session: Option<&Session>) -> Result<()> {
+    pub(crate) fn admit(&self, account: &AccountId, session: Option<&Session>) -> Result<()> {
         if let Some((_, state)) = self.0.get(account).filter(|_| self.is_shut_out(account)) {
             let state = if *state == AccountState::Suspended { "suspended" } else { "closed" };
             let message = format!("The account {account} is {state}. Contact the operator.");
@@ -89,8 +89,8 @@ impl Suspensions {
         }
         let Some(Session { suspensions, .. }) = session else { return Ok(()) };
         // The sessions of release 0.4.0 store no numbers.
-        let holds = |id: &str| suspensions.get(id).copied().unwrap_or(0) == self.count(id);
-        let valid = holds(account) && suspensions.keys().all(|id| holds(id));
+        let holds = |id: &AccountId| suspensions.get(id).copied().unwrap_or(0) == self.count(id);
+        let valid = holds(account) && suspensions.keys().all(holds);
         valid.then_some(()).ok_or_else(unrecognized)
     }
 }
@@ -104,40 +104,62 @@ mod tests {
         let before = Suspensions::default();
         let mut after = before.clone();
         after.remove("a");
-        after.insert(Account::new("a", ""));
+        after.insert(Account::new(&AccountId::new("a"), ""));
         assert!(after.is_same(&before));
-        after.insert(Account { state: AccountState::Suspended, ..Account::new("b", "") });
+        after.insert(Account {
+            state: AccountState::Suspended,
+            ..Account::new(&AccountId::new("b"), "")
+        });
         assert!(!after.is_same(&before));
     }
 
     #[test]
     fn an_account_that_cannot_be_read_stops_only_what_depends_on_it() {
-        let despite =
-            |account, session| Suspensions::default().despite(vec!["a".into()], account, session);
-        let chained = Session { suspensions: [("a".into(), 0)].into(), ..Session::default() };
+        let despite = |account, session| {
+            Suspensions::default().despite(&["a".into()], &AccountId::new(account), session)
+        };
+        let chained =
+            Session { suspensions: [(AccountId::new("a"), 0)].into(), ..Session::default() };
         assert!(despite("a", None).is_none() && despite("b", Some(&chained)).is_none());
         let view = despite("b", None).unwrap();
-        assert!(view.admit("b", None).is_ok() && view.is_shut_out("a"));
+        assert!(
+            view.admit(&AccountId::new("b"), None).is_ok()
+                && view.is_shut_out(&AccountId::new("a"))
+        );
     }
 
     #[test]
     fn a_session_ends_for_good_when_any_account_of_its_chain_is_suspended() {
         let suspensions = |state| {
-            Suspensions::of(vec![Account { state, suspensions: 1, ..Account::new("a", "") }])
+            Suspensions::of(vec![Account {
+                state,
+                suspensions: 1,
+                ..Account::new(&AccountId::new("a"), "")
+            }])
         };
         let session = |counts: &[(&str, u32)]| Session {
-            suspensions: counts.iter().map(|(id, count)| ((*id).into(), *count)).collect(),
+            suspensions: counts.iter().map(|(id, count)| (AccountId::new(id), *count)).collect(),
             ..Session::default()
         };
         let suspended = suspensions(AccountState::Suspended);
-        assert!(suspended.admit("a", None).unwrap_err().message.contains("is suspended"));
-        assert!(suspended.admit("b", Some(&session(&[("b", 0)]))).is_ok());
-        assert!(suspended.admit("b", Some(&session(&[("a", 0), ("b", 0)]))).is_err());
+        assert!(
+            suspended
+                .admit(&AccountId::new("a"), None)
+                .unwrap_err()
+                .message
+                .contains("is suspended")
+        );
+        assert!(suspended.admit(&AccountId::new("b"), Some(&session(&[("b", 0)]))).is_ok());
+        assert!(
+            suspended.admit(&AccountId::new("b"), Some(&session(&[("a", 0), ("b", 0)]))).is_err()
+        );
 
         let resumed = suspensions(AccountState::Active);
-        assert!(resumed.admit("a", None).is_ok());
-        assert!(resumed.admit("a", Some(&session(&[]))).is_err());
-        assert!(resumed.admit("b", Some(&session(&[("a", 0), ("b", 0)]))).is_err());
-        assert!(resumed.admit("b", Some(&session(&[("a", 1), ("b", 0)]))).is_ok());
+        assert!(resumed.admit(&AccountId::new("a"), None).is_ok());
+        assert!(resumed.admit(&AccountId::new("a"), Some(&session(&[]))).is_err());
+        assert!(
+            resumed.admit(&AccountId::new("b"), Some(&session(&[("a", 0), ("b", 0)]))).is_err()
+        );
+        assert!(resumed.admit(&AccountId::new("b"), Some(&session(&[("a", 1), ("b", 0)]))).is_ok());
     }
 }

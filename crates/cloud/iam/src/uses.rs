@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{MutexGuard, PoisonError};
 
-use casemate_aws_wire::validate;
+use casemate_aws_wire::{AccountId, Region, validate};
 use casemate_database::{Migration, Record, Result, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -22,10 +22,10 @@ const PAGE: usize = 1_000;
 pub(crate) struct LastUse {
     /// An access key's id, or a role's unique id.
     id: String,
-    account: String,
+    account: AccountId,
     pub(crate) time: i64,
     pub(crate) service: String,
-    pub(crate) region: String,
+    pub(crate) region: Region,
 }
 
 impl Record for LastUse {
@@ -36,7 +36,7 @@ impl Record for LastUse {
     }
 
     fn scope(&self) -> String {
-        self.account.clone()
+        self.account.to_string()
     }
 }
 
@@ -46,10 +46,18 @@ impl Iam {
     }
 
     /// The signer chooses `service` and `region`, so anything but a plain name is dropped.
-    pub(crate) fn note_use(&self, account: &str, id: &str, time: i64, service: &str, region: &str) {
+    pub(crate) fn note_use(
+        &self,
+        account: &AccountId,
+        id: &str,
+        time: i64,
+        service: &str,
+        region: &Region,
+    ) {
         let name = |text: &str| if validate::is_region(text) { text } else { UNKNOWN }.to_owned();
-        let (service, region) = (name(service), name(region));
-        let used = LastUse { id: id.into(), account: account.into(), time, service, region };
+        let service = name(service);
+        let region = Region::new(&name(region));
+        let used = LastUse { id: id.into(), account: account.clone(), time, service, region };
         self.unsaved_uses().insert(id.into(), used);
     }
 
@@ -75,7 +83,7 @@ impl Iam {
             }
             let ids = Vec::from_iter(newer.iter().map(LastUse::id));
             // All accounts share this lock, so that it delays none of their writes.
-            let mut transaction = self.database.begin_for(LastUse::TABLE).await?;
+            let mut transaction = self.database.begin_named(LastUse::TABLE).await?;
             let saved = transaction.get_many::<LastUse>(&ids).await?;
             let saved: HashMap<_, _> = saved.into_iter().map(|it| (it.id, it.time)).collect();
             newer.retain(|used| saved.get(&used.id).is_none_or(|time| *time < used.time));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 use casemate_database::{Database, Record as _, Transaction};
 
 use crate::authentication::unrecognized;
@@ -13,7 +13,7 @@ use crate::{Call, Caller, builtin};
 
 impl Call<'_> {
     /// Starts the call's transaction on the records of `account`, and confirms the caller in it.
-    pub async fn begin(&self, database: &Database, account: &str) -> Result<Transaction> {
+    pub async fn begin(&self, database: &Database, account: &AccountId) -> Result<Transaction> {
         let mut transaction = database.begin_call(account).await?;
         self.caller.confirm(&mut transaction).await?;
         if account != self.caller.account
@@ -36,9 +36,10 @@ impl Caller {
                 .ok_or_else(unrecognized)?;
         }
         let chain = self.session.as_ref().map(|session| &session.suspensions);
-        let mut ids = chain.map_or_else(Vec::new, |chain| Vec::from_iter(chain.keys().cloned()));
-        if !ids.contains(&self.account) {
-            ids.push(self.account.clone());
+        let mut ids =
+            chain.map_or_else(Vec::new, |chain| Vec::from_iter(chain.keys().map(String::from)));
+        if !ids.iter().any(|id| *id == self.account) {
+            ids.push(self.account.to_string());
         }
         let suspensions = Suspensions::of(transaction.get_many(&ids).await?);
         suspensions.admit(&self.account, self.session.as_ref())?;

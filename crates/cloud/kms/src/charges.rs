@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::{AccountId, Region};
 use casemate_database::View as _;
 use casemate_iam::policy::{Policy, PolicyKind};
 use serde_json::{Value, json};
@@ -30,8 +31,11 @@ fn pairs(count: usize) -> Value {
 #[test]
 fn a_key_is_charged_what_it_takes() {
     for count in [0, 1, 2, 5, 12, 50] {
-        let mut key =
-            json!(Key::new("111122223333", "r", default_policy("111122223333").to_string()));
+        let mut key = json!(Key::new(
+            &AccountId::new("111122223333"),
+            &Region::new("r"),
+            default_policy(&AccountId::new("111122223333")).to_string()
+        ));
         let names = || (0..count).map(|it| it.to_string());
         let object = json!({ "location": { "Service": "s" }, "id": "kms-1", "reference": 1 });
         let import =

@@ -1,6 +1,6 @@
 //! Deletes the keys and key stores of a closed account.
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{AccountId, Region, Result};
 use casemate_database::Record;
 use casemate_iam::Activity;
 use serde_json::json;
@@ -16,7 +16,7 @@ const PAGE: usize = 100;
 
 impl Kms {
     /// The caller has made sure that the account's waiting period is over. It is safe to repeat.
-    pub async fn delete_account(&self, account: &str) -> Result<()> {
+    pub async fn delete_account(&self, account: &AccountId) -> Result<()> {
         let mut regions = self.database.all::<KeyCount>().await?;
         regions.retain(|count| count.owner.starts_with(&path(account, "")));
         // A primary key must outlive its replicas.
@@ -29,7 +29,7 @@ impl Kms {
         self.delete_stores::<ExternalStore>(account).await
     }
 
-    async fn delete_stores<S: Record>(&self, account: &str) -> Result<()> {
+    async fn delete_stores<S: Record>(&self, account: &AccountId) -> Result<()> {
         for store in self.database.all::<S>().await? {
             let (id, scope) = (store.id(), store.scope());
             let Some(region) = scope.strip_prefix(&path(account, "")) else { continue };
@@ -37,7 +37,11 @@ impl Kms {
             tx.delete::<KeyCount>(&id).await?;
             tx.delete::<S>(&id).await?;
             let event = Activity::service("kms", "DeleteCustomKeyStore").account(account);
-            event.region(region).details(json!({ "customKeyStoreId": id })).commit(tx).await?;
+            event
+                .region(&Region::new(region))
+                .details(json!({ "customKeyStoreId": id }))
+                .commit(tx)
+                .await?;
         }
         Ok(())
     }

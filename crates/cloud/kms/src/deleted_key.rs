@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Arn, Error, Result, now_millis};
+use casemate_aws_wire::{AccountId, Arn, Error, Region, Result, now_millis};
 use casemate_database::{Database, Entry, Record as _, Transaction};
 use casemate_iam::{Account, AccountState, Activity};
 use serde_json::json;
@@ -19,8 +19,8 @@ const HOLD_MILLIS: i64 = 6 * 3_600_000;
 /// Names a key that does not exist.
 pub struct AbsentKey<'a> {
     arn: &'a str,
-    account: &'a str,
-    region: &'a str,
+    account: AccountId,
+    region: Region,
     id: &'a str,
 }
 
@@ -74,7 +74,7 @@ impl<'a> AbsentKey<'a> {
         let (Arn { account, region, .. }, id) = parsed.ok_or_else(|| {
             Error::validation("name the key by its ARN: arn:aws:kms:REGION:ACCOUNT:key/ID")
         })?;
-        let name = Self { arn, account, region, id };
+        let name = Self { arn, account: AccountId::new(account), region: Region::new(region), id };
         name.begin(database).await?;
         Ok(name)
     }
@@ -82,22 +82,23 @@ impl<'a> AbsentKey<'a> {
     /// The id of its record.
     #[must_use]
     pub fn record_id(&self) -> String {
-        path(self.region, self.id)
+        path(&self.region, self.id)
     }
 
     /// A transaction in which the key is absent, and may return.
     async fn begin(&self, database: &Database) -> Result<Transaction> {
         let mut tx = database.begin().await?;
-        let state = tx.get::<Account>(self.account).await?.map(|it| it.state);
+        let state = tx.get::<Account>(&self.account).await?.map(|it| it.state);
         require(state.is_some(), "there is no such account")?;
         require(
             matches!(state, Some(AccountState::Active | AccountState::Suspended)),
             "its account is closed",
         )?;
         // A key with this id in any region may use the same material.
-        let (counts, prefix) = (tx.all::<KeyCount>().await?, path(self.account, ""));
+        let counts = tx.all::<KeyCount>().await?;
+        let prefix = path(&self.account, "");
         let regions = counts.iter().filter_map(|it| it.owner.strip_prefix(&prefix));
-        for region in [self.region].into_iter().chain(regions) {
+        for region in [self.region.as_str()].into_iter().chain(regions) {
             let existing = tx.get::<Key>(&path(region, self.id)).await?;
             if let Some(key) = existing {
                 let remedy =
@@ -161,7 +162,7 @@ impl DeletedKey<'_> {
         }
         // The operator's decision outranks the account's quota.
         storage::insert(&mut tx, &mut self.key, usize::MAX).await?;
-        let AbsentKey { arn, account, region, .. } = self.name;
+        let AbsentKey { arn, account, region, .. } = &self.name;
         let event = Activity::operator("RestoreDeletedKey").account(account).region(region);
         let details = json!({ "keyId": arn, "formerAliases": self.aliases });
         Ok(event.resource(arn).details(details).commit(tx).await?)
@@ -180,7 +181,7 @@ mod tests {
             deletion: Some(Deletion { window_days: 7, at: Some(1) }),
             aliases: ["alias/a".into()].into(),
             timer: Some(1),
-            ..Key::new("1", "here", String::new())
+            ..Key::new(&AccountId::new("1"), &Region::new("here"), String::new())
         }
     }
 
@@ -200,7 +201,7 @@ mod tests {
             revived(key).err().unwrap().message
         };
         let replica = |it: &mut Key| {
-            it.regions = Some(Regions { primary: "there".into(), replicas: BTreeSet::new() });
+            it.regions = Some(Regions { primary: Region::new("there"), replicas: BTreeSet::new() });
         };
         assert!(refusal(replica).contains("replicate arn:aws:kms:there:1:key/"));
         assert!(refusal(|it| it.store = Some("cks-1".into())).contains("custom key store"));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Code, Error, Result};
+use casemate_aws_wire::{AccountId, Code, Error, Result};
 use casemate_database::{Database, Record as _, Transaction};
 use casemate_events::PendingEvent;
 use casemate_iam::Caller;
@@ -18,7 +18,7 @@ use crate::storage;
 
 pub(crate) enum Write {
     /// Precedes the creation of an object, with the account that pays for it in a service cluster.
-    Disposal(Disposal, Option<(String, ObjectQuota)>),
+    Disposal(Disposal, Option<(AccountId, ObjectQuota)>),
     NewKey {
         key: Box<Key>,
         outer: Option<OuterKey>,
@@ -37,7 +37,7 @@ impl Write {
         }
     }
 
-    const fn claim(&self) -> Option<&(String, ObjectQuota)> {
+    const fn claim(&self) -> Option<&(AccountId, ObjectQuota)> {
         match self {
             Self::Disposal(_, claim) => claim.as_ref(),
             Self::NewKey { .. } => None,
@@ -116,8 +116,8 @@ impl GroupCommit {
     async fn begin(&self, lock_name: &str) -> casemate_database::Result<Transaction> {
         // Automatic rotations record their disposals here too, and must not wait behind calls.
         match lock_name {
-            Disposal::TABLE => self.database.begin_for(lock_name).await,
-            account => self.database.begin_call(account).await,
+            Disposal::TABLE => self.database.begin_named(lock_name).await,
+            account => self.database.begin_call(&AccountId::new(account)).await,
         }
     }
 

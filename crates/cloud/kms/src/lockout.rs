@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Arn, Error, Result};
+use casemate_aws_wire::{AccountId, Arn, Error, Region, Result};
 use casemate_database::{Database, Record as _};
 use casemate_iam::policy::{Policy, PolicyKind, PrincipalIds};
 use casemate_iam::{Activity, principals};
@@ -82,6 +82,7 @@ pub async fn restore_key_access(
     let (Arn { account, region, .. }, id) = parsed.ok_or_else(|| {
         Error::validation("name the key by its ARN: arn:aws:kms:REGION:ACCOUNT:key/ID")
     })?;
+    let account = &AccountId::new(account);
     let existing = principals::unique_ids(database, account).await?;
     let mut tx = database.begin_for(account).await?;
     let key = tx.get::<Key>(&path(region, id)).await?.filter(|key| key.arn() == arn);
@@ -111,7 +112,8 @@ pub async fn restore_key_access(
     let replaced = repair == PolicyRepair::Replace;
     let details =
         json!({ "keyId": arn, "replaced": replaced, "forced": force, "previousPolicy": previous });
-    let event = Activity::operator("RestoreKeyAccess").account(account).region(region);
+    let event =
+        Activity::operator("RestoreKeyAccess").account(account).region(&Region::new(region));
     event.resource(arn).details(details).commit(tx).await?;
     Ok([previous, key.policy])
 }

@@ -1,7 +1,7 @@
 //! Creating key material. The creation is recorded first, and that record ends in the transaction that
 //! stores the key (`storage::adopt`). Only a creation that is known to have failed destroys its material.
 
-use casemate_aws_wire::{Code, Error, Result, ids, now_millis};
+use casemate_aws_wire::{AccountId, Code, Error, Result, ids, now_millis};
 use casemate_crypto::digest::sha256;
 use casemate_database::{Record as _, Transaction};
 use casemate_sdk::{AttributeType, Attributes, Client};
@@ -72,7 +72,7 @@ impl Kms {
     /// Runs the transaction that stores new material, and disposes of the material if that fails.
     pub(crate) async fn storing<T>(
         &self,
-        account: &str,
+        account: &AccountId,
         object: Option<HsmObject>,
         store: impl Future<Output = Result<T>>,
     ) -> Result<T> {
@@ -85,8 +85,9 @@ impl Kms {
 
     /// A commit that succeeded after all has deleted the record under the same lock, so its
     /// material stays. By default, the disposal is `due` when the creation would have expired.
-    fn give_up(&self, account: &str, id: String, due: Option<i64>) {
-        let (database, account) = (self.database.clone(), account.to_owned());
+    fn give_up(&self, account: &AccountId, id: String, due: Option<i64>) {
+        let database = self.database.clone();
+        let account = account.clone();
         let schedule = move |it: &mut Disposal| {
             it.due = it.expires.take().map_or(it.due, |end| due.unwrap_or(end));
         };
@@ -98,10 +99,11 @@ impl Kms {
     }
 
     /// Otherwise the calls that fail during an outage would use up the quota.
-    fn refund(&self, account: &str) {
-        let (database, accounts) = (self.database.clone(), [account.to_owned()]);
+    fn refund(&self, account: &AccountId) {
+        let database = self.database.clone();
+        let accounts = [account.clone()];
         let refund = async move {
-            let mut tx = database.begin_for(Disposal::TABLE).await?;
+            let mut tx = database.begin_named(Disposal::TABLE).await?;
             object_counts::release(&mut tx, &accounts).await?;
             tx.commit().await
         };

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Arn, Error};
+use casemate_aws_wire::{AccountId, Arn, Error};
 use casemate_database::{Database, Migration, Record as _, Result, Schema, Transaction};
 use serde::{Deserialize, Serialize};
 
@@ -22,12 +22,12 @@ const ACCOUNTS_PER_TRANSACTION: usize = 200;
 /// Its writers hold the lock of the disposals.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct ObjectCount {
-    account: String,
+    account: AccountId,
     objects: u64,
     /// The sum of all additions and removals, from which a recount learns what it has missed.
     changes: i64,
 }
-record!(ObjectCount, "kms_object_counts", |it| id: it.account.clone());
+record!(ObjectCount, "kms_object_counts", |it| id: it.account.to_string());
 
 /// The most objects that an account may have after a creation.
 #[derive(Clone, Copy)]
@@ -51,27 +51,28 @@ impl ObjectQuota {
 }
 
 /// The account of the key whose ARN is an object's label.
-pub(crate) fn account_of(label: &str) -> Option<&str> {
-    Arn::parse(label).map(|arn| arn.account)
+pub(crate) fn account_of(label: &str) -> Option<AccountId> {
+    Arn::parse(label).map(|arn| AccountId::new(arn.account))
 }
 
 /// Some accounts' counts, as a transaction changes them.
-pub(crate) struct Counts(BTreeMap<String, ObjectCount>);
+pub(crate) struct Counts(BTreeMap<AccountId, ObjectCount>);
 
 impl Counts {
-    pub(crate) async fn read(tx: &mut Transaction, accounts: BTreeSet<String>) -> Result<Self> {
-        let stored = tx.get_many::<ObjectCount>(&Vec::from_iter(accounts)).await?;
-        Ok(Self(stored.into_iter().map(|it| (it.id(), it)).collect()))
+    pub(crate) async fn read(tx: &mut Transaction, accounts: BTreeSet<AccountId>) -> Result<Self> {
+        let ids = Vec::from_iter(accounts.iter().map(String::from));
+        let stored = tx.get_many::<ObjectCount>(&ids).await?;
+        Ok(Self(stored.into_iter().map(|it| (it.account.clone(), it)).collect()))
     }
 
-    fn of(&mut self, account: &str) -> &mut ObjectCount {
-        let new = || ObjectCount { account: account.into(), ..ObjectCount::default() };
-        self.0.entry(account.into()).or_insert_with(new)
+    fn of(&mut self, account: &AccountId) -> &mut ObjectCount {
+        let new = || ObjectCount { account: account.clone(), ..ObjectCount::default() };
+        self.0.entry(account.clone()).or_insert_with(new)
     }
 
     pub(crate) fn add(
         &mut self,
-        account: &str,
+        account: &AccountId,
         quota: ObjectQuota,
     ) -> casemate_aws_wire::Result<()> {
         let count = self.of(account);
@@ -82,13 +83,13 @@ impl Counts {
         Ok(())
     }
 
-    fn remove(&mut self, account: &str) {
+    fn remove(&mut self, account: &AccountId) {
         let count = self.of(account);
         (count.objects, count.changes) = (count.objects.saturating_sub(1), count.changes - 1);
     }
 
     /// `listed` objects were found after the account's `changes` had been read.
-    fn correct(&mut self, account: &str, listed: u64, changes: i64) {
+    fn correct(&mut self, account: &AccountId, listed: u64, changes: i64) {
         let count = self.of(account);
         count.objects = listed.saturating_add_signed(count.changes - changes);
     }
@@ -99,7 +100,7 @@ impl Counts {
 }
 
 /// Ends the charge for one object of each of the `accounts`, which can repeat.
-pub(crate) async fn release(tx: &mut Transaction, accounts: &[String]) -> Result<()> {
+pub(crate) async fn release(tx: &mut Transaction, accounts: &[AccountId]) -> Result<()> {
     let mut counts = Counts::read(tx, accounts.iter().cloned().collect()).await?;
     accounts.iter().for_each(|account| counts.remove(account));
     counts.write(tx).await
@@ -111,7 +112,7 @@ pub(crate) struct Recount(Counts);
 impl Recount {
     pub(crate) async fn begin(database: &Database) -> Result<Self> {
         let all = database.all::<ObjectCount>().await?;
-        Ok(Self(Counts(all.into_iter().map(|it| (it.id(), it)).collect())))
+        Ok(Self(Counts(all.into_iter().map(|it| (it.account.clone(), it)).collect())))
     }
 
     /// Several front ends can do so at once. What is created or destroyed during the listing can
@@ -119,14 +120,14 @@ impl Recount {
     pub(crate) async fn finish(
         self,
         database: &Database,
-        listed: &BTreeMap<String, u64>,
+        listed: &BTreeMap<AccountId, u64>,
     ) -> Result<()> {
         let Self(Counts(before)) = self;
-        let found = |account: &str| listed.get(account).copied().unwrap_or(0);
-        let is_wrong = |it: &&String| before.get(*it).map_or(0, |it| it.objects) != found(it);
+        let found = |account: &AccountId| listed.get(account).copied().unwrap_or(0);
+        let is_wrong = |it: &&AccountId| before.get(*it).map_or(0, |it| it.objects) != found(it);
         let wrong = BTreeSet::from_iter(before.keys().chain(listed.keys()).filter(is_wrong));
         for accounts in Vec::from_iter(wrong).chunks(ACCOUNTS_PER_TRANSACTION) {
-            let mut tx = database.begin_for(Disposal::TABLE).await?;
+            let mut tx = database.begin_named(Disposal::TABLE).await?;
             let ids = accounts.iter().copied().cloned().collect();
             let mut counts = Counts::read(&mut tx, ids).await?;
             for &account in accounts {
@@ -144,7 +145,7 @@ impl Recount {
 }
 
 /// The objects that count against each account's quota. KMS's tables must exist.
-pub async fn objects_by_account(database: &Database) -> Result<BTreeMap<String, u64>> {
+pub async fn objects_by_account(database: &Database) -> Result<BTreeMap<AccountId, u64>> {
     Ok(database
         .all::<ObjectCount>()
         .await?
@@ -160,16 +161,18 @@ mod tests {
     #[test]
     fn a_repeated_recount_keeps_what_changed_after_its_listing() {
         let mut counts = Counts(BTreeMap::new());
-        (0..9).for_each(|_| counts.add("a", ObjectQuota(9)).unwrap());
+        (0..9).for_each(|_| counts.add(&AccountId::new("a"), ObjectQuota(9)).unwrap());
         assert!(
-            counts.add("a", ObjectQuota(9)).is_err() && counts.add("b", ObjectQuota(9)).is_ok()
+            counts.add(&AccountId::new("a"), ObjectQuota(9)).is_err()
+                && counts.add(&AccountId::new("b"), ObjectQuota(9)).is_ok()
         );
-        let changes = counts.of("a").changes;
-        (0..2).for_each(|_| counts.add("a", ObjectQuota(9).with_reserve()).unwrap());
-        counts.remove("a");
+        let changes = counts.of(&AccountId::new("a")).changes;
+        (0..2)
+            .for_each(|_| counts.add(&AccountId::new("a"), ObjectQuota(9).with_reserve()).unwrap());
+        counts.remove(&AccountId::new("a"));
         for _ in 0..2 {
-            counts.correct("a", 4, changes);
-            assert_eq!(counts.of("a").objects, 5);
+            counts.correct(&AccountId::new("a"), 4, changes);
+            assert_eq!(counts.of(&AccountId::new("a")).objects, 5);
         }
     }
 }

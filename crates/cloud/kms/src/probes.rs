@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use casemate_aws_wire::{Error, Result, ids};
+use casemate_aws_wire::{AccountId, Error, Result, ids};
 use casemate_sdk::{AttributeType, Attributes, Client, KeySpec, MechanismType, SecretKey};
 use casemate_xks::Call;
 use casemate_xks::client::reply;
@@ -26,7 +26,7 @@ pub struct StoreHealth {
     /// Its `CustomKeyStoreId`.
     pub id: String,
     /// Its owner.
-    pub account: String,
+    pub account: AccountId,
     /// Absent for an external key store.
     pub cluster: Option<String>,
     /// False if its state is `FAILED`.
@@ -40,7 +40,7 @@ pub struct StoreHealth {
 impl StoreHealth {
     fn of(
         id: String,
-        account: String,
+        account: AccountId,
         state: ConnectionState,
         code: Option<String>,
     ) -> Option<Self> {

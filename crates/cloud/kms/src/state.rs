@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Result, SmallString};
+use casemate_aws_wire::{Error, Region, Result, SmallString};
 use casemate_database::{Cache, Charge, Database, Record, Secrets, View as _, Views, footprint};
 use casemate_iam::policy::Policy;
 use casemate_iam::{AccountLimiter, Quota};
@@ -210,7 +210,7 @@ impl Kms {
         self.keys.get_or_load(record_id, || self.load_key(record_id)).await
     }
 
-    pub(crate) async fn key_in(&self, region: &str, id: &str) -> Result<Option<Arc<LoadedKey>>> {
+    pub(crate) async fn key_in(&self, region: &Region, id: &str) -> Result<Option<Arc<LoadedKey>>> {
         let record_id = SmallString::<72>::from_iter([region, "/", id]);
         self.key(&record_id).await
     }

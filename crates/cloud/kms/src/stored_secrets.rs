@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::{Error, ids};
+use casemate_aws_wire::{AccountId, Error, ids};
 use casemate_crypto::Secret;
 use casemate_database::{Database, Result, Secrets};
 use tokio::task::spawn_blocking;
@@ -21,7 +21,7 @@ pub struct KeptPassword {
     /// The store's id.
     pub store: String,
     /// Its owner.
-    pub account: String,
+    pub account: AccountId,
     /// The `ConnectionErrorCode` of the attempt. `None` if the store is not connected.
     pub failure: Option<&'static str>,
 }
@@ -61,7 +61,7 @@ async fn replace(
     database: &Database,
     secrets: &Secrets,
     clusters: &Arc<dyn Clusters>,
-    account: &str,
+    account: &AccountId,
     id: &str,
 ) -> casemate_aws_wire::Result<Option<&'static str>> {
     loop {

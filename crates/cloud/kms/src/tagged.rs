@@ -1,6 +1,6 @@
 //! The tags of keys, for the Resource Groups Tagging API.
 
-use casemate_aws_wire::{Result, Tags};
+use casemate_aws_wire::{AccountId, Region, Result, Tags};
 use casemate_database::{Database, Record as _};
 
 use crate::model::key::Key;
@@ -9,8 +9,8 @@ use crate::model::path;
 /// The record id, ARN and tags of an account's next keys in a region, whose ids follow `after`.
 pub async fn key_tags(
     database: &Database,
-    account: &str,
-    region: &str,
+    account: &AccountId,
+    region: &Region,
     after: &str,
     limit: usize,
 ) -> Result<Vec<(String, String, Tags)>> {

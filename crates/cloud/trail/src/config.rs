@@ -3,6 +3,7 @@
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
+use casemate_aws_wire::Region;
 use casemate_backup::StoreConfig;
 use serde::{Deserialize, Deserializer, de};
 
@@ -28,7 +29,7 @@ struct Section {
     endpoint: Option<String>,
     #[serde(default)]
     allow_http: bool,
-    region: Option<String>,
+    region: Option<Region>,
     ca_file: Option<PathBuf>,
     credentials_file: Option<PathBuf>,
     #[serde(default)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader};
 
-use casemate_aws_wire::{Timestamp, validate};
+use casemate_aws_wire::{AccountId, Region, Timestamp, validate};
 use casemate_database::{Database, Record as _};
 use casemate_events::{Destination, gzip};
 use flate2::bufread::GzDecoder;
@@ -83,7 +83,7 @@ pub(crate) struct Delivery {
     pub(crate) database: Database,
     pub(crate) runtime: Handle,
     /// Only these have streams of their own, so that callers cannot make up any number of them.
-    pub(crate) regions: Vec<String>,
+    pub(crate) regions: Vec<Region>,
 }
 
 impl Delivery {
@@ -120,7 +120,7 @@ impl Delivery {
     async fn register(&self, delivered: &[Delivered]) -> Result<()> {
         let mut new = BTreeMap::from_iter(delivered.iter().map(|it| (it.stream.id(), &it.stream)));
         let ids = Vec::from_iter(new.keys().cloned());
-        let mut transaction = self.database.begin_for(Chain::TABLE).await?;
+        let mut transaction = self.database.begin_named(Chain::TABLE).await?;
         for known in transaction.get_many::<Chain>(&ids).await? {
             new.remove(&known.id());
         }
@@ -139,8 +139,10 @@ impl Destination for Delivery {
         // Release 0.3 appended to torn lines, which only a parser can tell from whole ones.
         let must_parse = name.contains("-import");
         let is_json = |line: &str| serde_json::from_str::<serde::de::IgnoredAny>(line).is_ok();
-        let stream =
-            |account: &str, region: &str| Stream { account: account.into(), region: region.into() };
+        let stream = |account: &str, region: &str| Stream {
+            account: AccountId::new(account),
+            region: Region::new(region),
+        };
         let mut open = BTreeMap::<String, BTreeMap<&str, Records>>::new();
         let (mut line, mut uploads) = (Vec::new(), Vec::new());
         loop {
@@ -156,7 +158,7 @@ impl Destination for Delivery {
             let account =
                 if validate::is_account(place.account) { place.account } else { OPERATOR };
             let region = self.regions.iter().find(|it| *it == place.region && account != OPERATOR);
-            let region = region.map_or(DEFAULT_REGION, String::as_str);
+            let region = region.unwrap_or(DEFAULT_REGION);
             let by_region = match open.get_mut(account) {
                 Some(known) => known,
                 None => open.entry(account.into()).or_default(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{AccountId, Timestamp};
 use casemate_crypto::digest::sha256;
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub(crate) struct Link {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Digest {
     #[serde(rename = "awsAccountId")]
-    pub(crate) account: String,
+    pub(crate) account: AccountId,
     #[serde(rename = "digestStartTime")]
     pub(crate) start: String,
     #[serde(rename = "digestEndTime")]

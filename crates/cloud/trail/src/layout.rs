@@ -1,23 +1,23 @@
 //! The names of the trail's files.
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{AccountId, Region, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const ROOT: &str = "AWSLogs";
 pub(crate) const LOGS: &str = "CloudTrail";
 pub(crate) const DIGESTS: &str = "CloudTrail-Digest";
 /// Stands in for the account of the events that no tenant receives.
-pub(crate) const OPERATOR: &str = "operator";
+pub(crate) const OPERATOR: &AccountId = &AccountId::from_static("operator");
 /// Has the events of the global services, and of regions that the configuration does not list.
-pub(crate) const DEFAULT_REGION: &str = "us-east-1";
+pub(crate) const DEFAULT_REGION: &Region = &Region::from_static("us-east-1");
 pub(crate) const SUFFIX: &str = ".json.gz";
 const TRAIL_NAME: &str = "casemate";
 
 /// An account and a region, which have one chain of digests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Stream {
-    pub(crate) account: String,
-    pub(crate) region: String,
+    pub(crate) account: AccountId,
+    pub(crate) region: Region,
 }
 
 /// `2030/01/31` and `20300131T120000Z`.
@@ -29,13 +29,13 @@ fn day_and_time(time: Timestamp) -> (String, String) {
 impl Stream {
     /// It sorts after all others.
     pub(crate) fn operator() -> Self {
-        Self { account: OPERATOR.into(), region: DEFAULT_REGION.into() }
+        Self { account: OPERATOR.clone(), region: DEFAULT_REGION.clone() }
     }
 
     /// The inverse of [`Self::id`].
     pub(crate) fn parse(id: &str) -> Option<Self> {
         let (account, region) = id.split_once('/')?;
-        Some(Self { account: account.into(), region: region.into() })
+        Some(Self { account: AccountId::new(account), region: Region::new(region) })
     }
 
     pub(crate) fn id(&self) -> String {
@@ -53,7 +53,7 @@ impl Stream {
         else {
             return None;
         };
-        Some(Self { account: account.into(), region: region.into() })
+        Some(Self { account: AccountId::new(account), region: Region::new(region) })
     }
 
     /// `hash` is that of the file's JSON.

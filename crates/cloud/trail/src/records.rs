@@ -32,7 +32,7 @@ pub async fn add_keys(database: &Database, entries: Vec<(String, Entry)>) -> Res
     for (id, entry) in entries {
         if database.get::<PublicKey>(&id).await?.is_none() {
             match database.decode_entry::<PublicKey>(entry) {
-                Ok(Some(key)) => database.put_for(PublicKey::TABLE, &key).await?,
+                Ok(Some(key)) => database.put_named(PublicKey::TABLE, &key).await?,
                 refused => result = result.and_then(|()| refused.map(drop)),
             }
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{AccountId, Region, Timestamp};
 use casemate_database::{Database, Record as _};
 use casemate_events::gzip;
 use tokio::runtime::Handle;
@@ -64,7 +64,8 @@ impl Round {
 /// account's chains and the operator's.
 fn other_chains(ends: &Ends, own: &Stream) -> BTreeMap<String, String> {
     let account = if own.account == OPERATOR { "" } else { own.account.as_str() };
-    let visible = ends.range(Stream { account: account.into(), region: String::new() }..);
+    let visible =
+        ends.range(Stream { account: AccountId::new(account), region: Region::default() }..);
     let visible = visible.take_while(|(stream, _)| stream.account.starts_with(account));
     let visible = visible.chain(ends.get_key_value(&Stream::operator()));
     let others = visible.filter(|(stream, _)| *stream != own);
@@ -164,7 +165,7 @@ impl Signing {
         let key = PublicKey::from_spki(&self.signer.public_key()?, now)?;
         let keys = self.runtime.block_on(async {
             if !PublicKeys::load(&self.database).await?.is_newest(&key.fingerprint) {
-                self.database.put_for(PublicKey::TABLE, &key).await?;
+                self.database.put_named(PublicKey::TABLE, &key).await?;
             }
             PublicKeys::load(&self.database).await
         })?;
@@ -300,13 +301,13 @@ impl Signing {
     /// Forgets the files that a stored digest lists, and then makes it the head.
     fn advance(&self, stream: &Stream, link: Link, listed: &[LogFile]) -> Result<()> {
         self.runtime.block_on(async {
-            let mut transaction = self.database.begin_for(Chain::TABLE).await?;
+            let mut transaction = self.database.begin_named(Chain::TABLE).await?;
             for files in listed.chunks(ROWS_PER_TRANSACTION) {
                 let ids = Vec::from_iter(files.iter().map(|file| file.s3_object.clone()));
                 transaction.delete_many::<Delivered>(&ids).await?;
                 if files.len() == ROWS_PER_TRANSACTION {
                     transaction.commit().await?;
-                    transaction = self.database.begin_for(Chain::TABLE).await?;
+                    transaction = self.database.begin_named(Chain::TABLE).await?;
                 }
             }
             let head = transaction.get::<Chain>(&stream.id()).await?.and_then(|chain| chain.head);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, SystemTime};
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{AccountId, Region, Timestamp};
 use casemate_crypto::digest::{Hash, sha256};
 use casemate_crypto::rsa::PrivateKey;
 use casemate_database::Database;
@@ -22,7 +22,7 @@ use crate::signing::Signing;
 use crate::store::{Files, decompress};
 use crate::{ChainReport, Fault, PublicKeys, Result, Selection, Signer, TrailConfig, verify};
 
-const ACCOUNT: &str = "111122223333";
+const ACCOUNT: &AccountId = &AccountId::from_static("111122223333");
 const HOUR: i64 = 3_600_000;
 static KEY: LazyLock<PrivateKey> =
     LazyLock::new(|| PrivateKey::generate(2048, &[1, 0, 1]).unwrap());
@@ -64,7 +64,7 @@ impl Signer for StallingSigner {
     }
 }
 
-fn event(account: &str, region: &str, time: &str, text: &str) -> String {
+fn event(account: &AccountId, region: &Region, time: &str, text: &str) -> String {
     let parameters = json!({ "awsRegion": text, "eventTime": text, "recipientAccountId": text });
     format!(
         r#"{{"userIdentity":{},"eventTime":"{time}","awsRegion":"{region}","requestParameters":{parameters},"recipientAccountId":"{account}"}}"#,
@@ -73,7 +73,7 @@ fn event(account: &str, region: &str, time: &str, text: &str) -> String {
 }
 
 fn stream() -> Stream {
-    Stream { account: ACCOUNT.into(), region: "us-east-1".into() }
+    Stream { account: ACCOUNT.clone(), region: Region::new("us-east-1") }
 }
 
 struct Site {
@@ -98,7 +98,7 @@ impl Site {
             files: files.clone(),
             database: database.clone(),
             runtime: handle.clone(),
-            regions: vec!["eu-west-1".into()],
+            regions: vec![Region::new("eu-west-1")],
         };
         let signer = Box::new(SoftwareSigner(Arc::clone(&clock)));
         let (holder, period_millis) = ("one".into(), HOUR);
@@ -123,7 +123,12 @@ impl Site {
     }
 
     fn deliver_in(&self, hour: i64) {
-        self.deliver(&[event(ACCOUNT, "us-east-1", &Timestamp(hour * HOUR - 1).iso8601(), "")]);
+        self.deliver(&[event(
+            ACCOUNT,
+            &Region::new("us-east-1"),
+            &Timestamp(hour * HOUR - 1).iso8601(),
+            "",
+        )]);
     }
 
     fn sign_after(&self, hour: i64) -> Result<Option<Timestamp>> {
@@ -162,7 +167,10 @@ impl Site {
 
     /// The first report of the account.
     fn report(&self, selection: Selection) -> ChainReport {
-        self.reports(&selection).into_iter().find(|it| it.stream.starts_with(ACCOUNT)).unwrap()
+        self.reports(&selection)
+            .into_iter()
+            .find(|it| it.stream.starts_with(ACCOUNT.as_str()))
+            .unwrap()
     }
 
     fn all_faults(&self, selection: &Selection) -> Vec<(String, Fault)> {
@@ -186,7 +194,7 @@ fn digest(hour: i64) -> String {
 proptest! {
     #[test]
     fn a_callers_text_cannot_misplace_an_event(text in r#"("|\\|,|:|\}|"awsRegion":"x"|"eventTime":"x"){0,8}"#, cut in 1..200_usize) {
-        let event = event(ACCOUNT, "r", "t", &text);
+        let event = event(ACCOUNT, &Region::new("r"), "t", &text);
         assert_eq!(place(&event), Some(Place { account: ACCOUNT, region: "r", time: "t" }));
         assert_eq!(place(&event[..event.len().saturating_sub(cut)]).filter(|it| it.account == ACCOUNT), None);
     }
@@ -195,17 +203,24 @@ proptest! {
 #[test]
 fn each_account_and_listed_region_has_its_own_files() {
     let (site, time) = (Site::new(), "2030-01-31T12:34:56Z");
-    let places = [(ACCOUNT, "eu-west-1"), (ACCOUNT, "made-up-1"), ("", "eu-west-1"), ("../x", "")];
-    let mut lines = Vec::from(places.map(|(account, region)| event(account, region, time, "")));
+    let places = [
+        (ACCOUNT, "eu-west-1"),
+        (ACCOUNT, "made-up-1"),
+        (&AccountId::new(""), "eu-west-1"),
+        (&AccountId::new("../x"), ""),
+    ];
+    let mut lines =
+        Vec::from(places.map(|(account, region)| event(account, &Region::new(region), time, "")));
     lines.push(r#"{"torn"#.into());
     site.deliver(&lines);
     site.deliver(&lines);
     for (account, region, events) in [
         (ACCOUNT, "eu-west-1", &lines[..1]),
         (ACCOUNT, "us-east-1", &lines[1..2]),
-        ("operator", "us-east-1", &lines[2..4]),
+        (&AccountId::new("operator"), "us-east-1", &lines[2..4]),
     ] {
-        let [name] = &site.logs(&Stream { account: account.into(), region: region.into() })[..]
+        let [name] =
+            &site.logs(&Stream { account: account.clone(), region: Region::new(region) })[..]
         else {
             panic!()
         };
@@ -241,7 +256,7 @@ fn changed_missing_and_inserted_log_files_are_named() {
 fn only_a_recent_file_with_recent_events_may_wait_for_its_digest() {
     let site = Site::with_history();
     site.deliver_in(5);
-    site.deliver(&[event(ACCOUNT, "us-east-1", &Timestamp(0).iso8601(), "")]);
+    site.deliver(&[event(ACCOUNT, &Region::new("us-east-1"), &Timestamp(0).iso8601(), "")]);
     let (logs, report) = (site.logs(&stream()), site.report(Selection::default()));
     assert_eq!(report.unsigned, logs[5..]);
     assert_eq!(site.faults(), [(logs[0].clone(), Fault::Late)]);
@@ -266,18 +281,18 @@ fn a_stray_file_and_a_deleted_account_show() {
 #[test]
 fn the_other_chains_name_a_removed_chain_or_its_removed_end() {
     let site = Site::with_history();
-    let [europe, other] = [(ACCOUNT, "eu-west-1"), ("444455556666", "us-east-1")]
-        .map(|(account, region)| Stream { account: account.into(), region: region.into() });
+    let [europe, other] = [(ACCOUNT, "eu-west-1"), (&AccountId::new("444455556666"), "us-east-1")]
+        .map(|(account, region)| Stream { account: account.clone(), region: Region::new(region) });
     let time = Timestamp(5 * HOUR - 1).iso8601();
     site.deliver(&[&europe, &other].map(|it| event(&it.account, &it.region, &time, "")));
     site.sign_after(5).unwrap();
     site.sign_after(6).unwrap();
-    let faults_without = |names: &[&str], account: Option<&str>| {
+    let faults_without = |names: &[&str], account: Option<&AccountId>| {
         let aside = |index: usize| site.path(&index.to_string());
         for (index, name) in names.iter().enumerate() {
             fs::rename(site.path(name), aside(index)).unwrap();
         }
-        let selection = Selection { account: account.map(String::from), ..Selection::default() };
+        let selection = Selection { account: account.cloned(), ..Selection::default() };
         let faults = site.all_faults(&selection);
         for (index, name) in names.iter().enumerate() {
             fs::rename(aside(index), site.path(name)).unwrap();
@@ -295,7 +310,7 @@ fn the_other_chains_name_a_removed_chain_or_its_removed_end() {
     assert_eq!(faults_without(&[operator, account], Some(ACCOUNT)), []);
     assert_eq!(faults_without(&[operator, &logs, &digests], Some(ACCOUNT)), missing(&europe, 6));
     let json = decompress(&fs::read(site.path(&digest(6))).unwrap()).unwrap();
-    assert!(!String::from_utf8(json).unwrap().contains(&other.account));
+    assert!(!String::from_utf8(json).unwrap().contains(other.account.as_str()));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Region, Timestamp};
 use casemate_database::Database;
 use casemate_events::{DeliveryQueue, DeliveryState, UndeliveredEvents};
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub struct Settings {
     /// How long events are collected in the database before they are delivered.
     pub delivery_interval: Duration,
     /// The regions that the configuration lists.
-    pub regions: Vec<String>,
+    pub regions: Vec<Region>,
     /// Signs the digests.
     pub signer: Box<dyn Signer>,
     /// It must have [`crate::SCHEMA`] and [`casemate_events::UNDELIVERED_SCHEMA`].

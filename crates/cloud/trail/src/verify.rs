@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use casemate_aws_wire::{Timestamp, now_millis};
+use casemate_aws_wire::{AccountId, Timestamp, now_millis};
 use tokio::runtime::Handle;
 
 use crate::digest::{Digest, hash};
@@ -65,7 +65,7 @@ impl fmt::Display for Fault {
 #[derive(Default)]
 pub struct Selection {
     /// Only this account.
-    pub account: Option<String>,
+    pub account: Option<AccountId>,
     /// Only the digests that end at or after this time, and their files.
     pub since: Option<Timestamp>,
     /// Every chain must reach this time.
@@ -254,7 +254,7 @@ pub fn verify(
 ) -> Result<()> {
     let files = &Files::open(config, runtime)?;
     let accounts = match &selection.account {
-        Some(account) => vec![account.clone()],
+        Some(account) => vec![account.to_string()],
         None => files.folders(ROOT)?,
     };
     let (mut named, mut reached) = (Ends::new(), Ends::new());

@@ -3,7 +3,7 @@
 mod failure;
 pub mod reply;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Region, Timestamp};
 use http::HeaderValue;
 use http::header::{CONTENT_TYPE, HOST};
 
@@ -18,7 +18,7 @@ pub struct Target<'a> {
     /// The store's `XksProxyUriPath`.
     pub uri_path: &'a str,
     /// The store's region.
-    pub region: &'a str,
+    pub region: &'a Region,
     /// What requests are signed with.
     pub credential: &'a Credential,
 }

@@ -130,7 +130,7 @@ impl<'a> Review<'a> {
                 ));
             }
         }
-        let mut tx = runtime.block_on(database.begin_for(Ledger::TABLE))?;
+        let mut tx = runtime.block_on(database.begin_named(Ledger::TABLE))?;
         let before: Memory = runtime.block_on(tx.get(Memory::ID))?.unwrap_or_default();
         let mut ledger: Ledger = runtime.block_on(tx.get(Ledger::ID))?.unwrap_or_default();
         let (mut tree, mut ancestry) = self.combine(&before, &ledger);
@@ -236,7 +236,7 @@ pub async fn record_merge(
     merged: &Ancestry,
     handled: &LostWrites,
 ) -> Result<()> {
-    let mut tx = database.begin_for(Ledger::TABLE).await?;
+    let mut tx = database.begin_named(Ledger::TABLE).await?;
     let mut memory: Memory = tx.get(Memory::ID).await?.unwrap_or_default();
     let mut ledger: Ledger = tx.get(Ledger::ID).await?.unwrap_or_default();
     memory.ancestry.join(merged);

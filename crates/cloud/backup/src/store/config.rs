@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use casemate_aws_wire::Region;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
@@ -19,7 +20,7 @@ pub struct StoreConfig {
     #[serde(default)]
     pub allow_http: bool,
     /// The bucket's region; by default `us-east-1`.
-    pub region: Option<String>,
+    pub region: Option<Region>,
     /// Further CAs for the endpoint's certificate.
     pub ca_file: Option<PathBuf>,
     /// One access key in the format of `~/.aws/credentials`.

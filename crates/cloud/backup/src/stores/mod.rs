@@ -66,7 +66,7 @@ pub(crate) async fn read(database: &Database) -> Result<Stores> {
 }
 
 async fn change(database: &Database, change: impl FnOnce(&mut Stores)) -> Result<()> {
-    let mut tx = database.begin_for(Ledger::TABLE).await?;
+    let mut tx = database.begin_named(Ledger::TABLE).await?;
     let before = tx.get::<Remembered>(Remembered::ID).await?.unwrap_or_default().stores;
     let mut stores = before.clone();
     change(&mut stores);
@@ -150,7 +150,7 @@ fn end_line(
         let incarnation = database.incarnation().await?;
         let mut stored = database.stored_positions().await?.into_iter();
         let Some(shipped) = stored.find(|it| it.incarnation == incarnation) else { return Ok(()) };
-        let mut tx = database.begin_for(Ledger::TABLE).await?;
+        let mut tx = database.begin_named(Ledger::TABLE).await?;
         let before: Memory = tx.get(Memory::ID).await?.unwrap_or_default();
         let mut memory = before.clone();
         memory.ancestry.add(&Line { generation, incarnation }, shipped.number);

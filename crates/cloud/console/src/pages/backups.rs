@@ -1,7 +1,7 @@
 //! The list of backups. Restoring one creates a cluster.
 
 use askama::Template;
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Region, Result};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -24,7 +24,7 @@ struct Backup {
     backup_state: State,
     cluster_id: String,
     never_expires: bool,
-    source_region: Option<String>,
+    source_region: Option<Region>,
     create_timestamp: Time,
     delete_timestamp: Option<Time>,
 }

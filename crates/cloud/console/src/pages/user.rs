@@ -1,7 +1,7 @@
 //! One IAM user with its access keys.
 
 use askama::Template;
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Region, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ struct Tracked {
 struct LastUse {
     last_used_date: Option<Time>,
     service_name: String,
-    region: String,
+    region: Region,
 }
 
 #[derive(Template)]

@@ -91,7 +91,7 @@ impl SecretsKey {
         let session = self.access.session()?;
 
         // The lock keeps two commands from generating two keys under one label.
-        let _lock = self.site.run(self.site.database.begin_for(KeyInUse::TABLE))?;
+        let _lock = self.site.run(self.site.database.begin_named(KeyInUse::TABLE))?;
         let named = |generation| Attributes::new().label(&label(generation));
         let mut generation = self.generation()? + 1;
         // A key that exists already may have been imported by a thief of the login.

@@ -1,6 +1,6 @@
 //! Ownership and authorization of clusters and backups.
 
-use casemate_aws_wire::{Output, Result, Tags};
+use casemate_aws_wire::{AccountId, Output, Region, Result, Tags};
 use casemate_database::{Database, Record, Transaction};
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
@@ -20,7 +20,7 @@ pub(super) trait Resource: Record {
         Ok(())
     }
 
-    fn arn(region: &str, account: &str, id: &str) -> String {
+    fn arn(region: &Region, account: &AccountId, id: &str) -> String {
         format!("arn:aws:cloudhsm:{region}:{account}:{}/{id}", Self::KIND)
     }
 }

@@ -1,6 +1,6 @@
 //! Listing, copying, keeping and deleting backups. The reconciler takes them.
 
-use casemate_aws_wire::{Output, PageRequest, Result, ids};
+use casemate_aws_wire::{Output, PageRequest, Region, Result, ids};
 use casemate_iam::Call;
 use serde_json::json;
 
@@ -83,7 +83,8 @@ impl CloudHsm {
         call: &Call<'_>,
         request: CopyToRegion,
     ) -> Result<Output> {
-        let CopyToRegion { backup_id, destination_region: region, tag_list } = request;
+        let CopyToRegion { backup_id, destination_region, tag_list } = request;
+        let region = Region::new(&destination_region);
         let tags = input::tag_map(tag_list.as_deref())?;
         let mut transaction =
             begin_authorized::<Backup>(&self.database, call, &backup_id, &tags).await?;

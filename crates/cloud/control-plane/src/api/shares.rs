@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use casemate_aws_wire::Arn;
+use casemate_aws_wire::{AccountId, Arn};
 use casemate_database::View;
 use casemate_iam::policy::{Policy, PolicyKind, Principal};
 
@@ -15,7 +15,7 @@ pub(super) struct Shares(BTreeMap<String, Arc<[u64]>>);
 
 impl Shares {
     /// The ids of the backups whose policy names the account or one of its principals.
-    pub(super) fn naming(&self, account: &str) -> Vec<String> {
+    pub(super) fn naming(&self, account: &AccountId) -> Vec<String> {
         let Ok(account) = account.parse() else { return Vec::new() };
         let named = self.0.iter().filter(|(_, accounts)| accounts.binary_search(&account).is_ok());
         named.map(|(id, _)| id.clone()).collect()

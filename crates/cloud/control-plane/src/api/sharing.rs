@@ -146,7 +146,7 @@ impl CloudHsm {
         // One owner's expensive policies must not hide another owner's backups.
         let (mut shared, mut budgets) = (Vec::new(), BTreeMap::<String, Budget>::new());
         for backup in backups {
-            let budget = budgets.entry(backup.account.clone()).or_default();
+            let budget = budgets.entry(backup.account.to_string()).or_default();
             if is_shared(call, &backup, (DESCRIBE, NO_TAGS), budget)? {
                 shared.push(Backup { tags: Tags::new(), ..backup });
             }

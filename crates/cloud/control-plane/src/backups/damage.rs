@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
+use casemate_aws_wire::AccountId;
 use casemate_database::{Gap, Record as _};
 use serde_json::json;
 
@@ -19,7 +20,7 @@ const LISTED_MAX: usize = 1000;
 
 impl Backups {
     /// By account, the ids of the damaged backups that are still listed as `READY`.
-    pub fn damaged(&self) -> Result<BTreeMap<String, Vec<String>>> {
+    pub fn damaged(&self) -> Result<BTreeMap<AccountId, Vec<String>>> {
         let site = &self.site;
         let backups = site.run(site.database.get_many::<BackupSummary>(&self.damaged_ids()?))?;
 

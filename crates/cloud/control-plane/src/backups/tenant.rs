@@ -37,7 +37,7 @@ impl Backups {
 pub(crate) fn store(site: &Site, record: &Backup, content: File) -> Result<String> {
     site.run(async {
         // Nobody knows the record yet, so the account's calls need not wait for its content.
-        let mut transaction = site.database.begin_for(&record.id).await?;
+        let mut transaction = site.database.begin_named(&record.id).await?;
         transaction.put_blob_from(&record.content, content).await?;
         transaction.put(record).await?;
         transaction.commit().await.map(|()| record.content.clone())

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Tags, now_millis};
+use casemate_aws_wire::{AccountId, Region, Tags, now_millis};
 use casemate_database::Transaction;
 use ipnet::Ipv4Net;
 
@@ -167,9 +167,9 @@ async fn new_cluster(
 
     let unowned =
         || invalid(format!("the database does not know {id}: name its owner with --account"));
-    let account = request.account.ok_or_else(unowned)?;
+    let account = &AccountId::new(request.account.ok_or_else(unowned)?);
     let zone = daemons.first().map_or("", |it| &it.addresses.zone);
-    let region = zone.trim_end_matches(|letter: char| letter.is_ascii_lowercase());
+    let region = &Region::new(zone.trim_end_matches(|letter: char| letter.is_ascii_lowercase()));
     let scope = regional_scope(account, region);
 
     if request.vpc.is_none() {

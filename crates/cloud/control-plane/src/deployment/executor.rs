@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
 use std::path::Path;
 
-use casemate_aws_wire::now_millis;
+use casemate_aws_wire::{Region, now_millis};
 use casemate_iam::Activity;
 use casemate_sdk::Refusal;
 use casemate_sdk::admin::backup::RestoreTarget;
@@ -138,7 +138,7 @@ impl<'a> Executor<'a> {
         // The API does not list witnesses.
         if let Some(account) = self.plan.account.as_ref().filter(|_| !instance.slot.witness) {
             let region = instance.slot.zone.trim_end_matches(|it: char| it.is_ascii_lowercase());
-            event = event.account(account).region(region);
+            event = event.account(account).region(&Region::new(region));
         }
         event.record();
     }

@@ -120,6 +120,6 @@ fn protect(site: &Site, plan: &Plan, record: &Deployment, seen: &Observation) ->
     });
     match members.count() {
         0 => Ok(()),
-        members => Ok(site.driver.protect(&plan.id, plan.account.as_deref(), members)?),
+        members => Ok(site.driver.protect(&plan.id, plan.account.as_ref(), members)?),
     }
 }

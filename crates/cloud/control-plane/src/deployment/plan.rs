@@ -5,6 +5,7 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use casemate_aws_wire::AccountId;
 use casemate_sdk::backup_chain::Link;
 use casemate_sdk::limits::voters_among;
 use casemate_sdk::provider::{Custody, Health, JoinRequest};
@@ -70,7 +71,7 @@ pub(crate) struct Plan {
     pub(crate) recipient: Recipient,
     /// Whether the cluster is being deleted.
     pub(crate) ending: bool,
-    pub(crate) account: Option<String>,
+    pub(crate) account: Option<AccountId>,
     pub(crate) fips: bool,
     /// The HSMs, oldest first, and then the witness.
     pub(crate) slots: Vec<Slot>,

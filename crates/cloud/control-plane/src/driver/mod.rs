@@ -11,6 +11,7 @@ mod reachability;
 use std::io;
 use std::net::Ipv4Addr;
 
+use casemate_aws_wire::AccountId;
 pub use casemate_local::Bootstrap;
 use casemate_sdk::provider::Custody;
 pub use inventory::{HostReport, HostState, Inventory, Vacancy};
@@ -61,7 +62,12 @@ pub trait Driver: Send + Sync {
     }
     /// Updates what a cluster's daemons share, such as a disruption budget. Called on every pass
     /// while the cluster has members.
-    fn protect(&self, _cluster: &str, _account: Option<&str>, _members: usize) -> io::Result<()> {
+    fn protect(
+        &self,
+        _cluster: &str,
+        _account: Option<&AccountId>,
+        _members: usize,
+    ) -> io::Result<()> {
         Ok(())
     }
     /// Keeps a daemon's log within its size limit, unless the platform does.
@@ -86,7 +92,7 @@ pub struct Addresses {
     /// [`Launch::cluster`], if the driver has kept it.
     pub cluster: Option<String>,
     /// [`Launch::account`], if the driver has kept it.
-    pub account: Option<String>,
+    pub account: Option<AccountId>,
 }
 
 /// What exists of a daemon.
@@ -107,7 +113,7 @@ pub struct Launch {
     /// Its cluster's id, also a DNS label.
     pub cluster: String,
     /// The owning account; `None` for a service cluster.
-    pub account: Option<String>,
+    pub account: Option<AccountId>,
     /// The availability zone.
     pub zone: String,
     /// The address of ports 2224 and 2225, and of 2223 if there is no interface.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use casemate_aws_wire::AccountId;
 use casemate_crypto::digest;
 use casemate_local::{Daemon, DaemonConfig, find_daemon};
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,7 @@ const NO_DAEMON: &str = "casemate-hsmd is neither next to this program nor on PA
 #[derive(Default, Serialize, Deserialize)]
 struct Owner {
     cluster: Option<String>,
-    account: Option<String>,
+    account: Option<AccountId>,
 }
 
 /// The default driver. It needs no privileges and gives no network isolation.

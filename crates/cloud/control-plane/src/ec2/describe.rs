@@ -236,7 +236,7 @@ pub(super) async fn zones(request: &Request<'_>, input: &Zones) -> Result<Value>
 pub(super) async fn regions(request: &Request<'_>, input: &Regions) -> Result<Value> {
     request.authorize_operation()?;
     let own = request.call.region;
-    let others = request.settings.regions.iter().map(String::as_str).filter(|it| *it != own);
+    let others = request.settings.regions.iter().filter(|it| *it != own);
     REGIONS
         .select_views(&input.selection(), others.chain([own]).map(|it| json!({ "regionName": it })))
 }

@@ -1,6 +1,6 @@
 //! The kinds of EC2 resources, and the condition keys that describe each.
 
-use casemate_aws_wire::{Code, Error, Tags};
+use casemate_aws_wire::{AccountId, Code, Error, Region, Tags};
 use casemate_database::Record;
 
 use super::view;
@@ -23,7 +23,7 @@ pub(super) trait Resource: Record {
     /// The condition keys besides its id and tags.
     fn conditions(&self) -> Conditions;
 
-    fn arn(region: &str, account: &str, id: &str) -> String {
+    fn arn(region: &Region, account: &AccountId, id: &str) -> String {
         format!("arn:aws:ec2:{region}:{account}:{}/{id}", Self::KIND)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::Tags;
+use casemate_aws_wire::{Region, Tags};
 use casemate_database::Sorted;
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ pub(super) fn zone_id(zone: &str) -> String {
     format!("{region}-az{}", number.saturating_sub(9))
 }
 
-pub(super) fn zone(region: &str, zone: &str) -> Value {
+pub(super) fn zone(region: &Region, zone: &str) -> Value {
     json!({
         "zoneName": zone,
         "zoneId": zone_id(zone),

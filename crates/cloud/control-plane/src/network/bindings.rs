@@ -66,6 +66,8 @@ pub(crate) async fn release_gateway(transaction: &mut Transaction, subnet: &str)
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::{AccountId, Region};
+
     use super::*;
     use crate::network::{Cidr, Vpc};
 
@@ -78,7 +80,11 @@ mod tests {
         };
         let [own, other] = [(); 2].map(|()| Subnet {
             link: Some(link("")),
-            ..Subnet::new(&Vpc::new("", "", Cidr(block)), "", Cidr(block))
+            ..Subnet::new(
+                &Vpc::new(&AccountId::new(""), &Region::new(""), Cidr(block)),
+                "",
+                Cidr(block),
+            )
         });
         let hsm = [NetworkInterface::new(&own, [10, 1, 0, 4].into(), vec![], String::new())];
         let refuses = |link: Option<Link>, bound: &Subnet, provider| {

@@ -9,6 +9,7 @@ mod sources;
 
 use std::net::Ipv4Addr;
 
+use casemate_aws_wire::{AccountId, Region};
 use casemate_database::{Result, Transaction};
 use ipnet::Ipv4Net;
 
@@ -30,7 +31,7 @@ use crate::model::{Cluster, regional_scope};
 
 /// The availability zones of a region.
 #[must_use]
-pub fn zones(region: &str) -> Vec<String> {
+pub fn zones(region: &Region) -> Vec<String> {
     ('a'..='f').map(|letter| format!("{region}{letter}")).collect()
 }
 
@@ -45,8 +46,8 @@ pub async fn create_vpc(transaction: &mut Transaction, vpc: &Vpc) -> Result<()> 
 /// Creates the default VPC with a subnet in each of three zones. Returns `None` if there is one.
 pub async fn create_default_vpc(
     transaction: &mut Transaction,
-    account: &str,
-    region: &str,
+    account: &AccountId,
+    region: &Region,
 ) -> Result<Option<Vpc>> {
     let existing = transaction.list::<Vpc>(&regional_scope(account, region)).await?;
     if existing.iter().any(|vpc| vpc.is_default) {

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use casemate_aws_wire::{Tags, ids};
+use casemate_aws_wire::{AccountId, Region, Tags, ids};
 use casemate_database::Record;
 use casemate_relay::Link;
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -48,9 +48,9 @@ pub struct Vpc {
     /// `vpc-...`
     pub id: String,
     /// The owning account.
-    pub account: String,
+    pub account: AccountId,
     /// The region.
-    pub region: String,
+    pub region: Region,
     /// Its addresses.
     pub cidr: Cidr,
     /// Whether it is the region's default VPC.
@@ -62,11 +62,11 @@ pub struct Vpc {
 }
 
 impl Vpc {
-    pub(crate) fn new(account: &str, region: &str, cidr: Cidr) -> Self {
+    pub(crate) fn new(account: &AccountId, region: &Region, cidr: Cidr) -> Self {
         Self {
             id: ids::hex("vpc-", 17),
-            account: account.into(),
-            region: region.into(),
+            account: account.clone(),
+            region: region.clone(),
             cidr,
             is_default: false,
             attributes: vec!["enableDnsSupport".into()],
@@ -81,9 +81,9 @@ pub struct Subnet {
     /// `subnet-...`
     pub id: String,
     /// The owning account.
-    pub account: String,
+    pub account: AccountId,
     /// The region.
-    pub region: String,
+    pub region: Region,
     /// Its VPC.
     pub vpc_id: String,
     /// The availability zone.
@@ -125,9 +125,9 @@ pub struct SecurityGroup {
     /// `sg-...`
     pub id: String,
     /// The owning account.
-    pub account: String,
+    pub account: AccountId,
     /// The region.
-    pub region: String,
+    pub region: Region,
     /// Its VPC.
     pub vpc_id: String,
     /// Unique within the VPC.
@@ -287,9 +287,9 @@ pub struct NetworkInterface {
     /// `eni-...`
     pub id: String,
     /// The owning account.
-    pub account: String,
+    pub account: AccountId,
     /// The region.
-    pub region: String,
+    pub region: Region,
     /// Its VPC.
     pub vpc_id: String,
     /// Its subnet.

@@ -67,12 +67,14 @@ pub(crate) fn admitted_sources(
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::{AccountId, Region};
+
     use super::*;
     use crate::network::{Cidr, Rule, Subnet, Traffic, Vpc};
 
     /// Which of 10.0.0.1 to 10.0.0.5 are admitted. Only the last one has no network interface.
     fn admitted(traffic: Traffic, sources: &[&str]) -> Vec<u8> {
-        let vpc = Vpc::new("", "", Cidr::default());
+        let vpc = Vpc::new(&AccountId::new(""), &Region::new(""), Cidr::default());
         let peer = |text: &str| {
             Cidr::try_from(text.to_owned()).map_or_else(|_| Peer::Group(text.into()), Peer::Block)
         };

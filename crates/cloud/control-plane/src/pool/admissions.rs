@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
+use casemate_aws_wire::{AccountId, Region};
 use casemate_database::{Database, Record as _, Result};
 use casemate_sdk::provider::Admission;
 
@@ -20,7 +21,7 @@ pub struct KeyStores {
     /// The tables on which the answer depends.
     pub tables: &'static [&'static str],
     /// Those of an account in a region.
-    pub clusters: for<'a> fn(&'a Database, &'a str, &'a str) -> ClusterIds<'a>,
+    pub clusters: for<'a> fn(&'a Database, &'a AccountId, &'a Region) -> ClusterIds<'a>,
 }
 
 /// An admission as far as this front end's configuration decides it.

@@ -4,6 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::AccountId;
 use casemate_sdk::provider::claims::{Create, Join, Start, UNIDENTIFIED};
 use casemate_sdk::provider::{Admission, Claim, Host};
 
@@ -173,7 +174,7 @@ impl Driver for PoolDriver {
         let claim = Claim {
             name: launch.name.clone(),
             cluster: launch.cluster.clone(),
-            account: launch.account.clone().unwrap_or_default(),
+            account: launch.account.as_deref().unwrap_or_default().into(),
             zone,
             witness: launch.witness,
             passphrase: passphrase.into(),
@@ -234,7 +235,7 @@ impl Driver for PoolDriver {
             client_ip: (!claim.witness).then_some(client_ip),
             zone: claim.zone,
             cluster: Some(claim.cluster),
-            account: Some(claim.account).filter(|account| !account.is_empty()),
+            account: Some(AccountId::new(&claim.account)).filter(|account| !account.is_empty()),
         }))
     }
 

@@ -108,7 +108,7 @@ impl Ledger {
 
 impl Database {
     async fn change_ledger(&self, change: impl FnOnce(&mut Ledger)) -> Result<()> {
-        let mut transaction = self.begin_for(TABLE).await?;
+        let mut transaction = self.begin_named(TABLE).await?;
         let before: Ledger = transaction.get(Ledger::ID).await?.unwrap_or_default();
         let mut ledger = before.clone();
         change(&mut ledger);

@@ -1,5 +1,6 @@
 //! What a merge could not decide. It stays on record until the operator does.
 
+use casemate_aws_wire::AccountId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -18,7 +19,7 @@ pub struct Conflict {
     /// The same in a merge and in its plan.
     pub id: String,
     /// The record's owner. It is empty for the provider's records.
-    pub account: String,
+    pub account: AccountId,
     /// The record's table.
     pub table: String,
     /// The record's id.

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use casemate_aws_wire::{AccountId, Region};
 use casemate_crypto::digest::sha256;
 use serde_json::Value;
 
@@ -50,9 +51,9 @@ pub struct Reported {
     /// The record's id.
     pub id: String,
     /// The record's owner, or empty.
-    pub account: String,
+    pub account: AccountId,
     /// The record's region, or empty.
-    pub region: String,
+    pub region: Region,
     /// What happens to it.
     pub effect: Effect,
 }
@@ -130,7 +131,7 @@ pub struct Draft<'a> {
     names: &'a [Name],
     observed: &'a Observed,
     /// The owner of the unit's records, if they do not name one themselves.
-    pub account: String,
+    pub account: AccountId,
     pub(super) unobserved: BTreeSet<(String, Query)>,
     pub(super) plan: Plan,
     /// Each table that was merged, with its members and its shape.
@@ -357,15 +358,17 @@ impl<'a> Draft<'a> {
             .collect()
     }
 
-    fn owner<R: Record>(&self, record: &R) -> Result<[String; 2]> {
+    fn owner<R: Record>(&self, record: &R) -> Result<(AccountId, Region)> {
         let value = serde_json::to_value(record)?;
         let account = value["account"].as_str().unwrap_or(&self.account);
-        Ok([account, value["region"].as_str().unwrap_or_default()].map(String::from))
+        let region = value["region"].as_str().unwrap_or_default();
+        Ok((AccountId::new(account), Region::new(region)))
     }
 
     /// Adds a line to the report.
     pub fn report<R: Record>(&mut self, record: &R, effect: Effect) -> Result<()> {
-        let ([account, region], table) = (self.owner(record)?, R::TABLE.into());
+        let (account, region) = self.owner(record)?;
+        let table = R::TABLE.into();
         self.plan.lines.push(Reported { table, id: record.id(), account, region, effect });
         Ok(())
     }
@@ -399,7 +402,8 @@ impl<'a> Draft<'a> {
         if reasons.is_empty() {
             return Ok(());
         }
-        let (reason, [account, _]) = (reasons.join("; "), self.owner(record)?);
+        let reason = reasons.join("; ");
+        let (account, _) = self.owner(record)?;
         let subject = serde_json::to_vec(&(
             R::TABLE,
             record.id(),

@@ -13,6 +13,7 @@ mod rules;
 
 use std::collections::BTreeMap;
 
+use casemate_aws_wire::{AccountId, Region};
 use serde::{Deserialize, Serialize};
 
 pub use self::comparison::Comparison;
@@ -226,8 +227,8 @@ impl Merge {
         let line = |((table, id), what)| Reported {
             table,
             id,
-            account: String::new(),
-            region: String::new(),
+            account: AccountId::default(),
+            region: Region::default(),
             effect: Effect::Left(what),
         };
         self.refused.clone().into_iter().chain(unknown).map(line).collect()

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use casemate_aws_wire::AccountId;
 use casemate_database::{
     Database, Entry, Error, Gap, Import, Migration, Position, Reference, Schema, Since,
 };
@@ -53,7 +54,7 @@ async fn no_change_of_the_catalog_hides_a_table_or_stops_the_journal() {
         running.put(&item("before", 1)).await.unwrap();
         let start = position(&running).await;
         run_sql(&mut connect(&url).await, change).await;
-        running.put_for("a", &item("after", 1)).await.unwrap();
+        running.put_for(&AccountId::new("a"), &item("after", 1)).await.unwrap();
         assert_eq!(increment(&running, &start).await, ["items after"], "{change}");
         let hidden = running.tables_hidden_from_earlier_releases().await.unwrap();
         assert_eq!(hidden.contains(&"items".into()), is_hidden, "{change}");
@@ -74,7 +75,7 @@ async fn a_published_journal_of_an_earlier_release_is_reported_until_it_is_repai
         "ALTER TABLE unsealed REPLICA IDENTITY DEFAULT; CREATE PUBLICATION p FOR ALL TABLES";
     run_sql(&mut sql, publish).await;
     run_sql(&mut sql, "BEGIN; LOCK TABLE unsealed IN ACCESS SHARE MODE").await;
-    database.put_for("a", &item("a", 1)).await.unwrap();
+    database.put_for(&AccountId::new("a"), &item("a", 1)).await.unwrap();
     let wait_until = async |has_failure: bool| {
         while database.state().failure.is_some_and(|it| it.contains("replica")) != has_failure {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -145,7 +146,7 @@ async fn a_copy_differs_only_in_what_the_journal_does_not_explain() {
             (export.position().clone(), Import::open(&copy_url, "copy").await.unwrap());
         copy.apply(&entries(export).await, "").await.unwrap();
         database.delete::<Item>("101").await.unwrap();
-        database.put_for("a", &item(600, 1)).await.unwrap();
+        database.put_for(&AccountId::new("a"), &item(600, 1)).await.unwrap();
         assert_eq!(database.compare(copy.database(), &start).await.unwrap(), Some(Vec::new()));
 
         let damage = "DELETE FROM blobs; DELETE FROM items WHERE id IN ('299', '549'); \

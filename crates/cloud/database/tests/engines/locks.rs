@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use casemate_aws_wire::AccountId;
 use casemate_database::{Cache, Database, Entry, Error, Evict, Since};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
@@ -26,19 +27,25 @@ async fn accounts_exclude_themselves_but_not_each_other() {
     let servers = Servers::get();
     let url = servers.postgres_alone().await;
     let (first, second) = (open(&url).await, open(&url).await);
-    let mut held = first.begin_for("a").await.unwrap();
+    let mut held = first.begin_for(&AccountId::new("a")).await.unwrap();
     held.put(&item("a", 1)).await.unwrap();
     for database in [&first, &second] {
-        database.put_for("b", &item("b", 1)).await.unwrap();
+        database.put_for(&AccountId::new("b"), &item("b", 1)).await.unwrap();
         database.journal_head().await.unwrap();
     }
-    assert!(is_blocked(first.begin_for("a")).await && is_blocked(second.begin_for("a")).await);
+    assert!(
+        is_blocked(first.begin_for(&AccountId::new("a"))).await
+            && is_blocked(second.begin_for(&AccountId::new("a"))).await
+    );
     assert!(is_blocked(first.begin()).await && is_blocked(second.begin()).await);
     held.commit().await.unwrap();
     let held = first.begin().await.unwrap();
-    assert!(is_blocked(first.begin_for("b")).await && is_blocked(second.begin_for("b")).await);
+    assert!(
+        is_blocked(first.begin_for(&AccountId::new("b"))).await
+            && is_blocked(second.begin_for(&AccountId::new("b"))).await
+    );
     drop(held);
-    second.put_for("b", &item("b", 2)).await.unwrap();
+    second.put_for(&AccountId::new("b"), &item("b", 2)).await.unwrap();
 }
 
 #[tokio::test]
@@ -51,7 +58,8 @@ async fn other_work_waits_only_for_the_calls_that_have_a_lane() {
             let (database, queued) = (database.clone(), queued.clone());
             calls.spawn(async move {
                 queued.send(()).unwrap();
-                let mut transaction = database.begin_call(&account.to_string()).await.unwrap();
+                let mut transaction =
+                    database.begin_call(&AccountId::new(&account.to_string())).await.unwrap();
                 transaction.put(&item(account, 1)).await.unwrap();
                 transaction.commit().await.unwrap();
             });
@@ -74,7 +82,7 @@ async fn a_bookmark_finds_the_later_writes_of_any_front_end() {
         let bookmark = database.bookmark();
         other.put(&item("deleted", 1)).await.unwrap();
         other.put(&item("sealed", 1)).await.unwrap();
-        other.put_for("a", &item("unsealed", 1)).await.unwrap();
+        other.put_for(&AccountId::new("a"), &item("unsealed", 1)).await.unwrap();
         let mut transaction = database.begin().await.unwrap();
         transaction.delete_many::<Item>(&["absent".into(), "deleted".into()]).await.unwrap();
         let mut written = transaction.written_since::<Item>(&bookmark).await.unwrap().unwrap();
@@ -91,7 +99,10 @@ async fn no_update_is_lost_under_either_lock() {
         first.put(&item("a", 0)).await.unwrap();
         let count = async |database: &Database| {
             for _ in 0..10 {
-                database.update_for("a", "a", |it: &mut Item| it.value += 1).await.unwrap();
+                database
+                    .update_for(&AccountId::new("a"), "a", |it: &mut Item| it.value += 1)
+                    .await
+                    .unwrap();
                 database.update("a", |it: &mut Item| it.value += 1).await.unwrap();
             }
         };
@@ -107,9 +118,9 @@ async fn a_write_that_commits_after_a_later_one_still_invalidates_caches() {
     let (first, second) = (open(&url).await, open(&url).await);
     let cache = Cache::new(&second, 8, &[("items", Evict::Id)]);
     let mut written = second.watch(&["items"]);
-    let mut slow = first.begin_for("a").await.unwrap();
+    let mut slow = first.begin_for(&AccountId::new("a")).await.unwrap();
     slow.put(&item("a", 1)).await.unwrap();
-    first.put_for("b", &item("b", 1)).await.unwrap();
+    first.put_for(&AccountId::new("b"), &item("b", 1)).await.unwrap();
     first.journal_head().await.unwrap();
     written.changed().await.unwrap();
     for id in ["a", "untouched"] {
@@ -129,7 +140,7 @@ async fn the_first_release_excludes_accounts_and_shares_the_journal() {
         let (database, mut old) = (open(&url).await, connect(&url).await);
         let start = database.export().await.unwrap().position().clone();
         run_sql(&mut old, OLD_BEGIN).await;
-        assert!(is_blocked(database.begin_for("a")).await);
+        assert!(is_blocked(database.begin_for(&AccountId::new("a"))).await);
         run_sql(&mut old, OLD_COMMIT).await;
         let insert = sqlx::query("INSERT INTO blobs VALUES ('blob', 0, $1)");
         insert.bind(vec![7_u8]).execute(&mut old).await.unwrap();
@@ -142,7 +153,7 @@ async fn the_first_release_excludes_accounts_and_shares_the_journal() {
             bytes: vec![7]
         }));
 
-        database.put_for("a", &item("new", 1)).await.unwrap();
+        database.put_for(&AccountId::new("a"), &item("new", 1)).await.unwrap();
         let sealed =
             "SELECT 1 FROM changes, revision WHERE revision = latest AND records LIKE '%\"new\"%'";
         let appears = async {

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use casemate_aws_wire::AccountId;
 use casemate_database::{Database, Entry, Error, Export, Import, Since};
 
 use crate::servers::{Servers, connect, run_sql};
@@ -57,7 +58,8 @@ async fn a_database_moves_to_postgres_and_back_through_interruptions() {
 async fn move_amounts(database: &Database, account: u64) {
     let mut seed = account + 1;
     for _ in 0..25 {
-        let mut transaction = database.begin_for(&account.to_string()).await.unwrap();
+        let mut transaction =
+            database.begin_for(&AccountId::new(&account.to_string())).await.unwrap();
         for amount in [1, -1] {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let id = format!("{account}/{}", (seed >> 33) % 4);
@@ -123,7 +125,7 @@ async fn the_journal_reports_shipping_rewinds_and_overflow() {
         database.mark_shipped(&early).await.unwrap();
         assert!(database.shipping().await.unwrap().lag.is_zero());
 
-        database.put_for("a", &item("a", 1)).await.unwrap();
+        database.put_for(&AccountId::new("a"), &item("a", 1)).await.unwrap();
         let head = database.journal_head().await.unwrap();
         tokio::time::sleep(Duration::from_millis(5)).await;
         assert!(!database.has_shipped(head).await.unwrap());

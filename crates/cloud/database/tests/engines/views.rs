@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use casemate_aws_wire::AccountId;
 use casemate_database::{Database, View, Views};
 use tokio::time::timeout;
 
@@ -45,13 +46,13 @@ async fn a_write_updates_a_view_without_reloading_it() {
         let second = open(&url).await;
         let views = Views::<Values>::new(&second, 8);
         assert_eq!(views.get("all").await.unwrap().by_id.len(), 450);
-        second.put_for("a", &item("own", 1)).await.unwrap();
+        second.put_for(&AccountId::new("a"), &item("own", 1)).await.unwrap();
         assert_eq!(views.get("all").await.unwrap().by_id["own"], 1);
-        first.put_for("a", &item("other", 1)).await.unwrap();
+        first.put_for(&AccountId::new("a"), &item("other", 1)).await.unwrap();
         first.delete::<Item>("7").await.unwrap();
         let view = views.latest("all").await.unwrap();
         assert!(view.by_id.contains_key("other") && !view.by_id.contains_key("7"));
-        first.put_for("a", &item("late", 1)).await.unwrap();
+        first.put_for(&AccountId::new("a"), &item("late", 1)).await.unwrap();
         let appears = async {
             while !views.get("all").await.unwrap().by_id.contains_key("late") {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -71,7 +72,7 @@ async fn a_view_shows_whole_transactions_even_if_its_updates_are_cancelled() {
         let views = Views::<Values>::new(&second, 8);
         for round in 1..=20 {
             let write = async {
-                let mut transaction = first.begin_for("a").await.unwrap();
+                let mut transaction = first.begin_for(&AccountId::new("a")).await.unwrap();
                 transaction.put(&item("0", round)).await.unwrap();
                 transaction.put(&item("99", -round)).await.unwrap();
                 transaction.commit().await.unwrap();

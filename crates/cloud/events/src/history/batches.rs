@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{AccountId, Timestamp};
 use casemate_crypto::digest;
 use casemate_database::HistoryBatch;
 use serde::Deserialize;
@@ -90,7 +90,7 @@ pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: i64) -> io::Result<P
             let [a, b, c, d, e, f, g, h, ..] =
                 digest::sha256(&[seed.as_bytes(), &number.to_le_bytes()]);
             let batch = HistoryBatch {
-                account: account.into(),
+                account: AccountId::new(account),
                 notable: kind != "r",
                 second,
                 id: i64::from_le_bytes([a, b, c, d, e, f, g, h]),

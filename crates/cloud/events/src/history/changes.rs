@@ -1,6 +1,6 @@
 //! The history of changes. Its batches are records, so backups have them.
 
-use casemate_aws_wire::Blob;
+use casemate_aws_wire::{AccountId, Blob};
 use casemate_database::{Database, HistoryBatch, Record, Result};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ const ROWS_PER_DELETE: usize = 200;
 pub(crate) struct ChangeBatch {
     /// `ACCOUNT/COUNTDOWN/NUMBER/BYTES`, so that pruning reads only ids.
     id: String,
-    account: String,
+    account: AccountId,
     pub(super) second: i64,
     pub(super) gzip: Blob,
 }
@@ -31,12 +31,12 @@ impl Record for ChangeBatch {
     }
 
     fn scope(&self) -> String {
-        self.account.clone()
+        self.account.to_string()
     }
 }
 
 /// Sorts before the account's batches of `second` and earlier, and after its later ones.
-pub(super) fn id_prefix(account: &str, second: i64) -> String {
+pub(super) fn id_prefix(account: &AccountId, second: i64) -> String {
     format!("{account}/{:010}", LAST_SECOND - second.clamp(0, LAST_SECOND))
 }
 
@@ -57,7 +57,7 @@ impl From<HistoryBatch> for ChangeBatch {
 /// Calls `visit` with the id, second and size of each batch of an account, newest first.
 async fn walk(
     database: &Database,
-    account: &str,
+    account: &AccountId,
     mut visit: impl FnMut(&str, i64, i64) + Send,
 ) -> Result<()> {
     let mut after = String::new();
@@ -106,7 +106,7 @@ pub(super) async fn prune(database: &Database, budget: i64, first_second: i64) -
         };
         walk(database, &account, select).await?;
         for ids in evicted.rchunks(ROWS_PER_DELETE) {
-            let mut transaction = database.begin_for(ChangeBatch::TABLE).await?;
+            let mut transaction = database.begin_named(ChangeBatch::TABLE).await?;
             transaction.delete_many::<ChangeBatch>(ids).await?;
             transaction.commit().await?;
         }

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use casemate_aws_wire::{Error, Result, Timestamp, ids};
+use casemate_aws_wire::{AccountId, Error, Result, Timestamp, ids};
 use casemate_database::{Database, Record as _};
 
 use self::batches::Packed;
@@ -37,7 +37,7 @@ const PENDING_BYTES_MAX: usize = 64 << 20;
 const BATCHES_PER_TRANSACTION: usize = 128;
 
 /// Each account's lines, as [`batches::pack`] takes them.
-type Lines = HashMap<String, Vec<u8>>;
+type Lines = HashMap<AccountId, Vec<u8>>;
 
 #[derive(Default)]
 struct Pending {
@@ -112,7 +112,7 @@ impl EventHistory {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn add(&self, account: &str, kind: Kind, event: &[u8]) {
+    pub(crate) fn add(&self, account: &AccountId, kind: Kind, event: &[u8]) {
         if account.is_empty() {
             return;
         }
@@ -123,7 +123,7 @@ impl EventHistory {
         }
         let lines = match lines.get_mut(account) {
             Some(known) => known,
-            None => lines.entry(account.into()).or_default(),
+            None => lines.entry(account.clone()).or_default(),
         };
         let before = lines.len();
         batches::add_line(lines, account, kind, next_order(), event);
@@ -142,7 +142,7 @@ impl EventHistory {
     }
 
     /// Stores one account's events, so that its search does not split the batches of all others.
-    async fn publish_account(&self, account: &str) -> Result<()> {
+    async fn publish_account(&self, account: &AccountId) -> Result<()> {
         let take = |Pending { lines, bytes, .. }: &mut Pending| {
             Lines::from_iter(lines.remove_entry(account).inspect(|(_, own)| *bytes -= own.len()))
         };
@@ -175,7 +175,7 @@ impl EventHistory {
             }
             while !changes.is_empty() {
                 let rest = changes.len().saturating_sub(BATCHES_PER_TRANSACTION);
-                let mut transaction = self.database.begin_for(ChangeBatch::TABLE).await?;
+                let mut transaction = self.database.begin_named(ChangeBatch::TABLE).await?;
                 transaction.put_many(&changes[rest..]).await?;
                 transaction.commit().await?;
                 changes.truncate(rest);

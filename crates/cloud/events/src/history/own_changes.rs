@@ -1,5 +1,6 @@
 //! The changes that a database has made since it diverged from a lost history.
 
+use casemate_aws_wire::AccountId;
 use casemate_database::{Database, Merge, Record as _, Result};
 
 use super::{ChangeBatch, batches};
@@ -11,7 +12,7 @@ const PAGE: usize = 50;
 pub async fn visit_own_changes(
     database: &Database,
     merge: &Merge,
-    account: &str,
+    account: &AccountId,
     visit: &mut dyn FnMut(&str),
 ) -> Result<()> {
     for pending in database.list::<PendingEvent>(account).await? {

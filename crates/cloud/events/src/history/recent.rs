@@ -1,6 +1,6 @@
 //! Passes over an account's newest reads and failed calls, without keeping them.
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 use casemate_database::{HistoryBatch, HistoryFilter};
 
 use super::{EventHistory, batches};
@@ -47,7 +47,7 @@ impl EventHistory {
     /// Returns `state` and the first second that was covered, which is later in a busy account.
     pub async fn visit_recent<S: Send + 'static>(
         &self,
-        account: &str,
+        account: &AccountId,
         first: i64,
         state: S,
         visit: fn(&mut S, i64, &str),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Region, Result};
 use casemate_crypto::digest::sha256;
 use casemate_database::{HistoryFilter, Record as _};
 
@@ -186,7 +186,7 @@ impl Scan {
 
 impl EventHistory {
     /// One page of an account's events in `region`.
-    pub async fn search(&self, account: &str, region: &str, query: Query) -> Result<Page> {
+    pub async fn search(&self, account: &AccountId, region: &Region, query: Query) -> Result<Page> {
         // This front end's own reads are found at once, and the others' within five seconds.
         self.publish_account(account).await.map_err(Error::internal)?;
         let notable_only = query.notable_only;
@@ -214,7 +214,7 @@ impl EventHistory {
         Some(self.long_search.lock().await)
     }
 
-    async fn scan_changes(&self, account: &str, mut scan: Scan) -> Result<Scan> {
+    async fn scan_changes(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
         let (mut after, mut done) = (changes::id_prefix(account, scan.last()), false);
         while !done {
             let _turn = self.turn(&scan).await;
@@ -228,7 +228,7 @@ impl EventHistory {
         Ok(scan)
     }
 
-    async fn scan_others(&self, account: &str, mut scan: Scan) -> Result<Scan> {
+    async fn scan_others(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
         let (first, notable_only) = (*scan.query.seconds.start(), scan.query.notable_only);
         let filter = HistoryFilter { notable_only, ..index::filter(&scan.query.terms) };
         let end =

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Timestamp, ids};
+use casemate_aws_wire::{AccountId, Region, Timestamp, ids};
 use casemate_database::Database;
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ fn event(number: usize, age_seconds: i64, now: Timestamp, padding: &str) -> Vec<
 /// The numbers of all matching events, oldest first, and the number of pages.
 async fn read(
     history: &EventHistory,
-    account: &str,
+    account: &AccountId,
     limit: usize,
     word: &'static str,
 ) -> (Vec<u64>, u32) {
@@ -36,7 +36,7 @@ async fn read(
 
 async fn read_between(
     history: &EventHistory,
-    account: &str,
+    account: &AccountId,
     limit: usize,
     word: &'static str,
     seconds: RangeInclusive<i64>,
@@ -46,7 +46,7 @@ async fn read_between(
         let matches = Box::new(move |event: &str| event.contains(word));
         let (seconds, terms) = (seconds.clone(), Vec::new());
         let query = Query { notable_only: false, seconds, before, limit, terms, matches };
-        let page = history.search(account, "r", query).await.unwrap();
+        let page = history.search(account, &Region::new("r"), query).await.unwrap();
         assert!(page.events.len() <= limit);
         let parsed = page.events.iter().map(|it| serde_json::from_str::<Value>(it).unwrap());
         numbers.extend(parsed.map(|event| event["n"].as_u64().unwrap()));
@@ -66,17 +66,20 @@ async fn pages_yield_the_events_of_all_front_ends_once_and_in_order() {
     for (number, age) in (0..300).zip((0..300).rev()) {
         let history = &front_ends[number % 2];
         history.add(
-            "a",
+            &AccountId::new("a"),
             [Kind::Read, Kind::Notable, Kind::Change][number % 3],
             &event(number, age / 5, now, ""),
         );
-        history.add("b", Kind::Change, &event(999, age, now, ""));
+        history.add(&AccountId::new("b"), Kind::Change, &event(999, age, now, ""));
     }
     front_ends[1].publish().await.unwrap();
     for limit in [7, 50, 300] {
-        assert_eq!(read(&front_ends[0], "a", limit, "").await.0, (0..300).collect::<Vec<_>>());
+        assert_eq!(
+            read(&front_ends[0], &AccountId::new("a"), limit, "").await.0,
+            (0..300).collect::<Vec<_>>()
+        );
     }
-    assert_eq!(read(&front_ends[0], "a", 300, "").await.1, 1);
+    assert_eq!(read(&front_ends[0], &AccountId::new("a"), 300, "").await.1, 1);
 }
 
 #[tokio::test]
@@ -85,16 +88,18 @@ async fn reads_that_share_a_batch_are_found_by_their_own_time() {
     let history = front_end(&directory).await;
     for (number, age) in (0..42).zip((0..42).rev()) {
         let kind = [Kind::Read, Kind::Change][number % 2];
-        history.add("a", kind, &event(number, age / 2, now, ""));
+        history.add(&AccountId::new("a"), kind, &event(number, age / 2, now, ""));
     }
     history.pending().seconds = 5;
     history.publish().await.unwrap();
     let all = casemate_database::HistoryFilter::default();
-    let batches = history.database.history("a", &all, 0, (i64::MAX, 0), 99).await.unwrap();
+    let batches =
+        history.database.history(&AccountId::new("a"), &all, 0, (i64::MAX, 0), 99).await.unwrap();
     assert_eq!(batches.len(), 3);
     let start = now.seconds() - 20;
     for (first, last) in (0..21).flat_map(|it| [(it, it), (0, it), (it, 20)]) {
-        let (found, _) = read_between(&history, "a", 5, "", start + first..=start + last).await;
+        let (found, _) =
+            read_between(&history, &AccountId::new("a"), 5, "", start + first..=start + last).await;
         assert_eq!(found, Vec::from_iter((2 * first..2 * last + 2).map(i64::unsigned_abs)));
     }
 }
@@ -104,10 +109,14 @@ async fn a_long_search_continues_on_the_next_page() {
     let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
     let history = front_end(&directory).await;
     for (number, age) in (0..60).zip((0..60).rev()) {
-        history.add("a", Kind::Read, &event(number, age / 2, now, &"x".repeat(200_000)));
-        history.add("a", Kind::Read, &event(number, age / 2, now, "needle"));
+        history.add(
+            &AccountId::new("a"),
+            Kind::Read,
+            &event(number, age / 2, now, &"x".repeat(200_000)),
+        );
+        history.add(&AccountId::new("a"), Kind::Read, &event(number, age / 2, now, "needle"));
     }
-    assert_eq!(read(&history, "a", 100, "needle").await, ((0..60).collect(), 2));
+    assert_eq!(read(&history, &AccountId::new("a"), 100, "needle").await, ((0..60).collect(), 2));
 }
 
 #[tokio::test]
@@ -115,9 +124,9 @@ async fn a_search_stores_no_batch_of_another_account() {
     let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
     let history = front_end(&directory).await;
     for account in 0..300 {
-        history.add(&account.to_string(), Kind::Read, &event(account, 0, now, ""));
+        history.add(&AccountId::new(&account.to_string()), Kind::Read, &event(account, 0, now, ""));
     }
-    assert_eq!(read(&history, "7", 50, "").await.0, [7]);
+    assert_eq!(read(&history, &AccountId::new("7"), 50, "").await.0, [7]);
     assert_eq!(history.database.history_streams().await.unwrap().len(), 1);
     history.publish().await.unwrap();
     assert_eq!(history.database.history_streams().await.unwrap().len(), 300);
@@ -127,17 +136,21 @@ async fn a_search_stores_no_batch_of_another_account() {
 async fn pruning_takes_what_has_expired_and_the_oldest_of_the_busiest_account() {
     let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
     let history = front_end(&directory).await;
-    history.add("quiet", Kind::Read, &event(0, 91 * 86_400, now, ""));
-    history.add("quiet", Kind::Read, &event(1, 89 * 86_400, now, ""));
-    history.add("busy", Kind::Notable, &event(0, 1000, now, ""));
+    history.add(&AccountId::new("quiet"), Kind::Read, &event(0, 91 * 86_400, now, ""));
+    history.add(&AccountId::new("quiet"), Kind::Read, &event(1, 89 * 86_400, now, ""));
+    history.add(&AccountId::new("busy"), Kind::Notable, &event(0, 1000, now, ""));
     for (number, age) in (1..=40).zip((0..40).rev()) {
-        history.add("busy", Kind::Read, &event(number, age, now, &ids::base32("", 60_000)));
+        history.add(
+            &AccountId::new("busy"),
+            Kind::Read,
+            &event(number, age, now, &ids::base32("", 60_000)),
+        );
     }
     history.publish().await.unwrap();
     let settings = EventSettings { history_mib: NonZeroU32::MIN, ..EventSettings::default() };
     history.prune(&settings, now).await.unwrap();
-    assert_eq!(read(&history, "quiet", 50, "").await.0, [1]);
-    let (busy, _) = read(&history, "busy", 50, "").await;
+    assert_eq!(read(&history, &AccountId::new("quiet"), 50, "").await.0, [1]);
+    let (busy, _) = read(&history, &AccountId::new("busy"), 50, "").await;
     assert!(busy[0] == 0 && (10..20).contains(&busy[1]), "{busy:?}");
     assert_eq!(busy[1..], (busy[1]..=40).collect::<Vec<_>>());
 }
@@ -146,18 +159,18 @@ async fn pruning_takes_what_has_expired_and_the_oldest_of_the_busiest_account() 
 async fn only_age_and_other_changes_evict_a_change() {
     let (directory, now) = (tempfile::tempdir().unwrap(), Timestamp::now());
     let history = front_end(&directory).await;
-    history.add("denied", Kind::Change, &event(0, 91 * 86_400, now, "change"));
-    history.add("denied", Kind::Change, &event(1, 89 * 86_400, now, "change"));
+    history.add(&AccountId::new("denied"), Kind::Change, &event(0, 91 * 86_400, now, "change"));
+    history.add(&AccountId::new("denied"), Kind::Change, &event(1, 89 * 86_400, now, "change"));
     for (number, age) in (2..=40).zip((0..39).rev()) {
         let noise = || event(number, age, now, &ids::hex("", 80_000));
-        history.add("denied", Kind::Notable, &noise());
-        history.add("busy", Kind::Change, &noise());
+        history.add(&AccountId::new("denied"), Kind::Notable, &noise());
+        history.add(&AccountId::new("busy"), Kind::Change, &noise());
     }
     history.publish().await.unwrap();
     let settings = EventSettings { history_mib: NonZeroU32::MIN, ..EventSettings::default() };
     history.prune(&settings, now).await.unwrap();
-    assert_eq!(read(&history, "denied", 50, "change").await.0, [1]);
-    let (busy, _) = read(&history, "busy", 50, "").await;
+    assert_eq!(read(&history, &AccountId::new("denied"), 50, "change").await.0, [1]);
+    let (busy, _) = read(&history, &AccountId::new("busy"), 50, "").await;
     assert!((15..35).contains(&busy[0]), "{busy:?}");
     assert_eq!(busy, (busy[0]..=40).collect::<Vec<_>>());
 }
@@ -168,7 +181,11 @@ async fn a_committed_event_is_found_once_before_and_after_the_relay() {
     let history = front_end(&directory).await;
     let pending = |number: usize| {
         let kind = [Kind::Change, Kind::Notable][number % 2];
-        PendingEvent::new("a", kind, String::from_utf8(event(number, 0, now, "")).unwrap())
+        PendingEvent::new(
+            &AccountId::new("a"),
+            kind,
+            String::from_utf8(event(number, 0, now, "")).unwrap(),
+        )
     };
     let (events, all) = (Vec::from_iter((0..250).map(pending)), Vec::from_iter(0..250));
     let log = EventLog::open(&directory.path().join("events")).unwrap();
@@ -176,10 +193,10 @@ async fn a_committed_event_is_found_once_before_and_after_the_relay() {
     // The second round stands for a crash that kept the relay from deleting its input.
     for _ in 0..2 {
         PendingEvent::commit(history.database.begin().await.unwrap(), &events).await.unwrap();
-        assert_eq!(read(&history, "a", 70, "").await.0, all);
+        assert_eq!(read(&history, &AccountId::new("a"), 70, "").await.0, all);
         relay.drain().await.unwrap();
         assert_eq!(history.database.count::<PendingEvent>("a").await.unwrap(), 0);
-        assert_eq!(read(&history, "a", 70, "").await.0, all);
+        assert_eq!(read(&history, &AccountId::new("a"), 70, "").await.0, all);
     }
 }
 
@@ -194,7 +211,7 @@ async fn a_run_that_did_not_finish_is_reported_once() {
     let ended = run("a", 2).renew(database).await.unwrap();
     assert!(ended == [run("a", 1), run("b", 1)]);
     for writer in ended.iter().chain(&ended) {
-        let gap = PendingEvent::new("", Kind::Notable, "{}".into());
+        let gap = PendingEvent::new(&AccountId::new(""), Kind::Notable, "{}".into());
         writer.remove(database, &[gap]).await.unwrap();
     }
     assert_eq!(database.count::<PendingEvent>("").await.unwrap(), 2);

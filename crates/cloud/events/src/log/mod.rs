@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use casemate_aws_wire::AccountId;
 use serde::{Deserialize, Serialize};
 
 pub use self::archive::{Archive, ArchiveState, EventStore};
@@ -236,7 +237,7 @@ impl EventLog {
     }
 
     /// Stores an event, which is one JSON object. It never waits for I/O.
-    pub fn store(&self, account: &str, kind: Kind, event: &[u8]) {
+    pub fn store(&self, account: &AccountId, kind: Kind, event: &[u8]) {
         if let Some(history) = &self.history {
             history.add(account, kind, event);
         }

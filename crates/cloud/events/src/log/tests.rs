@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{AccountId, Timestamp};
 use casemate_database::{Database, Record as _};
 use tokio::runtime::Runtime;
 
@@ -99,7 +99,7 @@ fn write_old(path: &Path, text: &str) {
 fn a_commands_segment_is_shipped_and_imported_once_it_is_closed() {
     let front_end = FrontEnd::new();
     let command = EventLog::open(front_end.log.directory()).unwrap();
-    command.store("1", Kind::Change, EVENT.as_bytes());
+    command.store(&AccountId::new("1"), Kind::Change, EVENT.as_bytes());
     command.flush();
     front_end.archive.sweep(true).unwrap();
     assert_eq!((front_end.count("", ".jsonl"), front_end.store.text()), (1, String::new()));
@@ -140,7 +140,7 @@ fn what_cannot_be_written_is_shipped_from_a_bounded_backlog() {
     fs::remove_dir(log.directory()).unwrap();
     fs::write(log.directory(), "").unwrap();
     for event in [&vec![b'x'; BACKLOG_BYTES_MAX][..], b"dropped"] {
-        log.store("", Kind::Read, event);
+        log.store(&AccountId::new(""), Kind::Read, event);
         log.flush();
     }
     assert!(log.state().failure.is_some() && log.state().dropped == 1 && !log.is_failing());
@@ -192,8 +192,9 @@ fn changes_wait_in_the_database_up_to_a_bound_and_are_retried_in_the_same_batch(
     let archive = archive.with_trail(Some(Arc::clone(&queue)));
     let line = |number: u8| format!("{}\n", EVENT.replace("05Z", &format!("0{number}Z")));
     let change = |number| {
-        let event = PendingEvent::new("1", Kind::Change, line(number).trim_end().into());
-        runtime.block_on(database.put_for(PendingEvent::TABLE, &event)).unwrap();
+        let event =
+            PendingEvent::new(&AccountId::new("1"), Kind::Change, line(number).trim_end().into());
+        runtime.block_on(database.put_named(PendingEvent::TABLE, &event)).unwrap();
         let relay =
             Relay::new(database.clone(), Arc::clone(&log), "one".into()).with_trail(Some(2));
         runtime.block_on(relay.drain()).unwrap();

@@ -1,6 +1,6 @@
 //! Long-term access keys of users and of the root user.
 
-use casemate_aws_wire::{Error, Result, Timestamp, enumeration, input, validate};
+use casemate_aws_wire::{AccountId, Error, Result, Timestamp, enumeration, input, validate};
 use casemate_database::Transaction;
 use serde_json::{Value, json};
 
@@ -87,7 +87,7 @@ async fn commit(
     if owner == request.account()
         && !transaction.list::<AccessKey>(owner).await?.iter().any(|key| key.active)
     {
-        sessions::delete_root_sessions(&mut transaction, owner).await?;
+        sessions::delete_root_sessions(&mut transaction, &AccountId::new(owner)).await?;
     }
     request.commit(transaction, json!({})).await.map(Outcome::Done)
 }

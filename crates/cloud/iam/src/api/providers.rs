@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{Arn, Code, Error, Result, Text, Timestamp, input, now_millis, validate};
+use casemate_aws_wire::{
+    AccountId, Arn, Code, Error, Result, Text, Timestamp, input, now_millis, validate,
+};
 use casemate_database::Record as _;
 use serde_json::{Value, json};
 
@@ -78,7 +80,7 @@ async fn target(request: &Request<'_>, arn: &str, conditions: Conditions<'_>) ->
         parts.ok_or_else(|| invalid("This is not the ARN of an OIDC provider."))?;
     let mut found = None;
     if account == request.account() && !name.contains(char::is_control) {
-        found = request.iam.database.get(&Provider::key(account, name)).await?;
+        found = request.iam.database.get(&Provider::key(&AccountId::new(account), name)).await?;
     }
     authorized(request, arn, found, conditions)
 }
@@ -105,7 +107,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
     let url = &*input.url;
     let name = url.strip_prefix("https://");
     let mut provider = Provider {
-        account: request.account().into(),
+        account: request.account().clone(),
         name: name.ok_or_else(|| invalid("The URL must begin with https://."))?.into(),
         client_ids: BTreeSet::new(),
         thumbprints: thumbprints(input.thumbprint_list)?,

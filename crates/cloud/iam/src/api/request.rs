@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Code, Error, Member, PageRequest, Params, Result, Tags, validate};
+use casemate_aws_wire::{
+    AccountId, Code, Error, Member, PageRequest, Params, Result, Tags, validate,
+};
 use casemate_database::{Record, Transaction, View as _, heap_bytes};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -101,7 +103,7 @@ impl<'a> Request<'a> {
         Ok(Self { iam, call, params, directory, effect })
     }
 
-    pub(super) fn account(&self) -> &'a str {
+    pub(super) fn account(&self) -> &'a AccountId {
         &self.call.caller.account
     }
 

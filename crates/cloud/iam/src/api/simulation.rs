@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use casemate_aws_wire::{Arn, Code, Error, Result, Text, input};
+use casemate_aws_wire::{AccountId, Arn, Code, Error, Result, Text, input};
 use serde_json::{Value, json};
 
 use super::input::check_document_size;
@@ -142,6 +142,7 @@ pub(super) fn simulate(request: &Request<'_>, input: Simulation) -> Result<Outco
         .map_or(ResourcePolicy::None, |it| ResourcePolicy::Optional(it, PrincipalIds::NONE));
     let owner =
         input.resource_owner.as_deref().map(|it| Arn::parse(it).map_or(it, |arn| arn.account));
+    let owner = owner.map(AccountId::new);
     let mut resources = Vec::from_iter(input.resource_arns.iter().flatten().map(|arn| &**arn));
     resources.extend(resources.is_empty().then_some("*"));
 
@@ -152,7 +153,12 @@ pub(super) fn simulate(request: &Request<'_>, input: Simulation) -> Result<Outco
     let result = |position: usize| {
         let (action, resource) = (position / resources.len(), position % resources.len());
         let access = Access::new(&input.action_names[action], resources[resource]);
-        evaluate(&input, &caller, Access { owner, policy, ..access }, request.call.budget())
+        evaluate(
+            &input,
+            &caller,
+            Access { owner: owner.as_ref(), policy, ..access },
+            request.call.budget(),
+        )
     };
     let results = positions.into_iter().map(result).collect::<Result<Vec<_>>>()?;
     Ok(Outcome::Done(

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use casemate_aws_wire::{Timestamp, ids};
+use casemate_aws_wire::{AccountId, Region, Timestamp, ids};
 use casemate_database::Transaction;
 use casemate_events::{EventLog, PendingEvent};
 use serde_json::Value;
@@ -26,8 +26,8 @@ pub struct Activity {
     service: &'static str,
     name: String,
     request_id: String,
-    account: String,
-    region: String,
+    account: AccountId,
+    region: Region,
     resources: Vec<ResourceName>,
     details: Value,
     error: Option<String>,
@@ -49,7 +49,7 @@ impl Activity {
 
     /// A step that `service`, such as `kms`, takes by itself.
     pub fn service(service: &'static str, name: &str) -> Self {
-        let (name, region) = (name.into(), "us-east-1".into());
+        let (name, region) = (name.into(), Region::new("us-east-1"));
         Self { service, name, region, request_id: ids::uuid(), ..Self::default() }
     }
 
@@ -59,13 +59,13 @@ impl Activity {
     }
 
     /// Shows the event to this tenant too.
-    pub fn account(self, account: &str) -> Self {
-        Self { account: account.into(), ..self }
+    pub fn account(self, account: &AccountId) -> Self {
+        Self { account: account.clone(), ..self }
     }
 
     /// The region of the resources.
-    pub fn region(self, region: &str) -> Self {
-        Self { region: region.into(), ..self }
+    pub fn region(self, region: &Region) -> Self {
+        Self { region: region.clone(), ..self }
     }
 
     /// Adds a resource.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{Member, Params, Path, Protocol, Result};
+use casemate_aws_wire::{AccountId, Member, Params, Path, Protocol, Result};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
@@ -62,7 +62,7 @@ pub(crate) struct Details {
     pub(super) additional: Map<String, Value>,
     pub(super) resources: Resources,
     /// Other accounts whose resources the call was allowed to use.
-    pub(super) owners: BTreeSet<String>,
+    pub(super) owners: BTreeSet<AccountId>,
     /// For an owner that must not see all parameters, those that it may see.
     pub(super) visible_parameters: BTreeMap<String, Box<RawValue>>,
     pub(super) response_for_owners: Option<Box<RawValue>>,
@@ -89,7 +89,7 @@ impl Call<'_> {
     pub fn record_use(&self, access: &Access<'_>) {
         self.record_resource(access.resource);
         if let Some(owner) = access.other_owner(self.caller) {
-            self.details().owners.insert(owner.into());
+            self.details().owners.insert(owner.clone());
         }
     }
 
@@ -145,7 +145,7 @@ impl Call<'_> {
     }
 
     /// Limits the `requestParameters` that another account sees, if it receives the event.
-    pub fn record_parameters_for(&self, owner: &str, parameters: &impl Serialize) {
+    pub fn record_parameters_for(&self, owner: &AccountId, parameters: &impl Serialize) {
         let visible = to_raw_value(parameters).unwrap_or_default();
         self.details().visible_parameters.insert(owner.into(), visible);
     }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use casemate_aws_wire::{Arn, SmallString, Timestamp};
+use casemate_aws_wire::{AccountId, Arn, SmallString, Timestamp};
 use casemate_events::{EventLog, Kind, PendingEvent};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -218,7 +218,7 @@ impl<'a> Event<'a> {
     pub(super) fn append_to(&self, log: &EventLog) -> usize {
         json::with_buffer(|line| {
             self.write(line);
-            log.store(self.recipient_account_id, self.kind(), line);
+            log.store(&AccountId::new(self.recipient_account_id), self.kind(), line);
             line.len()
         })
     }
@@ -232,7 +232,7 @@ impl<'a> Event<'a> {
 
     /// The event as a record for the transaction of its change.
     pub(super) fn pending(&self) -> PendingEvent {
-        PendingEvent::new(self.recipient_account_id, self.kind(), self.line())
+        PendingEvent::new(&AccountId::new(self.recipient_account_id), self.kind(), self.line())
     }
 
     fn kind(&self) -> Kind {

@@ -1,7 +1,7 @@
 //! Whose access key a rejected request used. Deleted keys are remembered for a while.
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
-use casemate_aws_wire::{Code, Error, now_millis};
+use casemate_aws_wire::{AccountId, Code, Error, now_millis};
 use casemate_database::{Migration, Record, Result, Schema, Transaction};
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ async fn has_signed(iam: &Iam, key: &AccessKey, (signature, request, body): Sign
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct KeyOwner {
     access_key_id: String,
-    pub(super) account: String,
+    pub(super) account: AccountId,
     /// The unique id of a user or role, or the account id.
     pub(crate) principal_id: String,
     /// When the key was deleted, in Unix milliseconds.
@@ -42,7 +42,7 @@ impl Record for KeyOwner {
     }
 
     fn scope(&self) -> String {
-        self.account.clone()
+        self.account.to_string()
     }
 }
 

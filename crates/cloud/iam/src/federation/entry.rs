@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Arn, Code, Error, Input, Output, Protocol, Result, validate};
+use casemate_aws_wire::{
+    AccountId, Arn, Code, Error, Input, Output, Protocol, Region, Result, validate,
+};
 use casemate_oidc::{Attempt, CodeFlow, GOOGLE, Issuers};
 use serde_json::{Value, json};
 
@@ -17,7 +19,7 @@ use crate::policy::{Policy, PolicyKind};
 use crate::{Call, Caller, Gateway, Iam, Origin, RateLimiter};
 
 const OPERATION: &str = "AssumeRoleWithWebIdentity";
-const REGION: &str = "us-east-1";
+const REGION: &Region = &Region::from_static("us-east-1");
 
 /// An expired web identity token keeps its code, which differs from that of expired credentials.
 fn translate(error: Error) -> Error {
@@ -124,15 +126,22 @@ impl Federation {
             let account =
                 account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
             let (issuer, claims) = self.iam.issuers().verify(token, origin.time).await?;
-            let provider = self.iam.database.get(&Provider::key(account, &issuer.name)).await?;
-            let trust =
-                if issuer.name == GOOGLE { self.trust_policy(account, role).await? } else { None };
+            let provider = self
+                .iam
+                .database
+                .get(&Provider::key(&AccountId::new(account), &issuer.name))
+                .await?;
+            let trust = if issuer.name == GOOGLE {
+                self.trust_policy(&AccountId::new(account), role).await?
+            } else {
+                None
+            };
             WebIdentity::new((account, provider, trust.as_ref()), claims, issuer, origin.time)
         };
         identity.await.inspect_err(|error| self.record_rejection(origin, error))
     }
 
-    async fn trust_policy(&self, account: &str, role: &str) -> Result<Option<Policy>> {
+    async fn trust_policy(&self, account: &AccountId, role: &str) -> Result<Option<Policy>> {
         let directory = self.iam.directory(account).await?;
         let document = directory.find(role).and_then(|role| role.trust_policy.as_ref());
         document
@@ -160,7 +169,8 @@ impl Federation {
 
     /// For the operator alone: nothing yet connects the request to the account that it names.
     fn record_rejection(&self, origin: &Origin<'_>, error: &Error) {
-        let (nobody, input) = (unknown_caller(""), Input { protocol: Protocol::Json, body: &[] });
+        let (nobody, input) =
+            (unknown_caller(&AccountId::default()), Input { protocol: Protocol::Json, body: &[] });
         let call = Call::new(OPERATION, REGION, &nobody, origin, input);
         self.record(&origin.source_ip.to_string(), &call, error);
     }

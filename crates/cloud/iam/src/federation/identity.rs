@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Error, Result, Tags, Timestamp, add_tags};
+use casemate_aws_wire::{AccountId, Error, Result, Tags, Timestamp, add_tags};
 use casemate_oidc::{
     Claims, CustomerRule, GOOGLE, Issuer, invalid_token, is_service_account, no_provider,
 };
@@ -38,7 +38,7 @@ const STANDARD_CLAIMS: [&str; 9] = [
 
 /// The holder of a verified token, as one account knows them.
 pub struct WebIdentity {
-    pub(super) account: String,
+    pub(super) account: AccountId,
     /// The start of its condition keys.
     issuer: String,
     /// What a trust policy calls the provider: its ARN, or Google's name.
@@ -89,7 +89,8 @@ impl WebIdentity {
         }
         let authenticated = claims.authentication_time(now);
         let mfa = issuer.confirms_mfa(&claims).then_some(Mfa { authenticated });
-        let (account, customer_rule) = (account.into(), issuer.customer_rule.clone());
+        let account = AccountId::new(account);
+        let customer_rule = issuer.customer_rule.clone();
         Ok(Self { account, issuer: name, provider, claims, audiences, customer_rule, mfa })
     }
 
@@ -237,7 +238,7 @@ impl WebIdentity {
 
 /// A caller without an AWS identity. Its empty session policies leave it only what a trust policy
 /// allows its provider by name, and nothing of what one allows `*`.
-pub(super) fn unknown_caller(account: &str) -> Caller {
+pub(super) fn unknown_caller(account: &AccountId) -> Caller {
     Caller {
         kind: CallerKind::WebIdentity,
         arn: String::new(),

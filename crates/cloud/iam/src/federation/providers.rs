@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::Tags;
+use casemate_aws_wire::{AccountId, Tags};
 use casemate_database::{Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ pub(crate) const SCHEMA: Schema =
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Provider {
-    pub(crate) account: String,
+    pub(crate) account: AccountId,
     /// The URL without `https://`, as in the ARN and in condition keys.
     pub(crate) name: String,
     pub(crate) client_ids: BTreeSet<String>,
@@ -29,13 +29,13 @@ impl Record for Provider {
     }
 
     fn scope(&self) -> String {
-        self.account.clone()
+        self.account.to_string()
     }
 }
 
 impl Provider {
     /// The record id. URLs that differ in a final slash name one issuer.
-    pub(crate) fn key(account: &str, name: &str) -> String {
+    pub(crate) fn key(account: &AccountId, name: &str) -> String {
         format!("{account}/{}", name.strip_suffix('/').unwrap_or(name))
     }
 

@@ -103,7 +103,7 @@ pub(super) fn plan(
     });
     let mut users = BTreeMap::new();
     if let Some(AccessKey { account, .. }) = keys.iter().find_map(Merged::added) {
-        users.insert(account.clone(), false);
+        users.insert(account.to_string(), false);
         for user in draft.list::<Entity>(Some(account))? {
             let known = merged_entities.get(&user.unique_id).copied();
             let has_changed = known.unwrap_or_else(|| draft.has_changed::<Entity>(&user.id()));

@@ -44,8 +44,8 @@ fn plan_account(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
             // No history removes an account's record.
             continue;
         }
-        draft.account = account.lost.iter().map(|it| it.id.as_str()).collect();
-        calls.review(draft, &mut account, Account::is_active, |it| vec![it.id.clone()]);
+        draft.account = account.lost.as_ref().map(|it| it.id.clone()).unwrap_or_default();
+        calls.review(draft, &mut account, Account::is_active, |it| vec![it.id.to_string()]);
         draft.accept(&account)?;
     }
     Ok(())

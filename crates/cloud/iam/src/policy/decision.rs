@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::AccountId;
+
 use super::document::Verdict;
 use super::evaluation::Evaluation;
 use super::{Budget, Context, Denial, Policy, PolicyType, PrincipalIds, PrincipalMatch};
@@ -26,7 +28,7 @@ pub struct Access<'a> {
     /// An ARN, or `*`.
     pub resource: &'a str,
     /// The account that owns the resource. `None` means the caller's.
-    pub owner: Option<&'a str>,
+    pub owner: Option<&'a AccountId>,
     /// The resource's policy.
     pub policy: ResourcePolicy<'a>,
     /// The closest grantee among the KMS grants that cover the request.
@@ -44,7 +46,7 @@ impl<'a> Access<'a> {
     }
 
     /// The resource's account, unless it is the caller's.
-    pub(crate) fn other_owner(&self, caller: &Caller) -> Option<&'a str> {
+    pub(crate) fn other_owner(&self, caller: &Caller) -> Option<&'a AccountId> {
         self.owner.filter(|owner| *owner != caller.account)
     }
 }

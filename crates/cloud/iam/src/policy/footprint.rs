@@ -14,7 +14,8 @@ fn element_bytes<T>(element: &Element<T>, value_bytes: impl Fn(&T) -> usize) -> 
 fn principal_bytes(principal: &Principal) -> usize {
     match principal {
         Principal::Everyone => 0,
-        Principal::Account(it) | Principal::Arn(it) | Principal::External(it) => text_bytes(it),
+        Principal::Account(id) => allocation(id.len()),
+        Principal::Arn(it) | Principal::External(it) => text_bytes(it),
     }
 }
 

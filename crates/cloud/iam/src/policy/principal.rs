@@ -1,6 +1,6 @@
 //! The `Principal` element.
 
-use casemate_aws_wire::{Arn, validate};
+use casemate_aws_wire::{AccountId, Arn, validate};
 use casemate_oidc::GOOGLE;
 
 use super::PrincipalIds;
@@ -13,7 +13,7 @@ pub enum Principal {
     /// `*`
     Everyone,
     /// An account, by its id.
-    Account(String),
+    Account(AccountId),
     /// A user, role or role session, by its ARN.
     Arn(String),
     /// A service or an identity provider.
@@ -49,7 +49,7 @@ impl Principal {
             return Some(Self::Everyone);
         }
         if validate::is_account(text) {
-            return Some(Self::Account(text.into()));
+            return Some(Self::Account(AccountId::new(text)));
         }
         let arn = Arn::parse(text).filter(|arn| {
             (arn.partition, arn.region) == ("aws", "")
@@ -57,7 +57,9 @@ impl Principal {
                 && !text.contains(['*', '?'])
         })?;
         match (arn.service, arn.resource.split_once('/')) {
-            ("iam", None) if arn.resource == "root" => Some(Self::Account(arn.account.into())),
+            ("iam", None) if arn.resource == "root" => {
+                Some(Self::Account(AccountId::new(arn.account)))
+            }
             ("iam", Some(("user" | "role", _)))
             | ("sts", Some(("assumed-role" | "federated-user", _))) => Some(Self::Arn(text.into())),
             _ => None,

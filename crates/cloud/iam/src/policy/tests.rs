@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::AccountId;
 use proptest::prelude::{any, proptest};
 use serde_json::{Value, json};
 
@@ -34,7 +35,7 @@ fn session(statements: &[Value]) -> Caller {
         arn: SESSION.into(),
         principal_arn: ROLE.into(),
         policies: statements.iter().map(parse).map(Arc::new).collect(),
-        ..Caller::root(OWN)
+        ..Caller::root(&AccountId::new(OWN))
     }
 }
 
@@ -118,7 +119,11 @@ fn a_key_policy_combines_with_identity_and_session_policies() {
         let policy = document(json!({ "Principal": { "AWS": principal } }));
         let policy = Policy::parse(&policy, PolicyKind::Resource).unwrap();
         let policy = ResourcePolicy::Required(&policy, PrincipalIds::NONE);
-        let access = Access { owner: Some(owner), policy, ..Access::new("kms:Decrypt", "*") };
+        let access = Access {
+            owner: Some(&AccountId::new(owner)),
+            policy,
+            ..Access::new("kms:Decrypt", "*")
+        };
         let limited = Caller { session_policies: Some(vec![]), ..session(&[json!({})]) };
         let callers = [session(&[]), session(&[json!({})]), limited];
         assert_eq!(callers.map(|c| decide(&c, &access).is_ok()), expected, "{owner} {principal}");
@@ -152,7 +157,7 @@ fn a_stranger_learns_nothing_from_a_denial() {
     let policy = Policy::parse(&document(deny), PolicyKind::Resource).unwrap();
     let policy = ResourcePolicy::Required(&policy, PrincipalIds::NONE);
     let own = Access { policy, ..Access::new("kms:Decrypt", "*") };
-    let foreign = Access { owner: Some("222222222222"), ..own };
+    let foreign = Access { owner: Some(&AccountId::new("222222222222")), ..own };
     let granted = Access { grant: super::PrincipalMatch::Role, ..foreign };
     let reason = |access| decide(&session(&[]), access).unwrap_err().reason("kms:Decrypt");
     assert_eq!(reason(&own), "with an explicit deny in a resource-based policy (statement Secret)");
@@ -219,7 +224,7 @@ fn a_second_spelling_of_a_tag_key_gains_nothing() {
 fn key_policy_allows(statement: Value, caller: &Caller, owner: &str) -> bool {
     let policy = Policy::parse(&document(statement), PolicyKind::Resource).unwrap();
     let access = Access {
-        owner: Some(owner),
+        owner: Some(&AccountId::new(owner)),
         policy: ResourcePolicy::Optional(&policy, PrincipalIds::NONE),
         context: &|key| Vec::from_iter(caller.condition_value(key)),
         ..Access::new("kms:Decrypt", "*")

@@ -124,8 +124,8 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     let (access_key_id, secret) = protect(request, &id, &credential).await?;
     let store = ExternalStore {
         id,
-        account: request.account().into(),
-        region: request.call.region.into(),
+        account: request.account().clone(),
+        region: request.call.region.clone(),
         name: input.custom_key_store_name.0,
         created: now_millis(),
         state: Disconnected,

@@ -1,6 +1,6 @@
 //! Creating, listing, retiring and revoking grants.
 
-use casemate_aws_wire::{Arn, Code, Error, Output, Result, Timestamp, ids, now_millis};
+use casemate_aws_wire::{AccountId, Arn, Code, Error, Output, Result, Timestamp, ids, now_millis};
 use casemate_crypto::digest::sha256;
 use casemate_database::Record;
 use casemate_iam::policy::{Principal, PrincipalIds, PrincipalMatch};
@@ -289,7 +289,7 @@ fn grant_not_found(id: &str) -> Error {
 async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> Result<Output> {
     stop_dry_run(dry_run)?;
     let owner = Arn::parse(&grant.key_arn).ok_or_else(|| Error::internal("a grant has no key"))?;
-    let mut tx = request.begin(owner.account).await?;
+    let mut tx = request.begin(&AccountId::new(owner.account)).await?;
     tx.apply(writes::remove_grant(&grant.id)).await?;
     request.commit_for(tx, &grant.key_arn).await?;
     request.reply_empty()

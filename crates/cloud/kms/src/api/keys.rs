@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{Error, Output, Result, Tags, Timestamp, ids};
+use casemate_aws_wire::{Error, Output, Region, Result, Tags, Timestamp, ids};
 use casemate_iam::Quota;
 use serde_json::json;
 
@@ -151,7 +151,7 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
         description: input.description.map(|text| text.0).unwrap_or_default(),
         tags: tags::collect(input.tags.unwrap_or_default())?,
         regions: multi_region
-            .then(|| Regions { primary: region.into(), replicas: BTreeSet::new() }),
+            .then(|| Regions { primary: region.clone(), replicas: BTreeSet::new() }),
         ..Key::new(account, region, policies::or_default(input.policy, account))
     })
 }
@@ -210,8 +210,7 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let ids = request.kms.database.search::<Key>(&request.scope(), &page.after, &[], limit).await?;
     let entry = |record_id: String| {
         let (region, id) = record_id.split_once('/').unwrap_or_default();
-        let entry =
-            json!({ "KeyId": id, "KeyArn": arn(region, request.account(), &path("key", id)) });
+        let entry = json!({ "KeyId": id, "KeyArn": arn(&Region::new(region), request.account(), &path("key", id)) });
         (record_id, entry)
     };
     request.reply_page("Keys", &page, ids.into_iter().map(entry))

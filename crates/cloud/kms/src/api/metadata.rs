@@ -1,6 +1,6 @@
 //! The `KeyMetadata` structure.
 
-use casemate_aws_wire::{Result, Timestamp};
+use casemate_aws_wire::{Region, Result, Timestamp};
 use serde_json::{Value, json};
 
 use crate::model::algorithms::Spec;
@@ -14,7 +14,7 @@ pub(super) async fn describe(kms: &Kms, key: &Key) -> Result<Value> {
         Some(id) => (kms.hsms.store(id).await?, None),
         None => (None, None),
     };
-    let member = |region: &String| json!({ "Arn": key.arn_in(region), "Region": region });
+    let member = |region: &Region| json!({ "Arn": key.arn_in(region), "Region": region });
     let regions = key.regions.as_ref().map(|regions| {
         json!({
             "MultiRegionKeyType": key.multi_region_type(),

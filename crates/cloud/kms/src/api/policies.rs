@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Code, Error, Output, Result};
+use casemate_aws_wire::{AccountId, Code, Error, Output, Result};
 use casemate_iam::policy::{Policy, PolicyKind, PrincipalIds};
 use casemate_iam::principals;
 use serde_json::json;
@@ -30,7 +30,7 @@ input! {
     }
 }
 
-pub(super) fn or_default(given: Option<Document>, account: &str) -> String {
+pub(super) fn or_default(given: Option<Document>, account: &AccountId) -> String {
     given.map_or_else(|| format!("{:#}", default_policy(account)), |document| document.0)
 }
 

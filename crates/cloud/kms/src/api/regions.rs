@@ -1,6 +1,6 @@
 //! Multi-Region keys.
 
-use casemate_aws_wire::{Code, Error, Output, Result, validate};
+use casemate_aws_wire::{Code, Error, Output, Region, Result, validate};
 use casemate_iam::{Call, Quota};
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ input! {
 }
 
 /// The same call as if it were made in `region`, for the permissions that it needs there.
-fn call_in<'a>(call: &'a Call<'a>, member: &str, region: &'a str) -> Result<Call<'a>> {
+fn call_in<'a>(call: &'a Call<'a>, member: &str, region: &'a Region) -> Result<Call<'a>> {
     let rule = format_args!("be a region name, which has {}", validate::REGION_RULE);
     validate::require(member, validate::is_region(region), rule)?;
     Ok(call.in_region(region))
@@ -39,7 +39,7 @@ fn regions_of_primary(key: &Key) -> Result<Regions> {
 }
 
 pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result<Output> {
-    let region = &*input.replica_region;
+    let region = &Region::new(&input.replica_region);
     let there = Request { call: &call_in(request.call, "replicaRegion", region)?, ..*request };
     // No call could reach a replica there, and it would keep the primary key from being deleted.
     validate::require(
@@ -50,7 +50,7 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
     request
         .call
         .record_defaults(json!({ "bypassPolicyLockoutSafetyCheck": false, "description": "" }));
-    let conditions = [("kms:replicaregion", region)];
+    let conditions = [("kms:replicaregion", region.as_str())];
     let primary = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     let (bypass, policy_given) = (input.bypass_policy_lockout_safety_check, input.policy.is_some());
     let mut replica = Key {
@@ -68,7 +68,7 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
     let mut tx = request.begin(request.account()).await?;
     let mut primary = storage::reload(&mut tx, &primary).await?;
     let mut regions = regions_of_primary(&primary)?;
-    ensure(region != regions.primary && regions.replicas.insert(region.into()), || {
+    ensure(region != regions.primary && regions.replicas.insert(region.clone()), || {
         Error::new(Code::AlreadyExistsException, format!("{} already exists.", replica.arn()))
     })?;
     ensure(regions.replicas.len() <= REPLICAS_MAX, || {
@@ -89,9 +89,9 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
 }
 
 pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) -> Result<Output> {
-    let region = &*input.primary_region;
+    let region = &Region::new(&input.primary_region);
     let there = Request { call: &call_in(request.call, "primaryRegion", region)?, ..*request };
-    let conditions = [("kms:primaryregion", region)];
+    let conditions = [("kms:primaryregion", region.as_str())];
     let old = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     regions_of_primary(&old)?;
     let new = there.key_with(&old.id, Permission::with(&conditions)).await?;
@@ -103,7 +103,7 @@ pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) 
     ensure(regions.replicas.remove(region), || {
         unsupported(format!("{} is not a replica key.", new.arn))
     })?;
-    regions.replicas.insert(std::mem::replace(&mut regions.primary, region.into()));
+    regions.replicas.insert(std::mem::replace(&mut regions.primary, region.clone()));
     old.regions = Some(regions);
     storage::save_shared(&mut tx, &mut old).await?;
     request.commit_for(tx, &old.arn()).await?;

@@ -1,6 +1,6 @@
 //! Keys with a given id and material, for development installations.
 
-use casemate_aws_wire::{Arn, Code, Error, Result};
+use casemate_aws_wire::{AccountId, Arn, Code, Error, Region, Result};
 use casemate_crypto::Secret;
 use casemate_database::Record as _;
 use casemate_sdk::{AttributeType, Attributes, Client, KeySpec, MechanismType, Object, Refusal};
@@ -42,13 +42,15 @@ fn new_key(arn: &str, spec: &str, usage: &str) -> Result<Key> {
         spec.kind().is_some() && usage != Usage::Encapsulate,
         &format!("{spec} keys cannot be seeded"),
     )?;
-    let regions = Regions { primary: arn.region.into(), replicas: [].into() };
+    let account = AccountId::new(arn.account);
+    let region = Region::new(arn.region);
+    let regions = Regions { primary: region.clone(), replicas: [].into() };
     Ok(Key {
         id: id.into(),
         spec,
         usage,
         regions: id.starts_with("mrk-").then_some(regions),
-        ..Key::new(arn.account, arn.region, policies::or_default(None, arn.account))
+        ..Key::new(&account, &region, policies::or_default(None, &account))
     })
 }
 

@@ -50,7 +50,9 @@ pub(super) async fn check_ready_for_keys(request: &Request<'_>, id: &str) -> Res
 
 /// The caller's cluster, if it is active with HSMs in at least two zones.
 async fn redundant_cluster(request: &Request<'_>, id: &str) -> Result<CustomerCluster> {
-    let [account, region, name] = [request.account(), request.call.region, id].map(str::to_owned);
+    let account = request.account().clone();
+    let region = request.call.region.clone();
+    let name = id.to_owned();
     let cluster = request.kms.hsms.control_plane(move |it| it.describe(&account, &region, &name));
     let (code, reason) = match cluster.await? {
         None => (Code::CloudHsmClusterNotFoundException, "is not found"),
@@ -132,8 +134,8 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         next_password: None,
         id,
         name,
-        account: request.account().into(),
-        region: request.call.region.into(),
+        account: request.account().clone(),
+        region: request.call.region.clone(),
         created: now_millis(),
         cluster_id: cluster_id.0,
         lineage: cluster.lineage,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use casemate_aws_wire::AccountId;
 use casemate_aws_wire::validate::is_account;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
@@ -23,7 +24,7 @@ pub struct EndpointConfig {
     addresses: Vec<String>,
     /// The CAs of the proxy's certificate.
     pub ca_file: PathBuf,
-    accounts: Option<Vec<String>>,
+    accounts: Option<Vec<AccountId>>,
     timeout_ms: Option<u64>,
 }
 
@@ -61,7 +62,7 @@ impl EndpointConfig {
 
     /// Whether this entry lets `account` use the endpoint `url`.
     #[must_use]
-    pub fn permits(&self, url: &str, account: &str) -> bool {
+    pub fn permits(&self, url: &str, account: &AccountId) -> bool {
         self.url.eq_ignore_ascii_case(url)
             && self.accounts.as_ref().is_none_or(|listed| listed.iter().any(|it| it == account))
     }

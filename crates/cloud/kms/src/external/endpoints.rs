@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use casemate_aws_wire::AccountId;
 use casemate_xks::client::Failure;
 use casemate_xks::client::reply::Reply;
 use http_body_util::Full;
@@ -15,17 +16,17 @@ use super::connections::{Connections, Server};
 struct Endpoint {
     config: EndpointConfig,
     server: Arc<Server>,
-    by_account: Mutex<BTreeMap<String, Arc<Connections>>>,
+    by_account: Mutex<BTreeMap<AccountId, Arc<Connections>>>,
 }
 
 impl Endpoint {
-    fn by_account(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Connections>>> {
+    fn by_account(&self) -> MutexGuard<'_, BTreeMap<AccountId, Arc<Connections>>> {
         self.by_account.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn connections(&self, account: &str) -> Arc<Connections> {
+    fn connections(&self, account: &AccountId) -> Arc<Connections> {
         let new = || Arc::new(Connections::new(Arc::clone(&self.server)));
-        Arc::clone(self.by_account().entry(account.into()).or_insert_with(new))
+        Arc::clone(self.by_account().entry(account.clone()).or_insert_with(new))
     }
 }
 
@@ -54,7 +55,7 @@ impl Endpoints {
     pub(super) async fn send<T>(
         &self,
         url: &str,
-        account: &str,
+        account: &AccountId,
         request: http::Request<Vec<u8>>,
         is_probe: bool,
         check: impl Fn(Reply<'_>) -> Result<T, Failure>,

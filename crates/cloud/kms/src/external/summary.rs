@@ -1,6 +1,6 @@
 //! What the operator's commands report about external key stores.
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{AccountId, Result};
 use casemate_database::Database;
 
 use crate::model::external::{EXTERNAL_SCHEMA, ExternalStore};
@@ -11,7 +11,7 @@ pub struct ExternalKeys {
     /// The store's id.
     pub store: String,
     /// Its owner.
-    pub account: String,
+    pub account: AccountId,
     /// Its `XksProxyUriEndpoint`.
     pub endpoint: String,
     /// The number of its KMS keys.

@@ -1,12 +1,12 @@
 //! What KMS needs from the control plane.
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{AccountId, Region, Result};
 use casemate_sdk::Client;
 
 /// Finds clusters. The methods that can fail may block.
 pub trait Clusters: Send + Sync {
     /// Whether the installation serves `region`.
-    fn serves(&self, region: &str) -> bool;
+    fn serves(&self, region: &Region) -> bool;
 
     /// The names of the service clusters.
     fn service_clusters(&self) -> Result<Vec<String>>;
@@ -18,7 +18,12 @@ pub trait Clusters: Send + Sync {
     fn login_epoch(&self) -> usize;
 
     /// A cluster of this account in this region.
-    fn describe(&self, account: &str, region: &str, id: &str) -> Result<Option<CustomerCluster>>;
+    fn describe(
+        &self,
+        account: &AccountId,
+        region: &Region,
+        id: &str,
+    ) -> Result<Option<CustomerCluster>>;
 
     /// A client of a customer's cluster, not logged in. A store's clients share one network path.
     fn attach(&self, store_id: &str, cluster_id: &str) -> Result<Client>;

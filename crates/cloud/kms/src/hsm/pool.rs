@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Code, Error, Result};
+use casemate_aws_wire::{Code, Error, Region, Result};
 use casemate_database::{Cache, Charge, Database, Encrypted, Evict, Record, Secrets, footprint};
 use casemate_sdk::{AsyncClient, Client, Credentials, Object, Refusal};
 use tokio::sync::{OnceCell, Semaphore};
@@ -93,7 +93,7 @@ impl Pool {
         spawn_blocking(move || call(&*clusters)).await.map_err(Error::internal)?
     }
 
-    pub(crate) fn serves(&self, region: &str) -> bool {
+    pub(crate) fn serves(&self, region: &Region) -> bool {
         self.clusters.serves(region)
     }
 

@@ -7,7 +7,7 @@ mod summary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use casemate_aws_wire::{Code, Error, Result};
+use casemate_aws_wire::{AccountId, Code, Error, Result};
 use casemate_crypto::digest;
 use casemate_database::{Database, Record as _, Secrets};
 use casemate_sdk::{AttributeType, Attributes, Client, Refusal, Search};
@@ -52,7 +52,7 @@ pub struct Inventory {
     /// How many materials the cluster has.
     pub held: usize,
     /// How many objects each account has there.
-    pub by_account: BTreeMap<String, u64>,
+    pub by_account: BTreeMap<AccountId, u64>,
     /// How many the records name. Replicas of a key name the same ones.
     pub named: usize,
     /// A store's cluster.
@@ -302,7 +302,7 @@ async fn read_materials(database: &Database, mut visit: impl FnMut(&str, HsmObje
     }
 }
 
-type Listing = (Vec<(Fingerprint, bool)>, BTreeMap<String, u64>);
+type Listing = (Vec<(Fingerprint, bool)>, BTreeMap<AccountId, u64>);
 
 /// Also counts the objects by account.
 fn fingerprints(client: &Client) -> casemate_sdk::Result<Listing> {
@@ -310,7 +310,7 @@ fn fingerprints(client: &Client) -> casemate_sdk::Result<Listing> {
     list(client, |_, entry| {
         held.push((fingerprint(&entry.id), false));
         if let Some(account) = account_of(&entry.arn) {
-            *by_account.entry(account.into()).or_default() += 1;
+            *by_account.entry(account).or_default() += 1;
         }
     })?;
     held.sort_unstable();

@@ -44,7 +44,7 @@ impl Record for Remarked {
 
 async fn put_all<R: Record>(database: &Database, records: &[R]) -> Result<()> {
     for records in records.chunks(WRITES_PER_TRANSACTION) {
-        let mut tx = database.begin_for(R::TABLE).await?;
+        let mut tx = database.begin_named(R::TABLE).await?;
         for record in records {
             tx.put(record).await?;
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use casemate_aws_wire::{Result, now_millis};
+use casemate_aws_wire::{AccountId, Result, now_millis};
 use casemate_database::Database;
 use casemate_iam::Activity;
 use casemate_sdk::{AttributeType, Attributes, Client, Search};
@@ -141,7 +141,7 @@ impl Kms {
     async fn destroy(
         &self,
         Disposal { id, location, .. }: Disposal,
-    ) -> Result<(String, Vec<String>)> {
+    ) -> Result<(String, Vec<AccountId>)> {
         if let Location::Store(store) = &location
             && self.hsms.store(store).await?.is_none()
         {
@@ -167,6 +167,6 @@ impl Kms {
         destroyed.retain(|_| matches!(location, Location::Service(_)));
         let labels = destroyed.iter().filter_map(|it| it.attributes.bytes(AttributeType::Label));
         let owners = labels.filter_map(|it| object_counts::account_of(str::from_utf8(it).ok()?));
-        Ok((id, owners.map(String::from).collect()))
+        Ok((id, owners.collect()))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 
 use crate::inventory::{Inventory, KeyCheck};
 use crate::object_counts::Recount;
@@ -17,8 +17,8 @@ const LEASE: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The objects of each account, if every service cluster was listed.
-fn service_objects(found: &[Inventory]) -> Option<BTreeMap<String, u64>> {
-    let mut sums = BTreeMap::<String, u64>::new();
+fn service_objects(found: &[Inventory]) -> Option<BTreeMap<AccountId, u64>> {
+    let mut sums = BTreeMap::<AccountId, u64>::new();
     for inventory in found.iter().filter(|it| it.is_service) {
         if inventory.failure.is_some() {
             return None;

@@ -28,7 +28,7 @@ impl Kms {
         if calls.is_empty() {
             return Ok(());
         }
-        let mut tx = self.database.begin_for(RefusedCall::TABLE).await?;
+        let mut tx = self.database.begin_named(RefusedCall::TABLE).await?;
         tx.put_many(&calls).await?;
         tx.commit().await?;
         let mut unsaved = self.unsaved_refusals();
@@ -50,7 +50,7 @@ impl Kms {
             let times: Vec<_> = uses.iter().map(|used| used.time).collect();
             let ids: Vec<_> = uses.iter().map(LastUse::id).collect();
             // All accounts share this lock, so that it delays none of their writes.
-            let mut tx = self.database.begin_for(LastUse::TABLE).await?;
+            let mut tx = self.database.begin_named(LastUse::TABLE).await?;
             let saved = tx.get_many::<LastUse>(&ids).await?;
             let saved: HashMap<_, _> = saved.into_iter().map(|it| (it.key, it.time)).collect();
             uses.retain(|used| saved.get(&used.key).is_none_or(|time| *time < used.time));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::Arn;
+use casemate_aws_wire::{AccountId, Arn};
 use casemate_database::{Draft, Merged, Record as _, Result, Shape};
 use casemate_iam::InterimCalls;
 
@@ -153,7 +153,7 @@ fn plan_grant(
     calls: &InterimCalls,
 ) -> Result<()> {
     let Some(grant) = merged.lost.clone().or_else(|| merged.current.clone()) else { return Ok(()) };
-    draft.account = Arn::parse(&grant.key_arn).map_or("", |it| it.account).into();
+    draft.account = AccountId::new(Arn::parse(&grant.key_arn).map_or("", |it| it.account));
     if merged.added().is_some() {
         let key = keys.iter().find(|it| it.result.iter().any(|it| it.id() == grant.scope()));
         let has_changed =

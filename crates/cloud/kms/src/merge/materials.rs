@@ -125,6 +125,8 @@ impl LostMaterial {
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::{AccountId, Region};
+
     use super::*;
     use crate::model::key::RotationType;
 
@@ -140,7 +142,10 @@ mod tests {
             rotated: (*time > 0).then_some((*time, RotationType::OnDemand)),
             ..Material::default()
         };
-        Key { materials: times.iter().map(material).collect(), ..Key::new("", "", String::new()) }
+        Key {
+            materials: times.iter().map(material).collect(),
+            ..Key::new(&AccountId::new(""), &Region::new(""), String::new())
+        }
     }
 
     fn merged(base: Option<&Key>, lost: &Key, current: &Key) -> Key {

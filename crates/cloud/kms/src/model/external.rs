@@ -4,6 +4,7 @@
 //! does not find such a store, so it refuses to use the store's keys, and it cannot drop a member
 //! that it does not know when it writes a key.
 
+use casemate_aws_wire::{AccountId, Region};
 use casemate_database::{Encrypted, Migration, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -21,8 +22,8 @@ pub(crate) const EXTERNAL_SCHEMA: Schema = Schema {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExternalStore {
     pub(crate) id: String,
-    pub(crate) account: String,
-    pub(crate) region: String,
+    pub(crate) account: AccountId,
+    pub(crate) region: Region,
     pub(crate) name: String,
     pub(crate) created: i64,
     pub(crate) state: ConnectionState,

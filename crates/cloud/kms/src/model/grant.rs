@@ -1,6 +1,8 @@
 //! Grants, their constraints and their tokens.
 
-use casemate_aws_wire::{Arn, Code, Error, Member, Node, Path, Result, Tags, ids, validate};
+use casemate_aws_wire::{
+    AccountId, Arn, Code, Error, Member, Node, Path, Region, Result, Tags, ids, validate,
+};
 use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
@@ -12,7 +14,7 @@ use super::{path, record};
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Grant {
     pub(crate) id: String,
-    pub(crate) region: String,
+    pub(crate) region: Region,
     pub(crate) key_id: String,
     pub(crate) key_arn: String,
     pub(crate) created: i64,
@@ -30,12 +32,15 @@ record!(Retirable, "kms_retirable_grants", |it| id: it.0.id.clone(), scope: {
     let Grant { region, key_arn, terms, .. } = &it.0;
     let named = terms.retiring_principal.as_ref().filter(|name| is_service(name));
     match terms.retiring_service_principal.as_ref().or(named) {
-        Some(service) => service_scope(Arn::parse(key_arn).map_or("", |arn| arn.account), region, service),
+        Some(service) => {
+            let account = Arn::parse(key_arn).map_or("", |arn| arn.account);
+            service_scope(&AccountId::new(account), region, service)
+        }
         None => path(region, terms.retiring_principal.as_deref().unwrap_or_default()),
     }
 });
 
-pub(crate) fn service_scope(account: &str, region: &str, service: &str) -> String {
+pub(crate) fn service_scope(account: &AccountId, region: &Region, service: &str) -> String {
     format!("{account}:{}", path(region, service))
 }
 

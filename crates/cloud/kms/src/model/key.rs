@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{Blob, Code, Error, Result, Tags, ids, now_millis};
+use casemate_aws_wire::{AccountId, Blob, Code, Error, Region, Result, Tags, ids, now_millis};
 use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
@@ -29,8 +29,8 @@ enumeration! {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Key {
     pub(crate) id: String,
-    pub(crate) account: String,
-    pub(crate) region: String,
+    pub(crate) account: AccountId,
+    pub(crate) region: Region,
     pub(crate) spec: Spec,
     pub(crate) usage: Usage,
     pub(crate) origin: Origin,
@@ -81,8 +81,8 @@ impl Rotation {
 /// The regions of a multi-Region key.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Regions {
-    pub(crate) primary: String,
-    pub(crate) replicas: BTreeSet<String>,
+    pub(crate) primary: Region,
+    pub(crate) replicas: BTreeSet<Region>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -132,11 +132,11 @@ pub(crate) fn is_key_id(text: &str) -> bool {
 
 impl Key {
     /// A symmetric key without material.
-    pub(crate) fn new(account: &str, region: &str, policy: String) -> Self {
+    pub(crate) fn new(account: &AccountId, region: &Region, policy: String) -> Self {
         Self {
             id: ids::uuid(),
-            account: account.into(),
-            region: region.into(),
+            account: account.clone(),
+            region: region.clone(),
             spec: Spec::Symmetric,
             usage: Usage::Encrypt,
             origin: Origin::Kms,
@@ -163,7 +163,7 @@ impl Key {
         self.arn_in(&self.region)
     }
 
-    pub(crate) fn arn_in(&self, region: &str) -> String {
+    pub(crate) fn arn_in(&self, region: &Region) -> String {
         arn(region, &self.account, &path("key", &self.id))
     }
 

@@ -1,5 +1,7 @@
 //! Records and algorithms. Times are Unix milliseconds.
 
+use casemate_aws_wire::{AccountId, Region};
+
 pub(crate) mod algorithms;
 pub(crate) mod deadline;
 pub(crate) mod disposal_queue;
@@ -37,16 +39,16 @@ pub(crate) fn path(outer: &str, inner: &str) -> String {
     [outer, "/", inner].concat()
 }
 
-pub(crate) fn arn(region: &str, account: &str, resource: &str) -> String {
+pub(crate) fn arn(region: &Region, account: &AccountId, resource: &str) -> String {
     format!("arn:aws:kms:{region}:{account}:{resource}")
 }
 
-pub(crate) fn root_arn(account: &str) -> String {
+pub(crate) fn root_arn(account: &AccountId) -> String {
     format!("arn:aws:iam::{account}:root")
 }
 
 /// The default key policy delegates to the account's IAM policies.
-pub(crate) fn default_policy(account: &str) -> serde_json::Value {
+pub(crate) fn default_policy(account: &AccountId) -> serde_json::Value {
     serde_json::json!({
         "Version": "2012-10-17",
         "Id": "key-default-1",

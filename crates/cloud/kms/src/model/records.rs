@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use casemate_aws_wire::{AccountId, Region};
 use casemate_database::{Encrypted, Migration, Schema};
 use casemate_sdk::Object;
 use serde::{Deserialize, Serialize};
@@ -106,8 +107,8 @@ record!(LastUse, "kms_last_uses", |it| id: it.key.clone());
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Alias {
     pub(crate) name: String,
-    pub(crate) account: String,
-    pub(crate) region: String,
+    pub(crate) account: AccountId,
+    pub(crate) region: Region,
     pub(crate) key_id: String,
     pub(crate) created: i64,
     pub(crate) updated: i64,
@@ -126,8 +127,8 @@ enumeration! {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Store {
     pub(crate) id: String,
-    pub(crate) account: String,
-    pub(crate) region: String,
+    pub(crate) account: AccountId,
+    pub(crate) region: Region,
     pub(crate) name: String,
     pub(crate) created: i64,
     pub(crate) cluster_id: String,

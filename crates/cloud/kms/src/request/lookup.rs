@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Arn, Code, Error, Result, SmallString};
+use casemate_aws_wire::{AccountId, Arn, Code, Error, Result, SmallString};
 use casemate_database::Record;
 use casemate_iam::policy::Denial;
 
@@ -74,7 +74,7 @@ impl Request<'_> {
             _ if name.starts_with("arn:") => {
                 return Err(Error::new(Code::InvalidArnException, format!("Invalid arn {name}")));
             }
-            _ => (self.account(), name),
+            _ => (self.account().as_str(), name),
         };
         let own = account == self.account();
         ensure(own || self.reach != Reach::Own, || {
@@ -105,8 +105,9 @@ impl Request<'_> {
         let id = alias.as_ref().map_or(resource, |alias| &alias.key_id);
         ensure(is_key_id(id), || not_found(format!("Invalid keyId '{id}'")))?;
         let key = self.kms.key_in(region, id).await?.filter(|key| key.account == account);
-        let key =
-            key.ok_or_else(|| hide(key_not_found(&arn(region, account, &path("key", id)))))?;
+        let key = key.ok_or_else(|| {
+            hide(key_not_found(&arn(region, &AccountId::new(account), &path("key", id))))
+        })?;
         Ok(Found { key, name, alias: alias.map(|_| resource), stored: true })
     }
 

@@ -1,6 +1,6 @@
 //! AWS managed keys (`alias/aws/SERVICE`), which are created on their first authorized use.
 
-use casemate_aws_wire::{Error, Result, now_millis};
+use casemate_aws_wire::{AccountId, Error, Region, Result, now_millis};
 use casemate_iam::Activity;
 use casemate_iam::policy::{Policy, PolicyKind};
 use serde_json::json;
@@ -18,7 +18,7 @@ pub(crate) const PREDEFINED: [&str; 8] =
     ["dynamodb", "ebs", "rds", "s3", "secretsmanager", "sns", "sqs", "ssm"];
 
 /// It allows no change to the key, which is what makes the key immutable for the customer.
-fn policy(account: &str, region: &str, service: &str) -> String {
+fn policy(account: &AccountId, region: &Region, service: &str) -> String {
     let policy = json!({
         "Version": "2012-10-17",
         "Id": format!("auto-{service}-1"),

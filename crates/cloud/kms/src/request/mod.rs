@@ -7,7 +7,7 @@ mod outer_layer;
 
 use std::sync::atomic::Ordering;
 
-use casemate_aws_wire::{Output, PageRequest, Result};
+use casemate_aws_wire::{AccountId, Output, PageRequest, Result};
 use casemate_database::{Record, Transaction};
 use casemate_iam::{Call, Quota};
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ pub(crate) fn page(marker: &Marker, limit: Limit, default: i64, max: i64) -> Res
 }
 
 impl Request<'_> {
-    pub(crate) fn account(&self) -> &str {
+    pub(crate) fn account(&self) -> &AccountId {
         &self.call.caller.account
     }
 
@@ -61,7 +61,7 @@ impl Request<'_> {
     }
 
     /// Starts the call's transaction on the records of `account`.
-    pub(crate) async fn begin(&self, account: &str) -> Result<Transaction> {
+    pub(crate) async fn begin(&self, account: &AccountId) -> Result<Transaction> {
         self.call.begin(&self.kms.database, account).await
     }
 

@@ -54,6 +54,8 @@ pub(super) fn client_selector(target: &str, groups: &[SecurityGroup]) -> Option<
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::{AccountId, Region};
+
     use super::*;
     use crate::network::{Cidr, Traffic, Vpc};
 
@@ -65,7 +67,8 @@ mod tests {
     }
 
     fn group(id: &str, rules: Vec<Rule>) -> SecurityGroup {
-        let vpc = Vpc::new("111122223333", "us-east-1", Cidr::default());
+        let vpc =
+            Vpc::new(&AccountId::new("111122223333"), &Region::new("us-east-1"), Cidr::default());
         SecurityGroup { id: id.into(), rules, ..SecurityGroup::new(&vpc, id, id) }
     }
 

@@ -82,13 +82,15 @@ pub(super) fn removals<'a>(
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::{AccountId, Region};
+
     use super::*;
 
     fn backup(day: u32, content: &str, state: BackupState) -> BackupSummary {
         BackupSummary {
             id: day.to_string(),
-            account: String::new(),
-            region: String::new(),
+            account: AccountId::default(),
+            region: Region::default(),
             cluster_id: String::new(),
             state,
             content: content.into(),

@@ -1,5 +1,6 @@
 //! The labels of the driver's objects.
 
+use casemate_aws_wire::AccountId;
 use serde_json::{Value, json};
 
 pub(super) const INSTANCE_LABEL: &str = "casemate/instance";
@@ -9,7 +10,7 @@ pub(super) const ACCOUNT_LABEL: &str = "casemate/account";
 /// `hsm`, `witness`, or the chart's `front-end`.
 pub(super) const ROLE_LABEL: &str = "casemate/role";
 
-pub(super) fn of_cluster(cluster: &str, account: Option<&str>) -> Value {
+pub(super) fn of_cluster(cluster: &str, account: Option<&AccountId>) -> Value {
     let mut labels =
         json!({ "app.kubernetes.io/managed-by": "casemate-cloud", CLUSTER_LABEL: cluster });
     if let Some(account) = account {

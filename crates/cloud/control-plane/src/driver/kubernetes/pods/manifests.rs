@@ -32,7 +32,7 @@ pub(super) struct Manifests<'a> {
 
 impl Manifests<'_> {
     fn labels(&self) -> Value {
-        let mut labels = labels::of_cluster(&self.launch.cluster, self.launch.account.as_deref());
+        let mut labels = labels::of_cluster(&self.launch.cluster, self.launch.account.as_ref());
         labels[INSTANCE_LABEL] = json!(self.launch.name);
         labels[ROLE_LABEL] = json!(if self.launch.witness { "witness" } else { "hsm" });
         labels

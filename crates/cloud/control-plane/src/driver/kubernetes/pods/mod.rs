@@ -14,6 +14,7 @@ use std::io;
 use std::net::SocketAddrV4;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::AccountId;
 use casemate_crypto::digest;
 use casemate_database::{Database, Record as _};
 use kube::api::DynamicObject;
@@ -155,7 +156,7 @@ impl Driver for KubernetesDriver {
         if self.api.get(Kind::PersistentVolumeClaim, &launch.name)?.is_none() {
             self.api.apply(Kind::PersistentVolumeClaim, manifests.volume_claim())?;
         }
-        let shared = Shared { cluster: &launch.cluster, account: launch.account.as_deref() };
+        let shared = Shared { cluster: &launch.cluster, account: launch.account.as_ref() };
         self.updates.forget(shared.cluster);
         self.api.apply(Kind::NetworkPolicy, self.network_policy(&shared)?.0)?;
         self.api.apply(Kind::Secret, manifests.secret())?;
@@ -166,7 +167,12 @@ impl Driver for KubernetesDriver {
         self.api.apply(Kind::StatefulSet, manifests.stateful_set())
     }
 
-    fn protect(&self, cluster: &str, account: Option<&str>, members: usize) -> io::Result<()> {
+    fn protect(
+        &self,
+        cluster: &str,
+        account: Option<&AccountId>,
+        members: usize,
+    ) -> io::Result<()> {
         let shared = Shared { cluster, account };
         let budget = shared.disruption_budget(members);
         let (policy, ignored) = self.network_policy(&shared)?;
@@ -194,7 +200,7 @@ impl Driver for KubernetesDriver {
             client_ip: ip("advertise"),
             zone: zone.to_owned(),
             cluster: label(CLUSTER_LABEL),
-            account: label(ACCOUNT_LABEL),
+            account: label(ACCOUNT_LABEL).as_deref().map(AccountId::new),
         }))
     }
 

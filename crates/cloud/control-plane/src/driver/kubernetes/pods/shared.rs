@@ -1,5 +1,6 @@
 //! The Kubernetes objects that a cluster's daemons share.
 
+use casemate_aws_wire::AccountId;
 use serde_json::{Value, json};
 
 use super::labels::{self, ACCOUNT_LABEL, ROLE_LABEL};
@@ -7,7 +8,7 @@ use crate::driver::{CLIENT_PORT, PEER_PORT, PROVIDER_PORT};
 
 pub(super) struct Shared<'a> {
     pub(super) cluster: &'a str,
-    pub(super) account: Option<&'a str>,
+    pub(super) account: Option<&'a AccountId>,
 }
 
 impl Shared<'_> {
