@@ -1,29 +1,43 @@
-//! Dependencies inside `crates/hsm/hsm` point one way.
+//! Dependencies inside `crates/hsm/hsm` and `crates/cloud/control-plane` point one way.
 
 use crate::tidy::tree::{self, Tree, Violation, code, has_word};
 
-const ROOT: &str = "crates/hsm/hsm/src/";
-
-/// The top-level modules, lowest first. Each may use only those before it.
-const LAYERS: &str = "error entropy limits permissions x509 sealing state commands runtime handlers \
-                      dispatch validator apply start deprecated";
+/// Each crate's top-level modules, lowest first. Each may use only those before it, and those that
+/// a `+` joins to it.
+const CRATES: [(&str, &str); 2] = [
+    (
+        "crates/hsm/hsm/src/",
+        "error entropy limits permissions x509 sealing state commands runtime handlers dispatch \
+         validator apply start deprecated",
+    ),
+    (
+        "crates/cloud/control-plane/src/",
+        "clock+closing+config+deployment+driver+files+limits+model+network+pool+seal_report+\
+         sealed_credentials+settings+site mirror credentials maintenance clusters hosts agreed_clock \
+         deletions access backups merge rotation reconciler recovery installation api+ec2",
+    ),
+];
 
 fn check(tree: &Tree) -> Vec<Violation> {
-    let layers: Vec<_> = LAYERS.split(' ').collect();
+    CRATES.iter().flat_map(|(root, layers)| check_crate(tree, root, layers)).collect()
+}
+
+fn check_crate(tree: &Tree, root: &str, layers: &str) -> Vec<Violation> {
+    let layers: Vec<Vec<_>> = layers.split(' ').map(|it| it.split('+').collect()).collect();
     let mut violations = Vec::new();
     for file in tree.0.iter().filter(|file| !file.is_test()) {
-        let Some(path) = file.path.strip_prefix(ROOT).filter(|path| *path != "lib.rs") else {
+        let Some(path) = file.path.strip_prefix(root).filter(|path| *path != "lib.rs") else {
             continue;
         };
         let module = path.split(['/', '.']).next().unwrap_or_default();
-        let Some(rank) = layers.iter().position(|layer| *layer == module) else {
+        let Some(rank) = layers.iter().position(|layer| layer.contains(&module)) else {
             violations.push(file.violation(0, "belongs to no layer"));
             continue;
         };
         for (number, line) in file.lines().take_while(|(_, line)| *line != "mod tests {") {
             let is_lower = |path: &str| {
                 let first = path.split("::").next().unwrap_or_default();
-                layers[..=rank].iter().any(|layer| has_word(first, layer))
+                layers[..=rank].iter().flatten().any(|module| has_word(first, module))
             };
             let is_allowed = |used: &str| match used.strip_prefix('{') {
                 Some(group) => group.split(',').all(is_lower),
