@@ -36,6 +36,7 @@ async fn refusals(database: &Database) -> [bool; 10] {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn every_read_refuses_an_edited_or_moved_record() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -62,6 +63,7 @@ async fn every_read_refuses_an_edited_or_moved_record() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn only_the_first_rotation_trusts_what_it_finds() {
     let servers = Servers::get();
     for url in servers.both().await {

@@ -41,6 +41,7 @@ fn insert(table: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn no_change_of_the_catalog_hides_a_table_or_stops_the_journal() {
     let servers = Servers::get();
     for (url, change, is_hidden) in [
@@ -67,6 +68,7 @@ async fn no_change_of_the_catalog_hides_a_table_or_stops_the_journal() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_published_journal_of_an_earlier_release_is_reported_until_it_is_repaired() {
     let servers = Servers::get();
     let url = servers.postgres_alone().await;
@@ -88,6 +90,7 @@ async fn a_published_journal_of_an_earlier_release_is_reported_until_it_is_repai
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_later_releases_table_is_exported_and_an_unknown_one_is_reported() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -113,6 +116,7 @@ async fn a_later_releases_table_is_exported_and_an_unknown_one_is_reported() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_full_export_fails_while_the_primary_key_misses_a_row() {
     let servers = Servers::get();
     let url = servers.sqlite();
@@ -133,6 +137,7 @@ async fn a_full_export_fails_while_the_primary_key_misses_a_row() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_copy_differs_only_in_what_the_journal_does_not_explain() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -161,6 +166,7 @@ async fn a_copy_differs_only_in_what_the_journal_does_not_explain() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn each_reference_to_a_missing_record_is_a_gap() {
     let servers = Servers::get();
     for url in servers.both().await {

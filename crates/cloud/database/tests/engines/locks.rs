@@ -23,6 +23,7 @@ async fn is_blocked<T>(work: impl Future<Output = T>) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn accounts_exclude_themselves_but_not_each_other() {
     let servers = Servers::get();
     let url = servers.postgres_alone().await;
@@ -49,6 +50,7 @@ async fn accounts_exclude_themselves_but_not_each_other() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn other_work_waits_only_for_the_calls_that_have_a_lane() {
     let servers = Servers::get();
     for (url, lanes) in [(servers.sqlite(), 1), (servers.postgres_alone().await, 16)] {
@@ -73,6 +75,7 @@ async fn other_work_waits_only_for_the_calls_that_have_a_lane() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_bookmark_finds_the_later_writes_of_any_front_end() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -92,6 +95,7 @@ async fn a_bookmark_finds_the_later_writes_of_any_front_end() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn no_update_is_lost_under_either_lock() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -112,6 +116,7 @@ async fn no_update_is_lost_under_either_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_write_that_commits_after_a_later_one_still_invalidates_caches() {
     let servers = Servers::get();
     let url = servers.postgres_alone().await;
@@ -134,6 +139,7 @@ async fn a_write_that_commits_after_a_later_one_still_invalidates_caches() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn the_first_release_excludes_accounts_and_shares_the_journal() {
     let servers = Servers::get();
     for url in [servers.sqlite(), servers.postgres_alone().await] {

@@ -54,6 +54,7 @@ impl Record for Head {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn heads_of_any_length_are_read() {
     let servers = servers::Servers::get();
     for url in servers.both().await {
@@ -67,6 +68,7 @@ async fn heads_of_any_length_are_read() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn batches_of_any_size_are_written_and_read() {
     let servers = servers::Servers::get();
     for url in servers.both().await {

@@ -22,6 +22,7 @@ pub(crate) async fn contents(database: &Database) -> Vec<Entry> {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_database_moves_to_postgres_and_back_through_interruptions() {
     let servers = Servers::get();
     let mut source = open(&servers.sqlite()).await;
@@ -75,6 +76,7 @@ async fn move_amounts(database: &Database, account: u64) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn every_increment_is_consistent_and_together_they_miss_nothing() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -116,6 +118,7 @@ async fn every_increment_is_consistent_and_together_they_miss_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn the_journal_reports_shipping_rewinds_and_overflow() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -154,6 +157,7 @@ async fn the_journal_reports_shipping_rewinds_and_overflow() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn an_import_writes_only_to_tables_of_records() {
     let servers = Servers::get();
     for url in servers.both().await {

@@ -40,6 +40,7 @@ fn use_key(database: &Database, current: u8) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn every_write_keeps_them() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -72,6 +73,7 @@ async fn every_write_keeps_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_forged_member_is_reported_and_an_unreadable_record_is_not_replaced() {
     let servers = Servers::get();
     for url in servers.both().await {

@@ -38,6 +38,7 @@ async fn fill(database: &Database) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_write_updates_a_view_without_reloading_it() {
     let servers = Servers::get();
     for url in servers.both().await {
@@ -64,6 +65,7 @@ async fn a_write_updates_a_view_without_reloading_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL, which `make test` installs"]
 async fn a_view_shows_whole_transactions_even_if_its_updates_are_cancelled() {
     let servers = Servers::get();
     for url in servers.both().await {
