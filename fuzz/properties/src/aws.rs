@@ -5,7 +5,7 @@ use std::sync::Arc;
 use casemate_aws_wire::sigv4::{Signature, Signer, SigningKey};
 use casemate_aws_wire::{
     AccountId, Blob, Data, Error, Input, Member as _, Number, PageRequest, Params, Path, Protocol,
-    Region, Timestamp, limits,
+    Region, Timestamp, UnixMillis, limits,
 };
 use casemate_crypto::Secret;
 use casemate_iam::policy::{
@@ -16,7 +16,7 @@ use http::request::Parts;
 use serde_json::Value;
 
 /// The time of AWS's SigV4 test suite.
-const NOW: Timestamp = Timestamp(1_440_938_160_000);
+const NOW: Timestamp = Timestamp(UnixMillis(1_440_938_160_000));
 const ACCOUNT: &AccountId = &AccountId::from_static("111111111111");
 
 /// Reads `METHOD URI`, header lines, an empty line and a body.

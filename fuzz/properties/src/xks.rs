@@ -1,6 +1,6 @@
 //! What the XKS proxy reads: a path, a signature and a body. What KMS reads of its replies.
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_xks::client::reply;
 use casemate_xks::{
     Credential, Operation, Request, Route, Sealed, authenticate, error, is_path_prefix,
@@ -13,7 +13,7 @@ use crate::aws::http_request;
 pub fn xks_request(input: &[u8]) {
     let Some((request, body)) = http_request(input) else { return };
     let credentials = [Credential::new("ABCDEFGHIJKLMNOPQRST", &[b'k'; 43]).unwrap()];
-    let now = Timestamp(1_440_938_160_000);
+    let now = Timestamp(UnixMillis(1_440_938_160_000));
     assert_eq!(authenticate(&credentials, &request, body, now).unwrap_err().status, 401);
 
     let Ok(Route { path_prefix, operation, key_id }) = Route::parse(&request.uri) else { return };

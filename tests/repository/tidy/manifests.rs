@@ -54,7 +54,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("crates/clients/exporter", &["sdk", "client", "protocol", "config"]),
-    ("crates/cloud/recovery", &[]),
+    ("crates/cloud/recovery", &["aws-wire"]),
     ("crates/cloud/relay", &["keyfile", "crypto", "protocol"]),
     ("crates/base/aws-wire", &["crypto"]),
     ("crates/clients/service", &["aws-wire", "local", "keyfile", "config"]),
@@ -84,7 +84,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("crates/cloud/backup", &["recovery", "database", "aws-wire", "sdk", "keyfile", "crypto"]),
     ("crates/cloud/trail", &["backup", "iam", "events", "database", "aws-wire", "crypto"]),
     ("crates/cloud/console", &["iam", "oidc", "database", "aws-wire", "crypto"]),
-    ("crates/cloud/health", &["trail", "backup", "kms", "control-plane", "events", "database"]),
+    (
+        "crates/cloud/health",
+        &["trail", "backup", "kms", "control-plane", "events", "database", "aws-wire"],
+    ),
     (
         "crates/cloud/backend",
         &[
@@ -122,6 +125,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "kms",
             "recovery",
             "sdk",
+            "aws-wire",
         ],
     ),
     (

@@ -290,7 +290,7 @@ mod tests {
             millis in 0..4_000_000_000_000_i64,
             cut in any::<usize>(),
         ) {
-            let sent = Sample { text, blob: bytes.into(), time: Timestamp(millis) };
+            let sent = Sample { text, blob: bytes.into(), time: Timestamp(crate::UnixMillis(millis)) };
             for protocol in [Protocol::Json, Protocol::Cbor] {
                 let body = protocol.encode("", "", &sent).unwrap();
                 let read: Sample = Input { protocol, body: &body }.parse().unwrap();

@@ -28,7 +28,7 @@ pub(crate) fn convert_times(value: &mut Value) {
             for (name, member) in members {
                 let is_time = ["Date", "Expiration", "Time"].iter().any(|end| name.ends_with(end));
                 match member.as_str().filter(|_| is_time).and_then(Timestamp::parse) {
-                    Some(time) => *member = time.seconds().into(),
+                    Some(time) => *member = time.seconds().0.into(),
                     None => convert_times(member),
                 }
             }

@@ -220,7 +220,7 @@ impl<'a> Signature<'a> {
         if self.date.get(..8) != Some(self.part(1)) {
             return Err(invalid("The date in the credential scope does not match X-Amz-Date."));
         }
-        let problem = match now.seconds() - signed.seconds() {
+        let problem = match now.seconds().seconds_since(signed.seconds()) {
             age if age > self.expires.unwrap_or(limits::CLOCK_SKEW_SECONDS) => "expired",
             age if age < -limits::CLOCK_SKEW_SECONDS => "not yet current",
             _ => return Ok(()),
@@ -364,9 +364,12 @@ fn canonical_query(query: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Parts, Region, Result, Secret, Signature, Signer, SigningKey, Timestamp};
+    use std::time::Duration;
 
-    const NOW: Timestamp = Timestamp(1_440_938_160_000);
+    use super::{Parts, Region, Result, Secret, Signature, Signer, SigningKey, Timestamp};
+    use crate::UnixMillis;
+
+    const NOW: Timestamp = Timestamp(UnixMillis(1_440_938_160_000));
 
     fn secret() -> Secret {
         Secret::from_slice(b"wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY")
@@ -432,7 +435,7 @@ mod tests {
         request.headers.insert("authorization", header.parse().unwrap());
         let signature = Signature::parse(&request).unwrap();
         assert!(signature.check_time(NOW).is_ok());
-        assert!(signature.check_time(Timestamp(NOW.0 + 3_600_000)).is_err());
+        assert!(signature.check_time(Timestamp(NOW.0 + Duration::from_hours(1))).is_err());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixSeconds};
 use casemate_service::{Result, files};
 use serde::Serialize;
 
@@ -58,8 +58,8 @@ pub(crate) struct AccessLog(Mutex<Output>);
 struct Output {
     file: File,
     failing: bool,
-    /// A Unix second, and the lines about unauthenticated clients in it.
-    rejections: (i64, u32),
+    /// A second, and the lines about unauthenticated clients in it.
+    rejections: (UnixSeconds, u32),
 }
 
 /// Opens the file, or else standard output.
@@ -72,7 +72,7 @@ pub(crate) fn open(path: Option<PathBuf>) -> Result<File> {
 
 impl AccessLog {
     pub(crate) const fn new(file: File) -> Self {
-        Self(Mutex::new(Output { file, failing: false, rejections: (0, 0) }))
+        Self(Mutex::new(Output { file, failing: false, rejections: (UnixSeconds::EPOCH, 0) }))
     }
 
     fn output(&self) -> MutexGuard<'_, Output> {
@@ -90,7 +90,7 @@ impl AccessLog {
 
     pub(crate) fn write(&self, entry: &Entry<'_>) -> io::Result<()> {
         let now = Timestamp::now();
-        let time = format!("{}.{:03}Z", now.iso8601().trim_end_matches('Z'), now.0 % 1000);
+        let time = format!("{}.{:03}Z", now.iso8601().trim_end_matches('Z'), now.0.0 % 1000);
         let mut line = Vec::with_capacity(1024);
         serde_json::to_writer(&mut line, &Line { time, entry })?;
         line.push(b'\n');
@@ -112,7 +112,7 @@ impl AccessLog {
 }
 
 impl Output {
-    fn admits_rejection(&mut self, second: i64) -> bool {
+    fn admits_rejection(&mut self, second: UnixSeconds) -> bool {
         let count = if self.rejections.0 == second { self.rejections.1 } else { 0 };
         self.rejections = (second, count.saturating_add(1));
         count < REJECTIONS_LOGGED_PER_SECOND
@@ -127,6 +127,9 @@ mod tests {
     fn rejections_are_bounded_in_each_second() {
         let log = AccessLog::new(open(None).unwrap());
         let admitted = |second| (0..100).filter(|_| log.output().admits_rejection(second)).count();
-        assert_eq!([admitted(1), admitted(1), admitted(2)], [10, 0, 10]);
+        assert_eq!(
+            [admitted(UnixSeconds(1)), admitted(UnixSeconds(1)), admitted(UnixSeconds(2))],
+            [10, 0, 10]
+        );
     }
 }

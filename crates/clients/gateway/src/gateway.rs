@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::UnixSeconds;
 use casemate_sdk::admin::{Admin, ClusterStatus};
 use casemate_service::Result;
 use tokio::net::TcpStream;
@@ -93,7 +93,7 @@ impl Gateway {
     pub(crate) fn health(&self) -> Health {
         let settings = self.settings.load();
         Health {
-            now: Timestamp::now().seconds(),
+            now: UnixSeconds::now(),
             cluster_answers: self.status.load().is_some(),
             users: settings.users.len(),
             users_logged_in: settings.users.values().filter(|user| user.is_logged_in()).count(),

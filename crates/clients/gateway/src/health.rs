@@ -1,13 +1,15 @@
 //! Whether the gateway can serve, and what is wrong with it.
 
-/// What is observed. Times are Unix seconds.
+use casemate_aws_wire::UnixSeconds;
+
+/// What is observed.
 pub(crate) struct Health {
-    pub(crate) now: i64,
+    pub(crate) now: UnixSeconds,
     pub(crate) cluster_answers: bool,
     pub(crate) users: usize,
     pub(crate) users_logged_in: usize,
     /// Of each interface's certificate.
-    pub(crate) expiries: Vec<(&'static str, i64)>,
+    pub(crate) expiries: Vec<(&'static str, UnixSeconds)>,
     pub(crate) access_log_fails: bool,
     pub(crate) reload_failed: bool,
 }
@@ -39,11 +41,11 @@ mod tests {
     #[test]
     fn a_gateway_with_problems_stays_ready_while_it_can_serve_someone() {
         let health = Health {
-            now: 100,
+            now: UnixSeconds(100),
             cluster_answers: true,
             users: 2,
             users_logged_in: 1,
-            expiries: vec![("kmip", 99), ("xks", 101)],
+            expiries: vec![("kmip", UnixSeconds(99)), ("xks", UnixSeconds(101))],
             access_log_fails: false,
             reload_failed: false,
         };

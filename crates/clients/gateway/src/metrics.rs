@@ -75,7 +75,7 @@ impl Metrics {
         self.healthy.set(health.problems().is_empty().into());
         self.ready.set(health.is_ready().into());
         for &(interface, expiry) in &health.expiries {
-            self.expiries.get_or_create(&[("interface", interface)]).set(expiry);
+            self.expiries.get_or_create(&[("interface", interface)]).set(expiry.0);
         }
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry).map(|()| text)

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixSeconds};
 use casemate_kmip::Server;
 use casemate_kmip::objects::{Description, KeyAlgorithm, NewKey};
 use casemate_sdk::{Client, Credentials};
@@ -143,7 +143,7 @@ impl Options {
 }
 
 fn date(seconds: i64) -> String {
-    Timestamp(seconds.saturating_mul(1000)).iso8601()
+    Timestamp(UnixSeconds(seconds).to_millis()).iso8601()
 }
 
 fn to_json(object: &Description) -> Value {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixSeconds;
 use casemate_keyfile::{Passphrase, Reader};
 use casemate_service::{Result, tls};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -23,8 +24,8 @@ pub(crate) type Stream<'a> = tokio_rustls::server::TlsStream<&'a mut TcpStream>;
 pub(crate) struct Endpoint {
     acceptor: TlsAcceptor,
     verifier: Arc<dyn ClientCertVerifier>,
-    /// When the server's certificate expires, in Unix seconds.
-    pub(crate) expiry: i64,
+    /// When the server's certificate expires.
+    pub(crate) expiry: UnixSeconds,
 }
 
 impl Endpoint {

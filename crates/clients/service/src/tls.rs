@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixSeconds;
 use casemate_keyfile::Identity;
 use casemate_local::{RootCa, certificate_params};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
@@ -31,16 +32,18 @@ pub fn server(identity: &Identity, clients: Arc<dyn ClientCertVerifier>) -> Resu
         .with_single_cert(identity.chain.iter().cloned().map(Into::into).collect(), key.into())?)
 }
 
-/// When the leaf certificate expires, in Unix seconds.
-pub fn expiry(identity: &Identity) -> Result<i64> {
+/// When the leaf certificate expires.
+pub fn expiry(identity: &Identity) -> Result<UnixSeconds> {
     let leaf = identity.chain.first().map(Vec::as_slice).unwrap_or_default();
     Ok(period(leaf)?.end)
 }
 
-/// When a certificate in DER is valid, in Unix seconds.
-pub fn period(certificate: &[u8]) -> Result<Range<i64>> {
+/// When a certificate in DER is valid.
+pub fn period(certificate: &[u8]) -> Result<Range<UnixSeconds>> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate)?;
-    Ok(parsed.validity().not_before.timestamp()..parsed.validity().not_after.timestamp())
+    let start = UnixSeconds(parsed.validity().not_before.timestamp());
+    let end = UnixSeconds(parsed.validity().not_after.timestamp());
+    Ok(start..end)
 }
 
 /// Describes the CA at the end of a chain by its name and key identifier, whether or not the chain

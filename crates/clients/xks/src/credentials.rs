@@ -69,7 +69,8 @@ pub fn authenticate<'a>(
     }
     signature.check_time(now).map_err(failed)?;
     let date = request.headers.get("x-amz-date").and_then(|date| date.to_str().ok());
-    let age = date.and_then(Timestamp::parse).map(|signed| now.seconds() - signed.seconds());
+    let signed = date.and_then(Timestamp::parse);
+    let age = signed.map(|signed| now.seconds().seconds_since(signed.seconds()));
     if age.is_none_or(|age| age.abs() > limits::CLOCK_SKEW_SECONDS) {
         let (limit, now) = (limits::CLOCK_SKEW_SECONDS, now.iso8601());
         return Err(authentication_failed(format!(
@@ -86,10 +87,14 @@ pub fn authenticate<'a>(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use casemate_aws_wire::UnixMillis;
+
     use super::*;
 
     const ID: &str = "ABCDEFGHIJKLMNOPQRST";
-    const NOW: Timestamp = Timestamp(1_800_000_000_000);
+    const NOW: Timestamp = Timestamp(UnixMillis(1_800_000_000_000));
 
     fn accepts(service: &str, age_seconds: i64) -> bool {
         let secret = Secret::from_slice(&[b'a'; 43]);
@@ -101,7 +106,9 @@ mod tests {
             region: &Region::new("eu-west-1"),
             service,
         };
-        signer.sign(&mut request, b"{}", Timestamp(NOW.0 - age_seconds * 1000)).unwrap();
+        signer
+            .sign(&mut request, b"{}", Timestamp(UnixMillis(NOW.0.0 - age_seconds * 1000)))
+            .unwrap();
         let credentials = [Credential::new(ID, secret.expose()).unwrap()];
         authenticate(&credentials, &request, b"{}", NOW) == Ok(ID)
     }
@@ -111,7 +118,7 @@ mod tests {
         let credential = || Credential::new(ID, &[b'a'; 43]).unwrap();
         let signer = credential();
         for (region, days) in [("a", 0), ("a", 0), ("b", 0), ("b", 1)] {
-            let now = Timestamp(NOW.0 + days * 86_400_000);
+            let now = Timestamp(NOW.0 + Duration::from_hours(days * 24));
             let request = http::Request::post("/").header("host", "xks.example.com");
             let mut request = request.body(()).unwrap().into_parts().0;
             signer.sign(&mut request, b"{}", &Region::new(region), now).unwrap();

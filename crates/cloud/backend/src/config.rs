@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 
+use casemate_aws_wire::Region;
 use casemate_backup::StoreConfig;
 use casemate_control_plane::driver::KubernetesConfig;
 use casemate_control_plane::pool::PoolConfig;
@@ -100,7 +101,7 @@ pub struct Config {
     pub trail: Option<casemate_trail::TrailConfig>,
     /// The regions that are served.
     #[serde(default)]
-    pub regions: Vec<String>,
+    pub regions: Vec<Region>,
     /// Where the HSMs run.
     #[serde(default)]
     pub driver: DriverKind,

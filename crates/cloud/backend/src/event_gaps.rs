@@ -78,7 +78,7 @@ impl Gaps {
         for ((count, message), reported) in self.counters().into_iter().zip(&mut *reported) {
             if reported.is_due(count, Instant::now()) {
                 let events = self.events(&self.own, message).await?;
-                let transaction = self.database.begin_for(Writer::TABLE).await?;
+                let transaction = self.database.begin_named(Writer::TABLE).await?;
                 PendingEvent::commit(transaction, &events).await?;
                 *reported = Reported(Some((count, Instant::now())));
             }

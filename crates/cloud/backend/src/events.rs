@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::{Timestamp, now_millis};
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_backup::Store;
 use casemate_control_plane::TrailKey;
 use casemate_database::Database;
@@ -156,7 +156,7 @@ impl Events {
         runtime.spawn(Arc::clone(&relay).run());
 
         let gaps = Arc::new(Gaps {
-            own: Writer { name: backend.lease_holder()?, started: now_millis() },
+            own: Writer { name: backend.lease_holder()?, started: UnixMillis::now() },
             database: database.clone(),
             iam: Arc::clone(&backend.iam),
             log: Arc::clone(&log),

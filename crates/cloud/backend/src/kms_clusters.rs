@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Region, Result, UnixMillis};
 use casemate_control_plane::driver::Fabric;
 use casemate_control_plane::model::{Cluster, ClusterState, HsmState};
 use casemate_control_plane::network::Subnet;
@@ -102,7 +103,7 @@ impl KmsClusters {
 }
 
 impl Clusters for KmsClusters {
-    fn serves(&self, region: &str) -> bool {
+    fn serves(&self, region: &Region) -> bool {
         self.settings.serves(region)
     }
 
@@ -118,7 +119,12 @@ impl Clusters for KmsClusters {
         self.service_access.login_epoch()
     }
 
-    fn describe(&self, account: &str, region: &str, id: &str) -> Result<Option<CustomerCluster>> {
+    fn describe(
+        &self,
+        account: &AccountId,
+        region: &Region,
+        id: &str,
+    ) -> Result<Option<CustomerCluster>> {
         use ClusterState::{Active, Degraded, UpdateInProgress};
         let cluster = self.runtime.block_on(self.cluster(id))?;
         let cluster = cluster.filter(|it| it.account == account && it.region == region);
@@ -160,11 +166,11 @@ impl Clusters for KmsClusters {
         self.interfaces().remove(store_id);
     }
 
-    fn deletion_time(&self) -> Result<Option<i64>> {
+    fn deletion_time(&self) -> Result<Option<UnixMillis>> {
         self.deletions.time().map_err(Error::internal)
     }
 
-    fn clock_lag(&self) -> Result<i64> {
+    fn clock_lag(&self) -> Result<Duration> {
         self.clock.lag().map_err(Error::internal)
     }
 

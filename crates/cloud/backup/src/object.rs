@@ -20,6 +20,7 @@ use std::fmt;
 use std::io::{Read as _, Write as _};
 use std::str::FromStr;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_crypto::digest::sha256;
 use casemate_crypto::ed25519::{self, KEY_BYTES, SIGNATURE_BYTES, Scheme};
 use casemate_crypto::{Hash, Secret, aes, hmac, hybrid};
@@ -45,11 +46,11 @@ pub(crate) const OBJECT_BYTES_MAX: u64 = (HEADER_BYTES_MAX + 2 * CONTENT_BYTES_M
 /// The restore points of other streams that were in the store when an object was written.
 pub(crate) type Needs = BTreeMap<String, Place>;
 
-/// The signed, readable part of an object. Times are the database's, in Unix milliseconds.
+/// The signed, readable part of an object. Times are the database's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) name: String,
-    pub(crate) time: i64,
+    pub(crate) time: UnixMillis,
     /// The digest of the chain's previous object.
     pub(crate) previous: Option<String>,
     /// Whether a backup begins here. It supersedes an unfinished one.
@@ -100,7 +101,7 @@ pub(crate) enum End {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Base {
-    pub(crate) time: i64,
+    pub(crate) time: UnixMillis,
     pub(crate) sequence: u64,
 }
 

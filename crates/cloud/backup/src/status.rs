@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::Database;
 use serde::{Deserialize, Serialize};
 
@@ -27,15 +28,15 @@ pub struct Status {
     pub read_back: ReadBack,
 }
 
-/// The verification of the newest backup. Times are the database's, in Unix milliseconds.
+/// The verification of the newest backup. Times are the database's.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ReadBack {
     /// When every stream was last found intact.
-    pub completed: Option<i64>,
+    pub completed: Option<UnixMillis>,
     /// Why a later pass did not find that.
     pub failure: Option<String>,
     /// When an object was last found unusable, and which.
-    pub damage: Option<(i64, String)>,
+    pub damage: Option<(UnixMillis, String)>,
 }
 
 impl ReadBack {
@@ -80,7 +81,7 @@ pub(crate) struct Published {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct PublishedStream {
     /// By the database's clock, so that the lag grows while no front end ships.
-    pub(crate) confirmed: Option<i64>,
+    pub(crate) confirmed: Option<UnixMillis>,
     /// The generation and place of the newest restore point, for the next front end to look for.
     #[serde(default)]
     pub(crate) stored: Option<(u64, Place)>,
@@ -114,7 +115,7 @@ impl Status {
         &self,
         streams: &[String],
         age: Duration,
-        read_since: Option<i64>,
+        read_since: Option<UnixMillis>,
     ) -> Option<String> {
         let behind = streams.iter().filter_map(|name| {
             match self.streams.iter().find(|it| it.name == *name) {
@@ -139,7 +140,9 @@ impl Status {
         let now = database.now().await?;
         let streams = streams.into_iter().map(|(name, stream)| StreamStatus {
             name,
-            lag_seconds: stream.confirmed.map_or(f64::INFINITY, |it| now.abs_diff(it) as f64 / 1e3),
+            lag_seconds: stream
+                .confirmed
+                .map_or(f64::INFINITY, |it| now.abs_diff(it).as_millis() as f64 / 1e3),
             error: stream.error,
             recipient: stream.recipient,
         });
@@ -171,15 +174,15 @@ mod tests {
             second_writer: None,
             other_stores: OtherStores::default(),
             error: None,
-            read_back: ReadBack { completed: Some(10), ..ReadBack::default() },
+            read_back: ReadBack { completed: Some(UnixMillis(10)), ..ReadBack::default() },
         };
         let passes = |status: &Status, stream: &str, age, since| {
             status.obstacle(&[stream.into()], Duration::from_secs(age), since).is_none()
         };
-        assert!(passes(&status, "a", 3, None) && passes(&status, "a", 3, Some(9)));
+        assert!(passes(&status, "a", 3, None) && passes(&status, "a", 3, Some(UnixMillis(9))));
         assert!(!passes(&status, "b", 3, None));
         assert!(!passes(&status, "a", 1, None));
-        assert!(!passes(&status, "a", 3, Some(11)));
+        assert!(!passes(&status, "a", 3, Some(UnixMillis(11))));
         status.second_writer = Some("another".into());
         assert!(!passes(&status, "a", 3, None));
     }

@@ -1,5 +1,7 @@
 //! The ends of the store's chains, with which a source is compared before it supersedes them.
 
+use casemate_aws_wire::UnixMillis;
+
 use crate::Result;
 use crate::catalog::{Catalog, is_unreadable};
 use crate::layout::Stream;
@@ -14,8 +16,8 @@ pub struct Tip {
     pub(crate) chain: u64,
     /// Where the source stood. It is empty if the stream has ended.
     pub cursor: String,
-    /// When it was written, by its database's clock, in Unix milliseconds.
-    pub time: i64,
+    /// When it was written, by its database's clock.
+    pub time: UnixMillis,
     /// The front end that wrote it. Releases before 0.6.0 recorded none.
     pub writer: Option<String>,
     /// For the files: what [`Host::credentials_version`](crate::Host::credentials_version) returned.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result};
 use casemate_control_plane::Deletions;
 use casemate_database::Database;
 use casemate_iam::Iam;
@@ -26,14 +26,14 @@ impl ClosedAccounts {
             // The monitor reports a database that cannot be read.
             for account in self.iam.accounts_to_delete().await.unwrap_or_default() {
                 if let Err(error) = self.advance(&account).await {
-                    tracing::warn!(%error, account, "cannot delete a closed account");
+                    tracing::warn!(%error, account = account.as_str(), "cannot delete a closed account");
                 }
             }
         }
     }
 
     /// Does nothing while deletions are suspended or the clocks disagree.
-    async fn advance(&self, account: &str) -> Result<()> {
+    async fn advance(&self, account: &AccountId) -> Result<()> {
         let deletions = Arc::clone(&self.deletions);
         let time = tokio::task::spawn_blocking(move || deletions.time()).await;
         let Some(now) = time.map_err(Error::internal)?.map_err(Error::internal)? else {

@@ -3,7 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use casemate_aws_wire::{Timestamp, now_millis};
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use serde::Deserialize;
 
 const DAY_MILLIS: i64 = 86_400_000;
@@ -44,7 +44,7 @@ fn distance(millis: i64) -> String {
 impl Time {
     /// Such as "3 hours ago" or "in 7 days".
     pub(crate) fn relative(&self) -> String {
-        distance(self.0.0 - now_millis())
+        distance(self.0.0.millis_since(UnixMillis::now()))
     }
 
     pub(crate) fn day(&self) -> String {
@@ -53,7 +53,7 @@ impl Time {
 
     /// Negative for a time in the past.
     pub(crate) fn days_left(&self) -> i64 {
-        (self.0.0 - now_millis()).div_euclid(DAY_MILLIS)
+        self.0.0.millis_since(UnixMillis::now()).div_euclid(DAY_MILLIS)
     }
 }
 

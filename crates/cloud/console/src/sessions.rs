@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::{Code, Result, now_millis};
+use casemate_aws_wire::{Code, Result, UnixMillis};
 use casemate_crypto::digest::sha256;
 use casemate_crypto::{Secret, constant_time_eq};
 use casemate_database::{Cache, Database, Evict, Migration, Record, Rules, Schema};
@@ -14,8 +14,8 @@ use zeroize::Zeroizing;
 /// The table of sessions.
 pub const SCHEMA: Schema =
     Schema { component: "console", migrations: &[Migration::Tables(&[Session::TABLE])] };
-const SESSION_MILLIS: i64 = 12 * 3600 * 1000;
-const LINK_MILLIS: i64 = 15 * 60 * 1000;
+const SESSION_LIFETIME: Duration = Duration::from_hours(12);
+const LINK_LIFETIME: Duration = Duration::from_mins(15);
 /// A further sign-in with the access key ends its oldest session.
 const SESSIONS_PER_KEY: usize = 20;
 const SESSIONS_CACHED: usize = 10_000;
@@ -62,8 +62,8 @@ impl Token {
 struct Session {
     id: String,
     access_key_id: String,
-    access_key_version: (i64, u32),
-    expires: i64,
+    access_key_version: (UnixMillis, u32),
+    expires: UnixMillis,
 }
 
 impl Record for Session {
@@ -95,7 +95,7 @@ impl Sessions {
 
     /// A path that signs in as `caller`, once and within 15 minutes.
     pub async fn sign_in_link(&self, caller: &Caller) -> Result<String> {
-        let token = self.create("link", caller, LINK_MILLIS).await?;
+        let token = self.create("link", caller, LINK_LIFETIME).await?;
         Ok(format!("/console/sign-in?link={}", token.expose()))
     }
 
@@ -111,7 +111,7 @@ impl Sessions {
 
     async fn sweep(&self) -> casemate_database::Result<()> {
         let mut sessions = self.database.all::<Session>().await?;
-        sessions.retain(|session| session.expires <= now_millis());
+        sessions.retain(|session| session.expires <= UnixMillis::now());
         for batch in sessions.chunks(200) {
             let mut transaction = self.database.begin_named(Session::TABLE).await?;
             for session in batch {
@@ -122,13 +122,13 @@ impl Sessions {
         Ok(())
     }
 
-    async fn create(&self, purpose: &str, caller: &Caller, lifetime: i64) -> Result<Token> {
+    async fn create(&self, purpose: &str, caller: &Caller, lifetime: Duration) -> Result<Token> {
         let token = Token::generate();
         let session = Session {
             id: token.derive(purpose),
             access_key_id: caller.access_key_id.clone(),
             access_key_version: caller.access_key_version,
-            expires: now_millis() + lifetime,
+            expires: UnixMillis::now() + lifetime,
         };
         let mut transaction = self.database.begin_named(&session.access_key_id).await?;
         let mut others = transaction.list::<Session>(&session.scope()).await?;
@@ -142,7 +142,7 @@ impl Sessions {
     }
 
     pub(crate) async fn begin(&self, caller: &Caller) -> Result<Token> {
-        self.create("session", caller, SESSION_MILLIS).await
+        self.create("session", caller, SESSION_LIFETIME).await
     }
 
     pub(crate) async fn end(&self, token: &Token) -> Result<()> {

@@ -4,6 +4,7 @@
 //! which only this browser's cookie can authenticate. That cookie changes with every sign-in.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use askama::Template;
 use casemate_aws_wire::{Arn, Code, Error, Result, ids};
@@ -17,7 +18,7 @@ use crate::response::{self, Response, rejected};
 use crate::sessions::Token;
 use crate::shared::Shared;
 
-const ATTEMPT_SECONDS: i64 = 15 * 60;
+const ATTEMPT_LIFETIME: Duration = Duration::from_mins(15);
 
 #[derive(Template)]
 #[template(path = "to_issuer.html")]
@@ -90,7 +91,7 @@ async fn begin(
     if role.len() > 600 || !Arn::parse(role).is_some_and(|arn| arn.resource.starts_with("role/")) {
         return Err(Error::validation("Enter a role's ARN: arn:aws:iam::ACCOUNT:role/NAME."));
     }
-    let until = (request.origin.time.seconds() + ATTEMPT_SECONDS).to_string();
+    let until = (request.origin.time.seconds() + ATTEMPT_LIFETIME).to_string();
     let next = Some(destination(next)).filter(|next| next.len() <= 300);
     let wish = [
         ("role", role),

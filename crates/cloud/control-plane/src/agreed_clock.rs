@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::now_millis;
+use casemate_aws_wire::UnixMillis;
 use casemate_database::Engine;
 use casemate_iam::Activity;
 use serde_json::json;
@@ -21,16 +21,16 @@ const READING_AGE: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Watch {
     /// The last verdict and lag.
-    reading: Option<(Instant, Verdict, i64)>,
-    agreed: Option<(Instant, i64)>,
+    reading: Option<(Instant, Verdict, Duration)>,
+    agreed: Option<(Instant, UnixMillis)>,
     alarmed: bool,
 }
 
 impl Watch {
     /// What the clocks should show, by the monotonic time since they last agreed.
-    fn expected_time(&self) -> Option<i64> {
+    fn expected_time(&self) -> Option<UnixMillis> {
         let (at, then) = self.agreed?;
-        Some(then.saturating_add(at.elapsed().as_millis().try_into().unwrap_or(i64::MAX)))
+        Some(then + at.elapsed())
     }
 
     fn announce(&mut self, verdict: &Verdict) {
@@ -63,8 +63,8 @@ impl AgreedClock {
         Self { site: Arc::clone(site), clusters: Arc::clone(clusters), watch: Mutex::default() }
     }
 
-    /// By how many milliseconds this process's clock is slow. Add it to the end of a waiting period.
-    pub fn lag(&self) -> Result<i64> {
+    /// By how much this process's clock is slow. Add it to the end of a waiting period.
+    pub fn lag(&self) -> Result<Duration> {
         Ok(self.judge()?.1)
     }
 
@@ -74,7 +74,7 @@ impl AgreedClock {
     }
 
     /// `None` unless the clocks agree and have not jumped.
-    pub(crate) fn time(&self) -> Result<Option<i64>> {
+    pub(crate) fn time(&self) -> Result<Option<UnixMillis>> {
         Ok(match self.judge()?.0 {
             Verdict::Trusted(time) => Some(time),
             Verdict::Unconfirmed | Verdict::Alarm(_) => None,
@@ -111,7 +111,7 @@ impl AgreedClock {
         let is_remote = database.engine() != Engine::Sqlite;
         let database = is_remote.then(|| self.site.run(database.now())).transpose()?;
 
-        Ok(Clocks { own: now_millis(), database, hsms })
+        Ok(Clocks { own: UnixMillis::now(), database, hsms })
     }
 
     fn watch(&self) -> MutexGuard<'_, Watch> {
@@ -119,7 +119,7 @@ impl AgreedClock {
     }
 
     /// Returns the verdict and the lag.
-    fn judge(&self) -> Result<(Verdict, i64)> {
+    fn judge(&self) -> Result<(Verdict, Duration)> {
         let mut watch = self.watch();
         if let Some((at, verdict, lag)) = &watch.reading
             && at.elapsed() < READING_AGE
@@ -138,7 +138,7 @@ impl AgreedClock {
         Ok((verdict, clocks.lag()))
     }
 
-    fn advance_mark(&self, watch: &mut Watch, now: i64) -> Result<Mark> {
+    fn advance_mark(&self, watch: &mut Watch, now: UnixMillis) -> Result<Mark> {
         let stored = self.site.run(self.site.database.note(MARK_NOTE))?;
         let stored = stored.and_then(|text| serde_json::from_str::<Mark>(&text).ok());
 

@@ -4,48 +4,50 @@
 //! shows against the monotonic clock while a front end runs, and against a stored mark across
 //! restarts. It pauses deletions for as long as the jump was.
 
+use std::time::Duration;
+
+use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-const MINUTE: i64 = 60_000;
-const HOUR: i64 = 60 * MINUTE;
 /// How far two clocks may differ. Signed requests allow as much.
-const TOLERANCE: i64 = 5 * MINUTE;
+const TOLERANCE: Duration = Duration::from_mins(5);
 /// A longer time without any front end cannot be told from a jump.
-const GAP_MAX: i64 = 12 * HOUR;
-const MARK_INTERVAL: i64 = HOUR;
+const GAP_MAX: Duration = Duration::from_hours(12);
+const MARK_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Unix milliseconds.
 pub(crate) struct Clocks {
-    pub(crate) own: i64,
+    pub(crate) own: UnixMillis,
     /// Unset if the database runs in this process.
-    pub(crate) database: Option<i64>,
+    pub(crate) database: Option<UnixMillis>,
     /// Those of the first service cluster's HSMs that answer.
-    pub(crate) hsms: Vec<i64>,
+    pub(crate) hsms: Vec<UnixMillis>,
 }
 
 /// The last time on which the clocks agreed, give or take [`MARK_INTERVAL`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    time: i64,
+    time: UnixMillis,
     jump: Option<Jump>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Jump {
-    from: i64,
-    to: i64,
+    from: UnixMillis,
+    to: UnixMillis,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    Trusted(i64),
+    Trusted(UnixMillis),
     /// No other clock could be read.
     Unconfirmed,
     Alarm(String),
 }
 
-fn span(millis: i64) -> String {
-    match millis.abs() {
+fn span(duration: Duration) -> String {
+    const MINUTE: u128 = 60_000;
+    const HOUR: u128 = 60 * MINUTE;
+    match duration.as_millis() {
         short if short < 2 * HOUR => format!("{} minutes", (short + MINUTE / 2) / MINUTE),
         hours if hours < 48 * HOUR => format!("{} hours", (hours + HOUR / 2) / HOUR),
         days => format!("{} days", (days + 12 * HOUR) / (24 * HOUR)),
@@ -53,20 +55,21 @@ fn span(millis: i64) -> String {
 }
 
 impl Clocks {
-    fn hsm_median(&self) -> Option<i64> {
+    fn hsm_median(&self) -> Option<UnixMillis> {
         let mut sorted = self.hsms.clone();
         sorted.sort_unstable();
         sorted.get(sorted.len().saturating_sub(1) / 2).copied()
     }
 
     /// The earliest of the clocks, if they agree. Otherwise the verdict.
-    pub(crate) fn agreed(&self) -> Result<i64, Verdict> {
+    pub(crate) fn agreed(&self) -> Result<UnixMillis, Verdict> {
         let others = [("the database's", self.database), ("the HSMs'", self.hsm_median())];
         let mut agreed = None;
         for (whose, time) in others.into_iter().filter_map(|(whose, it)| Some((whose, it?))) {
-            let lead = self.own - time;
-            if lead.abs() > TOLERANCE {
-                let (amount, side) = (span(lead), if lead > 0 { "ahead of" } else { "behind" });
+            let difference = self.own.abs_diff(time);
+            if difference > TOLERANCE {
+                let amount = span(difference);
+                let side = if self.own > time { "ahead of" } else { "behind" };
                 return Err(Verdict::Alarm(format!(
                     "this front end's clock is {amount} {side} {whose}"
                 )));
@@ -77,41 +80,45 @@ impl Clocks {
     }
 
     /// How far this process is behind the others, or 0. A waiting period must be longer by as much.
-    pub(crate) fn lag(&self) -> i64 {
-        let lag = self.database.max(self.hsm_median()).map_or(0, |time| time - self.own);
-        if lag > TOLERANCE { lag } else { 0 }
+    pub(crate) fn lag(&self) -> Duration {
+        let latest = self.database.max(self.hsm_median());
+        let lag = latest.map_or(Duration::ZERO, |time| time.since(self.own));
+        if lag > TOLERANCE { lag } else { Duration::ZERO }
     }
 }
 
 impl Mark {
-    pub(crate) const fn at(time: i64) -> Self {
+    pub(crate) const fn at(time: UnixMillis) -> Self {
         Self { time, jump: None }
     }
 
     /// Follows the agreed time `now`. `expected` is what the monotonic clock makes of this process's
     /// previous agreed time.
-    pub(crate) fn advance(self, now: i64, expected: Option<i64>) -> Self {
+    pub(crate) fn advance(self, now: UnixMillis, expected: Option<UnixMillis>) -> Self {
         let is_back = now < self.time - TOLERANCE;
         // A correction is measured from where the clock had been before it jumped.
-        let origin = self.jump.map(|jump| jump.from + (self.time - jump.to));
+        let origin =
+            self.jump.map(|jump| UnixMillis(jump.from.0 + self.time.millis_since(jump.to)));
         let from = match expected {
-            _ if is_back => origin.filter(|origin| now - origin > GAP_MAX),
-            Some(expected) if now - expected > TOLERANCE => origin.or(Some(expected)),
-            _ if now - self.time > GAP_MAX => origin.or(Some(self.time)),
+            _ if is_back => origin.filter(|origin| now.since(*origin) > GAP_MAX),
+            Some(expected) if now.since(expected) > TOLERANCE => origin.or(Some(expected)),
+            _ if now.since(self.time) > GAP_MAX => origin.or(Some(self.time)),
             _ => {
-                let jump = self.jump.filter(|jump| now - jump.to < jump.to - jump.from);
-                let is_due = now - self.time >= MARK_INTERVAL || jump != self.jump;
+                let jump = self
+                    .jump
+                    .filter(|jump| now.millis_since(jump.to) < jump.to.millis_since(jump.from));
+                let is_due = now.since(self.time) >= MARK_INTERVAL || jump != self.jump;
                 return if is_due { Self { time: now, jump } } else { self };
             }
         };
         Self { time: now, jump: from.map(|from| Jump { from, to: now }) }
     }
 
-    pub(crate) fn verdict(self, now: i64) -> Verdict {
+    pub(crate) fn verdict(self, now: UnixMillis) -> Verdict {
         self.jump.map_or(Verdict::Trusted(now), |Jump { from, to }| {
             Verdict::Alarm(format!(
                 "the clocks jumped {} ahead, or no front end ran for that long",
-                span(to - from)
+                span(to.abs_diff(from))
             ))
         })
     }
@@ -121,12 +128,19 @@ impl Mark {
 mod tests {
     use super::*;
 
+    const MINUTE: i64 = 60_000;
+    const HOUR: i64 = 60 * MINUTE;
     const DAY: i64 = 24 * HOUR;
-    const NOW: i64 = 20_000 * DAY;
+    const NOW: UnixMillis = at(0);
+
+    /// `offset` milliseconds after [`NOW`].
+    const fn at(offset: i64) -> UnixMillis {
+        UnixMillis(20_000 * DAY + offset)
+    }
 
     fn clocks(own: i64, database: Option<i64>, hsms: &[i64]) -> Clocks {
-        let hsms = hsms.iter().map(|offset| NOW + offset).collect();
-        Clocks { own: NOW + own, database: database.map(|offset| NOW + offset), hsms }
+        let hsms = hsms.iter().map(|offset| at(*offset)).collect();
+        Clocks { own: at(own), database: database.map(at), hsms }
     }
 
     fn is_paused(mark: Mark) -> bool {
@@ -136,7 +150,7 @@ mod tests {
     #[test]
     fn one_clock_is_never_enough_and_one_wrong_hsm_is_outvoted() {
         assert_eq!(clocks(0, None, &[]).agreed(), Err(Verdict::Unconfirmed));
-        assert_eq!(clocks(0, Some(-5), &[]).agreed(), Ok(NOW - 5));
+        assert_eq!(clocks(0, Some(-5), &[]).agreed(), Ok(at(-5)));
         assert_eq!(clocks(0, None, &[8 * DAY, 7, 9]).agreed(), Ok(NOW));
         for wrong in [
             clocks(8 * DAY, None, &[0]),
@@ -152,30 +166,30 @@ mod tests {
     #[test]
     fn only_a_slow_clock_lags() {
         let lags = [-8 * DAY, -MINUTE, 8 * DAY].map(|own| clocks(own, None, &[0]).lag());
-        assert_eq!(lags, [8 * DAY, 0, 0]);
+        assert_eq!(lags, [8 * 24, 0, 0].map(Duration::from_hours));
     }
 
     #[test]
     fn a_jump_pauses_until_it_is_corrected_or_as_much_time_has_passed() {
         for expected in [None, Some(NOW)] {
-            let jumped = Mark::at(NOW).advance(NOW + 8 * DAY, expected);
+            let jumped = Mark::at(NOW).advance(at(8 * DAY), expected);
             assert!(is_paused(jumped));
-            assert!(!is_paused(jumped.advance(NOW + HOUR, Some(NOW + 8 * DAY + HOUR))));
-            assert!(is_paused(jumped.advance(NOW + 4 * DAY, None)), "corrected by half");
+            assert!(!is_paused(jumped.advance(at(HOUR), Some(at(8 * DAY + HOUR)))));
+            assert!(is_paused(jumped.advance(at(4 * DAY), None)), "corrected by half");
             let after = |hours| {
-                let times = (1..=hours).map(|hour| NOW + 8 * DAY + hour * HOUR);
+                let times = (1..=hours).map(|hour| at(8 * DAY + hour * HOUR));
                 times.fold(jumped, |mark, now| mark.advance(now, Some(now)))
             };
             assert!(is_paused(after(8 * 24 - 1)) && !is_paused(after(8 * 24)));
-            assert!(!is_paused(after(48).advance(NOW + 2 * DAY, None)), "corrected two days later");
+            assert!(!is_paused(after(48).advance(at(2 * DAY), None)), "corrected two days later");
         }
     }
 
     #[test]
     fn a_running_front_end_notices_a_small_jump_and_a_restart_is_none() {
-        assert!(is_paused(Mark::at(NOW).advance(NOW + HOUR, Some(NOW))));
-        assert!(!is_paused(Mark::at(NOW).advance(NOW + 11 * HOUR, None)));
-        assert_eq!(Mark::at(NOW).advance(NOW + MINUTE, None), Mark::at(NOW));
-        assert_eq!(Mark::at(NOW).advance(NOW - 3 * DAY, Some(NOW)), Mark::at(NOW - 3 * DAY));
+        assert!(is_paused(Mark::at(NOW).advance(at(HOUR), Some(NOW))));
+        assert!(!is_paused(Mark::at(NOW).advance(at(11 * HOUR), None)));
+        assert_eq!(Mark::at(NOW).advance(at(MINUTE), None), Mark::at(NOW));
+        assert_eq!(Mark::at(NOW).advance(at(-3 * DAY), Some(NOW)), Mark::at(at(-3 * DAY)));
     }
 }

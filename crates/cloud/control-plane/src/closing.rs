@@ -1,12 +1,12 @@
 //! Asks the reconciler to delete the clusters and backups of a closed account.
 
-use casemate_aws_wire::{AccountId, Result};
+use casemate_aws_wire::{AccountId, Result, UnixMillis};
 use casemate_database::Database;
 
 use crate::model::{Backup, BackupState, Cluster, ClusterState, HsmState};
 
 /// Takes the step that the cluster's owner would take next: the HSMs first, then the cluster.
-fn dismantle(cluster: &mut Cluster, now: i64) {
+fn dismantle(cluster: &mut Cluster, now: UnixMillis) {
     if cluster.deleted.is_some() || cluster.state == ClusterState::InitializeInProgress {
         return;
     }
@@ -23,7 +23,11 @@ fn dismantle(cluster: &mut Cluster, now: i64) {
 /// # Errors
 ///
 /// If the database fails.
-pub async fn delete_account(database: &Database, account: &AccountId, now: i64) -> Result<bool> {
+pub async fn delete_account(
+    database: &Database,
+    account: &AccountId,
+    now: UnixMillis,
+) -> Result<bool> {
     let mut clusters = database.mentioning::<Cluster>(account, "").await?;
     clusters.retain(|it| it.account == account && it.state != ClusterState::Deleted);
     for cluster in &clusters {

@@ -1,9 +1,9 @@
-//! The records that the API writes and the reconciler acts on. Times are Unix milliseconds.
+//! The records that the API writes and the reconciler acts on.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use casemate_aws_wire::{AccountId, Region, Tags, ids, now_millis};
+use casemate_aws_wire::{AccountId, Region, Tags, UnixMillis, ids};
 use casemate_database::{Migration, Record, Schema};
 use casemate_iam::Activity;
 use casemate_iam::policy::PrincipalIds;
@@ -95,9 +95,9 @@ pub struct Cluster {
     /// The customer's tags.
     pub tags: Tags,
     /// When the cluster was created.
-    pub created: i64,
+    pub created: UnixMillis,
     /// When its deletion was requested.
-    pub deleted: Option<i64>,
+    pub deleted: Option<UnixMillis>,
 }
 
 /// A cluster's `State`.
@@ -220,7 +220,7 @@ pub struct Hsm {
     /// Explains the state to the customer.
     pub state_message: String,
     /// When the HSM was requested.
-    pub created: i64,
+    pub created: UnixMillis,
 }
 
 impl Hsm {
@@ -299,9 +299,9 @@ pub struct Backup {
     /// The customer's tags.
     pub tags: Tags,
     /// When the backup was taken.
-    pub created: i64,
+    pub created: UnixMillis,
     /// When a backup that is pending deletion is destroyed.
-    pub delete_at: Option<i64>,
+    pub delete_at: Option<UnixMillis>,
 }
 
 impl Backup {
@@ -328,7 +328,7 @@ impl Backup {
             policy: None,
             principal_ids: PrincipalIds::default(),
             tags: cluster.tags.clone(),
-            created: now_millis(),
+            created: UnixMillis::now(),
             delete_at: None,
         }
     }
@@ -362,8 +362,8 @@ pub(crate) struct BackupSummary {
     pub(crate) retention_days: u16,
     pub(crate) never_expires: bool,
     pub(crate) source: Option<BackupSource>,
-    pub(crate) created: i64,
-    pub(crate) delete_at: Option<i64>,
+    pub(crate) created: UnixMillis,
+    pub(crate) delete_at: Option<UnixMillis>,
 }
 
 impl BackupSummary {
@@ -382,7 +382,7 @@ pub struct BackupSource {
     /// The source's id.
     pub backup_id: String,
     /// When it was copied.
-    pub copied: i64,
+    pub copied: UnixMillis,
 }
 
 /// A backup's `BackupState`.

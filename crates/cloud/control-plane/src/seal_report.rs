@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use casemate_aws_wire::UnixSeconds;
 use serde::{Deserialize, Serialize};
 
 /// Where `casemate-unseal.service` writes it.
@@ -15,8 +16,8 @@ pub const HOSTS_REPORT_FILE: &str = casemate_sdk::provider::claims::SEAL_REPORT_
 pub struct SealReport {
     /// The machine's host name.
     pub machine: String,
-    /// In Unix seconds.
-    pub time: i64,
+    /// When it was made.
+    pub time: UnixSeconds,
     /// `tpm`, `tang` or `passphrase`. It is empty if the seal has no binding.
     pub provider: String,
     /// Whether the disk held plaintext secrets before it was sealed.

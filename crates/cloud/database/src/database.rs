@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
+
 use crate::authentication::Authenticator;
 use crate::engine::{Engine, Pool, Row, Statement};
 use crate::journal::feed::Feed;
@@ -74,8 +76,8 @@ impl Database {
         self.shared.pool.dialect.engine
     }
 
-    /// The database's clock, in Unix milliseconds. SQLite's is the clock of this process.
-    pub async fn now(&self) -> Result<i64> {
+    /// The database's clock. SQLite's is the clock of this process.
+    pub async fn now(&self) -> Result<UnixMillis> {
         self.shared.pool.acquire().await?.now().await
     }
 

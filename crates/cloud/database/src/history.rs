@@ -1,6 +1,6 @@
 //! The table of the event history. It holds opaque batches, takes no lock, and is not exported.
 
-use casemate_aws_wire::AccountId;
+use casemate_aws_wire::{AccountId, UnixSeconds};
 
 use crate::engine::{Engine, Purpose, Statement};
 use crate::locks::Exclude;
@@ -26,8 +26,8 @@ pub struct HistoryBatch {
     pub account: AccountId,
     /// Whether they are changes and failed calls.
     pub notable: bool,
-    /// The last of them, in Unix seconds.
-    pub second: i64,
+    /// The second of the last of them.
+    pub second: UnixSeconds,
     /// Unique among the account's batches of that second.
     pub id: i64,
     /// The encoded events.
@@ -79,7 +79,7 @@ pub struct HistoryStream {
     /// The space that they take.
     pub bytes: i64,
     /// The second of the oldest.
-    pub first_second: i64,
+    pub first_second: UnixSeconds,
 }
 
 impl Database {
@@ -99,7 +99,7 @@ impl Database {
             let sql = format!("INSERT INTO event_history VALUES {values} ON CONFLICT DO NOTHING");
             let mut insert = Statement::new(sql);
             for HistoryBatch { account, notable, second, id, bytes } in rows {
-                insert = insert.text(account).integer(*notable).integer(*second);
+                insert = insert.text(account).integer(*notable).integer(second.0);
                 insert = insert.integer(*id).integer(bytes.len() + ROW_BYTES).bytes(bytes);
             }
             writer.connection.execute(insert).await?;
@@ -113,13 +113,14 @@ impl Database {
         &self,
         account: &AccountId,
         filter: &HistoryFilter,
-        first_second: i64,
-        before: (i64, i64),
+        first_second: UnixSeconds,
+        before: (UnixSeconds, i64),
         limit: usize,
     ) -> Result<Vec<HistoryBatch>> {
         let rest = filter.newest_first(&filter.condition(self.engine()));
         let select = Statement::new(format!("SELECT notable, second, id, bytes {rest} LIMIT $5"));
-        let select = select.text(account).integer(first_second).integer(before.0).integer(before.1);
+        let select = select.text(account).integer(first_second.0);
+        let select = select.integer(before.0.0).integer(before.1);
         let mut select = select.integer(limit);
         if !filter.parts.is_empty() {
             select = filter.parts.iter().fold(select.bytes(filter.mark), |it, part| it.bytes(part));
@@ -129,7 +130,7 @@ impl Database {
             batches.push(HistoryBatch {
                 account: account.clone(),
                 notable: row.integer(0)? == 1,
-                second: row.integer(1)?,
+                second: UnixSeconds(row.integer(1)?),
                 id: row.integer(2)?,
                 bytes: row.bytes(3)?.into(),
             });
@@ -143,14 +144,16 @@ impl Database {
         &self,
         account: &AccountId,
         filter: &HistoryFilter,
-        first_second: i64,
-        before: (i64, i64),
+        first_second: UnixSeconds,
+        before: (UnixSeconds, i64),
         count: usize,
-    ) -> Result<Option<i64>> {
+    ) -> Result<Option<UnixSeconds>> {
         let rest = filter.newest_first("");
         let select = Statement::new(format!("SELECT second {rest} LIMIT 1 OFFSET $5"));
-        let select = select.text(account).integer(first_second).integer(before.0).integer(before.1);
-        self.read(select.integer(count)).await?.first().map(|row| row.integer(0)).transpose()
+        let select = select.text(account).integer(first_second.0);
+        let select = select.integer(before.0.0).integer(before.1);
+        let rows = self.read(select.integer(count)).await?;
+        rows.first().map(|row| row.integer(0).map(UnixSeconds)).transpose()
     }
 
     /// The streams of all accounts.
@@ -163,7 +166,7 @@ impl Database {
                 account: AccountId::new(row.text(0)?),
                 notable: row.integer(1)?,
                 bytes: row.integer(2)?,
-                first_second: row.integer(3)?,
+                first_second: UnixSeconds(row.integer(3)?),
             });
         }
         Ok(streams)
@@ -175,7 +178,7 @@ impl Database {
         &self,
         stream: &HistoryStream,
         bytes: i64,
-        first_second: i64,
+        first_second: UnixSeconds,
     ) -> Result<()> {
         let of_stream = |sql| Statement::new(sql).text(&stream.account).integer(stream.notable);
         let select = "SELECT second, id, size FROM event_history \
@@ -186,7 +189,7 @@ impl Database {
         loop {
             let (mut last, mut is_done) = (None, false);
             for row in self.read(of_stream(select).integer(ROWS_PER_DELETE)).await? {
-                is_done = left <= bytes && row.integer(0)? >= first_second;
+                is_done = left <= bytes && UnixSeconds(row.integer(0)?) >= first_second;
                 if is_done {
                     break;
                 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
+
 use crate::engine::{Purpose, Statement};
 use crate::locks::Exclude;
 use crate::{Database, Result};
@@ -75,15 +77,19 @@ impl Database {
     }
 
     /// The leases under `prefix` that have expired without a release: the rest of each name, and when
-    /// it was last renewed for its `term`, in Unix milliseconds.
-    pub async fn expired_leases(&self, prefix: &str, term: Duration) -> Result<Vec<(String, i64)>> {
+    /// it was last renewed for its `term`.
+    pub async fn expired_leases(
+        &self,
+        prefix: &str,
+        term: Duration,
+    ) -> Result<Vec<(String, UnixMillis)>> {
         let now = self.shared.pool.dialect.now;
         let select = format!("SELECT name, expires - $1 FROM leases WHERE expires <= {now}");
         let term = u32::try_from(term.as_millis()).unwrap_or(u32::MAX);
         let mut found = Vec::new();
         for row in self.read(Statement::new(select).integer(term)).await? {
             if let Some(name) = row.text(0)?.strip_prefix(prefix) {
-                found.push((name.to_owned(), row.integer(1)?));
+                found.push((name.to_owned(), UnixMillis(row.integer(1)?)));
             }
         }
         Ok(found)

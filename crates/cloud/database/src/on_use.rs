@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
+
 use crate::preload::memory::Memory;
 use crate::{Charge, Database, Error, Result, lock};
 
@@ -98,7 +100,7 @@ impl OnUse {
     /// Releases entries until the rest fits. The caller must hold no lock that a release takes.
     pub fn make_room(&self) {
         let mut entries = lock(&self.entries);
-        let displaced = entries.memory.make_room(0);
+        let displaced = entries.memory.make_room(UnixMillis::EPOCH);
         let releases = displaced.iter().filter_map(|it| entries.releases.remove(&it.id));
         let releases = Vec::from_iter(releases);
         drop(entries);

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use casemate_aws_wire::AccountId;
+use casemate_aws_wire::{AccountId, UnixMillis};
 
 use crate::engine::{Boxed, Connection, Engine, Purpose, Row, Statement};
 use crate::journal::{self, Change};
@@ -231,7 +231,7 @@ impl Transaction {
     }
 
     /// See [`Database::now`].
-    pub async fn now(&mut self) -> Result<i64> {
+    pub async fn now(&mut self) -> Result<UnixMillis> {
         self.writer.connection.now().await
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Timestamp, ids};
+use casemate_aws_wire::{AccountId, Timestamp, UnixMillis, ids};
 use casemate_database::{Database, Migration, Record, Result, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ use crate::log::lock;
 
 const DAY_MILLIS: i64 = 86_400_000;
 /// How long a month is kept after its end.
-const RETENTION_DAYS: i64 = 400;
+const RETENTION: Duration = Duration::from_hours(400 * 24);
 const STORE_PAUSE: Duration = Duration::from_secs(60);
 const RECORDS_PER_QUERY: usize = 100;
 
@@ -45,8 +45,8 @@ impl Record for Totals {
     }
 }
 
-fn month_of(millis: i64) -> String {
-    format!("{:.7}", Timestamp(millis).iso8601())
+fn month_of(time: UnixMillis) -> String {
+    format!("{:.7}", Timestamp(time).iso8601())
 }
 
 /// Release 0.7.0 does not read this scope, and deletes it when its month expires.
@@ -82,7 +82,7 @@ impl RequestCounts {
     /// Counts one request. It never waits for I/O.
     pub fn add(&self, account: &AccountId, time: Timestamp, bytes: usize) {
         let mut recent = lock(&self.recent);
-        let counts = recent.entry(time.0.div_euclid(DAY_MILLIS)).or_default();
+        let counts = recent.entry(time.0.0.div_euclid(DAY_MILLIS)).or_default();
         if let Some([count, sum]) = counts.get_mut(account) {
             (*count, *sum) = (*count + 1, *sum + bytes as u64);
         } else if !account.is_empty() {
@@ -95,7 +95,7 @@ impl RequestCounts {
         let mut run = self.run.lock().await;
         let recent = std::mem::take(&mut *lock(&self.recent));
         for (day, counts) in recent {
-            let month = month_of(day * DAY_MILLIS);
+            let month = month_of(UnixMillis(day * DAY_MILLIS));
             counts.into_iter().for_each(|(account, [count, bytes])| {
                 run.add(&bytes_scope(&month), account.clone(), bytes);
                 run.add(&month, account, count);
@@ -155,7 +155,7 @@ async fn add_up(database: &Database, month: &str) -> Result<BTreeMap<AccountId, 
 
 /// Deletes the oldest month if it has expired.
 pub(crate) async fn prune(database: &Database, now: Timestamp) -> Result<()> {
-    let first = month_of((now.0 - RETENTION_DAYS * DAY_MILLIS).max(0));
+    let first = month_of((now.0 - RETENTION).max(UnixMillis::EPOCH));
     let oldest = database.scan::<Totals>("", 1).await?.pop();
     let Some(expired) = oldest.filter(|totals| totals.month < first) else { return Ok(()) };
     let mut transaction = database.begin_named(Totals::TABLE).await?;
@@ -200,12 +200,14 @@ mod tests {
         let (database, counts) = (open(&directory).await, RequestCounts::default());
         database.migrate(&REQUESTS_SCHEMA).await.unwrap();
         let february = Timestamp::parse("2020-02-01T00:00:00Z").unwrap().0;
-        for time in [february - 1, february, february - 1] {
+        let january = february - Duration::from_millis(1);
+        for time in [january, february, january] {
             counts.add(&AccountId::new("a"), Timestamp(time), 1);
             counts.store(&database).await.unwrap();
         }
-        let expiry = february + RETENTION_DAYS * DAY_MILLIS;
-        for (now, january) in [(0, Some(&2)), (expiry - 1, Some(&2)), (expiry, None)] {
+        let expiry = february + RETENTION;
+        let earlier = expiry - Duration::from_millis(1);
+        for (now, january) in [(UnixMillis::EPOCH, Some(&2)), (earlier, Some(&2)), (expiry, None)] {
             prune(&database, Timestamp(now)).await.unwrap();
             assert_eq!(monthly_requests(&database, "2020-01").await.unwrap().get("a"), january);
             assert_eq!(monthly_bytes(&database, "2020-01").await.unwrap().get("a"), january);

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use casemate_aws_wire::Blob;
+use casemate_aws_wire::{Blob, UnixMillis};
 use casemate_database::{Database, Migration, Record, Result, Schema};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -107,13 +107,16 @@ impl Batch {
     }
 }
 
-/// The times of the oldest events that wait in the database for the relay and for the trail, in Unix
-/// milliseconds.
-pub async fn oldest_waiting(database: &Database) -> Result<[Option<i64>; 2]> {
+/// The times of the oldest events that wait in the database for the relay and for the trail.
+pub async fn oldest_waiting(database: &Database) -> Result<[Option<UnixMillis>; 2]> {
     let pending = database.scan::<PendingEvent>("", 1).await?.pop().map(|it| it.id());
     let round = database.search::<Round>("", "", &[], 1).await?.pop();
     // Both ids begin with an event's order, which is its time in nanoseconds.
-    Ok([pending, round].map(|id| Some(i64::from_str_radix(id?.get(..16)?, 16).ok()? / 1_000_000)))
+    let time = |id: Option<String>| {
+        let nanos = i64::from_str_radix(id?.get(..16)?, 16).ok()?;
+        Some(UnixMillis(nanos / 1_000_000))
+    };
+    Ok([pending, round].map(time))
 }
 
 /// The committed events that the trail does not have yet.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Database, Record, Result};
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +16,8 @@ const LEASE_TERM: Duration = Duration::from_secs(90);
 pub struct Writer {
     /// The front end. No two that run have the same name.
     pub name: String,
-    /// When the run began, in Unix milliseconds.
-    pub started: i64,
+    /// When the run began.
+    pub started: UnixMillis,
 }
 
 impl Record for Writer {

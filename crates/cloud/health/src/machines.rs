@@ -5,14 +5,15 @@
 
 use std::net::IpAddr;
 
+use casemate_aws_wire::UnixSeconds;
 use casemate_control_plane::driver::HostReport;
 use serde::{Deserialize, Serialize};
 
 /// What one machine sees of all.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct DatabaseMachines {
-    /// When they were asked, in Unix seconds.
-    pub time: i64,
+    /// When they were asked.
+    pub time: UnixSeconds,
     /// Whether an operator has turned Patroni's failover off.
     pub(crate) is_paused: bool,
     /// Whether this machine should offer the clients' address, and a service for that is not running.

@@ -1,11 +1,11 @@
-//! The state of an installation as one front end sees it. Times are Unix seconds.
+//! The state of an installation as one front end sees it.
 //!
 //! This is the `state` of `status --json`, so a released member keeps its name and its meaning.
 #![expect(missing_docs, reason = "a member has a comment where its name is not enough")]
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::AccountId;
+use casemate_aws_wire::{AccountId, UnixMillis, UnixSeconds};
 use casemate_backup::ReadBack;
 use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::{HostReport, NetworkReport};
@@ -27,7 +27,7 @@ const CERTIFICATE_NOTICE_SECONDS_MAX: i64 = 30 * 86_400;
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent members of the JSON")]
 pub struct Observation {
-    pub time: i64,
+    pub time: UnixSeconds,
     pub version: String,
     /// Its host and listen address.
     pub front_end: String,
@@ -43,7 +43,7 @@ pub struct Observation {
     /// Whether the playbook has written the configuration.
     pub is_from_playbook: bool,
     pub phase: Phase,
-    pub started: i64,
+    pub started: UnixSeconds,
     pub isolation: String,
     pub database: Database,
     /// What is loaded ahead of use, by cache.
@@ -71,7 +71,7 @@ pub struct Observation {
     pub groups_switched_off: bool,
     /// Absent without `[backup]`.
     pub backup: Option<Backup>,
-    /// Each cluster's last recovery. Its times are in milliseconds.
+    /// Each cluster's last recovery.
     pub recoveries: Vec<Recovered>,
     /// Whether `rotate credentials` has begun and not finished.
     pub rotating_credentials: bool,
@@ -90,7 +90,7 @@ pub struct Observation {
     /// `state`, `events`, and the fullest HSM of each service cluster.
     pub disks: BTreeMap<String, DiskSpace>,
     /// When they expire: `api`, and the first of each service cluster's.
-    pub certificates: BTreeMap<String, i64>,
+    pub certificates: BTreeMap<String, UnixSeconds>,
     /// The number of customers' clusters and HSMs in each state.
     pub clusters: BTreeMap<String, u32>,
     pub hsms: BTreeMap<String, u32>,
@@ -102,7 +102,7 @@ pub struct Observation {
     pub listener_failure: Option<String>,
     /// Why `clients_address` has served no keys for longer than it takes to move.
     pub clients_address_failure: Option<String>,
-    pub api_certificate_start: i64,
+    pub api_certificate_start: UnixSeconds,
     /// Those of CAs and of other servers, by a name that reveals no tenant.
     pub other_certificates: BTreeMap<String, Validity>,
     pub calls: RecentCalls,
@@ -170,14 +170,15 @@ pub enum Layout {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Validity {
-    pub start: i64,
-    pub end: i64,
+    pub start: UnixSeconds,
+    pub end: UnixSeconds,
 }
 
 impl Validity {
     /// Whether a fifth of the lifetime is left at most. Automatic renewal usually begins at a third.
-    pub fn is_due(self, now: i64) -> bool {
-        self.end - now <= ((self.end - self.start) / 5).clamp(0, CERTIFICATE_NOTICE_SECONDS_MAX)
+    pub fn is_due(self, now: UnixSeconds) -> bool {
+        let lifetime = self.end.seconds_since(self.start);
+        self.end.seconds_since(now) <= (lifetime / 5).clamp(0, CERTIFICATE_NOTICE_SECONDS_MAX)
     }
 }
 
@@ -193,13 +194,13 @@ pub struct Standbys {
     pub is_progress_hidden: bool,
 }
 
-/// How far back the backup store goes, in Unix milliseconds.
+/// How far back the backup store goes.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Restorable {
-    pub oldest: Option<i64>,
+    pub oldest: Option<UnixMillis>,
     /// A period that the store has lost before its expiry, until the operator acknowledges that.
-    pub erased: Option<(i64, i64)>,
+    pub erased: Option<(UnixMillis, UnixMillis)>,
 }
 
 /// For how many seconds the oldest item of each queue has been due.
@@ -279,15 +280,15 @@ impl Database {
     }
 }
 
-/// The times here and in [`Backup::read_back`] are the database's, in Unix milliseconds.
+/// The times here and in [`Backup::read_back`] are the database's.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Checks {
     /// When they were read.
-    pub time: i64,
+    pub time: UnixMillis,
     pub keys: KeyCheck,
     /// When a drill last passed, with any key.
-    pub last_drill: Option<i64>,
+    pub last_drill: Option<UnixMillis>,
     /// Why a later one failed.
     pub drill_failure: Option<String>,
     /// Whether the current recovery key has passed neither a drill nor a restore.
@@ -296,8 +297,8 @@ pub struct Checks {
 
 impl Checks {
     /// In seconds.
-    pub fn age(&self, time: Option<i64>) -> Option<i64> {
-        time.map(|time| (self.time - time).max(0) / 1000)
+    pub fn age(&self, time: Option<UnixMillis>) -> Option<i64> {
+        time.map(|time| self.time.millis_since(time).max(0) / 1000)
     }
 }
 
@@ -373,7 +374,7 @@ pub struct Reconciler {
 #[serde(default)]
 pub struct Job {
     pub name: String,
-    pub last_pass: i64,
+    pub last_pass: UnixSeconds,
     pub failure: Option<String>,
     /// Whether the failure only repeats an entry of [`Reconciler::blocked`].
     pub blocked: bool,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use casemate_aws_wire::UnixSeconds;
 use casemate_control_plane::driver::HostReport;
 
 use crate::observation::{Announcement, Groups, Layout, Observation, Phase, Queues, is_down};
@@ -12,8 +13,9 @@ const START_SECONDS: i64 = 120;
 const READ_BACK_AGE_SECONDS: i64 = 90 * 60;
 
 impl Observation {
-    pub fn age(&self, time: i64) -> i64 {
-        (self.time - time).max(0)
+    /// In seconds.
+    pub fn age(&self, time: UnixSeconds) -> i64 {
+        self.time.seconds_since(time).max(0)
     }
 
     pub(crate) fn has_settled(&self) -> bool {
@@ -39,7 +41,7 @@ impl Observation {
 
     pub fn queue_ages(&self) -> Queues {
         let Some(events) = &self.events else { return self.queues };
-        let age = |since: Option<i64>| since.map_or(0, |since| self.age(since));
+        let age = |since: Option<UnixSeconds>| since.map_or(0, |since| self.age(since));
         let on_disk = events.trail.as_ref().map(|it| age(it.delivery.waiting_since));
         Queues {
             event_archive: age(events.archive.unshipped_since.filter(|_| events.ships)),

@@ -1,4 +1,4 @@
-//! Which front ends are missing. Times are the database's, in Unix milliseconds.
+//! Which front ends are missing. Times are the database's.
 //!
 //! A front end that stops cleanly gives up its lease, so an expired lease belongs to one that hangs,
 //! was killed or cannot reach the database. Its successor may have another name, as a pod does, so
@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 const NAMES_MAX: usize = 256;
@@ -13,13 +14,14 @@ const NAMES_MAX: usize = 256;
 /// When each front end was first seen running. One that has stopped stays, so that it is not new
 /// when it starts again.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Roster(BTreeMap<String, i64>);
+pub struct Roster(BTreeMap<String, UnixMillis>);
 
 impl Roster {
     /// Adds the new names. Those that begin a roster take nobody's place.
     #[must_use]
-    pub fn with(&self, running: &[&String], now: i64) -> Self {
-        let (mut names, since) = (self.0.clone(), if self.0.is_empty() { 0 } else { now });
+    pub fn with(&self, running: &[&String], now: UnixMillis) -> Self {
+        let (mut names, since) =
+            (self.0.clone(), if self.0.is_empty() { UnixMillis::EPOCH } else { now });
         for &name in running {
             names.entry(name.clone()).or_insert(since);
         }
@@ -33,7 +35,7 @@ impl Roster {
 
     /// Those of the `expired` leases, each with its last renewal, whose place nobody has taken.
     #[must_use]
-    pub fn missing(&self, mut expired: Vec<(String, i64)>) -> Vec<(String, i64)> {
+    pub fn missing(&self, mut expired: Vec<(String, UnixMillis)>) -> Vec<(String, UnixMillis)> {
         expired.retain(|(name, _)| self.0.contains_key(name));
         expired.sort_by_key(|(_, renewed)| *renewed);
         let mut arrivals = Vec::from_iter(&self.0);
@@ -48,6 +50,8 @@ impl Roster {
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::UnixMillis;
+
     use super::{NAMES_MAX, Roster};
 
     /// Each letter is a front end. The groups ran at the times 10, 20 and so on.
@@ -55,9 +59,9 @@ mod tests {
         let mut roster = Roster::default();
         for (step, group) in (1..).zip(groups.split(' ')) {
             let names = Vec::from_iter(group.chars().map(String::from));
-            roster = roster.with(&Vec::from_iter(&names), step * 10);
+            roster = roster.with(&Vec::from_iter(&names), UnixMillis(step * 10));
         }
-        let expired = expired.iter().map(|&(name, renewed)| (name.into(), renewed));
+        let expired = expired.iter().map(|&(name, renewed)| (name.into(), UnixMillis(renewed)));
         roster.missing(expired.collect()).into_iter().map(|(name, _)| name).collect()
     }
 
@@ -83,9 +87,9 @@ mod tests {
     fn a_full_roster_drops_the_oldest_name_that_does_not_run() {
         let (mut roster, steady) = (Roster::default(), "steady".to_owned());
         for number in 0..300 {
-            roster = roster.with(&[&steady, &number.to_string()], number);
+            roster = roster.with(&[&steady, &number.to_string()], UnixMillis(number));
         }
-        assert_eq!((roster.0.len(), roster.0[&steady]), (NAMES_MAX, 0));
+        assert_eq!((roster.0.len(), roster.0[&steady]), (NAMES_MAX, UnixMillis::EPOCH));
         assert!(!roster.0.contains_key("44") && roster.0.contains_key("45"));
     }
 }

@@ -1,7 +1,9 @@
 //! What the thief of a front end's disk would find, and whether its seal still opens.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use casemate_aws_wire::UnixSeconds;
 use casemate_control_plane::seal_report::SealReport;
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +11,7 @@ use crate::observation::Observation;
 use crate::row::Answer;
 
 /// Three of the intervals of `casemate-unseal.service`.
-const REPORT_AGE_SECONDS_MAX: u64 = 15 * 60;
+const REPORT_AGE_MAX: Duration = Duration::from_mins(15);
 
 /// How one front end's machine keeps its secrets. Each front end announces this.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,10 +58,10 @@ pub struct Seal {
 }
 
 impl Seal {
-    /// `now` is in Unix seconds.
+    /// What `report` says at the time `now`.
     #[must_use]
-    pub fn of(report: SealReport, now: i64) -> Self {
-        let is_old = now.abs_diff(report.time) > REPORT_AGE_SECONDS_MAX;
+    pub fn of(report: SealReport, now: UnixSeconds) -> Self {
+        let is_old = now.abs_diff(report.time) > REPORT_AGE_MAX;
         let old = || "casemate-unseal has not reported for more than 15 minutes".into();
         Self {
             provider: Some(report.provider),

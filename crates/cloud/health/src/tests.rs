@@ -1,6 +1,7 @@
 //! Tests of the table as a whole, most of them generated from its examples.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -551,11 +552,13 @@ fn a_machine_without_a_front_end_reports_its_bindings_through_a_host() {
     };
     let has_finding = |patch: Value| causes(&report(&patch)).contains(&"binding_fails");
     let locked_out = || json!({ "the TPM": "it is locked out" });
-    assert!(text(&judged("e", now, locked_out())).contains("key of e is not released by the TPM"));
-    assert!(has_finding(judged("e", now - 3600, json!({}))));
-    assert!(!has_finding(judged("e", now, json!({}))));
+    assert!(
+        text(&judged("e", now.0, locked_out())).contains("key of e is not released by the TPM")
+    );
+    assert!(has_finding(judged("e", (now - Duration::from_hours(1)).0, json!({}))));
+    assert!(!has_finding(judged("e", now.0, json!({}))));
     // Its front end reports for it.
-    assert!(!has_finding(judged("b", now, locked_out())));
+    assert!(!has_finding(judged("b", now.0, locked_out())));
     let unread = json!({ "hosts": [
         { "address": "10.0.2.1", "zone": "a", "attested": false, "state": "free", "seal_failure": "timed out" },
     ] });

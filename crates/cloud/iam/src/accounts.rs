@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use casemate_aws_wire::{AccountId, Code, Error, Result, ids, now_millis, validate};
+use casemate_aws_wire::{AccountId, Code, Error, Result, UnixMillis, ids, validate};
 use casemate_crypto::Secret;
 use casemate_database::Transaction;
 use serde_json::json;
@@ -71,7 +71,7 @@ impl Iam {
             secret: self.secrets.encrypt(&context, &credentials.secret).await?,
             active: true,
             deactivations: 0,
-            created: now_millis(),
+            created: UnixMillis::now(),
             session: None,
             via_service: None,
         })

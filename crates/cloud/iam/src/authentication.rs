@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey, sha256_hex};
-use casemate_aws_wire::{AccountId, Code, Error, Region, Result};
+use casemate_aws_wire::{AccountId, Code, Error, Region, Result, UnixMillis};
 use casemate_crypto::{Secret, constant_time_eq};
 use casemate_database::{
     Cache, Charge, Database, OnUse, Preload, Record as _, Schema, Secrets, Sorted, Ticket, Views,
@@ -40,7 +41,7 @@ pub const SCHEMAS: &[&Schema] = &[
 
 const SCOPES_CACHED: usize = 8;
 /// Credentials that are younger may depend on writes that this front end has not heard of.
-const NEW_MILLIS: i64 = 5_000;
+const NEW: Duration = Duration::from_secs(5);
 
 pub(crate) struct Credential {
     pub(crate) key: AccessKey,
@@ -122,9 +123,10 @@ impl Credential {
 
     fn is_use_due(&self, origin: &Origin<'_>) -> bool {
         let now = origin.time.0;
-        let due = now - self.use_noted_at.load(Ordering::Relaxed) >= LAST_USE_MINUTES * 60_000;
+        let noted = UnixMillis(self.use_noted_at.load(Ordering::Relaxed));
+        let due = now.millis_since(noted) >= LAST_USE_MINUTES * 60_000;
         if due {
-            self.use_noted_at.store(now, Ordering::Relaxed);
+            self.use_noted_at.store(now.0, Ordering::Relaxed);
         }
         due
     }
@@ -266,7 +268,7 @@ impl Iam {
             if self.database.get::<Account>(&key.account).await?.is_none() {
                 return Err(self.database.refuse_missing(Account::TABLE, &key.account).into());
             }
-            if origin.time.0 - key.created < NEW_MILLIS {
+            if origin.time.0.since(key.created) < NEW {
                 self.directories.latest(&key.account).await?;
             }
             Ok(Some(Credential::new(key)))

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use casemate_aws_wire::AccountId;
+use casemate_aws_wire::{AccountId, UnixMillis};
 use casemate_crypto::digest::sha256;
 use serde_json::json;
 
@@ -83,8 +83,11 @@ fn policy(name: &str, actions: &[&str]) -> Entity {
     let statement = json!({ "Effect": "Allow", "Action": actions, "Resource": "*" });
     let document = json!({ "Version": "2012-10-17", "Statement": [statement] });
     let unique_id = format!("ANPA{:.17}", hex::encode_upper(sha256(&[name.as_bytes()])));
-    let mut policy =
-        Entity { unique_id, created: 0, ..Entity::new(Kind::Policy, ACCOUNT, "/", name) };
-    policy.versions.default = policy.versions.add(document.to_string(), 0);
+    let mut policy = Entity {
+        unique_id,
+        created: UnixMillis::EPOCH,
+        ..Entity::new(Kind::Policy, ACCOUNT, "/", name)
+    };
+    policy.versions.default = policy.versions.add(document.to_string(), UnixMillis::EPOCH);
     policy
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Tags, Timestamp, now_millis};
+use casemate_aws_wire::{AccountId, Tags, Timestamp, UnixMillis, UnixSeconds};
 use casemate_database::{Charge, footprint, heap_bytes};
 use serde::{Deserialize, Serialize};
 
@@ -35,8 +36,8 @@ pub enum CallerKind {
 pub struct Session {
     pub(crate) name: String,
     pub(crate) token_sha256: String,
-    pub(crate) issued: i64,
-    pub(crate) expires: i64,
+    pub(crate) issued: UnixMillis,
+    pub(crate) expires: UnixMillis,
     pub(crate) policy: Option<String>,
     pub(crate) policy_arns: Vec<String>,
     /// The unique ids of those policies. The sessions of release 0.5.0 have none.
@@ -78,18 +79,16 @@ impl Session {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Mfa {
-    /// The token's `auth_time`, in Unix seconds.
-    pub(crate) authenticated: Option<i64>,
+    /// The token's `auth_time`.
+    pub(crate) authenticated: Option<UnixSeconds>,
 }
 
 impl Mfa {
     /// The value of `aws:MultiFactorAuthAge`, rounded up. A login at an unknown time counts from 1970, because
     /// a Deny on an absent key would not apply.
     pub(crate) fn age(self) -> String {
-        ((now_millis() + 999) / 1000)
-            .saturating_sub(self.authenticated.unwrap_or(0))
-            .max(0)
-            .to_string()
+        let now = (UnixMillis::now() + Duration::from_millis(999)).to_seconds();
+        now.seconds_since(self.authenticated.unwrap_or(UnixSeconds::EPOCH)).max(0).to_string()
     }
 }
 
@@ -145,7 +144,7 @@ pub struct Caller {
     pub access_key_id: String,
     /// Changes when the access key is deactivated, its account is suspended, or its id is used for
     /// a new key.
-    pub access_key_version: (i64, u32),
+    pub access_key_version: (UnixMillis, u32),
     /// The integrated service, such as `s3`, for which the operator registered the access key.
     pub via_service: Option<String>,
     /// The principal's and the session's tags.
@@ -178,7 +177,7 @@ impl Caller {
             federated_by: None,
             user_name: None,
             access_key_id: String::new(),
-            access_key_version: (0, 0),
+            access_key_version: (UnixMillis::EPOCH, 0),
             via_service: None,
             tags: Tags::new(),
             session: None,

@@ -1,6 +1,6 @@
 //! Suspending, closing, resuming, emptying and deleting an account.
 
-use casemate_aws_wire::{AccountId, Error, Result, Timestamp, now_millis};
+use casemate_aws_wire::{AccountId, Error, Result, Timestamp, UnixMillis};
 use casemate_database::Transaction;
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use crate::records::{Account, AccountState, Entity};
 use crate::uses::LastUse;
 use crate::{Activity, Credentials, Iam, quotas};
 
-fn enter(account: &mut Account, state: AccountState, now: i64) {
+fn enter(account: &mut Account, state: AccountState, now: UnixMillis) {
     match (account.is_active(), state == AccountState::Active) {
         (true, false) => account.suspensions = account.suspensions.saturating_add(1),
         (false, true) => account.resumed = Some(now),
@@ -63,7 +63,7 @@ impl Iam {
         // This waits for the account's writes in other accounts too.
         let mut transaction = self.database.begin().await?;
         let mut account = existing(id, transaction.get(id).await?)?;
-        enter(&mut account, state, now_millis());
+        enter(&mut account, state, UnixMillis::now());
         transaction.put(&account).await?;
         event.account(id).commit(transaction).await?;
         Ok(account)
@@ -71,12 +71,12 @@ impl Iam {
 
     /// The closed accounts whose waiting period is over by this process's clock.
     pub async fn accounts_to_delete(&self) -> Result<Vec<AccountId>> {
-        Ok(self.suspensions.get("").await?.due(now_millis()))
+        Ok(self.suspensions.get("").await?.due(UnixMillis::now()))
     }
 
     /// Returns whether the account's resources are to be deleted at the trusted time `now`. Once
     /// it has returned true, the account cannot be resumed.
-    pub async fn begin_account_deletion(&self, id: &AccountId, now: i64) -> Result<bool> {
+    pub async fn begin_account_deletion(&self, id: &AccountId, now: UnixMillis) -> Result<bool> {
         let mut transaction = self.database.begin_for(id).await?;
         let Some(mut account) = transaction.get::<Account>(id).await? else { return Ok(false) };
         if matches!(account.state, AccountState::Closed { delete_at } if delete_at <= now) {
@@ -107,19 +107,24 @@ impl Iam {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::DAY_MILLIS;
+    use crate::records::DAY;
 
     #[test]
     fn deletions_wait_from_a_suspension_until_a_week_after_it() {
         let mut account = Account::new(&AccountId::new("a"), "");
-        enter(&mut account, AccountState::Active, 0);
-        assert!(!account.holds_deletions(0));
-        for state in [AccountState::Suspended, AccountState::Closed { delete_at: 0 }] {
-            enter(&mut account, state, 0);
-            assert!(account.holds_deletions(100 * DAY_MILLIS));
+        enter(&mut account, AccountState::Active, UnixMillis::EPOCH);
+        assert!(!account.holds_deletions(UnixMillis::EPOCH));
+        for state in
+            [AccountState::Suspended, AccountState::Closed { delete_at: UnixMillis::EPOCH }]
+        {
+            enter(&mut account, state, UnixMillis::EPOCH);
+            assert!(account.holds_deletions(UnixMillis::EPOCH + 100 * DAY));
         }
-        enter(&mut account, AccountState::Active, 100 * DAY_MILLIS);
-        assert_eq!([106, 107].map(|day| account.holds_deletions(day * DAY_MILLIS)), [true, false]);
+        enter(&mut account, AccountState::Active, UnixMillis::EPOCH + 100 * DAY);
+        assert_eq!(
+            [106, 107].map(|day| account.holds_deletions(UnixMillis::EPOCH + day * DAY)),
+            [true, false]
+        );
         assert_eq!(account.suspensions, 1);
     }
 }

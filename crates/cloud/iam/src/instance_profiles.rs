@@ -1,6 +1,6 @@
 //! Instance profiles. No instance can use one here, but tools create one with each role.
 
-use casemate_aws_wire::{AccountId, Tags, ids, now_millis};
+use casemate_aws_wire::{AccountId, Tags, UnixMillis, ids};
 use casemate_database::{Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub(crate) struct InstanceProfile {
     pub(crate) name: String,
     pub(crate) path: String,
     pub(crate) unique_id: String,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
     pub(crate) tags: Tags,
     /// The role's unique id.
     pub(crate) role: Option<String>,
@@ -31,7 +31,7 @@ impl InstanceProfile {
             name: name.into(),
             path: path.into(),
             unique_id: ids::base32("AIPA", 17).to_ascii_uppercase(),
-            created: now_millis(),
+            created: UnixMillis::now(),
             tags: Tags::new(),
             role: None,
         }

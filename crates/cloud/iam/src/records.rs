@@ -1,8 +1,9 @@
-//! What IAM stores. Times are Unix milliseconds.
+//! What IAM stores.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Tags, ids, now_millis};
+use casemate_aws_wire::{AccountId, Tags, UnixMillis, ids};
 use casemate_database::{Encrypted, Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ pub(crate) const SCHEMA: Schema = Schema {
     migrations: &[Migration::Tables(&[Account::TABLE, Entity::TABLE, AccessKey::TABLE])],
 };
 
-pub(crate) const DAY_MILLIS: i64 = 24 * 3600 * 1000;
+pub(crate) const DAY: Duration = Duration::from_hours(24);
 
 /// The scope of all temporary credentials.
 pub(crate) const SESSIONS: &str = "sessions";
@@ -32,7 +33,7 @@ pub struct Account {
     /// The operator's label.
     pub name: String,
     /// When it was created.
-    pub created: i64,
+    pub created: UnixMillis,
     /// Whether it may call.
     #[serde(default)]
     pub state: AccountState,
@@ -41,7 +42,7 @@ pub struct Account {
     pub(crate) suspensions: u32,
     /// When it was last resumed.
     #[serde(default)]
-    pub(crate) resumed: Option<i64>,
+    pub(crate) resumed: Option<UnixMillis>,
 }
 
 /// Only an active account can call, or have its resources used by others.
@@ -55,7 +56,7 @@ pub enum AccountState {
     /// Shut out, and deleted unless it is resumed in time.
     Closed {
         /// The end of the waiting period.
-        delete_at: i64,
+        delete_at: UnixMillis,
     },
     /// Its resources are being deleted.
     Deleting,
@@ -66,7 +67,7 @@ pub enum AccountState {
 impl Account {
     pub(crate) fn new(id: &AccountId, name: &str) -> Self {
         let (id, name, state) = (id.clone(), name.into(), AccountState::Active);
-        Self { id, name, created: now_millis(), state, suspensions: 0, resumed: None }
+        Self { id, name, created: UnixMillis::now(), state, suspensions: 0, resumed: None }
     }
 
     pub(crate) fn is_active(&self) -> bool {
@@ -76,8 +77,8 @@ impl Account {
     /// Whether scheduled deletions of its keys and backups must wait at the time `now`. An owner
     /// who is shut out cannot cancel one, and needs time to do so afterwards.
     #[must_use]
-    pub fn holds_deletions(&self, now: i64) -> bool {
-        let grace = i64::from(RESUMED_ACCOUNT_GRACE_DAYS) * DAY_MILLIS;
+    pub fn holds_deletions(&self, now: UnixMillis) -> bool {
+        let grace = u32::from(RESUMED_ACCOUNT_GRACE_DAYS) * DAY;
         match self.state {
             AccountState::Active => self.resumed.is_some_and(|resumed| now < resumed + grace),
             AccountState::Suspended | AccountState::Closed { .. } => true,
@@ -136,7 +137,7 @@ pub(crate) struct Entity {
     pub(crate) path: String,
     /// Differs when a name is used again, so that old credentials do not pass to the new owner.
     pub(crate) unique_id: String,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
     pub(crate) description: Option<String>,
     pub(crate) tags: Tags,
     /// Documents by policy name.
@@ -167,12 +168,12 @@ pub(crate) struct Versions {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Version {
     pub(crate) document: String,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
 }
 
 impl Versions {
     /// Returns the id of the new version.
-    pub(crate) fn add(&mut self, document: String, created: i64) -> String {
+    pub(crate) fn add(&mut self, document: String, created: UnixMillis) -> String {
         self.issued += 1;
         let id = format!("v{}", self.issued);
         self.by_id.insert(id.clone(), Version { document, created });
@@ -194,7 +195,7 @@ impl Entity {
             name: name.into(),
             path: path.into(),
             unique_id: ids::base32(prefix, 17).to_ascii_uppercase(),
-            created: now_millis(),
+            created: UnixMillis::now(),
             description: None,
             tags: Tags::new(),
             inline: BTreeMap::new(),
@@ -242,7 +243,7 @@ pub(crate) struct AccessKey {
     pub(crate) active: bool,
     #[serde(default)]
     pub(crate) deactivations: u32,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
     pub(crate) session: Option<Session>,
     pub(crate) via_service: Option<String>,
 }

@@ -1,8 +1,9 @@
 //! The operator's ways to end access keys, each with the sessions that were obtained with it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Code, Error, Result, now_millis};
+use casemate_aws_wire::{AccountId, Code, Error, Result, UnixMillis};
 use casemate_database::{Migration, Record, Schema, Transaction};
 use casemate_events::PendingEvent;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,7 @@ pub(crate) const SCHEMA: Schema =
 pub(crate) struct Cutoff {
     /// `*`, an account, or an account and `/root`.
     id: String,
-    pub(crate) time: i64,
+    pub(crate) time: UnixMillis,
 }
 
 impl Record for Cutoff {
@@ -84,7 +85,7 @@ async fn end(
 ) -> casemate_database::Result<()> {
     let counts = ended.entry(key.account.clone()).or_default();
     match &key.session {
-        Some(session) => counts.sessions += usize::from(session.expires > now_millis()),
+        Some(session) => counts.sessions += usize::from(session.expires > UnixMillis::now()),
         None => counts.access_keys += 1,
     }
     if key.session.is_some() || ending == Ending::Delete {
@@ -195,7 +196,12 @@ impl Iam {
             key.owner == *account || source(key).is_some_and(|it| it.owner == *account)
         };
         let (mut transaction, _) = self.end_credentials(Ending::Delete, of_root).await?;
-        transaction.put(&Cutoff { id: format!("{account}/root"), time: key.created - 1 }).await?;
+        transaction
+            .put(&Cutoff {
+                id: format!("{account}/root"),
+                time: key.created - Duration::from_millis(1),
+            })
+            .await?;
         self.commit_root_key(transaction, &key, "ResetRoot").await
     }
 
@@ -228,7 +234,10 @@ impl Iam {
         };
         let (mut transaction, mut ended) = self.end_credentials(Ending::Delete, selected).await?;
         transaction
-            .put(&Cutoff { id: account.map_or("*", AccountId::as_str).into(), time: now_millis() })
+            .put(&Cutoff {
+                id: account.map_or("*", AccountId::as_str).into(),
+                time: UnixMillis::now(),
+            })
             .await?;
         if let Some(id) = account {
             ended.entry(id.clone()).or_default();

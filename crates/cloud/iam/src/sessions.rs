@@ -1,8 +1,8 @@
 //! Stores temporary credentials within their quotas, and deletes them after they expire.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{AccountId, Code, Error, Result, now_millis};
+use casemate_aws_wire::{AccountId, Code, Error, Result, UnixMillis};
 use casemate_database::{Migration, Record, Schema, Transaction, Writes};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub(crate) const SCHEMA: Schema =
     Schema { component: "iam-sessions", migrations: &[Migration::Tables(&[Expiry::TABLE])] };
 
 /// Expired sessions are kept this long, so that their users get the expired-token error.
-const EXPIRED_KEPT_MILLIS: i64 = 3600 * 1000;
+const EXPIRED_KEPT: Duration = Duration::from_hours(1);
 const PAGE: usize = 200;
 
 /// Lets the valid sessions of an account or principal be counted. Those that release 0.3.0 issued
@@ -28,13 +28,13 @@ const PAGE: usize = 200;
 pub(crate) struct Expiry {
     account: AccountId,
     owner: String,
-    expires: i64,
+    expires: UnixMillis,
     access_key_id: String,
 }
 
 impl Expiry {
     fn of(key: &AccessKey) -> Self {
-        let expires = key.session.as_ref().map_or(0, |session| session.expires);
+        let expires = key.session.as_ref().map_or(UnixMillis::EPOCH, |session| session.expires);
         let (account, owner) = (key.account.clone(), key.principal_id().into());
         Self { account, owner, expires, access_key_id: key.id.clone() }
     }
@@ -125,7 +125,8 @@ impl Iam {
             return Ok(count);
         }
         let (account, owner) = holder;
-        let (after, before) = (format!("{account}/{:020}", now_millis()), format!("{account}/~"));
+        let (after, before) =
+            (format!("{account}/{:020}", UnixMillis::now()), format!("{account}/~"));
         let count = transaction.count_between::<Expiry>(owner.as_deref(), &after, &before).await?;
         self.session_counts.note_count(holder, count, Instant::now());
         Ok(count)
@@ -178,8 +179,8 @@ impl Iam {
         Ok(transaction)
     }
 
-    async fn deletion_cutoff(&self) -> casemate_database::Result<i64> {
-        Ok(now_millis().min(self.database.now().await?) - EXPIRED_KEPT_MILLIS)
+    async fn deletion_cutoff(&self) -> casemate_database::Result<UnixMillis> {
+        Ok(UnixMillis::now().min(self.database.now().await?) - EXPIRED_KEPT)
     }
 
     /// Deletes temporary credentials that expired more than an hour ago. Of an account that has

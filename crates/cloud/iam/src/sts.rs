@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use casemate_aws_wire::{
     AccountId, Arn, Code, Error, Hidden, Member, Node, Number, Path, Protocol, Result, Tags, Text,
@@ -289,7 +290,7 @@ async fn issue(
         result["PackedPolicySize"] = percent.into();
     }
     let issued = call.origin.time.0;
-    let expires = issued + seconds * 1000;
+    let expires = issued + Duration::from_secs(seconds.unsigned_abs());
     let (caller, credentials) = (call.caller, Credentials::with_prefix("ASIA"));
     let (account, owner, role) = match owner {
         Owner::Caller => (&caller.account, caller.user_id.clone(), None),

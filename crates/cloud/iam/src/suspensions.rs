@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use casemate_aws_wire::{AccountId, Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result, UnixMillis};
 use casemate_database::View;
 
 use crate::Session;
@@ -46,7 +46,7 @@ impl Suspensions {
     }
 
     /// The accounts whose deletion has begun, or is due at the time `now`.
-    pub(crate) fn due(&self, now: i64) -> Vec<AccountId> {
+    pub(crate) fn due(&self, now: UnixMillis) -> Vec<AccountId> {
         let is_due = |state: AccountState| match state {
             AccountState::Closed { delete_at } => delete_at <= now,
             other => other == AccountState::Deleting,

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{MutexGuard, PoisonError};
 
-use casemate_aws_wire::{AccountId, Region, validate};
+use casemate_aws_wire::{AccountId, Region, UnixMillis, validate};
 use casemate_database::{Migration, Record, Result, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ pub(crate) struct LastUse {
     /// An access key's id, or a role's unique id.
     id: String,
     account: AccountId,
-    pub(crate) time: i64,
+    pub(crate) time: UnixMillis,
     pub(crate) service: String,
     pub(crate) region: Region,
 }
@@ -50,7 +50,7 @@ impl Iam {
         &self,
         account: &AccountId,
         id: &str,
-        time: i64,
+        time: UnixMillis,
         service: &str,
         region: &Region,
     ) {

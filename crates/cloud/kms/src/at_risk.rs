@@ -1,8 +1,9 @@
 //! The keys whose loss is near and may be unintended, for the operator.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use casemate_aws_wire::now_millis;
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Database, Record as _, Result};
 use serde::{Deserialize, Serialize};
 
@@ -12,32 +13,32 @@ use crate::model::key::Key;
 
 pub(crate) const PAGE: usize = 200;
 /// How long before its expiry the console shows imported material to its owner.
-pub(crate) const OWNERS_NOTICE_MILLIS: i64 = 30 * DAY;
+pub(crate) const OWNERS_NOTICE: Duration = Duration::from_hours(30 * 24);
 /// The operator hears of it later, but early enough to outlast a weekend.
-const OPERATORS_NOTICE_MILLIS: i64 = 3 * DAY;
+const OPERATORS_NOTICE: Duration = Duration::from_hours(3 * 24);
 /// Bounds the work of each poll.
 const COUNTED_MAX: usize = 1000;
 
-/// A key that was called while it waits for its deletion. Times are Unix milliseconds.
+/// A key that was called while it waits for its deletion.
 pub struct CalledKey {
     /// The key.
     pub arn: String,
     /// Absent while the key waits for the deletion of its replicas.
-    pub deletion: Option<i64>,
+    pub deletion: Option<UnixMillis>,
     /// The operation of the last recorded call.
     pub operation: String,
     /// The ARN of its caller.
     pub caller: String,
     /// Its time.
-    pub time: i64,
+    pub time: UnixMillis,
 }
 
 /// A key whose imported material expires within three days.
 pub struct ExpiringKey {
     /// The key.
     pub arn: String,
-    /// In Unix milliseconds.
-    pub expiry: i64,
+    /// When its material expires.
+    pub expiry: UnixMillis,
 }
 
 /// The number of such keys, up to 1,000 of each kind.
@@ -54,7 +55,7 @@ impl KeysAtRisk {
     /// Counts them in all accounts.
     pub async fn count(database: &Database) -> Result<Self> {
         Ok(Self {
-            called: CalledKey::list(database, now_millis() - DAY, COUNTED_MAX).await?.len(),
+            called: CalledKey::list(database, UnixMillis::now() - DAY, COUNTED_MAX).await?.len(),
             expiring: ExpiringKey::list(database, COUNTED_MAX).await?.len(),
         })
     }
@@ -77,7 +78,7 @@ pub(crate) async fn with_keys<H: Hint>(
 
 impl CalledKey {
     /// Up to `limit` keys whose last call was at `since` or later.
-    pub async fn list(database: &Database, since: i64, limit: usize) -> Result<Vec<Self>> {
+    pub async fn list(database: &Database, since: UnixMillis, limit: usize) -> Result<Vec<Self>> {
         let (mut found, mut after) = (Vec::new(), String::new());
         while found.len() < limit {
             let mut page = database.scan::<RefusedCall>(&after, PAGE).await?;
@@ -98,7 +99,7 @@ impl ExpiringKey {
     /// Up to `limit` keys, the most urgent first.
     pub async fn list(database: &Database, limit: usize) -> Result<Vec<Self>> {
         let (mut found, mut after) = (Vec::new(), Loss::Expiry.to_string());
-        let horizon = now_millis() + OPERATORS_NOTICE_MILLIS;
+        let horizon = UnixMillis::now() + OPERATORS_NOTICE;
         while found.len() < limit {
             let mut page = database.scan::<Deadline>(&after, PAGE).await?;
             page.retain(|it| it.loss == Loss::Expiry && it.due <= horizon);

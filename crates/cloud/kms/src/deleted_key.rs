@@ -1,8 +1,9 @@
 //! Brings back a key that was deleted, from its last record in a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Arn, Error, Region, Result, now_millis};
+use casemate_aws_wire::{AccountId, Arn, Error, Region, Result, UnixMillis};
 use casemate_database::{Database, Entry, Record as _, Transaction};
 use casemate_iam::{Account, AccountState, Activity};
 use serde_json::json;
@@ -14,7 +15,7 @@ use crate::model::records::{Disposal, HsmObject, KeyCount, Location};
 use crate::storage;
 
 /// How long a restore may take. After one that has failed, its material is destroyed again.
-const HOLD_MILLIS: i64 = 6 * 3_600_000;
+const HOLD: Duration = Duration::from_hours(6);
 
 /// Names a key that does not exist.
 pub struct AbsentKey<'a> {
@@ -143,7 +144,7 @@ impl DeletedKey<'_> {
     /// schedules one in case the restore fails.
     pub async fn hold_material(&self, database: &Database) -> Result<()> {
         let mut tx = self.name.begin(database).await?;
-        let due = tx.now().await?.max(now_millis()) + HOLD_MILLIS;
+        let due = tx.now().await?.max(UnixMillis::now()) + HOLD;
         for object in self.materials().flat_map(|it| &it.object) {
             require(
                 tx.get::<Disposal>(&object.id).await?.is_none_or(|it| !it.started),
@@ -178,9 +179,9 @@ mod tests {
         let object = HsmObject::new(Location::Service("service-1".into()), "kms-1".into(), 1);
         Key {
             materials: vec![Material { object: Some(object), ..Material::default() }],
-            deletion: Some(Deletion { window_days: 7, at: Some(1) }),
+            deletion: Some(Deletion { window_days: 7, at: Some(UnixMillis(1)) }),
             aliases: ["alias/a".into()].into(),
-            timer: Some(1),
+            timer: Some(UnixMillis(1)),
             ..Key::new(&AccountId::new("1"), &Region::new("here"), String::new())
         }
     }
@@ -207,7 +208,7 @@ mod tests {
         assert!(refusal(|it| it.store = Some("cks-1".into())).contains("custom key store"));
         assert!(refusal(|it| it.deletion = None).contains("not pending deletion"));
         assert!(refusal(|it| it.materials[0].object = None).contains("withdrawn"));
-        assert!(refusal(|it| it.materials[0].valid_to = Some(1)).contains("expired"));
+        assert!(refusal(|it| it.materials[0].valid_to = Some(UnixMillis(1))).contains("expired"));
         assert!(refusal(|it| it.materials.clear()).contains("never imported"));
     }
 }

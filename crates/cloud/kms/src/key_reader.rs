@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Error, Result, UnixMillis};
 use casemate_database::{Database, Record as _};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -19,7 +19,7 @@ pub(crate) struct StoredKey {
     pub(crate) record: Key,
     pub(crate) has_grants: bool,
     /// The time of its stored [`LastUse`].
-    pub(crate) used_at: Option<i64>,
+    pub(crate) used_at: Option<UnixMillis>,
 }
 
 type Waiters = Vec<oneshot::Sender<Result<Option<StoredKey>>>>;

@@ -1,7 +1,9 @@
 //! Creating key material. The creation is recorded first, and that record ends in the transaction that
 //! stores the key (`storage::adopt`). Only a creation that is known to have failed destroys its material.
 
-use casemate_aws_wire::{AccountId, Code, Error, Result, ids, now_millis};
+use std::time::Duration;
+
+use casemate_aws_wire::{AccountId, Code, Error, Result, UnixMillis, ids};
 use casemate_crypto::digest::sha256;
 use casemate_database::{Record as _, Transaction};
 use casemate_sdk::{AttributeType, Attributes, Client};
@@ -17,7 +19,7 @@ use crate::state::Kms;
 use crate::storage;
 
 /// Longer than any call to a cluster can take.
-const ADOPTION_MILLIS: i64 = 15 * 60_000;
+const ADOPTION: Duration = Duration::from_mins(15);
 const ON_DEMAND_ROTATIONS_MAX: usize = 25;
 
 /// `identity` is the fingerprint of imported material, or else the object's id.
@@ -44,8 +46,9 @@ impl Kms {
         + 'static,
     ) -> Result<Material> {
         ensure(self.hsms.room().of(&location) > 0, cluster_full)?;
-        let (id, expires) = (ids::hex("kms-", 32), Some(now_millis() + ADOPTION_MILLIS));
-        let disposal = Disposal { expires, ..Disposal::at(i64::MAX, id.clone(), location.clone()) };
+        let (id, expires) = (ids::hex("kms-", 32), Some(UnixMillis::now() + ADOPTION));
+        let disposal =
+            Disposal { expires, ..Disposal::at(UnixMillis::MAX, id.clone(), location.clone()) };
         let is_charged = matches!(location, Location::Service(_));
         let claim = is_charged.then(|| (key.account.clone(), quota));
         self.group_commit.write(Write::Disposal(disposal, claim), Vec::new()).await?;
@@ -78,14 +81,14 @@ impl Kms {
     ) -> Result<T> {
         store.await.inspect_err(|error| {
             // A refusal has committed nothing, so there is no outcome to wait for.
-            let due = (error.status < 500).then(now_millis);
+            let due = (error.status < 500).then(UnixMillis::now);
             object.into_iter().for_each(|it| self.give_up(account, it.id, due));
         })
     }
 
     /// A commit that succeeded after all has deleted the record under the same lock, so its
     /// material stays. By default, the disposal is `due` when the creation would have expired.
-    fn give_up(&self, account: &AccountId, id: String, due: Option<i64>) {
+    fn give_up(&self, account: &AccountId, id: String, due: Option<UnixMillis>) {
         let database = self.database.clone();
         let account = account.clone();
         let schedule = move |it: &mut Disposal| {
@@ -181,7 +184,7 @@ pub(crate) async fn rotate(
             invalid_state(format!("No available key material pending rotation for the key: {arn}."))
         })?
     };
-    key.materials.push(Material { rotated: Some((now_millis(), kind)), ..material });
+    key.materials.push(Material { rotated: Some((UnixMillis::now(), kind)), ..material });
     if kind == RotationType::Automatic {
         key.rotation = key.rotation.map(|it| Rotation::starting_now(it.period_days));
     }
@@ -190,12 +193,13 @@ pub(crate) async fn rotate(
 
 fn check_rotation(key: &Key, kind: RotationType) -> Result<()> {
     key.require_enabled()?;
-    let due_within = |millis| key.next_rotation().is_some_and(|next| next <= now_millis() + millis);
+    let due_within =
+        |time: Duration| key.next_rotation().is_some_and(|next| next <= UnixMillis::now() + time);
     let conflict = |message| Error::new(Code::ConflictException, message);
     if kind == RotationType::Automatic {
-        return ensure(due_within(0), || conflict("The rotation is no longer due."));
+        return ensure(due_within(Duration::ZERO), || conflict("The rotation is no longer due."));
     }
-    ensure(!due_within(20 * 60_000), || {
+    ensure(!due_within(Duration::from_mins(20)), || {
         conflict("An automatic rotation is due within 20 minutes.")
     })?;
     let rotations = key.materials.iter().filter_map(|material| material.rotated);

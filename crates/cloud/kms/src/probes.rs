@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Error, Result, ids};
+use casemate_aws_wire::{AccountId, Error, Result, UnixMillis, UnixSeconds, ids};
 use casemate_sdk::{AttributeType, Attributes, Client, KeySpec, MechanismType, SecretKey};
 use casemate_xks::Call;
 use casemate_xks::client::reply;
@@ -33,8 +33,8 @@ pub struct StoreHealth {
     pub is_connected: bool,
     /// Why its keys do not work.
     pub failure: Option<String>,
-    /// When its cluster was activated, and when the cluster's certificate or CA expires, in Unix seconds.
-    pub certificate: Option<(i64, i64)>,
+    /// When its cluster was activated, and when the cluster's certificate or CA expires.
+    pub certificate: Option<(UnixSeconds, UnixSeconds)>,
 }
 
 impl StoreHealth {
@@ -74,11 +74,10 @@ fn use_key(client: &Client, last: Option<SecretKey>) -> casemate_sdk::Result<Sec
 }
 
 impl Kms {
-    /// When the first scheduled change of a key and the first destruction of material are due, in
-    /// Unix milliseconds.
-    pub async fn first_due_times(&self) -> casemate_database::Result<[Option<i64>; 2]> {
+    /// When the first scheduled change of a key and the first destruction of material are due.
+    pub async fn first_due_times(&self) -> casemate_database::Result<[Option<UnixMillis>; 2]> {
         let timer = self.database.page::<Timer>("", "", 1).await?.pop().map(|it| it.due);
-        Ok([timer, self.disposals.get("").await?.due(i64::MAX).next().map(|it| it.due)])
+        Ok([timer, self.disposals.get("").await?.due(UnixMillis::MAX).next().map(|it| it.due)])
     }
 
     /// Uses a key on a service cluster. That also keeps the requests' login open, which outlasts a
@@ -132,7 +131,7 @@ impl Kms {
         join_all(probes).await;
     }
 
-    async fn probe_store(&self, store: &StoreHealth) -> Result<Option<(i64, i64)>> {
+    async fn probe_store(&self, store: &StoreHealth) -> Result<Option<(UnixSeconds, UnixSeconds)>> {
         if store.cluster.is_some() {
             let probe = |client: &Client| {
                 client.count(Attributes::new().id(b"kms-probe"))?;

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::{Error, Region, Result, SmallString};
+use casemate_aws_wire::{Error, Region, Result, SmallString, UnixMillis};
 use casemate_database::{Cache, Charge, Database, Record, Secrets, View as _, Views, footprint};
 use casemate_iam::policy::Policy;
 use casemate_iam::{AccountLimiter, Quota};
@@ -115,7 +115,7 @@ impl LoadedKey {
         mut record: Key,
         parsed_policy: Arc<Policy>,
         grants: Option<Grants>,
-        used_at: i64,
+        used_at: UnixMillis,
     ) -> Self {
         record.materials.shrink_to_fit();
         record.imports.shrink_to_fit();
@@ -125,7 +125,7 @@ impl LoadedKey {
             parsed_policy,
             lacks_index: grants.is_none(),
             grants: grants.unwrap_or_default(),
-            use_recorded_at: used_at.into(),
+            use_recorded_at: used_at.0.into(),
             refusal_recorded_at: 0.into(),
         }
     }
@@ -228,7 +228,7 @@ impl Kms {
     pub(crate) async fn assemble(
         &self,
         stored: StoredKey,
-        unsaved_use: Option<i64>,
+        unsaved_use: Option<UnixMillis>,
     ) -> casemate_database::Result<Option<LoadedKey>> {
         let StoredKey { record, has_grants, used_at } = stored;
         let Some(parsed_policy) = self.policies.get(&record.policy) else {
@@ -238,7 +238,7 @@ impl Kms {
         if has_grants {
             grants = self.grant_index(&record.id()).await?.as_deref().cloned();
         }
-        let used_at = unsaved_use.max(used_at).unwrap_or(0);
+        let used_at = unsaved_use.max(used_at).unwrap_or(UnixMillis::EPOCH);
         Ok(Some(LoadedKey::new(record, parsed_policy, grants, used_at)))
     }
 

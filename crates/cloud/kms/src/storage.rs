@@ -1,6 +1,6 @@
 //! Database writes that keep a key's dependent records consistent with it.
 
-use casemate_aws_wire::{Code, Error, Result, now_millis};
+use casemate_aws_wire::{Code, Error, Result, UnixMillis};
 use casemate_database::{Database, Record, Transaction};
 
 use crate::errors::{ensure, key_not_found, limit_exceeded};
@@ -119,7 +119,7 @@ pub(crate) async fn save_shared(tx: &mut Transaction, key: &mut Key) -> Result<(
 
 async fn synchronize(tx: &mut Transaction, key: &Key) -> Result<()> {
     for mut other in related(tx, key).await? {
-        for withdrawn in &mut other.follow(key, key.regions.clone(), now_millis()) {
+        for withdrawn in &mut other.follow(key, key.regions.clone(), UnixMillis::now()) {
             discard(tx, withdrawn).await?;
         }
         save(tx, &mut other).await?;
@@ -159,12 +159,12 @@ pub(crate) async fn attach_alias(
     tx: &mut Transaction,
     key: &mut Key,
     name: &str,
-    created: i64,
+    created: UnixMillis,
 ) -> Result<()> {
     key.aliases.insert(name.into());
     let (account, region, key_id) = (key.account.clone(), key.region.clone(), key.id.clone());
     let alias =
-        Alias { name: name.into(), account, region, key_id, created, updated: now_millis() };
+        Alias { name: name.into(), account, region, key_id, created, updated: UnixMillis::now() };
     Ok(tx.put(&alias).await?)
 }
 
@@ -180,12 +180,16 @@ pub(crate) async fn adopt(tx: &mut Transaction, material: &Material) -> Result<(
 pub(crate) async fn discard(tx: &mut Transaction, material: &mut Material) -> Result<()> {
     material.valid_to = None;
     match material.object.take() {
-        Some(object) => dispose(tx, object, now_millis()).await,
+        Some(object) => dispose(tx, object, UnixMillis::now()).await,
         None => Ok(()),
     }
 }
 
-pub(crate) async fn dispose(tx: &mut Transaction, object: HsmObject, due: i64) -> Result<()> {
+pub(crate) async fn dispose(
+    tx: &mut Transaction,
+    object: HsmObject,
+    due: UnixMillis,
+) -> Result<()> {
     let HsmObject { id, location, .. } = object;
     Ok(tx.put(&Disposal::at(due, id, location)).await?)
 }

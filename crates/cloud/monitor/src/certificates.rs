@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::UnixSeconds;
 use casemate_backend::Backend;
 use casemate_backend::config::Config;
 use casemate_backend::error::Result;
@@ -115,7 +115,7 @@ impl Server {
         loop {
             // A certificate is read again before it becomes a finding, and for as long as it is one.
             let known = lock(&monitor.polled).other_certificates.get(&name).copied();
-            let soon = Timestamp::now().seconds().saturating_add_unsigned(2 * PAUSE.as_secs());
+            let soon = UnixSeconds::now() + 2 * PAUSE;
             if Instant::now() >= due || known.is_none_or(|it| it.is_due(soon)) {
                 let chain = handshake::in_time(Box::pin(self.chain())).await;
                 enter(&monitor, &name, Kind::Chain, &chain.unwrap_or_default());

@@ -123,7 +123,7 @@ fn front_end(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.family(
         expiry,
         "When a certificate expires",
-        seen.certificates.clone().into_iter().chain(others),
+        seen.certificates.clone().into_iter().chain(others).map(|(name, end)| (name, end.0)),
     )
 }
 
@@ -256,7 +256,11 @@ fn backup(seen: &Observation, out: &mut Output<'_>) -> Result {
     let second = backup.second_writer.is_some();
     out.gauge("backup_second_writer", "Whether another installation uses the store", second)?;
     if let Some(oldest) = seen.restorable.oldest {
-        out.gauge("backup_oldest_timestamp_seconds", "The oldest restorable time", oldest / 1000)?;
+        out.gauge(
+            "backup_oldest_timestamp_seconds",
+            "The oldest restorable time",
+            oldest.to_seconds().0,
+        )?;
     }
 
     let mut lags = BTreeMap::new();

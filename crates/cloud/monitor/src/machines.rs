@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::UnixSeconds;
 use casemate_backend::error::{Context as _, Result};
 use casemate_health::{DatabaseMachines, evidence};
 
@@ -19,7 +19,7 @@ const BYTES_MAX: u64 = 1 << 16;
 fn read(file: &Path) -> Result<DatabaseMachines> {
     let text = io::read_to_string(File::open(file)?.take(BYTES_MAX))?;
     let report: DatabaseMachines = serde_json::from_str(&text)?;
-    match Timestamp::now().seconds().abs_diff(report.time) {
+    match UnixSeconds::now().abs_diff(report.time).as_secs() {
         0..=AGE_SECONDS_MAX => Ok(report),
         age => Err(format!("it is {age} seconds old").into()),
     }

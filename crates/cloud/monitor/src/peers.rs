@@ -25,7 +25,7 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let known: Roster = sources.note(NOTE)?.unwrap_or_default();
     let roster = known.with(&Vec::from_iter(running.keys()), now);
     let missing = roster.missing(expired).into_iter();
-    let missing = missing.map(|(name, renewed)| (name, now.saturating_sub(renewed) / 1000));
+    let missing = missing.map(|(name, renewed)| (name, now.millis_since(renewed) / 1000));
     monitor
         .update(|seen| (seen.front_ends, seen.missing_front_ends) = (running, missing.collect()));
     if roster == known { Ok(()) } else { sources.set_note(NOTE, &roster) }

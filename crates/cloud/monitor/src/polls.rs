@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::now_millis;
+use casemate_aws_wire::UnixMillis;
 use casemate_backend::Backend;
 use casemate_backend::config::DriverKind;
 use casemate_backend::error::Result;
@@ -113,7 +113,7 @@ fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let seen = &mut *lock(&monitor.polled);
     for cluster in clusters {
         if let Some(expires) = cluster.certificate_expires {
-            seen.certificates.insert(cluster.id.clone(), expires / 1000);
+            seen.certificates.insert(cluster.id.clone(), expires.to_seconds());
         }
         if let (Some(free), Some(size)) = (cluster.disk_free, cluster.disk_size) {
             seen.disks.insert(cluster.id.clone(), DiskSpace { free, size });
@@ -150,7 +150,7 @@ fn reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let holder = sources.runtime.block_on(sources.database.lease_holder(RECONCILER_LEASE))?;
     let jobs = sources.installation.maintenance.state().jobs.into_iter().map(|job| Job {
         name: job.job,
-        last_pass: job.last_pass / 1000,
+        last_pass: job.last_pass.to_seconds(),
         blocked: job.failure.as_ref().is_some_and(Failure::is_obstacle),
         failure: job.failure.map(|failure| format!("{}: {}", failure.step, failure.message)),
     });
@@ -314,8 +314,9 @@ fn database_space(_: &Monitor, Sources { database, runtime, .. }: &Sources) -> R
 }
 
 fn queues(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {
-    let age =
-        |due: Option<i64>| due.map_or(0, |due| now_millis().saturating_sub(due).max(0) / 1000);
+    let age = |due: Option<UnixMillis>| {
+        due.map_or(0, |due| UnixMillis::now().millis_since(due).max(0) / 1000)
+    };
     let [event_relay, trail] =
         runtime.block_on(casemate_events::oldest_waiting(database))?.map(age);
     // KMS creates its tables when it starts, and its queues move only while it runs.

@@ -1,6 +1,9 @@
 //! Follows the oldest time that the backup store can restore. If that advances into the retention
 //! period, something else than retention has deleted backups.
 
+use std::time::Duration;
+
+use casemate_aws_wire::UnixMillis;
 use casemate_backend::error::Result;
 use casemate_backup::{Archive, FILES, METADATA, Store, StoreConfig, own_generation};
 use casemate_custody::recovery_key;
@@ -16,14 +19,14 @@ const READING: &str = "backup/oldest";
 const ERASED: &str = "backup/erased";
 /// No restore can do without these.
 const STREAMS: [&str; 3] = [FILES, METADATA, "service-1"];
-const DAY_MILLIS: i64 = 86_400_000;
-const INTERVAL_MILLIS: i64 = DAY_MILLIS / 3;
+const DAY: Duration = Duration::from_hours(24);
+const INTERVAL: Duration = Duration::from_hours(8);
 
-/// Times are the database's, in Unix milliseconds.
+/// Times are the database's.
 #[derive(Serialize, Deserialize)]
 struct Reading {
-    time: i64,
-    oldest: i64,
+    time: UnixMillis,
+    oldest: UnixMillis,
     url: String,
     retention_days: u16,
     generation: Option<u64>,
@@ -32,8 +35,7 @@ struct Reading {
 impl Reading {
     /// Retention always keeps one backup from before its period.
     fn has_lost_since(&self, last: &Self) -> bool {
-        let may_expire =
-            |days: u16| days > 0 && self.oldest <= self.time - i64::from(days) * DAY_MILLIS;
+        let may_expire = |days: u16| days > 0 && self.oldest <= self.time - DAY * days.into();
         self.url == last.url
             && self.oldest > last.oldest
             && !may_expire(self.retention_days)
@@ -64,7 +66,7 @@ fn read_store(sources: &Sources, config: &StoreConfig, last: Option<&Reading>) -
     };
 
     if let Some(last) = last.filter(|last| next.has_lost_since(last)) {
-        let earlier: Option<(i64, i64)> = sources.note(ERASED)?;
+        let earlier: Option<(UnixMillis, UnixMillis)> = sources.note(ERASED)?;
         sources.set_note(ERASED, &(earlier.map_or(last.oldest, |(from, _)| from), oldest))?;
     }
     sources.set_note(READING, &next)
@@ -76,9 +78,11 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let last = sources.note::<Reading>(READING)?;
     let now = sources.runtime.block_on(sources.database.now())?;
 
-    let period = (seen.age(seen.started) * 1000).min(INTERVAL_MILLIS);
-    let since =
-        sources.note::<i64>(READING_REQUEST)?.filter(|it| *it <= now).max(Some(now - period));
+    let period = Duration::from_secs(seen.age(seen.started).try_into().unwrap_or(0)).min(INTERVAL);
+    let since = sources
+        .note::<UnixMillis>(READING_REQUEST)?
+        .filter(|it| *it <= now)
+        .max(Some(now - period));
     // A shipper whose claim was erased can begin a new generation before it misses any backup.
     let generation = sources.runtime.block_on(own_generation(&sources.database))?;
     let is_due = last
@@ -100,13 +104,13 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{DAY_MILLIS, Reading};
+    use super::*;
 
     #[test]
     fn only_an_advance_that_retention_cannot_explain_is_a_loss() {
-        let reading = |age_days: i64, retention_days| Reading {
-            time: 0,
-            oldest: -age_days * DAY_MILLIS,
+        let reading = |age_days: u32, retention_days| Reading {
+            time: UnixMillis::EPOCH,
+            oldest: UnixMillis::EPOCH - DAY * age_days,
             url: String::new(),
             retention_days,
             generation: None,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{AccountId, Timestamp};
 use casemate_backend::error::Result;
 use casemate_health::{Usage, User};
 use casemate_iam::Quota;
@@ -10,7 +10,7 @@ use casemate_iam::Quota;
 use crate::monitor::Monitor;
 use crate::sources::Sources;
 
-fn note_excess(usage: &mut Usage, quota: Quota, account: Option<String>) {
+fn note_excess(usage: &mut Usage, quota: Quota, account: Option<AccountId>) {
     usage.unenforced.remove(quota.name());
     usage.unenforced.extend(account.map(|it| (quota.name().into(), it)));
 }
@@ -23,6 +23,8 @@ pub(crate) fn poll_local(monitor: &Monitor, sources: &Sources) -> Result<()> {
     monitor.preloader.get().inspect(|it| it.add_up(&mut bytes));
     // The outer keys of an external key store are charged to that store.
     bytes.retain(|owner, _| casemate_aws_wire::validate::is_account(owner));
+    let bytes = bytes.into_iter().map(|(owner, bytes)| (AccountId::new(&owner), bytes)).collect();
+
     let oversized = on_use.oversized();
     let unthrottled = sources.iam.unthrottled_account();
     monitor.update(|seen| {

@@ -1,10 +1,10 @@
 //! What a token says.
 
-use casemate_aws_wire::{Code, Error, Result, Timestamp};
+use casemate_aws_wire::{Code, Error, Result, Timestamp, UnixSeconds};
 use serde_json::{Map, Value};
 
 use crate::invalid_token;
-use crate::limits::{CLOCK_SKEW_SECONDS, SUBJECT_LENGTH};
+use crate::limits::{CLOCK_SKEW, SUBJECT_LENGTH};
 
 /// The claims of a token. Outside this crate, they are those of a verified one.
 pub struct Claims(pub(crate) Map<String, Value>);
@@ -19,8 +19,8 @@ fn scalar(value: &Value) -> Option<String> {
 
 /// A `NumericDate` of RFC 7519, without its fraction.
 #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
-fn seconds(claim: &Value) -> Option<i64> {
-    claim.as_f64().map(|it| it as i64)
+fn seconds(claim: &Value) -> Option<UnixSeconds> {
+    claim.as_f64().map(|it| UnixSeconds(it as i64))
 }
 
 impl Claims {
@@ -59,13 +59,13 @@ impl Claims {
         self.text(name).filter(|text| !text.is_empty()).ok_or_else(|| missing(name))
     }
 
-    /// When the person signed in, in Unix seconds. A time in the future counts as unknown.
+    /// When the person signed in. A time in the future counts as unknown.
     #[must_use]
-    pub fn authentication_time(&self, now: Timestamp) -> Option<i64> {
-        seconds(self.0.get("auth_time")?).filter(|it| *it <= now.seconds() + CLOCK_SKEW_SECONDS)
+    pub fn authentication_time(&self, now: Timestamp) -> Option<UnixSeconds> {
+        seconds(self.0.get("auth_time")?).filter(|it| *it <= now.seconds() + CLOCK_SKEW)
     }
 
-    fn time(&self, name: &str) -> Result<Option<i64>> {
+    fn time(&self, name: &str) -> Result<Option<UnixSeconds>> {
         let Some(claim) = self.0.get(name) else { return Ok(None) };
         let invalid = || invalid_token(format!("The claim {name} must be a number."));
         seconds(claim).map(Some).ok_or_else(invalid)
@@ -79,7 +79,7 @@ impl Claims {
             )));
         }
         let expires = self.time("exp")?.ok_or_else(|| missing("exp"))?;
-        if expires <= now - CLOCK_SKEW_SECONDS {
+        if expires <= now - CLOCK_SKEW {
             let message = format!(
                 "Token expired: current date/time {now} must be before the expiration date/time \
                  {expires}"
@@ -87,7 +87,7 @@ impl Claims {
             return Err(Error::new(Code::ExpiredTokenException, message));
         }
         match self.time("nbf")?.max(self.time("iat")?) {
-            Some(start) if start > now + CLOCK_SKEW_SECONDS => Err(invalid_token(format!(
+            Some(start) if start > now + CLOCK_SKEW => Err(invalid_token(format!(
                 "The token is not valid before {start}, and the current date/time is {now}."
             ))),
             _ => Ok(()),

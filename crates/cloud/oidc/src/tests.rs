@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_crypto::digest::sha256;
 use casemate_crypto::ec::{Curve, PrivateKey};
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop, prop_oneof, proptest};
@@ -89,7 +89,8 @@ fn times_have_five_minutes_of_leeway() {
         (json!({ "sub": "x".repeat(256) }), invalid),
     ] {
         let claims = merged(json!({ "sub": "me", "exp": 2000 }), &changes);
-        let checked = Claims(claims.as_object().unwrap().clone()).check(Timestamp(1_000_000));
+        let checked =
+            Claims(claims.as_object().unwrap().clone()).check(Timestamp(UnixMillis(1_000_000)));
         assert_eq!(
             checked.map_or_else(|error| error.code.as_str(), |()| ""),
             expected,
@@ -172,7 +173,7 @@ proptest! {
                 assert!(!token.is_signed_by(&keys));
                 let claims_read = token.into_claims();
                 assert!(claims_read.all().keys().eq(claims.as_object().unwrap().keys()));
-                claims_read.check(Timestamp(0))
+                claims_read.check(Timestamp(UnixMillis(0)))
             });
             let message = checked.err().map(|error| error.message).unwrap_or_default();
             assert!(text.split('.').all(|part| !message.contains(part)));

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_control_plane::copies::{CopySource, Recovered, format_time};
 use casemate_recovery::{Ending, Fact, Operation, Outcome};
 
@@ -67,7 +68,13 @@ impl Report {
         self.add(Fact::Advice(text.as_ref()));
     }
 
-    pub(crate) fn copy(&self, stream: &str, time: i64, source: CopySource, losses: &[String]) {
+    pub(crate) fn copy(
+        &self,
+        stream: &str,
+        time: UnixMillis,
+        source: CopySource,
+        losses: &[String],
+    ) {
         self.add(Fact::Copy { stream, time: &format_time(time), source: source.name() });
         losses.iter().for_each(|what| self.add(Fact::Loss { stream, what }));
     }

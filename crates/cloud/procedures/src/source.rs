@@ -4,7 +4,7 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use casemate_aws_wire::now_millis;
+use casemate_aws_wire::UnixMillis;
 use casemate_backend::error::{Context as _, Error, Result, reword};
 use casemate_backup::{Archive, Plan, RestoreError, Selection, Signer, Store, StoreConfig};
 use casemate_control_plane::copies::format_time;
@@ -25,7 +25,7 @@ pub struct Source {
     /// The installation that wrote the backup, instead of the one that the keys name.
     pub signer: Option<Signer>,
     /// Use what the store held at this time, in Unix milliseconds.
-    pub at: Option<i64>,
+    pub at: Option<UnixMillis>,
     /// Use this generation instead of the newest.
     pub generation: Option<u64>,
     /// Whether to take what is intact if objects are damaged.
@@ -157,7 +157,7 @@ impl Source {
             "Verified generation {} up to {}, {} s ago.",
             plan.generation,
             format_time(plan.time),
-            (now_millis() - plan.time) / 1000
+            UnixMillis::now().millis_since(plan.time) / 1000
         ));
         Ok(())
     }

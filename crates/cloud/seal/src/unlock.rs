@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::UnixSeconds;
 use casemate_backend::error::Result;
 use casemate_backend::service_user::as_root;
 use casemate_control_plane::seal_report::SealReport;
@@ -145,7 +145,7 @@ pub fn watch() -> Result<()> {
         }
 
         thread::sleep(RECHECK_PAUSE);
-        let is_recent = |time| (0..CHECK_SECONDS).contains(&(Timestamp::now().seconds() - time));
+        let is_recent = |time| (0..CHECK_SECONDS).contains(&UnixSeconds::now().seconds_since(time));
         is_due = !SealReport::read().is_ok_and(|it| it.failures.is_empty() && is_recent(it.time));
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_backend::Backend;
 use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_backup::{Error, Files, Host, HostedCluster, Identity, Settings, Shipper, Store, Tip};
@@ -41,7 +42,7 @@ pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
     let runtime = backend.runtime.handle().clone();
     backend.installation.copies.use_store(Box::new(move || {
         let opened = StoredCopies::open((&store, &hsms), &database, &runtime, &[]);
-        Ok(Box::new(opened.map_err(|error| std::io::Error::other(error))?))
+        Ok(Box::new(opened.map_err(std::io::Error::other)?))
     }));
 
     let host = InstallationHost {
@@ -117,7 +118,7 @@ impl Host for InstallationHost {
         continuity::supersede(&self.chains, &self.histories, tip, state).map_err(Error::other)
     }
 
-    fn kept_chains(&self, cutoff: i64) -> casemate_backup::Result<Vec<String>> {
+    fn kept_chains(&self, cutoff: UnixMillis) -> casemate_backup::Result<Vec<String>> {
         let all = self.chains.all().map_err(Error::other)?.into_iter();
         Ok(all
             .filter(|it| it.state != ChainState::Settled || it.given_up >= Some(cutoff))
@@ -126,7 +127,7 @@ impl Host for InstallationHost {
     }
 
     /// An older chain may be the only copy of material that a service cluster lacks, whatever the cause.
-    fn deletion_time(&self) -> Option<i64> {
+    fn deletion_time(&self) -> Option<UnixMillis> {
         let time = self.deletions.time().ok().flatten()?;
         let check = self.runtime.block_on(KeyCheck::read(&self.database)).ok()?;
         check.has_passed(self.runtime.block_on(self.database.now()).ok()?).then_some(time)

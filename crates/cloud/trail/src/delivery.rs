@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader};
 
-use casemate_aws_wire::{AccountId, Region, Timestamp, validate};
+use casemate_aws_wire::{AccountId, Region, Timestamp, UnixMillis, validate};
 use casemate_database::{Database, Record as _};
 use casemate_events::{Destination, gzip};
 use flate2::bufread::GzDecoder;
@@ -91,7 +91,7 @@ impl Delivery {
     fn pack(&self, stream: Stream, records: &mut Records) -> io::Result<Upload> {
         records.json.extend_from_slice(b"]}");
         let hash_value = hash(&records.json);
-        let time = Timestamp::parse(&records.newest).unwrap_or(Timestamp(0));
+        let time = Timestamp::parse(&records.newest).unwrap_or(Timestamp(UnixMillis::EPOCH));
         let name = stream.log_name(time, &hash_value);
         let gzip = gzip::compress(&records.json)?;
         records.json.clear();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::{AccountId, Timestamp};
+use casemate_aws_wire::{AccountId, Timestamp, UnixMillis};
 use casemate_crypto::digest::sha256;
 use serde::{Deserialize, Serialize};
 
@@ -39,8 +39,7 @@ pub(crate) struct Link {
     pub(crate) key: String,
     pub(crate) hash: String,
     pub(crate) signature: String,
-    /// In Unix milliseconds.
-    pub(crate) end: i64,
+    pub(crate) end: UnixMillis,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -89,7 +88,7 @@ impl Digest {
     }
 
     fn link(&self, hash: String, signature: String) -> Link {
-        let end = Timestamp::parse(&self.end).map_or(0, |end| end.0);
+        let end = Timestamp::parse(&self.end).map_or(UnixMillis::EPOCH, |end| end.0);
         Link { bucket: self.bucket.clone(), key: self.key.clone(), hash, signature, end }
     }
 

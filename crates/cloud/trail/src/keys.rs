@@ -1,8 +1,9 @@
 //! The keys that sign digests.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use casemate_aws_wire::{Blob, Timestamp};
+use casemate_aws_wire::{Blob, Timestamp, UnixMillis};
 use casemate_crypto::digest::{Hash, sha256};
 use casemate_crypto::rsa;
 use casemate_database::Database;
@@ -15,7 +16,7 @@ use crate::records::PublicKey;
 use crate::{Fault, Result};
 
 /// How far the clocks of two front ends may differ when one replaces the other's key.
-const SKEW_MILLIS: i64 = 300_000;
+const SKEW: Duration = Duration::from_mins(5);
 
 /// Holds the private key. Its methods block.
 pub trait Signer: Send + Sync {
@@ -44,8 +45,8 @@ pub struct PublicKeys(BTreeMap<String, Known>);
 
 struct Known {
     key: rsa::PublicKey,
-    /// When the next key came into use, in Unix milliseconds.
-    replaced: Option<i64>,
+    /// When the next key came into use.
+    replaced: Option<UnixMillis>,
 }
 
 #[derive(Deserialize)]
@@ -66,7 +67,7 @@ struct Listed {
 impl Listed {
     fn into_key(self) -> Result<PublicKey> {
         let created = match self.validity_start_time {
-            None => Some(Timestamp(0)),
+            None => Some(Timestamp(UnixMillis::EPOCH)),
             Some(Value::String(text)) => Timestamp::parse(&text),
             Some(seconds) => serde_json::from_value(seconds).ok(),
         };
@@ -113,19 +114,19 @@ impl PublicKeys {
         self.0.get(fingerprint).is_some_and(|known| known.replaced.is_none())
     }
 
-    /// Checks the signature of a digest that ends at `end`, in Unix milliseconds. A key is replaced
+    /// Checks the signature of a digest that ends at `end`. A key is replaced
     /// because it may be stolen, so it vouches for no later digest.
     pub(crate) fn verify(
         &self,
         fingerprint: &str,
         message: &str,
         signature: &[u8],
-        end: i64,
+        end: UnixMillis,
     ) -> std::result::Result<(), Fault> {
         let Known { key, replaced } = self.0.get(fingerprint).ok_or(Fault::UnknownKey)?;
         let verified = key.verify_pkcs1(Hash::Sha256, &sha256(&[message.as_bytes()]), signature);
         verified.ok().ok_or(Fault::Unsigned)?;
-        let is_late = replaced.is_some_and(|replaced| end > replaced.saturating_add(SKEW_MILLIS));
+        let is_late = replaced.is_some_and(|replaced| end > replaced + SKEW);
         if is_late { Err(Fault::ReplacedKey) } else { Ok(()) }
     }
 }

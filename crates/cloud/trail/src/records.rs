@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::Blob;
+use casemate_aws_wire::{Blob, UnixMillis};
 use casemate_database::{Database, Entry, Migration, Record, Result, Rules, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -91,8 +91,7 @@ pub(crate) struct PublicKey {
     pub(crate) fingerprint: String,
     /// `RSAPublicKey` in DER.
     pub(crate) pkcs1: Blob,
-    /// In Unix milliseconds.
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
 }
 
 impl Record for PublicKey {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Region, Timestamp};
+use casemate_aws_wire::{AccountId, Region, Timestamp, UnixMillis};
 use casemate_database::{Database, Record as _};
 use casemate_events::gzip;
 use tokio::runtime::Handle;
@@ -32,7 +32,9 @@ const ACCOUNTS_AT_ONCE: usize = 8;
 const FILES_PER_DIGEST: usize = 20_000;
 const ROWS_PER_TRANSACTION: usize = 200;
 /// How far the clocks of two front ends may differ.
-const SKEW_MILLIS: i64 = 300_000;
+const SKEW: Duration = Duration::from_mins(5);
+/// A digest states its times in whole seconds.
+const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) struct Signing {
     pub(crate) files: Files,
@@ -40,11 +42,11 @@ pub(crate) struct Signing {
     pub(crate) database: Database,
     pub(crate) runtime: Handle,
     pub(crate) holder: String,
-    pub(crate) period_millis: i64,
+    pub(crate) period: Duration,
 }
 
-/// When each chain's newest digest ends, in Unix milliseconds.
-type Ends = BTreeMap<Stream, Option<i64>>;
+/// When each chain's newest digest ends.
+type Ends = BTreeMap<Stream, Option<UnixMillis>>;
 
 /// What the digests of one period share.
 struct Round {
@@ -81,9 +83,14 @@ fn reservation(stream: &Stream) -> String {
 
 /// The end that a reservation names, unless the chain has passed it. Leases are not authenticated,
 /// so an end that no front end can have chosen instead of `wanted` does not count either.
-fn reserved_end(holder: &str, last: Option<i64>, wanted: Timestamp, period: i64) -> Option<i64> {
-    let possible = last.map_or(0, |last| last + 1000)..=wanted.0 + period + SKEW_MILLIS;
-    holder.parse().ok().filter(|end| possible.contains(end) && end % 1000 == 0)
+fn reserved_end(
+    holder: &str,
+    last: Option<UnixMillis>,
+    wanted: Timestamp,
+    period: Duration,
+) -> Option<UnixMillis> {
+    let possible = last.map_or(UnixMillis::EPOCH, |last| last + SECOND)..=wanted.0 + period + SKEW;
+    holder.parse().ok().filter(|end: &UnixMillis| possible.contains(end) && end.0 % 1000 == 0)
 }
 
 /// The result of one attempt to extend a chain.
@@ -97,15 +104,17 @@ enum Step {
 impl Signing {
     /// The end of the last whole period before `time`.
     pub(crate) fn period_end(&self, time: Timestamp) -> Timestamp {
-        Timestamp(time.0 - time.0.rem_euclid(self.period_millis))
+        let Timestamp(UnixMillis(millis)) = time;
+        let period_millis = self.period.as_secs().cast_signed() * 1000;
+        Timestamp(UnixMillis(millis - millis.rem_euclid(period_millis)))
     }
 
     /// When the digest after the one that ends at `last` ends, if it is due. A chain that a wrong
     /// clock has taken into the future goes on in steps of a second, until the time catches up.
-    fn next_end(&self, last: Option<i64>, now: Timestamp) -> Option<Timestamp> {
+    fn next_end(&self, last: Option<UnixMillis>, now: Timestamp) -> Option<Timestamp> {
         let end = self.period_end(now);
         match last {
-            Some(last) if last > now.0 + SKEW_MILLIS => Some(Timestamp(last + 1000)),
+            Some(last) if last > now.0 + SKEW => Some(Timestamp(last + SECOND)),
             Some(last) if last >= end.0 => None,
             _ => Some(end),
         }
@@ -189,7 +198,7 @@ impl Signing {
     async fn reserve(
         &self,
         stream: &Stream,
-        last: Option<i64>,
+        last: Option<UnixMillis>,
         wanted: Timestamp,
     ) -> Result<Option<Timestamp>> {
         let (database, name) = (&self.database, reservation(stream));
@@ -202,7 +211,7 @@ impl Signing {
         let Some(holder) = holder.filter(|_| is_current) else {
             return Ok((is_ours && is_current).then_some(wanted));
         };
-        let end = reserved_end(&holder, last, wanted, self.period_millis);
+        let end = reserved_end(&holder, last, wanted, self.period);
         if end.is_none() {
             database.release_lease(&name, &holder).await?;
         }
@@ -258,7 +267,7 @@ impl Signing {
         log_files: Vec<LogFile>,
     ) -> Digest {
         let oldest_event = log_files.iter().map(|file| &file.oldest_event_time).min().cloned();
-        let first_start = Timestamp(end.0 - self.period_millis);
+        let first_start = Timestamp(end.0 - self.period);
         let first_start = (oldest_event.as_deref().and_then(Timestamp::parse))
             .map_or(first_start, |oldest| oldest.min(first_start));
         Digest {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read as _};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_backup::Store;
 use flate2::bufread::GzDecoder;
 use tokio::runtime::Handle;
@@ -70,8 +71,12 @@ impl Files {
         self.runtime.block_on(self.store.read_plain(name, FILE_BYTES_MAX)).map_err(reworded)
     }
 
-    /// The names in order, each with its modification time in Unix milliseconds.
-    pub(crate) fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<(String, i64)>> {
+    /// The names in order, each with its modification time.
+    pub(crate) fn list(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<(String, UnixMillis)>> {
         self.runtime.block_on(self.store.list_plain(folder, after)).map_err(reworded)
     }
 
@@ -81,7 +86,7 @@ impl Files {
         &self,
         folder: &str,
         after: Option<&str>,
-    ) -> Result<Vec<(String, i64)>> {
+    ) -> Result<Vec<(String, UnixMillis)>> {
         let below =
             after.and_then(|it| it.strip_prefix(folder)?.strip_prefix('/')?.split_once('/'));
         let Some((first, _)) = below.filter(|_| self.bucket.is_empty()) else {

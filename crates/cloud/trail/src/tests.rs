@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, SystemTime};
 
-use casemate_aws_wire::{AccountId, Region, Timestamp};
+use casemate_aws_wire::{AccountId, Region, Timestamp, UnixMillis};
 use casemate_crypto::digest::{Hash, sha256};
 use casemate_crypto::rsa::PrivateKey;
 use casemate_database::Database;
@@ -39,7 +39,7 @@ impl Signer for SoftwareSigner {
     }
 
     fn time(&self) -> Result<Timestamp> {
-        Ok(Timestamp(self.0.load(Ordering::Relaxed)))
+        Ok(Timestamp(UnixMillis(self.0.load(Ordering::Relaxed))))
     }
 }
 
@@ -101,9 +101,9 @@ impl Site {
             regions: vec![Region::new("eu-west-1")],
         };
         let signer = Box::new(SoftwareSigner(Arc::clone(&clock)));
-        let (holder, period_millis) = ("one".into(), HOUR);
-        let signing =
-            Signing { files, signer, database, runtime: handle.clone(), holder, period_millis };
+        let holder = "one".into();
+        let period = Duration::from_hours(1);
+        let signing = Signing { files, signer, database, runtime: handle.clone(), holder, period };
         Self { config, delivery, signing, clock, runtime, directory }
     }
 
@@ -126,7 +126,7 @@ impl Site {
         self.deliver(&[event(
             ACCOUNT,
             &Region::new("us-east-1"),
-            &Timestamp(hour * HOUR - 1).iso8601(),
+            &Timestamp(UnixMillis(hour * HOUR - 1)).iso8601(),
             "",
         )]);
     }
@@ -145,7 +145,7 @@ impl Site {
             database: self.signing.database.clone(),
             runtime: self.runtime.handle().clone(),
             holder: self.signing.holder.clone(),
-            period_millis: HOUR,
+            period: Duration::from_hours(1),
         }
     }
 
@@ -188,7 +188,7 @@ impl Site {
 }
 
 fn digest(hour: i64) -> String {
-    stream().digest_name(Timestamp(hour * HOUR))
+    stream().digest_name(Timestamp(UnixMillis(hour * HOUR)))
 }
 
 proptest! {
@@ -256,7 +256,12 @@ fn changed_missing_and_inserted_log_files_are_named() {
 fn only_a_recent_file_with_recent_events_may_wait_for_its_digest() {
     let site = Site::with_history();
     site.deliver_in(5);
-    site.deliver(&[event(ACCOUNT, &Region::new("us-east-1"), &Timestamp(0).iso8601(), "")]);
+    site.deliver(&[event(
+        ACCOUNT,
+        &Region::new("us-east-1"),
+        &Timestamp(UnixMillis::EPOCH).iso8601(),
+        "",
+    )]);
     let (logs, report) = (site.logs(&stream()), site.report(Selection::default()));
     assert_eq!(report.unsigned, logs[5..]);
     assert_eq!(site.faults(), [(logs[0].clone(), Fault::Late)]);
@@ -283,7 +288,7 @@ fn the_other_chains_name_a_removed_chain_or_its_removed_end() {
     let site = Site::with_history();
     let [europe, other] = [(ACCOUNT, "eu-west-1"), (&AccountId::new("444455556666"), "us-east-1")]
         .map(|(account, region)| Stream { account: account.clone(), region: Region::new(region) });
-    let time = Timestamp(5 * HOUR - 1).iso8601();
+    let time = Timestamp(UnixMillis(5 * HOUR - 1)).iso8601();
     site.deliver(&[&europe, &other].map(|it| event(&it.account, &it.region, &time, "")));
     site.sign_after(5).unwrap();
     site.sign_after(6).unwrap();
@@ -299,7 +304,8 @@ fn the_other_chains_name_a_removed_chain_or_its_removed_end() {
         }
         faults
     };
-    let missing = |of: &Stream, hour| [(of.digest_name(Timestamp(hour * HOUR)), Fault::Missing)];
+    let missing =
+        |of: &Stream, hour| [(of.digest_name(Timestamp(UnixMillis(hour * HOUR))), Fault::Missing)];
     let (operator, account) = ("AWSLogs/operator", "AWSLogs/444455556666");
     let (logs, digests) = (europe.folder(LOGS), europe.folder(DIGESTS));
     assert_eq!(faults_without(&[account], None), missing(&other, 6));
@@ -340,7 +346,7 @@ fn changed_missing_and_moved_digests_are_named() {
         site.unlisted(3),
     ];
     assert_eq!(site.faults(), faults);
-    let since = Some(Timestamp(4 * HOUR));
+    let since = Some(Timestamp(UnixMillis(4 * HOUR)));
     let faults = site.report(Selection { since, ..Selection::default() }).faults;
     assert_eq!(Vec::from_iter(faults), [(digest(9), Fault::Moved)]);
 }
@@ -349,7 +355,7 @@ fn changed_missing_and_moved_digests_are_named() {
 fn deleting_the_end_of_a_chain_shows() {
     let site = Site::with_history();
     fs::remove_file(site.path(&digest(4))).unwrap();
-    let until = Some(Timestamp(4 * HOUR));
+    let until = Some(Timestamp(UnixMillis(4 * HOUR)));
     assert_eq!(
         site.report(Selection { until, ..Selection::default() }).faults[&digest(3)],
         Fault::Stale
@@ -434,7 +440,7 @@ fn a_replaced_key_vouches_only_for_earlier_digests() {
     let site = Site::with_history();
     let database = &site.signing.database;
     let key = site.runtime.block_on(database.all::<PublicKey>()).unwrap().remove(0);
-    let next = PublicKey { fingerprint: "next".into(), created: 3 * HOUR + 1, ..key };
+    let next = PublicKey { fingerprint: "next".into(), created: UnixMillis(3 * HOUR + 1), ..key };
     site.runtime.block_on(database.put(&next)).unwrap();
     assert_eq!(site.faults(), [(digest(4), Fault::ReplacedKey)]);
     // If a recovery brings the key back into use, it counts again.
@@ -457,7 +463,9 @@ fn a_digest_that_the_chain_passes_over_shows() {
 
 #[test]
 fn both_versions_of_the_aws_cli_can_list_the_keys() {
-    let key = PublicKey::from_spki(&KEY.public_key().to_spki().unwrap(), Timestamp(0)).unwrap();
+    let key =
+        PublicKey::from_spki(&KEY.public_key().to_spki().unwrap(), Timestamp(UnixMillis::EPOCH))
+            .unwrap();
     let entry =
         |name, time| json!({ "Fingerprint": name, "Value": key.pkcs1, "ValidityStartTime": time });
     let listing = |time| {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use casemate_aws_wire::{Region, Timestamp};
+use casemate_aws_wire::{Region, Timestamp, UnixSeconds};
 use casemate_database::Database;
 use casemate_events::{DeliveryQueue, DeliveryState, UndeliveredEvents};
 use serde::{Deserialize, Serialize};
@@ -44,8 +44,8 @@ pub struct TrailState {
     pub delivery: DeliveryState,
     /// Why this front end's last attempt to write digests failed.
     pub signing_failure: Option<String>,
-    /// Since when this front end has waited for digests that are due, in Unix seconds.
-    pub unsigned_since: Option<i64>,
+    /// Since when this front end has waited for digests that are due.
+    pub unsigned_since: Option<UnixSeconds>,
 }
 
 impl TrailState {
@@ -111,8 +111,8 @@ impl Trail {
         };
         let committed = UndeliveredEvents { database: database.clone(), runtime: runtime.clone() };
         let queue = Arc::new(DeliveryQueue::new(&events_directory, committed, Box::new(delivery)));
-        let period_millis = i64::from(config.digest_seconds.get()) * 1000;
-        let signing = Signing { files, signer, database, runtime, holder, period_millis };
+        let period = Duration::from_secs(config.digest_seconds.get().into());
+        let signing = Signing { files, signer, database, runtime, holder, period };
         let trail = Self { queue: Arc::clone(&queue), signing: Arc::default() };
         let state = Arc::clone(&trail.signing);
         let thread = |name: &str| std::thread::Builder::new().name(name.into());

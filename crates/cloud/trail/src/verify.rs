@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Timestamp, now_millis};
+use casemate_aws_wire::{AccountId, Timestamp, UnixMillis};
 use tokio::runtime::Handle;
 
 use crate::digest::{Digest, hash};
@@ -12,9 +13,9 @@ use crate::store::{Files, decompress};
 use crate::{PublicKeys, Result, TrailConfig, parallel};
 
 /// How far the store's clock may be ahead of ours.
-const SKEW_MILLIS: i64 = 300_000;
+const SKEW: Duration = Duration::from_mins(5);
 /// Without an outage, a log file's events are at most this much older than the last digest.
-const DELIVERY_MILLIS: i64 = 3_600_000;
+const DELIVERY: Duration = Duration::from_hours(1);
 const READS_AT_ONCE: usize = 16;
 
 /// What is wrong with a file.
@@ -102,8 +103,8 @@ struct Check<'a> {
     report: ChainReport,
     /// The log files that valid digests list.
     listed: BTreeSet<String>,
-    /// When the last valid digest starts and ends, in Unix milliseconds, and its name.
-    last: Option<(i64, i64, String)>,
+    /// When the last valid digest starts and ends, and its name.
+    last: Option<(UnixMillis, UnixMillis, String)>,
     /// What the valid digests of all chains say of other chains.
     named: &'a mut Ends,
 }
@@ -143,7 +144,7 @@ impl Check<'_> {
             };
             self.report.faults.extend(fault.map(|(name, fault)| (name.to_owned(), fault)));
             self.check_log_files(&digest)?;
-            let start = Timestamp::parse(&digest.start).map_or(0, |start| start.0);
+            let start = Timestamp::parse(&digest.start).map_or(UnixMillis::EPOCH, |start| start.0);
             self.last = Some((start, link.end, name.clone()));
             let since = self.report.period.take().map_or(digest.start, |(since, _)| since);
             self.report.period = Some((since, digest.end));
@@ -173,22 +174,22 @@ impl Check<'_> {
     }
 
     /// What is wrong with a log file that no digest lists, unless the next digest may list it.
-    fn judge_unlisted(&self, name: &str, modified: i64) -> Result<Option<Fault>> {
-        let (start, end) = self.last.as_ref().map_or((0, 0), |last| (last.0, last.1));
+    fn judge_unlisted(&self, name: &str, modified: UnixMillis) -> Result<Option<Fault>> {
+        let (start, end) = self.last.as_ref().map(|last| (last.0, last.1)).unwrap_or_default();
         // A file that was stored during the last digest's period may belong to the next one.
-        if !(start..now_millis() + SKEW_MILLIS).contains(&modified) {
+        if !(start..UnixMillis::now() + SKEW).contains(&modified) {
             return Ok(Some(Fault::Inserted));
         }
         let json = self.files.read(name)?.and_then(|gzip| decompress(&gzip).ok());
         if !json.is_some_and(|json| name.ends_with(&format!("Z_{:.16}{SUFFIX}", hash(&json)))) {
             return Ok(Some(Fault::Inserted));
         }
-        let oldest = self.stream.log_name(Timestamp((end - DELIVERY_MILLIS).max(0)), "");
+        let oldest = self.stream.log_name(Timestamp((end - DELIVERY).max(UnixMillis::EPOCH)), "");
         Ok((*name < *oldest).then_some(Fault::Late))
     }
 
     /// `stored` must be listed before, so that the digests are at least as recent.
-    fn run(mut self, stored: Vec<(String, i64)>) -> Result<ChainReport> {
+    fn run(mut self, stored: Vec<(String, UnixMillis)>) -> Result<ChainReport> {
         self.check_digests()?;
         let first = self.selection.since.map(|since| self.stream.log_name(since, "~"));
         for (name, modified) in stored {

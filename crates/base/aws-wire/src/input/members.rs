@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Serialize, Serializer};
 
 use super::{Member, Node, Path};
-use crate::{Blob, Result, SmallString, Timestamp, limits, validate};
+use crate::{Blob, Result, SmallString, Timestamp, UnixMillis, UnixSeconds, limits, validate};
 
 impl Member for String {
     fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
@@ -49,8 +49,8 @@ impl Member for Timestamp {
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
     fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         match node {
-            Node::Integer(seconds) => Ok(Self(seconds.saturating_mul(1000))),
-            Node::Float(seconds) => Ok(Self((seconds * 1000.0).round() as i64)),
+            Node::Integer(seconds) => Ok(Self(UnixSeconds(seconds).to_millis())),
+            Node::Float(seconds) => Ok(Self(UnixMillis((seconds * 1000.0).round() as i64))),
             other => Err(path.mismatch(&other, "a time in seconds")),
         }
     }

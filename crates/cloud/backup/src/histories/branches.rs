@@ -3,6 +3,7 @@
 //! The ledger has this summary for code that cannot read the store, and for front ends of 0.7.0,
 //! which know no other record of a loss. It also remembers a history that the store has lost.
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Branch, Position};
 use casemate_recovery::histories::{Line, Verdict};
 
@@ -22,7 +23,7 @@ pub(super) fn after_comparison(
     is_lost: impl Fn(&Branch) -> bool,
     listed: &[StoredHistory],
     stored: &[Position],
-    was_in_use: impl Fn(i64) -> bool,
+    was_in_use: impl Fn(UnixMillis) -> bool,
 ) -> Vec<Branch> {
     let gone = Vec::from_iter(known.iter().filter(|it| is_lost(it)));
     let is_open = |it: &&StoredHistory| {
@@ -77,7 +78,7 @@ mod tests {
                 is_legacy: false,
             });
             if let Some(revision) = discarded_after {
-                tree.discard(&line(&branch), 30, &up_to(revision), 0);
+                tree.discard(&line(&branch), 30, &up_to(revision), UnixMillis::EPOCH);
             }
             let (ancestry, marks) = (up_to(merged), tree.marks().to_vec());
             assert_eq!(tree.judge(&ancestry)[0].1.is_open(), stays_open);

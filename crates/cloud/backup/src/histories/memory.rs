@@ -1,5 +1,6 @@
 //! What a database records about the store's histories.
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Ledger, Record};
 use casemate_recovery::histories::{Ancestry, Mark, Tree, Verdict};
 use serde::{Deserialize, Serialize};
@@ -40,7 +41,7 @@ impl Memory {
         survey: &Survey,
         ledger: &Ledger,
         current: &Ancestry,
-        now: i64,
+        now: UnixMillis,
     ) -> Tree {
         let mut tree = survey.tree.clone();
         tree.learn(&self.marks);

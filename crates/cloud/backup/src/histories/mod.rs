@@ -8,7 +8,7 @@ pub(crate) mod survey;
 use std::fmt;
 use std::sync::Arc;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_database::{Branch, Database, Ledger, LostWrites, Position, Record as _};
 use casemate_recovery::histories::{Ancestry, DatabaseHistory, Line, Tree, Verdict};
 use tokio::runtime::Handle;
@@ -58,7 +58,7 @@ pub(crate) struct Review<'a> {
     pub(crate) survey: Survey,
     stored: Vec<Position>,
     located: Ancestry,
-    now: i64,
+    now: UnixMillis,
 }
 
 pub(crate) fn list(survey: &Survey, tree: &Tree, current: &Ancestry) -> Vec<StoredHistory> {
@@ -107,8 +107,8 @@ impl<'a> Review<'a> {
     }
 
     /// Whether the database has been in uninterrupted use since `time`.
-    fn was_in_use(&self, time: i64) -> bool {
-        let age = u128::try_from(self.now - time).unwrap_or(u128::MAX);
+    fn was_in_use(&self, time: UnixMillis) -> bool {
+        let age = u128::try_from(self.now.millis_since(time)).unwrap_or(u128::MAX);
         self.database.continuous_for().is_some_and(|it| it.as_millis() > age)
     }
 

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use casemate_aws_wire::UnixMillis;
 use zeroize::Zeroizing;
 
 use super::plan::Planner;
@@ -119,7 +120,7 @@ impl Archive {
     fn copy_in(
         &self,
         stream: &Stream,
-        at: Option<i64>,
+        at: Option<UnixMillis>,
         damage: &mut Vec<Damage>,
     ) -> Result<Option<StoredCopy>> {
         let Stream { generation, name } = stream;

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Base, Comparison, Database, Entry, Fork, Ledger, Merge, Position};
 use casemate_recovery::histories::{Ancestry, DatabaseHistory, Tree};
 use futures_util::{StreamExt as _, stream};
@@ -349,7 +350,8 @@ impl Archive {
             changes.add_base(entry);
             Ok(())
         })?;
-        let period = (base.as_ref().map_or(0, |it| it.position.time), &end.position);
+        let base_time = base.as_ref().map_or(UnixMillis::EPOCH, |it| it.position.time);
+        let period = (base_time, &end.position);
         Ok(runtime.block_on(Merge::new(database, changes, *certainty, period))?)
     }
 }

@@ -1,5 +1,6 @@
 //! Finds the last version of one record among the backups from which a database descends.
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Database, Entry, Position};
 
 use super::Archive;
@@ -15,9 +16,9 @@ pub struct LastVersion {
     pub entry: Entry,
     /// The generation that holds it.
     pub generation: u64,
-    /// When the store received its deletion, or else when its chain ended, in Unix milliseconds.
+    /// When the store received its deletion, or else when its chain ended.
     /// Whatever the deletion has destroyed still existed then.
-    pub time: i64,
+    pub time: UnixMillis,
 }
 
 /// A record's table and id.
@@ -60,7 +61,7 @@ impl Archive {
     }
 
     /// The time of the first backup that has the deletion which follows the record's last version.
-    fn deletion_time(&self, objects: &[Object], name: Name<'_>) -> Result<Option<i64>> {
+    fn deletion_time(&self, objects: &[Object], name: Name<'_>) -> Result<Option<UnixMillis>> {
         let mut time = None;
         for backup in objects.split_inclusive(Object::is_point).rev() {
             let Replay { last, is_deleted, .. } = self.replay(backup, name)?;

@@ -12,7 +12,9 @@ mod walk;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_crypto::hybrid;
 use casemate_database::Position;
 use casemate_keyfile::PendingFile;
@@ -38,8 +40,8 @@ const STEPS_BACK_MAX: usize = 16;
 /// Which restore point is wanted. The default is the newest.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Selection {
-    /// What the store held at this time, in Unix milliseconds.
-    pub at: Option<i64>,
+    /// What the store held at this time.
+    pub at: Option<UnixMillis>,
     /// Only this generation.
     pub generation: Option<u64>,
     /// Takes each stream as far as it is intact.
@@ -99,8 +101,8 @@ pub struct Plan {
     pub generation: u64,
     /// Newer generations without a restore point in time.
     pub skipped: Vec<u64>,
-    /// When its newest object was written, in Unix milliseconds.
-    pub time: i64,
+    /// When its newest object was written.
+    pub time: UnixMillis,
     /// Identifies its metadata.
     pub id: String,
     /// The position of its metadata.
@@ -118,7 +120,7 @@ pub struct Plan {
 /// What [`Archive::download`] has fetched, so that it is not read again.
 struct Download {
     generation: u64,
-    at: Option<i64>,
+    at: Option<UnixMillis>,
     choice: Choice,
     paths: BTreeMap<String, PathBuf>,
 }
@@ -200,7 +202,7 @@ impl Archive {
         }
     }
 
-    fn planner(&self, generation: u64, at: Option<i64>) -> Planner<'_> {
+    fn planner(&self, generation: u64, at: Option<UnixMillis>) -> Planner<'_> {
         Planner {
             catalog: &self.catalog,
             generation,
@@ -264,7 +266,7 @@ impl Archive {
         Err(RestoreError::Empty)
     }
 
-    fn check_not_moved(&self, generation: u64, at: Option<i64>) -> Result<()> {
+    fn check_not_moved(&self, generation: u64, at: Option<UnixMillis>) -> Result<()> {
         match self.catalog.mark(&self.catalog.claims()?)? {
             Marked::Moved(mark)
                 if mark.to != self.catalog.store.url() && at.is_none_or(|at| at > mark.time) =>
@@ -303,7 +305,7 @@ impl Archive {
         Ok(None)
     }
 
-    fn check_hides_nothing(&self, generation: u64, at: Option<i64>) -> Result<()> {
+    fn check_hides_nothing(&self, generation: u64, at: Option<UnixMillis>) -> Result<()> {
         let mut survey = Survey::take(&self.catalog)?;
         survey.tree.histories.retain(|it| at.is_none() || it.line.generation <= generation);
         let Some(chosen) = survey.history(generation) else { return Ok(()) };
@@ -316,15 +318,15 @@ impl Archive {
     fn consistent_point(
         &self,
         generation: u64,
-        mut at: Option<i64>,
+        mut at: Option<UnixMillis>,
         damage: &[Damage],
-    ) -> Result<Option<i64>> {
+    ) -> Result<Option<UnixMillis>> {
         let mut damage = damage.to_vec();
         for _ in 0..STEPS_BACK_MAX {
             let Some(time) = damage.iter().map(|it| it.harmless_until).min().flatten() else {
                 break;
             };
-            at = Some(at.map_or(time, |at| time.min(at - 1)));
+            at = Some(at.map_or(time, |at| time.min(at - Duration::from_millis(1))));
             let choice = self.planner(generation, at).choose()?;
             if choice.damage.is_empty() {
                 return Ok(at.filter(|_| choice.streams.contains_key(METADATA)));

@@ -1,5 +1,7 @@
 //! How far back the store can restore.
 
+use casemate_aws_wire::UnixMillis;
+
 use super::Archive;
 use crate::catalog::Catalog;
 use crate::layout::{BACKUPS, CLAIMS, Stream};
@@ -9,7 +11,7 @@ use crate::{Result, Store};
 const HEADERS_MAX: usize = 32;
 
 /// The time of the stream's first full backup that the store still has.
-fn first_backup(catalog: &Catalog, stream: &Stream) -> Result<Option<i64>> {
+fn first_backup(catalog: &Catalog, stream: &Stream) -> Result<Option<UnixMillis>> {
     for chain in catalog.chains(stream)? {
         let listing = catalog.listing(stream, chain)?;
         let before_gap = Vec::from_iter((0..).map_while(|sequence| listing.get(&sequence)));
@@ -34,9 +36,9 @@ impl Store {
 }
 
 impl Archive {
-    /// The earliest time at which one generation has a full backup of each of these streams, in
-    /// Unix milliseconds. It verifies headers only.
-    pub fn oldest_time(&self, streams: &[&str]) -> Result<Option<i64>> {
+    /// The earliest time at which one generation has a full backup of each of these streams.
+    /// It verifies headers only.
+    pub fn oldest_time(&self, streams: &[&str]) -> Result<Option<UnixMillis>> {
         for generation in self.catalog.generations()? {
             let first = |name: &&str| first_backup(&self.catalog, &Stream::new(generation, name));
             if let Some(times) = streams.iter().map(first).collect::<Result<Option<Vec<_>>>>()? {

@@ -4,6 +4,9 @@
 //! object that is missing from the end of a chain is noticed too.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use casemate_aws_wire::UnixMillis;
 
 use super::walk::{Object, Walk, walk};
 use crate::Result;
@@ -19,7 +22,7 @@ pub struct Damage {
     pub object: String,
     pub(super) fault: Fault,
     /// A restore as of this time does not need it.
-    pub(super) harmless_until: Option<i64>,
+    pub(super) harmless_until: Option<UnixMillis>,
 }
 
 impl std::fmt::Display for Damage {
@@ -41,12 +44,15 @@ pub(super) struct Planner<'a> {
     pub(super) generation: u64,
     /// Objects whose header is intact but whose body is not.
     pub(super) corrupt: &'a BTreeMap<String, Fault>,
-    pub(super) at: Option<i64>,
+    pub(super) at: Option<UnixMillis>,
     /// Looks for the last copy of a cluster whose stream has ended.
     pub(super) skips_ends: bool,
 }
 
-fn needs<'a>(objects: &'a [Object], stream: &'a str) -> impl Iterator<Item = (i64, Option<Place>)> {
+fn needs<'a>(
+    objects: &'a [Object],
+    stream: &'a str,
+) -> impl Iterator<Item = (UnixMillis, Option<Place>)> {
     let points = objects.iter().filter(|object| object.is_point());
     points.map(move |it| (it.time(), it.verified.header.needs.get(stream).copied()))
 }
@@ -101,11 +107,12 @@ impl Planner<'_> {
         }
         let (place, fault) =
             fault.filter(|(at, _)| *at <= place).unwrap_or((place, Fault::Changed));
-        let harmless_until = intact_until.into_iter().chain([base.time() - 1]).min();
+        let harmless_until =
+            intact_until.into_iter().chain([base.time() - Duration::from_millis(1)]).min();
         Ok((objects, Some(Damage { object: stream.object(place), fault, harmless_until })))
     }
 
-    fn includes(&self, time: i64) -> bool {
+    fn includes(&self, time: UnixMillis) -> bool {
         self.at.is_none_or(|at| time <= at)
     }
 

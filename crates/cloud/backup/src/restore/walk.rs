@@ -1,5 +1,7 @@
 //! Reads a chain's headers in order, up to the first fault. It does no I/O.
 
+use casemate_aws_wire::UnixMillis;
+
 use crate::catalog::Checked;
 use crate::layout::Place;
 use crate::object::{End, Fault, Verified};
@@ -14,7 +16,7 @@ pub(super) struct Object {
 }
 
 impl Object {
-    pub(super) const fn time(&self) -> i64 {
+    pub(super) const fn time(&self) -> UnixMillis {
         self.verified.header.time
     }
 
@@ -31,7 +33,7 @@ pub(super) struct Walk {
     /// The first object that is not intact.
     pub(super) fault: Option<(Place, Fault)>,
     /// The time of the last intact object.
-    pub(super) intact_until: Option<i64>,
+    pub(super) intact_until: Option<UnixMillis>,
 }
 
 /// `stored` is ordered by sequence number. The chain is known to have `length` objects at least.

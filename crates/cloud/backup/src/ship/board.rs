@@ -5,6 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
+
 use super::presence::Surroundings;
 use crate::OtherStores;
 use crate::layout::{METADATA, Place};
@@ -55,7 +57,7 @@ struct State {
     second_writer: Option<String>,
     other_stores: Option<OtherStores>,
     /// When an object was last found unreadable, and which.
-    unreadable: Option<(i64, String)>,
+    unreadable: Option<(UnixMillis, String)>,
     /// As of this term's passes.
     read_back: Option<ReadBack>,
     error: Option<String>,
@@ -194,7 +196,7 @@ impl Board {
         }
     }
 
-    pub(super) fn note_damage(&self, time: i64, damage: &str) {
+    pub(super) fn note_damage(&self, time: UnixMillis, damage: &str) {
         self.lock().unreadable = Some((time, damage.into()));
     }
 
@@ -257,7 +259,7 @@ impl Board {
 
     /// Updates the status. A stream that has not been confirmed keeps its earlier time, unless the
     /// store has lost objects of it.
-    pub(super) fn publish(&self, status: &mut Published, now: i64) {
+    pub(super) fn publish(&self, status: &mut Published, now: UnixMillis) {
         let state = self.lock();
         if state.is_complete {
             status.streams.retain(|name, _| state.streams.contains_key(name));
@@ -273,11 +275,10 @@ impl Board {
             if progress.inactive {
                 status.streams.remove(name);
             } else if progress.confirmed.is_some() || progress.error.is_some() || is_overdue {
-                let age =
-                    progress.confirmed.and_then(|it| it.elapsed().as_millis().try_into().ok());
+                let age = progress.confirmed.map(|it| it.elapsed());
                 let stream = status.streams.entry(name.clone()).or_default();
                 let earlier = stream.confirmed.filter(|_| progress.integrity == Integrity::Intact);
-                stream.confirmed = age.map(|age: i64| now - age).or(earlier);
+                stream.confirmed = age.map(|age| now - age).or(earlier);
                 if progress.integrity == Integrity::Intact {
                     let stored = progress.place.map(|place| (state.generation, place));
                     stream.stored = stored.or(stream.stored);

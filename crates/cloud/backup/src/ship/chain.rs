@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use casemate_aws_wire::UnixMillis;
 use casemate_database::Database;
 use casemate_recovery::histories::Claim;
 use zeroize::Zeroizing;
@@ -30,7 +31,7 @@ pub(crate) struct Writer {
     /// Names this front end in what it writes.
     pub(crate) name: String,
     /// Reads the database's clock.
-    pub(crate) clock: Box<dyn Fn() -> Result<i64> + Send + Sync>,
+    pub(crate) clock: Box<dyn Fn() -> Result<UnixMillis> + Send + Sync>,
     pub(crate) permit: Permit,
     /// By which it recognizes its store, once it has one.
     pub(crate) claim: Mutex<Option<Claim>>,
@@ -185,13 +186,13 @@ impl Chain {
 
     /// Whether a new chain should replace this one. A chain without increments never ages, but a
     /// customer's chain that front ends cannot read is replaced at once.
-    pub(crate) fn is_outgrown(&self, now: i64, age_max: i64) -> bool {
+    pub(crate) fn is_outgrown(&self, now: UnixMillis, age_max: Duration) -> bool {
         self.base.is_some_and(|base| {
             let increments = self.bytes.saturating_sub(self.base_bytes);
             increments > self.base_bytes.max(INCREMENT_BYTES_MIN)
                 || self.next.sequence > base.sequence + INCREMENTS_MAX
                 || (self.stream.is_customers() && self.reader.is_none())
-                || (increments > 0 && now - base.time > age_max)
+                || (increments > 0 && now.since(base.time) > age_max)
         })
     }
 

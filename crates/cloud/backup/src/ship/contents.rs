@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use casemate_aws_wire::UnixMillis;
 
 use super::chain::{Chain, Writer};
 use super::follower::RETRY_MAX;
@@ -24,7 +26,7 @@ pub(crate) type Blobs = BTreeMap<String, u64>;
 struct Written {
     chain: Chain,
     number: u64,
-    began: i64,
+    began: UnixMillis,
     blobs: Blobs,
 }
 
@@ -39,8 +41,8 @@ struct State {
 
 pub(crate) struct Contents {
     writer: Arc<Writer>,
-    /// A chain is not extended after this many milliseconds, so that deleted blobs leave the store.
-    age_max: i64,
+    /// A chain is not extended after this long, so that deleted blobs leave the store.
+    age_max: Duration,
     state: Mutex<State>,
 }
 
@@ -51,7 +53,7 @@ fn differing(before: &Blobs, after: &Blobs) -> Vec<String> {
 }
 
 impl Contents {
-    pub(crate) fn new(writer: &Arc<Writer>, age_max: i64) -> Self {
+    pub(crate) fn new(writer: &Arc<Writer>, age_max: Duration) -> Self {
         Self { writer: Arc::clone(writer), age_max, state: Mutex::default() }
     }
 
@@ -86,7 +88,9 @@ impl Contents {
         let (catalog, stream) = (&self.writer.catalog, Stream::new(generation, CONTENTS));
         let (now, stored) = ((self.writer.clock)()?, catalog.chains(&stream)?.pop_last());
         let written = self.lock().written.take();
-        if let Some(written) = written.filter(|it| (0..self.age_max).contains(&(now - it.began))) {
+        if let Some(written) =
+            written.filter(|it| (it.began..it.began + self.age_max).contains(&now))
+        {
             let listing = catalog.listing(&stream, written.number)?;
             let is_whole = !has_gap(&listing) && listing.len() as u64 == written.chain.length();
             if is_whole && written.number == self.lock().highest {

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
+
 use super::chain::{Chain, Writer};
 use crate::layout::{Place, Stream};
 use crate::object::Needs;
@@ -236,7 +238,12 @@ impl Follower {
     }
 
     /// Starts a full backup in the background if the chain has outgrown its own.
-    pub(crate) fn renew_if_due(&mut self, busy: &Arc<AtomicBool>, now: i64, age_max: i64) {
+    pub(crate) fn renew_if_due(
+        &mut self,
+        busy: &Arc<AtomicBool>,
+        now: UnixMillis,
+        age_max: Duration,
+    ) {
         let may_retry = self.renewal_failed.is_none_or(|failed| failed.elapsed() > RENEWAL_RETRY);
         let due = self.renewal.is_none() && may_retry && self.chain.is_outgrown(now, age_max);
         let Some(turn) = due.then(|| Turn::take(busy)).flatten() else { return };

@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::Database;
 use casemate_sdk::provider::Connection;
 pub use generation::{claim_new_generation, own_generation};
@@ -70,10 +71,10 @@ pub trait Host: Send + Sync {
     fn supersede(&self, tip: &Tip, state: &str) -> Result<()>;
 
     /// The folders of the chains that retention must spare, if its period begins at `cutoff`.
-    fn kept_chains(&self, cutoff: i64) -> Result<Vec<String>>;
+    fn kept_chains(&self, cutoff: UnixMillis) -> Result<Vec<String>>;
 
-    /// The time in Unix milliseconds, if several clocks agree on it and deletions may run.
-    fn deletion_time(&self) -> Option<i64>;
+    /// The time, if several clocks agree on it and deletions may run.
+    fn deletion_time(&self) -> Option<UnixMillis>;
     /// Records that retention has deleted this folder.
     fn chain_deleted(&self, folder: &str);
     /// Records that objects have left this stream's folder, and that a new chain replaces them.

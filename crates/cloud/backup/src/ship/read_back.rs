@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_crypto::digest::sha256;
 use futures_util::{StreamExt as _, stream};
 
@@ -26,7 +27,7 @@ pub(crate) const PASSES_PER_ROUND: usize = 32;
 /// An object as it was when it was last verified.
 struct Seen {
     size: u64,
-    modified: i64,
+    modified: UnixMillis,
     digest: String,
 }
 

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_recovery::histories::Spared;
 
 use crate::Result;
@@ -16,8 +17,8 @@ use crate::layout::{CONTENTS, METADATA, Stream};
 
 pub(crate) struct Retention<'a> {
     pub(crate) catalog: &'a Catalog,
-    /// The start of the period, in Unix milliseconds.
-    pub(crate) cutoff: i64,
+    /// The start of the period.
+    pub(crate) cutoff: UnixMillis,
     /// Told of each deleted chain.
     pub(crate) deleted: &'a dyn Fn(&str),
     /// Whether a stream's cluster has HSMs.

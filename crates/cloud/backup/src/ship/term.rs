@@ -30,7 +30,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Between two checks for a second writer.
 pub(super) const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
-pub(super) const DAY_MILLIS: i64 = 86_400_000;
+pub(super) const DAY: Duration = Duration::from_hours(24);
 /// A chain with increments is replaced at this age, so that deleted keys leave the store.
 const CHAIN_DAYS_MAX: u16 = 7;
 /// Staggers the first full backups of a large installation.
@@ -60,11 +60,10 @@ impl Timer {
     }
 }
 
-/// In milliseconds.
-fn chain_age_max(retention_days: u16) -> i64 {
+fn chain_age_max(retention_days: u16) -> Duration {
     let days =
         if retention_days == 0 { CHAIN_DAYS_MAX } else { retention_days.min(CHAIN_DAYS_MAX) };
-    i64::from(days) * DAY_MILLIS
+    u32::from(days) * DAY
 }
 
 impl Term {

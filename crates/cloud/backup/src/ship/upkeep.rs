@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_recovery::histories::Claim;
 
 use super::read_back::Reader;
 use super::retention::Retention;
-use super::term::{DAY_MILLIS, HOUR, TICK, Term, Timer, WATCH_INTERVAL};
+use super::term::{DAY, HOUR, TICK, Term, Timer, WATCH_INTERVAL};
 use super::{Settings, generation};
 use crate::Result;
 use crate::histories::Review;
@@ -78,9 +79,10 @@ impl Term {
         Ok(())
     }
 
-    fn prune(&self, generation: u64, now: i64) -> Result<()> {
+    fn prune(&self, generation: u64, now: UnixMillis) -> Result<()> {
         let Settings { host, retention_days, database, .. } = &*self.settings;
-        let (hosted, cutoff) = (host.clusters()?, now - i64::from(*retention_days) * DAY_MILLIS);
+        let hosted = host.clusters()?;
+        let cutoff = now - u32::from(*retention_days) * DAY;
         let review = Review::new(&self.writer.catalog, database)?;
         let Some(shipped) = review.survey.history(generation) else { return Ok(()) };
         let retention = Retention {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use casemate_aws_wire::UnixMillis;
 use config::Location;
 pub use config::StoreConfig;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -43,8 +44,8 @@ pub struct Store {
 pub(crate) struct Listed {
     pub(crate) name: String,
     pub(crate) size: u64,
-    /// By the store's clock, in Unix milliseconds.
-    pub(crate) modified: i64,
+    /// By the store's clock.
+    pub(crate) modified: UnixMillis,
 }
 
 /// The client's own message omits the innermost cause, such as "connection refused".
@@ -194,7 +195,7 @@ impl Store {
         let objects = found.into_iter().map(|object| Listed {
             name: object.location.into(),
             size: object.size,
-            modified: object.last_modified.timestamp_millis(),
+            modified: UnixMillis(object.last_modified.timestamp_millis()),
         });
         let mut objects: Vec<_> = objects.collect();
         objects.sort_by(|a, b| a.name.cmp(&b.name));

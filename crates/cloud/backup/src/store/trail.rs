@@ -1,5 +1,6 @@
 //! Plain objects under names that the caller chooses, for a store that holds the audit trail.
 
+use casemate_aws_wire::UnixMillis;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::{Attribute, Attributes};
 
@@ -37,13 +38,13 @@ impl Store {
     }
 
     /// The objects below a folder in order, or those after the name `after`, which must be in that
-    /// folder. Each comes with the time of its last modification, in Unix milliseconds. The empty
-    /// objects without an extension, with which S3's tools mark folders, are left out.
+    /// folder. Each comes with the time of its last modification. The empty objects without an
+    /// extension, with which S3's tools mark folders, are left out.
     pub async fn list_plain(
         &self,
         folder: &str,
         after: Option<&str>,
-    ) -> Result<Vec<(String, i64)>> {
+    ) -> Result<Vec<(String, UnixMillis)>> {
         let mut listing = match after {
             Some(after) => self.objects.list_with_offset(Some(&folder.into()), &after.into()),
             None => self.objects.list(Some(&folder.into())),
@@ -54,9 +55,9 @@ impl Store {
             let page: Vec<_> = self.request(listing.by_ref().take(PAGE).try_collect()).await?;
             let is_last = page.len() < PAGE;
             objects.extend(
-                page.into_iter()
-                    .filter(|it| it.size > 0 || it.location.extension().is_some())
-                    .map(|it| (it.location.into(), it.last_modified.timestamp_millis())),
+                page.into_iter().filter(|it| it.size > 0 || it.location.extension().is_some()).map(
+                    |it| (it.location.into(), UnixMillis(it.last_modified.timestamp_millis())),
+                ),
             );
             if is_last {
                 break;

@@ -1,6 +1,9 @@
 //! The database's chains share their blobs. A restore shows `+a` for a blob and `-a` for a deletion.
 
 use std::fs;
+use std::time::Duration;
+
+use casemate_aws_wire::UnixMillis;
 
 use super::retention::{age, prune};
 use super::{CLUSTER, Site};
@@ -8,7 +11,7 @@ use crate::layout::CONTENTS;
 use crate::ship::contents::{Blobs, Contents};
 use crate::{METADATA, RestoreError, Selection};
 
-const AGE_MAX: i64 = 1000;
+const AGE_MAX: Duration = Duration::from_secs(1);
 
 fn site() -> (Site, Contents) {
     let site = Site::new();
@@ -40,7 +43,10 @@ fn a_blob_is_stored_once_and_each_chain_restores_its_own_blobs() {
 #[test]
 fn a_chain_that_is_old_abandoned_or_incomplete_is_not_extended() {
     let causes: [fn(&Site, &Contents); 4] = [
-        |site, _| site.clock.store(2 * AGE_MAX, std::sync::atomic::Ordering::Relaxed),
+        |site, _| {
+            site.clock
+                .store((UnixMillis::EPOCH + 2 * AGE_MAX).0, std::sync::atomic::Ordering::Relaxed);
+        },
         |_, contents| contents.abandon_chain(),
         |site, _| fs::remove_file(site.root().join(site.object(CONTENTS, 1, 0))).unwrap(),
         |_, contents| {

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use casemate_aws_wire::UnixMillis;
+
 use super::{CLUSTER, Site};
 use crate::{Archive, FILES, METADATA, Selection};
 
@@ -30,7 +32,10 @@ fn each_generation_offers_its_newest_copy_even_if_the_stream_has_ended() {
     let (mut archive, all) = (site.archive(), Selection::default());
     assert_eq!(read(&mut archive, all), (vec![(2, "abc".into()), (1, "ab".into())], 0));
     assert_eq!(read(&mut archive, Selection { generation: Some(1), ..all }).0, [(1, "ab".into())]);
-    assert_eq!(read(&mut archive, Selection { at: Some(early), ..all }).0, [(1, "a".into())]);
+    assert_eq!(
+        read(&mut archive, Selection { at: Some(UnixMillis(early)), ..all }).0,
+        [(1, "a".into())]
+    );
     let copies = archive.copies(CLUSTER, all).unwrap().copies;
     assert_eq!(copies.iter().map(|it| it.has_ended).collect::<Vec<_>>(), [true, false]);
 }

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::admin::backup::RecoveryKey;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -104,7 +105,7 @@ impl Site {
             name: String::new(),
             catalog: Catalog::new(store, runtime.handle().clone(), identity.signer()),
             identity,
-            clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
+            clock: Box::new(move || Ok(UnixMillis(time.fetch_add(1, Ordering::Relaxed) + 1))),
             permit: Permit::until(Instant::now() + Duration::from_secs(3600)),
             claim: Mutex::default(),
         });
@@ -206,6 +207,6 @@ impl Site {
     }
 
     fn at(&self, time: i64) -> std::result::Result<[String; 2], RestoreError> {
-        self.restore(Selection { at: Some(time), ..Selection::default() })
+        self.restore(Selection { at: Some(UnixMillis(time)), ..Selection::default() })
     }
 }

@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::fs::{self, File};
 use std::time::UNIX_EPOCH;
 
+use casemate_aws_wire::UnixMillis;
+
 use super::{CLUSTER, Site};
 use crate::ship::retention::Retention;
 use crate::{FILES, METADATA};
@@ -21,7 +23,7 @@ pub(super) fn prune(site: &Site, cutoff: i64, with_older: bool) -> Vec<String> {
     let (catalog, is_hosted) = (&site.writer.catalog, &|name: &str| name == CLUSTER);
     let retention = Retention {
         catalog,
-        cutoff,
+        cutoff: UnixMillis(cutoff),
         deleted: &note,
         is_hosted,
         kept: &[],

@@ -17,7 +17,7 @@ impl Site {
             name: String::new(),
             catalog: Catalog::new(store, runtime, identity.signer()),
             identity: Arc::new(identity),
-            clock: Box::new(move || Ok(time.fetch_add(1, Ordering::Relaxed) + 1)),
+            clock: Box::new(move || Ok(UnixMillis(time.fetch_add(1, Ordering::Relaxed) + 1))),
             permit: Permit::until(Instant::now() + Duration::from_secs(3600)),
             claim: Mutex::default(),
         });

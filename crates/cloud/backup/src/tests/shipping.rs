@@ -4,6 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::admin::backup::RecoveryKey;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -58,7 +59,7 @@ fn take(site: &mut Site, step: &Step) {
         }
         Step::Renew => {
             let follower = site.followers.get_mut(CLUSTER).unwrap();
-            follower.renew_if_due(&Arc::default(), i64::MAX / 2, 0);
+            follower.renew_if_due(&Arc::default(), UnixMillis(i64::MAX / 2), Duration::ZERO);
             // Its thread would race with a restart or an outage.
             while site.followers[CLUSTER].is_taking_full_backup() {
                 std::thread::sleep(Duration::from_millis(1));
@@ -101,7 +102,11 @@ fn an_idle_source_writes_nothing() {
     let before = site.now();
     site.ship(CLUSTER).unwrap();
     site.restart(CLUSTER);
-    site.followers.get_mut(CLUSTER).unwrap().renew_if_due(&Arc::default(), i64::MAX / 2, 0);
+    site.followers.get_mut(CLUSTER).unwrap().renew_if_due(
+        &Arc::default(),
+        UnixMillis(i64::MAX / 2),
+        Duration::ZERO,
+    );
     site.ship(CLUSTER).unwrap();
     assert_eq!(site.now(), before);
 }

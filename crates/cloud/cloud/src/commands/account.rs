@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use casemate_aws_wire::{Timestamp, ids};
+use casemate_aws_wire::{AccountId, Timestamp, UnixMillis, ids};
 use casemate_backend::error::Result;
 use casemate_backend::{Backend, START_TIMEOUT};
 use casemate_iam::{Account, AccountState, Credentials, EndedByAccount};
@@ -17,7 +17,7 @@ use super::account_usage::Usage;
 use super::arguments::Configured;
 use super::exec::Exec;
 
-const DAY_MILLIS: i64 = 24 * 3600 * 1000;
+const DAY: Duration = Duration::from_hours(24);
 /// Front ends hear of a change within this time. They cache access keys that were never used, too.
 pub(super) const PROPAGATION: Duration = Duration::from_secs(1);
 
@@ -42,7 +42,7 @@ pub(crate) enum Action {
         name: String,
         /// Twelve digits [default: random]
         #[arg(long)]
-        account_id: Option<String>,
+        account_id: Option<AccountId>,
     },
     /// List the accounts
     List,
@@ -50,28 +50,28 @@ pub(crate) enum Action {
     ResetRoot {
         /// The account
         #[arg(long)]
-        account_id: String,
+        account_id: AccountId,
     },
     /// Refuse all calls of an account and all use of its resources, and end its sessions
     Suspend {
         /// The account
         #[arg(long)]
-        account_id: String,
+        account_id: AccountId,
     },
     /// Undo `suspend`, or `close` within its waiting period
     Resume {
         /// The account
         #[arg(long)]
-        account_id: String,
+        account_id: AccountId,
     },
     /// Suspend an account, and delete its keys, clusters and backups after a waiting period
     Close {
         /// The account
         #[arg(long)]
-        account_id: String,
+        account_id: AccountId,
         /// From 7 to 90
-        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(i64).range(7..=90))]
-        waiting_days: i64,
+        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(7..=90))]
+        waiting_days: u32,
     },
     /// Deactivate one access key, and end the sessions that were obtained with it
     DisableKey {
@@ -83,7 +83,7 @@ pub(crate) enum Action {
     RevokeCredentials {
         /// The account
         #[arg(long, required_unless_present = "all")]
-        account_id: Option<String>,
+        account_id: Option<AccountId>,
         /// Every account
         #[arg(long, conflicts_with = "account_id")]
         all: bool,
@@ -144,7 +144,7 @@ impl Action {
         }
         // A slow clock must not shorten the waiting period.
         let closes = matches!(self, Self::Close { .. });
-        let lag = if closes { backend.installation.clock.lag()? } else { 0 };
+        let lag = if closes { backend.installation.clock.lag()? } else { Duration::ZERO };
         let changes_keys = matches!(
             self,
             Self::ResetRoot { .. }
@@ -160,7 +160,7 @@ impl Action {
         Ok(())
     }
 
-    async fn perform(self, backend: &Backend, clock_lag_millis: i64) -> Result<Value> {
+    async fn perform(self, backend: &Backend, clock_lag: Duration) -> Result<Value> {
         let Backend { iam, database, .. } = backend;
         match self {
             Self::Create { name, account_id } => {
@@ -178,14 +178,14 @@ impl Action {
             Self::Suspend { account_id } => Ok(describe(&iam.suspend_account(&account_id).await?)),
             Self::Resume { account_id } => Ok(describe(&iam.resume_account(&account_id).await?)),
             Self::Close { account_id, waiting_days } => {
-                let delete_at = Timestamp::now().0 + clock_lag_millis + waiting_days * DAY_MILLIS;
+                let delete_at = UnixMillis::now() + clock_lag + DAY * waiting_days;
                 Ok(describe(&iam.close_account(&account_id, Timestamp(delete_at)).await?))
             }
             Self::DisableKey { access_key_id } => {
                 Ok(describe_ended(&iam.disable_access_key(&access_key_id).await?))
             }
             Self::RevokeCredentials { account_id, .. } => {
-                Ok(describe_ended(&iam.revoke_credentials(account_id.as_deref()).await?))
+                Ok(describe_ended(&iam.revoke_credentials(account_id.as_ref()).await?))
             }
             Self::RestoreKeyAccess { key_arn, replace, force } => {
                 let repair = if replace { PolicyRepair::Replace } else { PolicyRepair::Append };
@@ -201,7 +201,7 @@ impl Action {
     }
 }
 
-fn root_credentials(account: &str, credentials: &Credentials) -> Value {
+fn root_credentials(account: &AccountId, credentials: &Credentials) -> Value {
     json!({
         "Account": account,
         "AccessKeyId": credentials.access_key_id,

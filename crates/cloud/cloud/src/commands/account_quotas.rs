@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use casemate_aws_wire::AccountId;
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
 use casemate_backend::usage_quotas::UsageQuotas;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 pub(crate) struct Quotas {
     /// The account
     #[arg(long)]
-    account_id: String,
+    account_id: AccountId,
     /// A change, such as kms.keys=500 or kms.keys=default; can be repeated
     #[arg(long, value_name = "QUOTA=VALUE", value_parser = assignment)]
     set: Vec<(Quota, Option<u32>)>,

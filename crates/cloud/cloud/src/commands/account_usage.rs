@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{AccountId, Timestamp};
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
 use casemate_control_plane::Holdings;
@@ -39,7 +39,7 @@ pub(crate) struct Usage {
     month: Option<String>,
     /// Only this account
     #[arg(long)]
-    account_id: Option<String>,
+    account_id: Option<AccountId>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -94,7 +94,7 @@ impl Usage {
             ..Default::default()
         };
         let holdings = installation.backups.holdings()?;
-        let row = |(id, name): (String, String)| {
+        let row = |(id, name): (AccountId, String)| {
             let Holdings { clusters, hsms, backups, backup_bytes } =
                 holdings.get(&id).copied().unwrap_or_default();
             let [keys, requests, objects, bytes] =

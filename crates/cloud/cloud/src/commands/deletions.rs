@@ -1,6 +1,6 @@
 //! `deletions`.
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
 use casemate_control_plane::Deletions;
@@ -42,7 +42,7 @@ impl Configured<Action> {
 async fn print_keys_at_risk(database: &Database) -> Result<()> {
     casemate_kms::migrate(database).await?;
     let at = |millis| format!("at {}", Timestamp(millis).iso8601());
-    for key in CalledKey::list(database, 0, usize::MAX).await? {
+    for key in CalledKey::list(database, UnixMillis::EPOCH, usize::MAX).await? {
         let CalledKey { arn, operation, caller, .. } = &key;
         let when = key.deletion.map_or_else(|| "after its replicas".into(), at);
         println!("{arn} will be deleted {when}, but {caller} called {operation} {}.", at(key.time));

@@ -131,11 +131,8 @@ impl Action {
                 list_subnets(&Backend::open_even_if_handed_over(config_file)?)?;
             }
             Self::List { json } => {
-                let hosts = Backend::open_even_if_handed_over(config_file)?
-                    .installation
-                    .hosts
-                    .reports()?
-                    .unwrap_or_default();
+                let backend = Backend::open_even_if_handed_over(config_file)?;
+                let hosts = backend.installation.hosts.reports()?.unwrap_or_default();
                 if json {
                     println!("{:#}", serde_json::json!(hosts));
                 } else {
@@ -154,17 +151,13 @@ impl Action {
                 )?;
             }
             Self::Undrain { address } => {
-                Backend::open_even_if_handed_over(config_file)?
-                    .installation
-                    .hosts
-                    .undrain(address)?;
+                let backend = Backend::open_even_if_handed_over(config_file)?;
+                backend.installation.hosts.undrain(address)?;
                 println!("{address} may take HSMs again.");
             }
             Self::Release { address, daemon } => {
-                Backend::open_even_if_handed_over(config_file)?
-                    .installation
-                    .hosts
-                    .release(address, &daemon)?;
+                let backend = Backend::open_even_if_handed_over(config_file)?;
+                backend.installation.hosts.release(address, &daemon)?;
                 println!("{address} is zeroized, and returns to the pool.");
             }
         }

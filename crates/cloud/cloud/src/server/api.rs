@@ -10,7 +10,7 @@ use std::time::Instant;
 use casemate_aws_wire::ids::{self, Uuid};
 use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_aws_wire::sigv4::{SOURCE_ARN_HEADER, Signature, TARGET_HEADER, wrong_region};
-use casemate_aws_wire::{Error, Input, Output, Protocol, Result};
+use casemate_aws_wire::{Error, Input, Output, Protocol, Region, Result};
 use casemate_backend::Backend;
 use casemate_control_plane::ApiSettings;
 use casemate_iam::{Call, Effect, Federation, Gateway, Iam, Origin, RateLimiter, ServiceInfo};
@@ -239,7 +239,8 @@ impl Api {
             Box::pin(events.record_rejection(&self.iam, signed, operation, origin, error)).await;
         }
         let caller = caller.inspect_err(|error| self.monitor.reads.count(error.status))?;
-        let (service, region) = (route.service.name, signature.region());
+        let service = route.service.name;
+        let region = &Region::new(signature.region());
         // Clients sign for these global services in us-east-1, wherever they are.
         if !["iam", "sts"].contains(&service) && !self.settings.serves(region) {
             let served = self.settings.regions.join(", ");

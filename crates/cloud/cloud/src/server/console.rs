@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use casemate_aws_wire::Result;
 use casemate_aws_wire::limits::BODY_BYTES;
+use casemate_aws_wire::{Region, Result};
 use casemate_backend::Backend;
 use casemate_backend::config::Config;
 use casemate_console::{Console, KeyType, Services, Sessions};
@@ -52,7 +52,7 @@ impl Services for GatewayServices {
         &self.federation
     }
 
-    fn regions(&self) -> &[String] {
+    fn regions(&self) -> &[Region] {
         &self.settings.regions
     }
 

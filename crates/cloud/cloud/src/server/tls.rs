@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use casemate_aws_wire::UnixSeconds;
 use casemate_backend::config::Config;
 use casemate_backend::error::{Context as _, Result};
 use casemate_backend::files;
@@ -37,7 +38,7 @@ pub(crate) struct Certificate {
 struct Loaded {
     acceptor: TlsAcceptor,
     chain: Vec<Vec<u8>>,
-    validity: Range<i64>,
+    validity: Range<UnixSeconds>,
     authority: String,
 }
 
@@ -84,7 +85,7 @@ impl Certificate {
     }
 
     /// The period of the chain's certificate that expires first, in Unix seconds.
-    pub(crate) fn validity(&self) -> Range<i64> {
+    pub(crate) fn validity(&self) -> Range<UnixSeconds> {
         self.current().validity.clone()
     }
 

@@ -2,7 +2,8 @@
 //! the same caller, so that service's permissions, rules and events apply.
 
 use casemate_aws_wire::{
-    Arn, Error, Input, Output, Params, Protocol, Result, Tags, Text, add_tags, input, validate,
+    AccountId, Arn, Error, Input, Output, Params, Protocol, Region, Result, Tags, Text, add_tags,
+    input, validate,
 };
 use casemate_iam::policy::{Access, tag_context};
 use casemate_iam::{Call, Origin};
@@ -81,7 +82,7 @@ impl Change {
     }
 
     /// The call that changes one resource of this account and region.
-    fn delegate(&self, text: &str, account: &str, region: &str) -> Result<Delegated> {
+    fn delegate(&self, text: &str, account: &AccountId, region: &Region) -> Result<Delegated> {
         let arn = Arn::parse(text).ok_or_else(|| Error::validation("This is not an ARN."))?;
         let region = if arn.service == "iam" { "" } else { region };
         if (arn.partition, arn.account, arn.region) != ("aws", account, region) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::{AttributeType, Attributes, KeyPairSpec, MechanismType, Object};
 
 use super::service::{ServiceAccess, Session};
@@ -84,9 +85,9 @@ impl TrailKey {
         })
     }
 
-    /// The time for a digest, in Unix milliseconds. It fails unless the clocks agree. Unlike a
+    /// The time for a digest. It fails unless the clocks agree. Unlike a
     /// deletion, a digest does not wait after a jump, which a long outage also looks like.
-    pub fn time(&self) -> Result<i64> {
+    pub fn time(&self) -> Result<UnixMillis> {
         let agreed = self.clock.read()?.agreed().ok();
         agreed.ok_or_else(|| invalid("the HSMs do not confirm this machine's clock"))
     }

@@ -1,5 +1,7 @@
 //! Listing, copying, keeping and deleting backups. The reconciler takes them.
 
+use std::time::Duration;
+
 use casemate_aws_wire::{Output, PageRequest, Region, Result, ids};
 use casemate_iam::Call;
 use serde_json::json;
@@ -13,7 +15,7 @@ use super::{CloudHsm, sharing};
 use crate::limits::COPIES_PER_REGION;
 use crate::model::{Backup, BackupSource, BackupState, regional_scope};
 
-const PENDING_DELETION_MILLIS: i64 = 7 * 24 * 3600 * 1000;
+const PENDING_DELETION: Duration = Duration::from_hours(7 * 24);
 
 const FILTERS: &[Filter<Backup>] = &[
     ("backupIds", |backup| backup.id.clone()),
@@ -56,7 +58,7 @@ impl CloudHsm {
         };
         let position = |backup: &&Backup| {
             let ascending = request.sort_ascending == Some(true);
-            let rank = if ascending { backup.created } else { i64::MAX - backup.created };
+            let rank = if ascending { backup.created.0 } else { i64::MAX - backup.created.0 };
             format!("{rank:020}{}", backup.id)
         };
         let mut backups = request.filter_borrowed(backups, FILTERS)?;
@@ -143,7 +145,7 @@ impl CloudHsm {
         let now = call.origin.time.0 + self.probes.clock_lag().await?;
         let change = |backup: &mut Backup| {
             backup.state = BackupState::PendingDeletion;
-            backup.delete_at = Some(now + PENDING_DELETION_MILLIS);
+            backup.delete_at = Some(now + PENDING_DELETION);
         };
         self.change_backup(call, &backup_id, BackupState::Ready, change).await
     }

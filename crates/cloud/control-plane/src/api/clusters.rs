@@ -1,6 +1,7 @@
 //! Creating, describing, modifying and deleting clusters.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use casemate_aws_wire::{Output, PageRequest, Result, Tags, ids, validate};
 use casemate_database::{Record as _, Transaction};
@@ -20,7 +21,7 @@ use crate::model::{
 use crate::network::{SecurityGroup, Subnet, Vpc};
 
 /// How long `DescribeClusters` lists a deleted cluster.
-const DELETED_VISIBLE_MILLIS: i64 = 3600 * 1000;
+const DELETED_VISIBLE: Duration = Duration::from_hours(1);
 
 const FILTERS: &[Filter<Cluster>] = &[
     ("clusterIds", |cluster| cluster.id.clone()),
@@ -170,7 +171,7 @@ impl CloudHsm {
         authorize(call, call.operation, "*", NO_TAGS, NO_TAGS)?;
         let page = PageRequest::new(request.next_token.as_deref(), request.max_results, 25)?;
         let mut clusters = request.filter(self.database.list(&scope(call)).await?, FILTERS)?;
-        let recently = Some(call.origin.time.0 - DELETED_VISIBLE_MILLIS);
+        let recently = Some(call.origin.time.0 - DELETED_VISIBLE);
         clusters.retain(|it| it.state != ClusterState::Deleted || it.deleted > recently);
         let (clusters, token) = page.select(clusters, |it| format!("{:020}{}", it.created, it.id));
         call.reply(&Shape::page("Clusters", clusters.iter().map(output::cluster).collect(), token))

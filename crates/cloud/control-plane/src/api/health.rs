@@ -1,7 +1,7 @@
 //! `DescribeClusterHealth`, the console's view of one cluster. It is authorized as
 //! `DescribeClusters`.
 
-use casemate_aws_wire::{Output, Result, Timestamp};
+use casemate_aws_wire::{Output, Result, Timestamp, UnixMillis, UnixSeconds};
 use casemate_database::Record as _;
 use casemate_iam::Call;
 use casemate_sdk::admin::MemberHealth;
@@ -29,7 +29,7 @@ casemate_aws_wire::input! {
 fn expiry(pem: Option<&str>) -> Option<Timestamp> {
     let bundle = from_pem(pem?)?;
     let seconds = parse_all(&bundle)?.iter().map(|it| it.expiry()).min()?;
-    Some(Timestamp(i64::try_from(seconds).ok()?.saturating_mul(1000)))
+    Some(Timestamp(UnixSeconds(i64::try_from(seconds).ok()?).to_millis()))
 }
 
 fn is_leaving(instance: &Instance) -> bool {
@@ -79,7 +79,7 @@ fn member(instance: &Instance, observation: &Observation, status: Option<&Status
         "Connections": own.map(|it| it.connections),
         "RequestRates": observation.rates,
         "Version": own.map(|it| &it.version),
-        "StartTimestamp": (instance.started > 0).then_some(Timestamp(instance.started)),
+        "StartTimestamp": (instance.started > UnixMillis::EPOCH).then_some(Timestamp(instance.started)),
     })
 }
 
@@ -124,7 +124,7 @@ impl CloudHsm {
             "Custody": cluster.custody,
             "HasAcceptList": cluster.attestation.is_some(),
             "CertificateExpiry":
-                renewed.map(|seconds| Timestamp(seconds.saturating_mul(1000))).or_else(installed),
+                renewed.map(|seconds| Timestamp(UnixSeconds(seconds).to_millis())).or_else(installed),
             "Members": members.collect::<Value>(),
         }));
         call.reply(&result.with("Cluster", output::cluster(&cluster)))

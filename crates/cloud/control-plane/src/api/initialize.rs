@@ -116,7 +116,7 @@ impl CloudHsm {
             return modify(&self.database, call, id, NO_TAGS, change).await;
         }
         let checked: Cluster = owned(call, id, self.database.get(id).await?, NO_TAGS)?;
-        let now = Validity::at(call.origin.time.seconds().unsigned_abs());
+        let now = Validity::at(call.origin.time.seconds().0.unsigned_abs());
         let (chain, anchor) = verify(&request, pending_csr(&checked)?, now)?;
         if checked.attested_terms().is_some_and(|it| Some(it.trust_anchor) != from_pem(&anchor)) {
             return Err(invalid("TrustAnchor must be the one that came with the accept list."));

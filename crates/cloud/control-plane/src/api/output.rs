@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::{Tags, Timestamp};
+use casemate_aws_wire::{Tags, Timestamp, UnixMillis};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -40,7 +40,7 @@ impl Shape {
         Self::new(json!({})).with(name, self)
     }
 
-    pub(super) fn time(millis: i64) -> Self {
+    pub(super) fn time(millis: UnixMillis) -> Self {
         Self::Time(Timestamp(millis))
     }
 

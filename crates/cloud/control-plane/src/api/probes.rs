@@ -65,8 +65,8 @@ impl Probes {
         self.by_instance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// By how many milliseconds this front end's clock is behind the HSMs'.
-    pub(super) async fn clock_lag(&self) -> Result<i64> {
+    /// By how much this front end's clock is behind the HSMs'.
+    pub(super) async fn clock_lag(&self) -> Result<Duration> {
         let clock = Arc::clone(&self.clock);
         let lag = tokio::task::spawn_blocking(move || clock.lag()).await;
         lag.map_err(Error::internal)?.map_err(Error::internal)

@@ -1,5 +1,6 @@
 //! Where a copy stands, and how a cluster's incarnations descend from each other. It does no I/O.
 
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::backup_chain::Link;
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +48,7 @@ pub(super) struct Lineage {
     ends: Vec<Position>,
     /// The incarnations that went back in time, each with the time of its first copy after that.
     #[serde(default)]
-    rollbacks: Vec<(String, i64)>,
+    rollbacks: Vec<(String, UnixMillis)>,
 }
 
 fn push_bounded<T>(list: &mut Vec<T>, item: T) {
@@ -85,11 +86,11 @@ impl Lineage {
         ours.any(|our| theirs.iter().any(|their| their.incarnation == our.incarnation))
     }
 
-    pub(super) fn rollback_of(&self, incarnation: &str) -> Option<i64> {
+    pub(super) fn rollback_of(&self, incarnation: &str) -> Option<UnixMillis> {
         self.rollbacks.iter().rfind(|(it, _)| it == incarnation).map(|(_, time)| *time)
     }
 
-    pub(super) fn note_rollback(&mut self, incarnation: &str, time: i64) {
+    pub(super) fn note_rollback(&mut self, incarnation: &str, time: UnixMillis) {
         push_bounded(&mut self.rollbacks, (incarnation.to_owned(), time));
     }
 

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Seek as _;
+use std::time::Duration;
 
 use casemate_database::Record as _;
 
@@ -26,7 +27,8 @@ impl Backups {
         let is_future =
             |it: &Backup| it.cluster_id == record.cluster_id && it.created > record.created;
         for backup in site.run(site.database.list(&record.scope()))?.into_iter().filter(is_future) {
-            let date_back = |it: &mut Backup| it.created = record.created - 1;
+            let date_back =
+                |it: &mut Backup| it.created = record.created - Duration::from_millis(1);
             site.run(site.database.update(&backup.id, date_back))?;
         }
         Ok(record)

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use casemate_aws_wire::AccountId;
+
 use super::Backups;
 use crate::model::{BackupState, ClusterState};
 use crate::site::error::Result;
@@ -21,13 +23,13 @@ pub struct Holdings {
 
 impl Backups {
     /// By account. One that has nothing is absent.
-    pub fn holdings(&self) -> Result<BTreeMap<String, Holdings>> {
+    pub fn holdings(&self) -> Result<BTreeMap<AccountId, Holdings>> {
         let site = &self.site;
-        let mut accounts = BTreeMap::<String, Holdings>::new();
+        let mut accounts = BTreeMap::<AccountId, Holdings>::new();
 
         let clusters = site.run(self.clusters.cluster_table.read())?;
         for cluster in clusters.records().filter(|it| it.state != ClusterState::Deleted) {
-            let holdings = accounts.entry(cluster.account.to_string()).or_default();
+            let holdings = accounts.entry(cluster.account.clone()).or_default();
             holdings.clusters += 1;
             holdings.hsms += cluster.hsms.len() as u64;
         }
@@ -36,7 +38,7 @@ impl Backups {
         let sizes = site.run(site.database.blob_sizes())?;
         let mut counted = BTreeSet::new();
         for backup in backups.records().filter(|it| it.state != BackupState::Deleted) {
-            let holdings = accounts.entry(backup.account.to_string()).or_default();
+            let holdings = accounts.entry(backup.account.clone()).or_default();
             holdings.backups += 1;
             if counted.insert(&backup.content) {
                 holdings.backup_bytes += sizes.get(&backup.content).unwrap_or(&0);

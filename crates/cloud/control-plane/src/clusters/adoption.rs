@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{AccountId, Region, Tags, now_millis};
+use casemate_aws_wire::{AccountId, Region, Tags, UnixMillis};
 use casemate_database::Transaction;
 use ipnet::Ipv4Net;
 
@@ -28,7 +28,7 @@ pub struct Adoption<'a> {
     /// If empty, the daemons that were started for the cluster and have not been set aside.
     pub daemons: &'a [String],
     /// The owner of a cluster that is created.
-    pub account: Option<&'a str>,
+    pub account: Option<&'a AccountId>,
     /// Its VPC; by default the account's default VPC.
     pub vpc: Option<&'a str>,
     /// The customer's CA certificate in PEM, which a custom key store needs.
@@ -63,7 +63,7 @@ impl Census {
                 let hsms = cluster.iter().flat_map(|it| &it.hsms);
                 let slot = hsms.map(Slot::from).find(|slot| slot.id == daemon.slot_id());
                 let slot = slot.unwrap_or_else(|| Slot::without_interface(daemon));
-                Instance::adopted(daemon, slot, release, now_millis())
+                Instance::adopted(daemon, slot, release, UnixMillis::now())
             };
             let members = daemons.iter().map(member).collect();
             let mut next = Deployment { id: id.to_owned(), ..old.taken_over_by(members) };
@@ -167,7 +167,7 @@ async fn new_cluster(
 
     let unowned =
         || invalid(format!("the database does not know {id}: name its owner with --account"));
-    let account = &AccountId::new(request.account.ok_or_else(unowned)?);
+    let account = request.account.ok_or_else(unowned)?;
     let zone = daemons.first().map_or("", |it| &it.addresses.zone);
     let region = &Region::new(zone.trim_end_matches(|letter: char| letter.is_ascii_lowercase()));
     let scope = regional_scope(account, region);
@@ -214,7 +214,7 @@ async fn new_cluster(
         trust_anchor: None,
         hsms: Vec::new(),
         tags: Tags::new(),
-        created: now_millis(),
+        created: UnixMillis::now(),
         deleted: None,
     })
 }
@@ -283,7 +283,7 @@ async fn add_hsm(
         host: None,
         state: HsmState::Degraded,
         state_message: String::new(),
-        created: now_millis(),
+        created: UnixMillis::now(),
     });
     Ok(())
 }

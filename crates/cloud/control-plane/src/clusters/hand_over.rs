@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Migration, Record, Schema};
 use casemate_sdk::Refusal;
 use casemate_sdk::provider::ProviderError;
@@ -21,8 +22,8 @@ const ID: &str = "current";
 pub struct HandOver {
     /// How far it has come.
     pub stage: HandOverStage,
-    /// When it reached that stage, in Unix milliseconds.
-    pub time: i64,
+    /// When it reached that stage.
+    pub time: UnixMillis,
     /// The customers' clusters that may be refusing writes.
     pub paused: Vec<String>,
 }

@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::admin::MemberHealth;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ pub struct Voter {
     pub is_healthy: bool,
 }
 
-/// A service cluster as this front end sees it. Times are Unix milliseconds.
+/// A service cluster as this front end sees it.
 #[derive(Clone, Debug, Serialize)]
 pub struct ClusterHealth {
     /// Its name.
@@ -44,9 +45,9 @@ pub struct ClusterHealth {
     /// The number of its token objects. Absent if no HSM answers.
     pub objects: Option<u64>,
     /// When the first of its certificates expires.
-    pub certificate_expires: Option<i64>,
+    pub certificate_expires: Option<UnixMillis>,
     /// When its last local backup was taken.
-    pub last_backup: Option<i64>,
+    pub last_backup: Option<UnixMillis>,
     /// The free bytes on the HSM that has the fewest.
     pub disk_free: Option<u64>,
     /// The size of that HSM's disk.
@@ -99,9 +100,9 @@ fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation
     let seconds = own()
         .map(|it| it.certificate_end)
         .chain(status.into_iter().flat_map(|it| [it.cluster_certificate_end, it.trust_anchor_end]));
-    let ends = seconds.filter_map(|it| i64::try_from(it).ok()?.checked_mul(1_000));
-    let validity = DAEMON_VALIDITY.whole_seconds() * 1_000;
-    let starts = record.instances.iter().map(|it| it.started).filter(|it| *it > 0);
+    let ends = seconds.filter_map(|it| i64::try_from(it).ok()?.checked_mul(1_000)).map(UnixMillis);
+    let validity = DAEMON_VALIDITY.unsigned_abs();
+    let starts = record.instances.iter().map(|it| it.started).filter(|it| *it > UnixMillis::EPOCH);
 
     let fullest = own().filter(|it| it.disk_size > 0).min_by_key(|it| it.disk_free);
     let failed = hsms().filter(|it| {
@@ -119,8 +120,11 @@ fn summarize(ready: bool, wanted: usize, record: &Deployment, seen: &Observation
         cause: (!causes.is_empty()).then(|| causes.join("; ")),
         feature_level: status.map_or(0, |it| it.feature_level),
         objects: status.map(|it| it.objects),
-        certificate_expires: ends.filter(|it| *it > 0).chain(starts.map(|it| it + validity)).min(),
-        last_backup: record.backup.as_ref().map(|it| it.taken).filter(|it| *it > 0),
+        certificate_expires: ends
+            .filter(|it| *it > UnixMillis::EPOCH)
+            .chain(starts.map(|it| it + validity))
+            .min(),
+        last_backup: record.backup.as_ref().map(|it| it.taken).filter(|it| *it > UnixMillis::EPOCH),
         disk_free: fullest.map(|it| it.disk_free),
         disk_size: fullest.map(|it| it.disk_size),
     }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Migration, Record, Schema};
 use casemate_iam::Activity;
 use serde::{Deserialize, Serialize};
@@ -23,8 +24,8 @@ pub struct AbandonedChain {
     pub stream: String,
     /// Its folder in the store.
     pub folder: String,
-    /// When its last object was written, in Unix milliseconds.
-    pub time: i64,
+    /// When its last object was written.
+    pub time: UnixMillis,
     /// The front end that wrote that.
     pub writer: Option<String>,
     /// For the files: the version of their credentials.
@@ -33,7 +34,7 @@ pub struct AbandonedChain {
     pub state: ChainState,
     /// When the operator gave it up. Retention spares it for a full period from then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub given_up: Option<i64>,
+    pub given_up: Option<UnixMillis>,
 }
 
 /// What has become of an abandoned chain.

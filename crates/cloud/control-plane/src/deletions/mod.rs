@@ -6,7 +6,7 @@ pub(crate) mod abandoned;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_database::LostWrites;
 use serde::Serialize;
 
@@ -70,9 +70,9 @@ impl Deletions {
         }
     }
 
-    /// The time by which to delete or prune, in Unix milliseconds. `None` while deletions are
+    /// The time by which to delete or prune. `None` while deletions are
     /// suspended, the clocks disagree or have jumped, or the database may have lost a cancellation.
-    pub fn time(&self) -> Result<Option<i64>> {
+    pub fn time(&self) -> Result<Option<UnixMillis>> {
         let time = self.clock.time()?;
 
         // In this order, because a loss is recorded before the history counts as confirmed.

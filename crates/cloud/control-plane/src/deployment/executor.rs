@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
 use std::path::Path;
 
-use casemate_aws_wire::{Region, now_millis};
+use casemate_aws_wire::{Region, UnixMillis};
 use casemate_iam::Activity;
 use casemate_sdk::Refusal;
 use casemate_sdk::admin::backup::RestoreTarget;
@@ -244,7 +244,7 @@ impl<'a> Executor<'a> {
 
     /// Verifies the stored copy too.
     fn back_up(&mut self) -> Result<()> {
-        let (site, taken) = (self.site, now_millis());
+        let (site, taken) = (self.site, UnixMillis::now());
         let view = most_advanced(site, &self.record, self.seen);
         let view = view.ok_or_else(|| invalid("no HSM answers"))?;
         if let Some(last) = self.unchanged_backup(&view)? {

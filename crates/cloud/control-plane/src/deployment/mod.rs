@@ -29,7 +29,7 @@ mod step;
 
 use std::time::Duration;
 
-use casemate_aws_wire::{ids, now_millis};
+use casemate_aws_wire::{UnixMillis, ids};
 pub(crate) use executor::{most_advanced, take_backup};
 use monitor::Monitor;
 use observation::Observation;
@@ -105,7 +105,7 @@ fn setting(
         on_hosts: pool.is_some(),
         pool: pool.transpose()?.unwrap_or_default(),
         grace: Duration::from_secs(site.config.grace_seconds),
-        now: now_millis(),
+        now: UnixMillis::now(),
         agreed_time: may_raise.then(|| custodian.agreed_time()).flatten(),
         suffix: ids::base32("", 6),
     })

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::HsmId;
 use casemate_sdk::admin::MemberHealth;
 use casemate_sdk::limits::voters_among;
@@ -246,9 +247,13 @@ impl Observation {
     }
 
     /// The wall clocks of the HSMs that report one.
-    pub(crate) fn clocks(&self) -> Vec<i64> {
+    pub(crate) fn clocks(&self) -> Vec<UnixMillis> {
         let answers = self.readings.values().filter_map(|it| it.health.as_ref());
-        answers.filter_map(|it| i64::try_from(it.clock_ms).ok()).filter(|it| *it > 0).collect()
+        answers
+            .filter_map(|it| i64::try_from(it.clock_ms).ok())
+            .filter(|it| *it > 0)
+            .map(UnixMillis)
+            .collect()
     }
 
     /// Without a majority this is the most advanced copy, even if that HSM was on its way out.

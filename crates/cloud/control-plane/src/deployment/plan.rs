@@ -5,7 +5,7 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use casemate_aws_wire::AccountId;
+use casemate_aws_wire::{AccountId, UnixMillis};
 use casemate_sdk::backup_chain::Link;
 use casemate_sdk::limits::voters_among;
 use casemate_sdk::provider::{Custody, Health, JoinRequest};
@@ -143,7 +143,7 @@ pub(crate) trait Custodian {
     /// The backup's key, encrypted for `target`; `None` if only the customer has it.
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>>;
     /// The time, if the installation's clocks agree on it.
-    fn agreed_time(&self) -> Option<i64>;
+    fn agreed_time(&self) -> Option<UnixMillis>;
     /// Makes the plan want the slot of an unknown daemon.
     fn enlist(&self, _daemon: &Unknown) -> Result<()> {
         Ok(())

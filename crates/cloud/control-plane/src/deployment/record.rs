@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::Record;
 use casemate_sdk::provider::Connection;
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,7 @@ pub(crate) struct Deployment {
     pub(crate) abandoned: Vec<String>,
     /// Since when all daemons have known a higher feature level, by the clocks' agreed time.
     #[serde(default)]
-    pub(crate) upgraded: Option<i64>,
+    pub(crate) upgraded: Option<UnixMillis>,
 }
 
 const ABANDONED_MAX: usize = 256;
@@ -76,7 +77,7 @@ impl Record for Deployment {
 pub(crate) struct LastBackup {
     /// Names the stored bytes.
     pub(crate) content: String,
-    pub(crate) taken: i64,
+    pub(crate) taken: UnixMillis,
     /// The history that it belongs to, and its last log entry. Times order no backups.
     #[serde(default)]
     pub(crate) incarnation: Option<String>,
@@ -116,7 +117,7 @@ pub(crate) struct Instance {
     /// The driver's release, the CA generation and the time of its last start.
     pub(crate) release: String,
     pub(crate) authority: usize,
-    pub(crate) started: i64,
+    pub(crate) started: UnixMillis,
     /// The HSMs that were members at its last start. A joining daemon asks only these.
     #[serde(default)]
     pub(crate) peers: Vec<Ipv4Addr>,
@@ -153,7 +154,7 @@ impl Instance {
             member_id: None,
             release: String::new(),
             authority: 0,
-            started: 0,
+            started: UnixMillis::EPOCH,
             peers: Vec::new(),
             upgrading: false,
             moved: false,

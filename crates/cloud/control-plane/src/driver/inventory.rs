@@ -94,6 +94,7 @@ impl HostState {
 
 /// One host, for the operator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct HostReport {
     /// Its address.
     pub address: Ipv4Addr,

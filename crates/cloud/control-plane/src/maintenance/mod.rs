@@ -6,7 +6,7 @@ mod obstacles;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use casemate_aws_wire::now_millis;
+use casemate_aws_wire::UnixMillis;
 use serde::Serialize;
 
 pub use self::obstacles::Obstacles;
@@ -28,8 +28,8 @@ pub struct MaintenanceState {
 pub struct JobState {
     /// The cluster's id or the job's name.
     pub job: String,
-    /// When its last pass ended, in Unix milliseconds.
-    pub last_pass: i64,
+    /// When its last pass ended.
+    pub last_pass: UnixMillis,
     /// Set if that pass failed.
     pub failure: Option<Failure>,
 }
@@ -41,8 +41,8 @@ pub struct Failure {
     pub step: &'static str,
     /// Its latest error.
     pub message: String,
-    /// When the job began to fail, in Unix milliseconds.
-    pub since: i64,
+    /// When the job began to fail.
+    pub since: UnixMillis,
 }
 
 impl Failure {
@@ -85,7 +85,7 @@ impl Maintenance {
         let before = jobs.remove(job).and_then(|it| it.failure);
         let is_news = failure.as_ref().map(|it| &it.1) != before.as_ref().map(|it| &it.message);
 
-        let now = now_millis();
+        let now = UnixMillis::now();
         let since = before.map_or(now, |it| it.since);
         let failure = failure.map(|(step, message)| Failure { step, message, since });
         jobs.insert(job.to_owned(), JobState { job: job.to_owned(), last_pass: now, failure });

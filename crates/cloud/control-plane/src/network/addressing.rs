@@ -62,6 +62,8 @@ impl Addressing {
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::UnixMillis;
+
     use super::*;
     use crate::model::HsmState;
 
@@ -83,7 +85,7 @@ mod tests {
                 host: None,
                 state: HsmState::Active,
                 state_message: String::new(),
-                created: 0,
+                created: UnixMillis::EPOCH,
             };
             let all = [Addressing::Host, Addressing::Subnet, Addressing::Provider(provider)];
             assert_eq!(all.map(|it| it.serves(&hsm, subnet)), kept, "{interface} {address}");

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Database, Result};
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ const TERM: Duration = Duration::from_secs(7 * 86_400);
 struct Listing {
     hosts: BTreeSet<Ipv4Addr>,
     /// Since when its front end has had these hosts, on the database's clock.
-    since: i64,
+    since: UnixMillis,
     #[serde(skip)]
     is_running: bool,
 }
@@ -66,6 +67,8 @@ impl PoolConfig {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use casemate_aws_wire::UnixMillis;
+
     use super::{Listing, lists};
 
     #[test]
@@ -73,8 +76,8 @@ mod tests {
         let [known, other, unlisted] = [1, 2, 3].map(Ipv4Addr::from_bits);
         for (since, is_running, counts) in [(1, true, true), (3, false, true), (1, false, false)] {
             let listings = [
-                Listing { hosts: [known].into(), since: 2, is_running: true },
-                Listing { hosts: [known, other].into(), since, is_running },
+                Listing { hosts: [known].into(), since: UnixMillis(2), is_running: true },
+                Listing { hosts: [known, other].into(), since: UnixMillis(since), is_running },
             ];
             assert_eq!(lists(&listings, &[known].into(), other), counts);
             assert!(!lists(&listings, &[known].into(), unlisted));

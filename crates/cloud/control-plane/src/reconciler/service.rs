@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::admin::Admin;
 use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_sdk::backup_chain::Link;
@@ -192,7 +193,7 @@ impl Custodian for Service<'_> {
         result.map(Some)
     }
 
-    fn agreed_time(&self) -> Option<i64> {
+    fn agreed_time(&self) -> Option<UnixMillis> {
         self.passes.clock.time().ok().flatten()
     }
 }

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::time::Duration;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_sdk::Refusal;
 use casemate_sdk::backup_chain::Link;
 use casemate_sdk::provider::{Health, JoinRequest, Lifecycle, ProviderError};
@@ -140,7 +140,7 @@ async fn publish(site: &Site, before: &Cluster, next: &Cluster) -> casemate_data
 
 /// Whether a certificate in `pem` became valid so recently that an HSM's clock may not be there yet.
 fn is_recent(pem: &str) -> bool {
-    let now = Timestamp::now().seconds().unsigned_abs();
+    let now = Timestamp::now().seconds().0.unsigned_abs();
     let earlier = Validity::at(now.saturating_sub(CLOCK_LAG_SECONDS_MAX));
     let bundle = from_pem(pem).unwrap_or_default();
     let certificates = parse_all(&bundle).unwrap_or_default();
@@ -248,7 +248,7 @@ impl Custodian for Tenant<'_> {
         self.passes.backups.note_damaged_content(name)
     }
 
-    fn agreed_time(&self) -> Option<i64> {
+    fn agreed_time(&self) -> Option<UnixMillis> {
         self.passes.clock.time().ok().flatten()
     }
 

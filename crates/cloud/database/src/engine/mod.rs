@@ -45,7 +45,7 @@ pub(crate) struct Dialect {
     /// Text that sorts by bytes.
     pub(crate) key_type: &'static str,
     pub(crate) bytes_type: &'static str,
-    /// The database's clock, in Unix milliseconds.
+    /// The database's clock.
     pub(crate) now: &'static str,
     /// `primary`, `read-only` or `standby`.
     pub(crate) role: &'static str,

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
 use sqlx::ConnectOptions as _;
 use sqlx::sqlite::SqliteConnectOptions;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -227,9 +228,10 @@ impl Connection {
         self.fetch(statement).await.map(drop)
     }
 
-    /// The database's clock, in Unix milliseconds.
-    pub(crate) async fn now(&mut self) -> Result<i64> {
-        self.one(Statement::new(format!("SELECT {}", self.dialect().now))).await?.integer(0)
+    /// The database's clock.
+    pub(crate) async fn now(&mut self) -> Result<UnixMillis> {
+        let select = Statement::new(format!("SELECT {}", self.dialect().now));
+        self.one(select).await?.integer(0).map(UnixMillis)
     }
 
     /// Starts a transaction. `locks` is SQL that runs in the same round trip, on PostgreSQL only.

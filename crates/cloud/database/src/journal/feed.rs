@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
 use tokio::sync::watch;
 
 use super::position::records;
@@ -41,7 +42,7 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     /// The time of its revision, if the database no longer has that revision in its history.
-    async fn lost_time(&self, connection: &mut Connection) -> Result<Option<i64>> {
+    async fn lost_time(&self, connection: &mut Connection) -> Result<Option<UnixMillis>> {
         let stored = records(connection, self.revision.unsigned_abs()).await?;
         let is_lost = match stored {
             Some(stored) => stored != self.records,
@@ -59,7 +60,7 @@ struct Continuity {
     /// Since when each poll has continued the one before.
     since: Option<Instant>,
     /// The time of a lost revision, until the database has a record of the loss.
-    unrecorded_loss: Option<i64>,
+    unrecorded_loss: Option<UnixMillis>,
 }
 
 pub(crate) struct Polled {
@@ -96,11 +97,11 @@ impl Feed {
         lock(&self.continuity).since = None;
     }
 
-    pub(crate) fn unrecorded_loss(&self) -> Option<i64> {
+    pub(crate) fn unrecorded_loss(&self) -> Option<UnixMillis> {
         lock(&self.continuity).unrecorded_loss
     }
 
-    pub(crate) fn loss_recorded(&self, time: i64) {
+    pub(crate) fn loss_recorded(&self, time: UnixMillis) {
         lock(&self.continuity).unrecorded_loss.take_if(|it| *it == time);
     }
 

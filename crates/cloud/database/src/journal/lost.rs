@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use super::position::{Position, Standing, shipped};
@@ -17,13 +18,13 @@ pub(crate) const SCHEMA: Schema =
 
 const REVISIONS_PER_READ: usize = 100;
 
-/// What is known of a loss. Times are the database's, in Unix milliseconds.
+/// What is known of a loss. Times are the database's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostWrites {
     /// What the backup store has of it, oldest first.
     pub branches: Vec<Branch>,
     /// The time of the newest lost write that a front end had seen.
-    pub seen_until: Option<i64>,
+    pub seen_until: Option<UnixMillis>,
 }
 
 /// A history in the backup store that the database has left.
@@ -83,7 +84,7 @@ impl Record for Ledger {
 impl LostWrites {
     /// The time of the newest write that is known to be lost, or `None` if there is none.
     #[must_use]
-    pub fn until(&self) -> Option<i64> {
+    pub fn until(&self) -> Option<UnixMillis> {
         self.branches.iter().map(|it| it.head.time).chain(self.seen_until).max()
     }
 }
@@ -92,7 +93,7 @@ impl Ledger {
     /// The id of the only one.
     pub const ID: &str = "ledger";
 
-    fn add_seen(&mut self, time: i64) {
+    fn add_seen(&mut self, time: UnixMillis) {
         if Some(time) > self.settled.until() {
             self.open.seen_until = self.open.seen_until.max(Some(time));
         }
@@ -216,12 +217,12 @@ mod tests {
         let mut ledger = Ledger::default();
         ledger.open.branches.push(branch(10, 20));
         let handled = ledger.open.clone();
-        ledger.add_seen(19);
+        ledger.add_seen(UnixMillis(19));
         ledger.settle(&handled);
-        ledger.add_seen(20);
+        ledger.add_seen(UnixMillis(20));
         assert_eq!(ledger.open.until(), None);
-        ledger.add_seen(21);
-        assert_eq!(ledger.open.until(), Some(21));
+        ledger.add_seen(UnixMillis(21));
+        assert_eq!(ledger.open.until(), Some(UnixMillis(21)));
     }
 
     #[test]
@@ -230,11 +231,11 @@ mod tests {
         ledger.open.branches.push(branch(10, 20));
         let handled = ledger.open.clone();
         ledger.open.branches.push(branch(30, 40));
-        ledger.add_seen(41);
+        ledger.add_seen(UnixMillis(41));
         ledger.settle(&handled);
         assert_eq!(
             ledger.open,
-            LostWrites { branches: vec![branch(30, 40)], seen_until: Some(41) }
+            LostWrites { branches: vec![branch(30, 40)], seen_until: Some(UnixMillis(41)) }
         );
     }
 }

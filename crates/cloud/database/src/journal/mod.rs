@@ -17,7 +17,7 @@ mod publication;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::ids;
+use casemate_aws_wire::{UnixMillis, ids};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{Connection, Engine, Purpose, Statement};
@@ -94,11 +94,11 @@ pub(crate) struct Change {
 impl Change {
     /// Leads a revision, and gives it a time and a content that no other history has. It has the
     /// form of a change to no table, so that release 0.3.0 reads it.
-    fn stamp(time: i64) -> Self {
+    fn stamp(time: UnixMillis) -> Self {
         Self { table: String::new(), id: ids::uuid(), scope: time.to_string() }
     }
 
-    fn stamped_time(&self) -> Option<i64> {
+    fn stamped_time(&self) -> Option<UnixMillis> {
         self.table.is_empty().then(|| self.scope.parse().ok()).flatten()
     }
 }
@@ -157,7 +157,9 @@ pub(crate) async fn add_revisions(
         connection.dialect().now
     ));
     let row = connection.one(advance.integer(revisions.len())).await?;
-    let (previous, latest, time) = (row.integer(0)?, row.integer(1)?, row.integer(2)?);
+    let previous = row.integer(0)?;
+    let latest = row.integer(1)?;
+    let time = UnixMillis(row.integer(2)?);
     for (revision, changes) in (previous + 1..).zip(revisions) {
         let records = serde_json::to_string(&[&[Change::stamp(time)], *changes].concat())?;
         let insert = Statement::new("INSERT INTO changes VALUES ($1, $2)");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use casemate_aws_wire::ids;
+use casemate_aws_wire::{UnixMillis, ids};
 use casemate_crypto::digest::sha256;
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +20,8 @@ pub struct Position {
     pub incarnation: String,
     /// The snapshot has all writes up to this revision, and perhaps some later ones.
     pub number: u64,
-    /// The database's clock at the snapshot, in Unix milliseconds.
-    pub time: i64,
+    /// The database's clock at the snapshot.
+    pub time: UnixMillis,
     /// The snapshot has no write after this revision.
     bound: u64,
     /// Of both revisions. A history that has them has every write of the snapshot.
@@ -67,7 +67,7 @@ impl Position {
     }
 
     /// Whether this snapshot may have been taken after that revision, in another history.
-    pub(super) const fn may_follow(&self, revision: u64, time: i64) -> bool {
+    pub(super) fn may_follow(&self, revision: u64, time: UnixMillis) -> bool {
         revision < self.bound && time <= self.time
     }
 
@@ -143,7 +143,7 @@ impl Database {
             let oldest = records(connection, shipped.number + 1).await?;
             let oldest = decode(oldest.as_deref().unwrap_or("[]"))?;
             let since = oldest.first().and_then(Change::stamped_time).unwrap_or(shipped.time);
-            lag = u64::try_from(connection.now().await? - since).unwrap_or(0);
+            lag = u64::try_from(connection.now().await?.millis_since(since)).unwrap_or(0);
         }
         Ok(Shipping { latest, shipped, lag: Duration::from_millis(lag) })
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_crypto::digest::sha256;
 
 use super::rule::Base;
@@ -44,8 +45,8 @@ pub(super) struct Changes {
     pub(super) certainty: Base,
     /// Whether these are an operator's decision of a conflict.
     pub(super) is_decided: bool,
-    /// The times of the base and of the end, in Unix milliseconds.
-    pub(super) period: (i64, i64),
+    /// The times of the base and of the end.
+    pub(super) period: (UnixMillis, UnixMillis),
 }
 
 /// Takes the base for [`Self::index`], then the lost state, and the base again for [`Self::add_base`].

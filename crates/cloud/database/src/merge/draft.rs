@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use casemate_aws_wire::{AccountId, Region};
+use casemate_aws_wire::{AccountId, Region, UnixMillis};
 use casemate_crypto::digest::sha256;
 use serde_json::Value;
 
@@ -197,9 +197,9 @@ impl<'a> Draft<'a> {
         self.changes.is_decided
     }
 
-    /// When the lost history ends, in Unix milliseconds.
+    /// When the lost history ends.
     #[must_use]
-    pub const fn end_time(&self) -> i64 {
+    pub const fn end_time(&self) -> UnixMillis {
         self.changes.period.1
     }
 
@@ -347,7 +347,7 @@ impl<'a> Draft<'a> {
             }
         }
         // The lost history cannot have deleted what was created after its end.
-        let is_later = |it: &Value| it["created"].as_i64() > Some(self.end_time());
+        let is_later = |it: &Value| it["created"].as_i64().map(UnixMillis) > Some(self.end_time());
         found.retain(|_, ([base, lost, current], _)| {
             !(base.is_null() && lost.is_null() && is_later(current))
         });

@@ -13,7 +13,7 @@ mod rules;
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::{AccountId, Region};
+use casemate_aws_wire::{AccountId, Region, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 pub use self::comparison::Comparison;
@@ -75,7 +75,7 @@ impl Merge {
         database: &Database,
         found: Comparison,
         certainty: Base,
-        (base_time, end): (i64, &Position),
+        (base_time, end): (UnixMillis, &Position),
     ) -> Result<Self> {
         let Comparison { mut changes, fork, .. } = found;
         let records = std::mem::take(&mut changes.records);
@@ -154,9 +154,9 @@ impl Merge {
         Ok(Stored { scope: scope.clone(), body: body.into_owned() })
     }
 
-    /// The time of the base in Unix milliseconds, or zero.
+    /// The time of the base, or the epoch.
     #[must_use]
-    pub const fn base_time(&self) -> i64 {
+    pub const fn base_time(&self) -> UnixMillis {
         self.changes.period.0
     }
 

@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
+
 use super::CacheState;
 use super::memory::Displaced;
 use crate::records::BATCH_ROWS;
@@ -27,7 +29,7 @@ pub(super) struct Ledger {
 
 /// Of the displaced entries, the one that expires last.
 struct Overflow {
-    expires: i64,
+    expires: UnixMillis,
     owner: String,
 }
 
@@ -84,7 +86,7 @@ impl Ledger {
     }
 
     /// Looks for the records that were left out, if there are any.
-    pub(super) fn retry(&mut self, now: i64) {
+    pub(super) fn retry(&mut self, now: UnixMillis) {
         if self.state(now).overflows && self.scan.is_none() {
             self.start_scan();
         }
@@ -126,7 +128,7 @@ impl Ledger {
     }
 
     /// Without the cache's sizes.
-    pub(super) fn state(&self, now: i64) -> CacheState {
+    pub(super) fn state(&self, now: UnixMillis) -> CacheState {
         let overflow = self.overflow.as_ref().filter(|it| it.expires > now);
         CacheState {
             filling: self.scan.is_some(),
@@ -159,7 +161,7 @@ mod tests {
     }
 
     fn displaced(id: &str, bytes: usize) -> Displaced {
-        Displaced { cache: 0, id: id.into(), owner: String::new(), bytes, expires: 9 }
+        Displaced { cache: 0, id: id.into(), owner: String::new(), bytes, expires: UnixMillis(9) }
     }
 
     #[test]
@@ -167,12 +169,12 @@ mod tests {
         let mut ledger = Ledger::new();
         ledger.note_displaced(displaced("000", 1));
         assert_eq!(scan(&mut ledger, 401), 401);
-        ledger.retry(9);
-        assert!(!ledger.state(9).overflows && !ledger.state(9).filling);
-        ledger.retry(8);
-        assert!(ledger.state(8).overflows);
+        ledger.retry(UnixMillis(9));
+        assert!(!ledger.state(UnixMillis(9)).overflows && !ledger.state(UnixMillis(9)).filling);
+        ledger.retry(UnixMillis(8));
+        assert!(ledger.state(UnixMillis(8)).overflows);
         assert_eq!(scan(&mut ledger, 400), 400);
-        assert!(!ledger.state(8).overflows);
+        assert!(!ledger.state(UnixMillis(8)).overflows);
     }
 
     #[test]
@@ -204,12 +206,12 @@ mod tests {
         scan(&mut ledger, 0);
         ledger.note_change("a");
         let failed = ledger.take_changed().unwrap();
-        assert!(ledger.state(0).updating);
+        assert!(ledger.state(UnixMillis(0)).updating);
         ledger.fail(&failed);
         assert_eq!(ledger.take_changed().unwrap().ids, ["a"]);
         (0..CHANGED_MAX).for_each(|id| ledger.note_change(&id.to_string()));
-        assert!(!ledger.state(0).filling);
+        assert!(!ledger.state(UnixMillis(0)).filling);
         ledger.note_change("one more");
-        assert!(ledger.state(0).filling);
+        assert!(ledger.state(UnixMillis(0)).filling);
     }
 }

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
+
 use super::Charge;
 
 /// What this module itself needs for an entry.
@@ -15,7 +17,7 @@ const USE_BYTES: usize = 8;
 const PART_BYTES: usize = 64;
 /// Sessions displace other records only while they have less than this part of the memory.
 const SESSIONS_DIVISOR: usize = 10;
-const NEVER: i64 = i64::MAX;
+const NEVER: UnixMillis = UnixMillis::MAX;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ShareId {
@@ -27,7 +29,7 @@ struct ShareId {
 struct Share {
     bytes: usize,
     /// The entries' expiries and ids, in the order in which they give way.
-    entries: BTreeSet<(i64, Arc<str>)>,
+    entries: BTreeSet<(UnixMillis, Arc<str>)>,
     /// By address, the number of uses of each shared part, and its bytes.
     parts: BTreeMap<usize, (usize, usize)>,
 }
@@ -56,7 +58,7 @@ struct Entry {
     share: Arc<ShareId>,
     bytes: usize,
     parts: Box<[usize]>,
-    expires: i64,
+    expires: UnixMillis,
 }
 
 /// The shares of the records that expire, or of those that do not.
@@ -101,7 +103,7 @@ pub(crate) struct Displaced {
     pub(crate) id: Arc<str>,
     pub(super) owner: String,
     pub(super) bytes: usize,
-    pub(super) expires: i64,
+    pub(super) expires: UnixMillis,
 }
 
 #[derive(Default)]
@@ -132,7 +134,7 @@ impl Memory {
         self.caches.get(&cache).map_or((0, 0), |it| (it.entries.len(), it.bytes))
     }
 
-    const fn shares(&mut self, expires: i64) -> &mut Shares {
+    fn shares(&mut self, expires: UnixMillis) -> &mut Shares {
         if expires == NEVER { &mut self.lasting } else { &mut self.sessions }
     }
 
@@ -176,7 +178,7 @@ impl Memory {
     }
 
     /// Removes entries until the rest fits, beginning with all that have expired.
-    pub(crate) fn make_room(&mut self, now: i64) -> Vec<Displaced> {
+    pub(crate) fn make_room(&mut self, now: UnixMillis) -> Vec<Displaced> {
         if self.bytes() <= self.bytes_max {
             return Vec::new();
         }
@@ -198,13 +200,15 @@ impl Memory {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
-    const NOW: i64 = 1_000;
+    const NOW: UnixMillis = UnixMillis(1_000);
 
     /// Each flood is an owner, a number of entries and their expiry. There is room for 100
     /// entries. Returns how many each owner keeps.
-    fn kept(floods: &[(&'static str, usize, Option<i64>)]) -> BTreeMap<&'static str, usize> {
+    fn kept(floods: &[(&'static str, usize, Option<UnixMillis>)]) -> BTreeMap<&'static str, usize> {
         let (mut memory, mut kept) = (Memory::new(100 * ENTRY_BYTES), BTreeMap::new());
         for &(owner, count, expires) in floods {
             kept.insert(owner, count);
@@ -224,7 +228,7 @@ mod tests {
 
     #[test]
     fn the_affected_owners_give_way_in_any_order() {
-        for expires in [None, Some(NOW + 1)] {
+        for expires in [None, Some(NOW + Duration::from_millis(1))] {
             let mut floods =
                 [("small", 20, expires), ("large", 90, expires), ("huge", 500, expires)];
             for _ in 0..3 {
@@ -237,7 +241,8 @@ mod tests {
     #[test]
     fn sessions_take_no_more_than_a_tenth_from_other_records() {
         for (keys, left) in [(70, 70), (500, 90)] {
-            let mut floods = [("keys", keys, None), ("sessions", 500, Some(NOW + 1))];
+            let mut floods =
+                [("keys", keys, None), ("sessions", 500, Some(NOW + Duration::from_millis(1)))];
             for _ in 0..2 {
                 floods.reverse();
                 assert_eq!(kept(&floods), [("keys", left), ("sessions", 100 - left)].into());
@@ -260,7 +265,8 @@ mod tests {
 
     #[test]
     fn expired_sessions_give_way_first() {
-        let floods = [("expired", 5, Some(NOW)), ("valid", 100, Some(NOW + 1))];
+        let floods =
+            [("expired", 5, Some(NOW)), ("valid", 100, Some(NOW + Duration::from_millis(1)))];
         assert_eq!(kept(&floods), [("expired", 0), ("valid", 100)].into());
     }
 }

@@ -8,8 +8,9 @@ pub(crate) mod memory;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -39,8 +40,8 @@ pub struct Charge {
     /// The address and the size of each part that other entries may have too. The owner pays for
     /// it once, for as long as any of its entries has it.
     pub shared: Vec<(usize, usize)>,
-    /// When a session becomes useless, in Unix milliseconds.
-    pub expires: Option<i64>,
+    /// When a session becomes useless.
+    pub expires: Option<UnixMillis>,
 }
 
 impl Charge {
@@ -105,10 +106,6 @@ pub struct CacheState {
     pub affected_owner: Option<String>,
 }
 
-fn now_millis() -> i64 {
-    UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis().try_into().unwrap_or(0))
-}
-
 /// The filling of one cache.
 pub struct Preload {
     /// Its position among the caches.
@@ -132,7 +129,7 @@ impl Preload {
 
     fn state(&self) -> CacheState {
         let (entries, bytes) = lock(&self.memory).contents(self.number);
-        CacheState { entries, bytes, ..lock(&self.ledger).state(now_millis()) }
+        CacheState { entries, bytes, ..lock(&self.ledger).state(UnixMillis::now()) }
     }
 
     fn note(&self, changes: Option<&[Change]>) {
@@ -218,7 +215,7 @@ impl Preloader {
         for (id, charge) in ids.iter().zip(loaded) {
             memory.set(cache, id, charge.map(|it| it.with_key(id)));
         }
-        let displaced = memory.make_room(now_millis());
+        let displaced = memory.make_room(UnixMillis::now());
         drop(memory);
         let caches = lock(&self.caches).clone();
         for entry in displaced {
@@ -255,7 +252,7 @@ impl Task {
                 timeout(OVERFLOW_RETRY, self.cache.wake.notified()).await.unwrap_or_default();
             }
             if retried.elapsed() >= OVERFLOW_RETRY && self.all.has_room() {
-                lock(&self.cache.ledger).retry(now_millis());
+                lock(&self.cache.ledger).retry(UnixMillis::now());
                 retried = Instant::now();
             }
         }

@@ -1,5 +1,6 @@
 //! The members that a later release wrote, on every path by which a record is rewritten.
 
+use casemate_aws_wire::UnixMillis;
 use casemate_crypto::Secret;
 use casemate_database::{
     Base, Comparison, Conflict, Database, Draft, Entry, Error, Fork, Merge, Record, RecordKeys,
@@ -136,8 +137,11 @@ async fn a_merge_treats_them_like_known_members() {
     base.iter().for_each(|it| comparison.add_base(entry(it)));
     let end = json!({ "incarnation": "", "number": 1, "time": 1, "bound": 1, "digest": "" });
     let end = serde_json::from_value(end).unwrap();
-    write(&database, &Merge::new(&database, comparison, Base::Exact, (0, &end)).await.unwrap())
-        .await;
+    write(
+        &database,
+        &Merge::new(&database, comparison, Base::Exact, (UnixMillis::EPOCH, &end)).await.unwrap(),
+    )
+    .await;
     let mut expected = [later("a", 1, 2), later("b", 2, 1), later("c", 0, 2), later("d", 1, 1)];
     assert_eq!(stored(&database).await, expected);
 
@@ -159,7 +163,8 @@ async fn a_planner_that_writes_another_record_in_each_run_fails_instead_of_hangi
     comparison.add_lost(Entry::Record { table, id: "a".into(), scope: "all".into(), body });
     let end = json!({ "incarnation": "", "number": 1, "time": 1, "bound": 1, "digest": "" });
     let end = serde_json::from_value(end).unwrap();
-    let merge = Merge::new(&database, comparison, Base::Exact, (0, &end)).await.unwrap();
+    let merge =
+        Merge::new(&database, comparison, Base::Exact, (UnixMillis::EPOCH, &end)).await.unwrap();
 
     let runs = std::sync::atomic::AtomicU32::new(0);
     let rules = [Rules::new(&[(Item::TABLE, &["id"])], move |draft| {

@@ -5,8 +5,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
+use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Timestamp};
+use casemate_aws_wire::{AccountId, Timestamp, UnixSeconds};
 use casemate_crypto::digest;
 use casemate_database::HistoryBatch;
 use serde::Deserialize;
@@ -17,7 +18,7 @@ use crate::Kind;
 /// Before compression. A batch can exceed it by one event.
 const BATCH_BYTES: usize = 256 << 10;
 /// How much older than its batch an event can be. Stored batches rely on this bound.
-pub(super) const SPAN_SECONDS: i64 = 6;
+pub(super) const SPAN: Duration = Duration::from_secs(6);
 
 #[derive(Default)]
 pub(crate) struct Packed {
@@ -42,17 +43,17 @@ fn event_time(event: &str) -> Option<&str> {
     Some(event.split_once(r#""eventTime":""#)?.1.split_once('"')?.0)
 }
 
-pub(super) fn event_second(event: &str) -> Option<i64> {
+pub(super) fn event_second(event: &str) -> Option<UnixSeconds> {
     event_time(event).and_then(Timestamp::parse).map(Timestamp::seconds)
 }
 
 /// Compresses lines of the form `ACCOUNT KIND ORDER EVENT`. The ids derive from `seed`.
 pub(crate) fn pack(lines: &[u8], seed: &str) -> io::Result<Packed> {
-    pack_spanning(lines, seed, 0)
+    pack_spanning(lines, seed, Duration::ZERO)
 }
 
-/// Like [`pack`], but reads that are up to `span` seconds apart share a batch.
-pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: i64) -> io::Result<Packed> {
+/// Like [`pack`], but reads that are up to `span` apart share a batch.
+pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: Duration) -> io::Result<Packed> {
     // The strict check is many times faster.
     let lines = str::from_utf8(lines).map_or_else(|_| String::from_utf8_lossy(lines), Into::into);
     let mut groups = BTreeMap::<_, Vec<&str>>::new();
@@ -75,7 +76,7 @@ pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: i64) -> io::Result<P
         while kind == "r"
             && bytes < BATCH_BYTES / 4
             && let Some((_, next, more)) = groups.next_if(|(stream, next, _)| {
-                *stream == (account, kind) && (second + 1..=last).contains(next)
+                *stream == (account, kind) && second < *next && *next <= last
             })
         {
             (second, bytes) = (next, bytes + more.iter().map(|it| it.len()).sum::<usize>());

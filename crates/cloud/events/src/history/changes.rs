@@ -1,6 +1,6 @@
 //! The history of changes. Its batches are records, so backups have them.
 
-use casemate_aws_wire::{AccountId, Blob};
+use casemate_aws_wire::{AccountId, Blob, UnixSeconds};
 use casemate_database::{Database, HistoryBatch, Record, Result};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub(crate) struct ChangeBatch {
     /// `ACCOUNT/COUNTDOWN/NUMBER/BYTES`, so that pruning reads only ids.
     id: String,
     account: AccountId,
-    pub(super) second: i64,
+    pub(super) second: UnixSeconds,
     pub(super) gzip: Blob,
 }
 
@@ -36,14 +36,15 @@ impl Record for ChangeBatch {
 }
 
 /// Sorts before the account's batches of `second` and earlier, and after its later ones.
-pub(super) fn id_prefix(account: &AccountId, second: i64) -> String {
-    format!("{account}/{:010}", LAST_SECOND - second.clamp(0, LAST_SECOND))
+pub(super) fn id_prefix(account: &AccountId, second: UnixSeconds) -> String {
+    format!("{account}/{:010}", LAST_SECOND - second.0.clamp(0, LAST_SECOND))
 }
 
 /// The second and the size that an id states.
-fn parse_id(id: &str) -> Option<(i64, i64)> {
+fn parse_id(id: &str) -> Option<(UnixSeconds, i64)> {
     let [_, countdown, _, bytes] = id.split('/').collect::<Vec<_>>()[..] else { return None };
-    Some((LAST_SECOND - countdown.parse::<i64>().ok()?, bytes.parse().ok()?))
+    let second = UnixSeconds(LAST_SECOND - countdown.parse::<i64>().ok()?);
+    Some((second, bytes.parse().ok()?))
 }
 
 impl From<HistoryBatch> for ChangeBatch {
@@ -58,7 +59,7 @@ impl From<HistoryBatch> for ChangeBatch {
 async fn walk(
     database: &Database,
     account: &AccountId,
-    mut visit: impl FnMut(&str, i64, i64) + Send,
+    mut visit: impl FnMut(&str, UnixSeconds, i64) + Send,
 ) -> Result<()> {
     let mut after = String::new();
     loop {
@@ -77,7 +78,11 @@ async fn walk(
 
 /// Deletes the batches before `first_second`, and the oldest of the accounts that exceed their
 /// share of `budget` bytes.
-pub(super) async fn prune(database: &Database, budget: i64, first_second: i64) -> Result<()> {
+pub(super) async fn prune(
+    database: &Database,
+    budget: i64,
+    first_second: UnixSeconds,
+) -> Result<()> {
     let (mut accounts, mut after) = (Vec::new(), String::new());
     while let Some(batch) = database.scan::<ChangeBatch>(&after, 1).await?.pop() {
         let (mut total, mut has_expired) = (0, false);

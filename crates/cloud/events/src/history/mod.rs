@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use casemate_aws_wire::{AccountId, Error, Result, Timestamp, ids};
+use casemate_aws_wire::{AccountId, Error, Result, Timestamp, UnixMillis, ids};
 use casemate_database::{Database, Record as _};
 
 use self::batches::Packed;
@@ -60,7 +60,7 @@ impl Pending {
 }
 
 /// Compresses the lines and empties their buffers.
-fn pack_all(accounts: &mut Lines, span: i64) -> std::io::Result<Packed> {
+fn pack_all(accounts: &mut Lines, span: Duration) -> std::io::Result<Packed> {
     let (mut all, seed) = (Packed::default(), ids::uuid());
     accounts.retain(|_, lines| !lines.is_empty());
     accounts.values_mut().try_for_each(|lines| {
@@ -154,7 +154,7 @@ impl EventHistory {
         let mut unpublished = self.unpublished.lock().await;
         self.store(&mut unpublished).await?;
         // Release 0.6 dates an event by its batch, so batches span seconds only when that pays.
-        let span = if self.pending().seconds > 1 { batches::SPAN_SECONDS } else { 0 };
+        let span = if self.pending().seconds > 1 { batches::SPAN } else { Duration::ZERO };
         let mut lines = take(&mut self.pending());
         if !lines.is_empty() {
             let pack = move || (pack_all(&mut lines, span), lines);
@@ -221,7 +221,11 @@ impl EventHistory {
                 }
                 let clock = Arc::clone(&clock);
                 let now = tokio::task::spawn_blocking(move || clock()).await;
-                self.prune(&settings, now.unwrap_or_default().unwrap_or(Timestamp(0))).await
+                self.prune(
+                    &settings,
+                    now.unwrap_or_default().unwrap_or(Timestamp(UnixMillis::EPOCH)),
+                )
+                .await
             };
             if let Err(error) = pruned.await {
                 tracing::warn!(%error, "cannot prune the event history");
@@ -235,7 +239,8 @@ impl EventHistory {
         settings: &EventSettings,
         now: Timestamp,
     ) -> casemate_database::Result<()> {
-        let first = now.seconds() - i64::from(settings.history_days.get()) * 86_400;
+        let first =
+            now.seconds() - Duration::from_hours(24 * u64::from(settings.history_days.get()));
         let budget = i64::from(settings.history_mib.get()) << 20;
         let streams = self.database.history_streams().await?;
         let sizes = streams.iter().map(|stream| stream.bytes).collect();

@@ -23,7 +23,7 @@ pub async fn visit_own_changes(
     let mut after = String::new();
     loop {
         let mut page = database.page::<ChangeBatch>(account, &after, PAGE).await?;
-        page.retain(|it| it.second >= merge.base_time() / 1000);
+        page.retain(|it| it.second >= merge.base_time().to_seconds());
         let Some(last) = page.last() else { return Ok(()) };
         after = last.id();
         for batch in page.iter().filter(|it| !merge.knows::<ChangeBatch>(&it.id())) {

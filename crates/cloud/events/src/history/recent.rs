@@ -1,6 +1,6 @@
 //! Passes over an account's newest reads and failed calls, without keeping them.
 
-use casemate_aws_wire::{AccountId, Error, Result};
+use casemate_aws_wire::{AccountId, Error, Result, UnixSeconds};
 use casemate_database::{HistoryBatch, HistoryFilter};
 
 use super::{EventHistory, batches};
@@ -14,11 +14,11 @@ const BATCHES_PER_PASS: usize = 2000;
 
 struct Pass<S> {
     state: S,
-    visit: fn(&mut S, i64, &str),
+    visit: fn(&mut S, UnixSeconds, &str),
     bytes: usize,
     batches: usize,
     /// The second and the id of the last batch that was read.
-    before: (i64, i64),
+    before: (UnixSeconds, i64),
     is_cut_short: bool,
 }
 
@@ -42,18 +42,18 @@ impl<S> Pass<S> {
 }
 
 impl EventHistory {
-    /// Visits the events other than changes from the Unix second `first` on, each with the second
+    /// Visits the events other than changes from the second `first` on, each with the second
     /// of its batch, which can be a few seconds after the event.
     /// Returns `state` and the first second that was covered, which is later in a busy account.
     pub async fn visit_recent<S: Send + 'static>(
         &self,
         account: &AccountId,
-        first: i64,
+        first: UnixSeconds,
         state: S,
-        visit: fn(&mut S, i64, &str),
-    ) -> Result<(S, i64)> {
+        visit: fn(&mut S, UnixSeconds, &str),
+    ) -> Result<(S, UnixSeconds)> {
         self.publish_account(account).await?;
-        let (all, before) = (HistoryFilter::default(), (i64::MAX, i64::MIN));
+        let (all, before) = (HistoryFilter::default(), (UnixSeconds::MAX, i64::MIN));
         let mut pass = Pass { state, visit, bytes: 0, batches: 0, before, is_cut_short: false };
         loop {
             let page =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{AccountId, Error, Region, Result};
+use casemate_aws_wire::{AccountId, Error, Region, Result, UnixSeconds};
 use casemate_crypto::digest::sha256;
 use casemate_database::{HistoryFilter, Record as _};
 
@@ -26,7 +26,7 @@ const GLOBAL_SERVICES: [&str; 4] = ["iam", "sts", "signin", "casemate"];
 /// An event's place in the history of all front ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    second: i64,
+    second: UnixSeconds,
     order: u64,
     /// Of the event's text, so that two copies of an event have one position.
     hash: i64,
@@ -52,8 +52,8 @@ impl std::fmt::Display for Position {
 pub struct Query {
     /// Leaves out successful reads.
     pub notable_only: bool,
-    /// Unix seconds.
-    pub seconds: RangeInclusive<i64>,
+    /// When the events happened.
+    pub seconds: RangeInclusive<UnixSeconds>,
     /// Only events before this one.
     pub before: Option<Position>,
     /// The most events on the page.
@@ -93,21 +93,21 @@ struct Scan {
     /// The newest matches: at most a page, and one more that shows that a next page exists.
     found: BTreeMap<Position, String>,
     /// Some source was read only back to this second, because it took too many bytes or too long.
-    complete_since: Option<i64>,
+    complete_since: Option<UnixSeconds>,
     /// The last second and the bytes that were read of the present source.
-    progress: Option<(i64, usize)>,
+    progress: Option<(UnixSeconds, usize)>,
     /// When the reading of the present source began.
     started: Instant,
 }
 
 impl Scan {
     /// The newest second that can be on the page.
-    fn last(&self) -> i64 {
+    fn last(&self) -> UnixSeconds {
         let end = *self.query.seconds.end();
         self.query.before.map_or(end, |before| before.second.min(end))
     }
 
-    fn offer(&mut self, second: i64, order: u64, event: &str) {
+    fn offer(&mut self, second: UnixSeconds, order: u64, event: &str) {
         let before = self.query.before;
         if !self.query.seconds.contains(&second)
             || before.is_some_and(|before| (second, order) > (before.second, before.order))
@@ -129,7 +129,7 @@ impl Scan {
 
     /// Goes on to a batch of `second`, unless the source has no more to give. Events are ordered
     /// across the batches of a second, so a scan can stop only between two seconds.
-    fn advance(&mut self, second: i64) -> bool {
+    fn advance(&mut self, second: UnixSeconds) -> bool {
         let oldest = self.found.keys().next().filter(|_| self.found.len() > self.query.limit);
         if second < *self.query.seconds.start() || oldest.is_some_and(|it| second < it.second) {
             return false;
@@ -149,7 +149,7 @@ impl Scan {
     }
 
     /// Returns whether the scan needs no more of the source.
-    fn read(&mut self, batches: &[(i64, Vec<u8>)]) -> std::io::Result<bool> {
+    fn read(&mut self, batches: &[(UnixSeconds, Vec<u8>)]) -> std::io::Result<bool> {
         for (second, compressed) in batches {
             if !self.advance(*second) {
                 return Ok(true);
@@ -166,7 +166,10 @@ impl Scan {
         Ok(false)
     }
 
-    async fn read_in_background(mut self, batches: Vec<(i64, Vec<u8>)>) -> Result<(Self, bool)> {
+    async fn read_in_background(
+        mut self,
+        batches: Vec<(UnixSeconds, Vec<u8>)>,
+    ) -> Result<(Self, bool)> {
         let read = move || self.read(&batches).map(|done| (self, done));
         tokio::task::spawn_blocking(read).await.map_err(Error::internal)?.map_err(Error::internal)
     }
@@ -178,7 +181,11 @@ impl Scan {
             self.found.keys().next().copied()
         } else {
             let second = self.complete_since;
-            second.map(|second| Position { second: second - 1, order: u64::MAX, hash: 0 })
+            second.map(|second| Position {
+                second: second - Duration::from_secs(1),
+                order: u64::MAX,
+                hash: 0,
+            })
         };
         Page { events: self.found.into_values().rev().collect(), next }
     }
@@ -231,8 +238,8 @@ impl EventHistory {
     async fn scan_others(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
         let (first, notable_only) = (*scan.query.seconds.start(), scan.query.notable_only);
         let filter = HistoryFilter { notable_only, ..index::filter(&scan.query.terms) };
-        let end =
-            scan.last().saturating_add(1 + if notable_only { 0 } else { batches::SPAN_SECONDS });
+        let span = if notable_only { Duration::ZERO } else { batches::SPAN };
+        let end = scan.last() + span + Duration::from_secs(1);
         let (database, mut before) = (&self.database, (end, i64::MIN));
         let (mut window, mut done) = (None, false);
         while !done {

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use casemate_aws_wire::{AccountId, Region, Timestamp, ids};
+use casemate_aws_wire::{AccountId, Region, Timestamp, UnixMillis, UnixSeconds, ids};
 use casemate_database::Database;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ async fn front_end(directory: &tempfile::TempDir) -> Arc<EventHistory> {
 }
 
 fn event(number: usize, age_seconds: i64, now: Timestamp, padding: &str) -> Vec<u8> {
-    let time = Timestamp(now.0 - age_seconds * 1000).iso8601();
+    let time = Timestamp(UnixMillis(now.0.0 - age_seconds * 1000)).iso8601();
     json!({ "eventTime": time, "awsRegion": "r", "n": number, "p": padding })
         .to_string()
         .into()
@@ -45,6 +45,7 @@ async fn read_between(
     for pages in 1.. {
         let matches = Box::new(move |event: &str| event.contains(word));
         let (seconds, terms) = (seconds.clone(), Vec::new());
+        let seconds = UnixSeconds(*seconds.start())..=UnixSeconds(*seconds.end());
         let query = Query { notable_only: false, seconds, before, limit, terms, matches };
         let page = history.search(account, &Region::new("r"), query).await.unwrap();
         assert!(page.events.len() <= limit);
@@ -93,10 +94,13 @@ async fn reads_that_share_a_batch_are_found_by_their_own_time() {
     history.pending().seconds = 5;
     history.publish().await.unwrap();
     let all = casemate_database::HistoryFilter::default();
-    let batches =
-        history.database.history(&AccountId::new("a"), &all, 0, (i64::MAX, 0), 99).await.unwrap();
+    let batches = history
+        .database
+        .history(&AccountId::new("a"), &all, UnixSeconds::EPOCH, (UnixSeconds::MAX, 0), 99)
+        .await
+        .unwrap();
     assert_eq!(batches.len(), 3);
-    let start = now.seconds() - 20;
+    let start = now.seconds().0 - 20;
     for (first, last) in (0..21).flat_map(|it| [(it, it), (0, it), (it, 20)]) {
         let (found, _) =
             read_between(&history, &AccountId::new("a"), 5, "", start + first..=start + last).await;
@@ -205,15 +209,15 @@ async fn a_run_that_did_not_finish_is_reported_once() {
     let directory = tempfile::tempdir().unwrap();
     let database = &front_end(&directory).await.database;
     let run = |name: &str, started| Writer { name: name.into(), started };
-    assert!(run("a", 1).renew(database).await.unwrap().is_empty());
-    assert!(run("b", 1).renew(database).await.unwrap().is_empty());
+    assert!(run("a", UnixMillis(1)).renew(database).await.unwrap().is_empty());
+    assert!(run("b", UnixMillis(1)).renew(database).await.unwrap().is_empty());
     database.release_lease("event-writer/b", "b").await.unwrap();
-    let ended = run("a", 2).renew(database).await.unwrap();
-    assert!(ended == [run("a", 1), run("b", 1)]);
+    let ended = run("a", UnixMillis(2)).renew(database).await.unwrap();
+    assert!(ended == [run("a", UnixMillis(1)), run("b", UnixMillis(1))]);
     for writer in ended.iter().chain(&ended) {
         let gap = PendingEvent::new(&AccountId::new(""), Kind::Notable, "{}".into());
         writer.remove(database, &[gap]).await.unwrap();
     }
     assert_eq!(database.count::<PendingEvent>("").await.unwrap(), 2);
-    assert!(run("a", 2).renew(database).await.unwrap().is_empty());
+    assert!(run("a", UnixMillis(2)).renew(database).await.unwrap().is_empty());
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis, UnixSeconds};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
@@ -49,8 +49,8 @@ pub trait EventStore: Send + Sync {
 pub struct ArchiveState {
     /// Their size.
     pub bytes: u64,
-    /// When the oldest file that has not been shipped was compressed, in Unix seconds.
-    pub unshipped_since: Option<i64>,
+    /// When the oldest file that has not been shipped was compressed.
+    pub unshipped_since: Option<UnixSeconds>,
     /// Why the last sweep failed.
     pub failure: Option<String>,
 }
@@ -313,7 +313,8 @@ impl Archive {
 
     /// The first day whose files have not expired.
     fn first_day(&self, days: NonZeroU16) -> String {
-        let first = (self.clock)().map_or(0, |now| now.0 - i64::from(days.get()) * 86_400_000);
+        let retention = Duration::from_hours(24 * u64::from(days.get()));
+        let first = (self.clock)().map_or(UnixMillis::EPOCH, |now| now.0 - retention);
         format!("{:.10}", Timestamp(first).iso8601())
     }
 
@@ -344,7 +345,7 @@ impl Archive {
         let (shipped, unshipped) = (self.files(true)?, self.files(false)?);
         let mut state = lock(&self.state);
         state.bytes = shipped.iter().chain(&unshipped).map(|(_, file)| file.len()).sum();
-        state.unshipped_since = unshipped.iter().map(|(_, file)| file.mtime()).min();
+        state.unshipped_since = unshipped.iter().map(|(_, file)| UnixSeconds(file.mtime())).min();
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use casemate_aws_wire::UnixSeconds;
 use serde::{Deserialize, Serialize};
 
 use super::{disk, lock};
@@ -32,8 +33,8 @@ pub trait Destination: Send + Sync {
 pub struct DeliveryState {
     /// The size of the files that wait.
     pub bytes: u64,
-    /// When the oldest of them was compressed, in Unix seconds.
-    pub waiting_since: Option<i64>,
+    /// When the oldest of them was compressed.
+    pub waiting_since: Option<UnixSeconds>,
     /// Why the last delivery failed.
     pub failure: Option<String>,
     /// Events that only the backup store took, because the disk was full and the trail was down.
@@ -131,7 +132,7 @@ impl DeliveryQueue {
         let files = disk::list(&self.folder, SUFFIX)?;
         let mut state = lock(&self.state);
         state.bytes = files.iter().map(|(_, file)| file.len()).sum();
-        state.waiting_since = files.iter().map(|(_, file)| file.mtime()).min();
+        state.waiting_since = files.iter().map(|(_, file)| UnixSeconds(file.mtime())).min();
         Ok(files.into_iter().map(|(name, _)| name).collect())
     }
 }

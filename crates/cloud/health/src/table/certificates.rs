@@ -72,7 +72,7 @@ fn is_of_playbooks_database(seen: &Observation, name: &str) -> bool {
 }
 
 fn judge_api(seen: &Observation, validity: Validity, found: &mut Findings) {
-    let left = validity.end - seen.time;
+    let left = validity.end.seconds_since(seen.time);
     let finding = if left <= 0 {
         found.add(&API_INVALID, &[&expiry(left)])
     } else if validity.start > seen.time {
@@ -90,7 +90,8 @@ fn judge_api(seen: &Observation, validity: Validity, found: &mut Findings) {
 fn judge_others(seen: &Observation, found: &mut Findings) {
     let mut has_expired = false;
     for (name, validity) in seen.other_certificates.iter().filter(|(_, it)| it.is_due(seen.time)) {
-        let finding = found.add(&OTHER_EXPIRES, &[name, &expiry(validity.end - seen.time)]);
+        let finding =
+            found.add(&OTHER_EXPIRES, &[name, &expiry(validity.end.seconds_since(seen.time))]);
         if is_of_playbooks_database(seen, name) {
             finding.advise(RUN_PLAYBOOK).about(Subject::Playbook);
             has_expired |= validity.end <= seen.time;
@@ -103,7 +104,7 @@ fn judge_others(seen: &Observation, found: &mut Findings) {
 
 fn judge(seen: &Observation, found: &mut Findings) {
     for (name, &end) in &seen.certificates {
-        let left = end - seen.time;
+        let left = end.seconds_since(seen.time);
         if name == "api" {
             judge_api(seen, Validity { start: seen.api_certificate_start, end }, found);
         } else if left < HSM_NOTICE_SECONDS {

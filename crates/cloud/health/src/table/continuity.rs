@@ -145,7 +145,8 @@ fn describe_loss(seen: &Observation, state: &Reconciler, cause: &str, finding: &
         finding.because(Some(cause)).advise(action).then(ACCEPT_LOSS).choices.clear();
         return;
     };
-    let (own, started) = (&seen.front_end, format_time(seen.started * 1000));
+    let own = &seen.front_end;
+    let started = format_time(seen.started.to_millis());
     let mut cause = format!("{cause}; this front end is {own}, and started at {started}");
     let is_clone = state.were_concurrent || backup.second_writer.is_some();
     if is_clone {

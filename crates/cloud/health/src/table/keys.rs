@@ -155,8 +155,10 @@ fn key_store(seen: &Observation, store: &StoreHealth, found: &mut Findings) {
         _ if failure.is_some() && store.is_connected && is_providers => &KEY_STORE_DOWN,
         _ if failure.is_some() => &KEY_STORE_FAILS,
         Some(it) if it.is_due(seen.time) => {
-            found
-                .add(&KEY_STORE_EXPIRES, &[&name, &format!("in {}", duration(it.end - seen.time))]);
+            found.add(
+                &KEY_STORE_EXPIRES,
+                &[&name, &format!("in {}", duration(it.end.seconds_since(seen.time)))],
+            );
             return;
         }
         _ => return,

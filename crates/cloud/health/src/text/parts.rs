@@ -171,11 +171,11 @@ fn resource_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
     }
     credentials(seen).inspect(|text| row("credentials", (*text).into()));
     for (name, expires) in &seen.certificates {
-        let left = (expires - seen.time).max(0);
+        let left = expires.seconds_since(seen.time).max(0);
         row(&format!("{name} certificate"), format!("valid for {}", duration(left)));
     }
     if let Some((name, first)) = seen.other_certificates.iter().min_by_key(|(_, it)| it.end) {
-        let left = duration((first.end - seen.time).max(0));
+        let left = duration(first.end.seconds_since(seen.time).max(0));
         row("other certificates", format!("valid for {left}; that of {name} expires first"));
     }
 }

@@ -1,6 +1,8 @@
 //! Creating, reading, tagging and deleting users, groups, roles and managed policies.
 
-use casemate_aws_wire::{Code, Error, Number, Result, Text, Timestamp, enumeration, input};
+use casemate_aws_wire::{
+    Code, Error, Number, Result, Text, Timestamp, UnixMillis, enumeration, input,
+};
 use casemate_database::Record as _;
 use serde_json::{Value, json};
 
@@ -151,7 +153,7 @@ async fn set_trust_policy(request: &Request<'_>, role: &mut Entity, document: &s
 }
 
 pub(super) fn get_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
-    let (caller, created) = (request.call.caller, Timestamp(0).iso8601());
+    let (caller, created) = (request.call.caller, Timestamp(UnixMillis::EPOCH).iso8601());
     let root = || json!({ "User": { "UserId": caller.account, "Arn": caller.arn, "CreateDate": created } });
     Ok(Outcome::Done(request.user_or_caller()?.map_or_else(root, |it| described(request, &it))))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use casemate_aws_wire::{
-    AccountId, Arn, Code, Error, Result, Text, Timestamp, input, now_millis, validate,
+    AccountId, Arn, Code, Error, Result, Text, Timestamp, UnixMillis, input, validate,
 };
 use casemate_database::Record as _;
 use serde_json::{Value, json};
@@ -112,7 +112,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
         client_ids: BTreeSet::new(),
         thumbprints: thumbprints(input.thumbprint_list)?,
         tags: requested_tags(input.tags)?,
-        created: now_millis(),
+        created: UnixMillis::now(),
     };
     let arn = provider.arn();
     request.authorize_creation("TagOpenIDConnectProvider", &arn, &provider.tags, None)?;

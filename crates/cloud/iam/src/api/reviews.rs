@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use casemate_aws_wire::{Result, Timestamp, input};
+use casemate_aws_wire::{Result, Timestamp, UnixMillis, input};
 use serde_json::{Value, json};
 
 use super::input::{EntityType, NoMembers};
@@ -31,10 +31,10 @@ struct Holder {
     id: String,
     name: String,
     arn: String,
-    created: i64,
+    created: UnixMillis,
 }
 
-fn report_time(millis: i64) -> String {
+fn report_time(millis: UnixMillis) -> String {
     Timestamp(millis).iso8601().replace('Z', "+00:00")
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn report(request: &Request<'_>, _: NoMembers) -> Result<Outcom
         id: account.into(),
         name: "<root_account>".into(),
         arn: format!("arn:aws:iam::{account}:root"),
-        created: database.get::<Account>(account).await?.map_or(0, |it| it.created),
+        created: database.get::<Account>(account).await?.map_or(UnixMillis::EPOCH, |it| it.created),
     }];
     holders.extend(request.all(Kind::User).map(|user| Holder {
         id: user.unique_id.clone(),

@@ -1,6 +1,6 @@
 //! The versions of a managed policy.
 
-use casemate_aws_wire::{Code, Error, Result, Timestamp, input, now_millis};
+use casemate_aws_wire::{Code, Error, Result, Timestamp, UnixMillis, input};
 use serde_json::{Value, json};
 
 use super::input::{NoMembers, check_document, check_quota};
@@ -26,7 +26,7 @@ pub(super) fn add(policy: &mut Entity, document: &str) -> Result<String> {
         let message = format!("Policy document must be version 2012-10-17 or greater. {cause}");
         return Err(Error::new(Code::MalformedPolicyDocument, message));
     }
-    Ok(policy.versions.add(document, now_millis()))
+    Ok(policy.versions.add(document, UnixMillis::now()))
 }
 
 fn summary(policy: &Entity, id: &str) -> Value {

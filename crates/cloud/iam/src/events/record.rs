@@ -242,6 +242,8 @@ impl<'a> Event<'a> {
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::UnixMillis;
+
     use super::*;
 
     const IDENTITY: &str = r#"{"eventVersion":"1.08","userIdentity":{"type":null,"principalId":"","arn":"","accountId":"","accessKeyId":""},"#;
@@ -255,7 +257,10 @@ mod tests {
             r#""responseElements":null,"requestID":"r","eventID":"r","readOnly":false,"resources":[],"#,
             r#""eventType":"","managementEvent":true,"eventCategory":"Management","recipientAccountId":""}"#,
         ];
-        assert_eq!(Event::new("kms", "Encrypt", Timestamp(1999), "r").line(), expected.concat());
+        assert_eq!(
+            Event::new("kms", "Encrypt", Timestamp(UnixMillis(1999)), "r").line(),
+            expected.concat()
+        );
     }
 
     #[test]
@@ -278,7 +283,7 @@ mod tests {
             service_event_details: Some("3".into()),
             session_credential_from_console: Some("true"),
             recipient_account_id: "1",
-            ..Event::new("\"", "\"", Timestamp(0), "r")
+            ..Event::new("\"", "\"", Timestamp(UnixMillis::EPOCH), "r")
         };
         let expected = [
             IDENTITY,

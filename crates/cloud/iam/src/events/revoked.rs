@@ -1,7 +1,7 @@
 //! Whose access key a rejected request used. Deleted keys are remembered for a while.
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
-use casemate_aws_wire::{AccountId, Code, Error, now_millis};
+use casemate_aws_wire::{AccountId, Code, Error, UnixMillis};
 use casemate_database::{Migration, Record, Result, Schema, Transaction};
 use serde::{Deserialize, Serialize};
 
@@ -30,8 +30,8 @@ pub(crate) struct KeyOwner {
     pub(super) account: AccountId,
     /// The unique id of a user or role, or the account id.
     pub(crate) principal_id: String,
-    /// When the key was deleted, in Unix milliseconds.
-    deleted: Option<i64>,
+    /// When the key was deleted.
+    deleted: Option<UnixMillis>,
 }
 
 impl Record for KeyOwner {
@@ -102,5 +102,5 @@ pub(crate) async fn remember_deleted_key(
         let oldest = Vec::from_iter(known.iter().take(MARGIN).map(KeyOwner::id));
         transaction.delete_many::<KeyOwner>(&oldest).await?;
     }
-    transaction.put(&KeyOwner { deleted: Some(now_millis()), ..KeyOwner::of(key) }).await
+    transaction.put(&KeyOwner { deleted: Some(UnixMillis::now()), ..KeyOwner::of(key) }).await
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{AccountId, Tags};
+use casemate_aws_wire::{AccountId, Tags, UnixMillis};
 use casemate_database::{Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub(crate) struct Provider {
     /// Only stored: the operator decides which certificates an issuer may have.
     pub(crate) thumbprints: Vec<String>,
     pub(crate) tags: Tags,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
 }
 
 impl Record for Provider {

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 
 pub(crate) const EXACT_CURRENT_TIME: &str = "ExactCurrentTime";
 pub(crate) const EXACT_ISSUE_TIME: &str = "ExactIssueTime";
@@ -13,7 +13,7 @@ pub(crate) const EXACT_ISSUE_TIME: &str = "ExactIssueTime";
 const SECOND: i128 = 1_000_000_000;
 
 /// The value of an exact key: Unix seconds with three decimals.
-pub(crate) fn exact(Timestamp(millis): Timestamp) -> String {
+pub(crate) fn exact(Timestamp(UnixMillis(millis)): Timestamp) -> String {
     format!("{}.{:03}", millis / 1000, millis % 1000)
 }
 

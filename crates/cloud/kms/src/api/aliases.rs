@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, now_millis, validate};
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixMillis, validate};
 use casemate_database::{Record, Transaction};
 use casemate_iam::Quota;
 use serde_json::json;
@@ -52,7 +52,7 @@ async fn attach(
     tx: &mut Transaction,
     key: &Key,
     name: &str,
-    created: i64,
+    created: UnixMillis,
 ) -> Result<()> {
     let (mut key, quota) = (
         storage::reload(tx, key).await?,
@@ -100,7 +100,7 @@ pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output
     let key = request.key(&input.target_key_id).await?;
     let mut tx = request.begin(request.account()).await?;
     require_free(tx.get::<Alias>(&arn).await?.as_ref())?;
-    attach(request, &mut tx, &key, &input.alias_name, now_millis()).await?;
+    attach(request, &mut tx, &key, &input.alias_name, UnixMillis::now()).await?;
     request.commit_for(tx, &key.arn).await?;
     request.reply_empty()
 }

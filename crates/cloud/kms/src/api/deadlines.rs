@@ -1,10 +1,10 @@
 //! `ListKeyDeadlines`, the console's list of the keys that are deleted or expire next. It shows only
 //! what the caller could read with `ListKeys`, `ListAliases`, `DescribeKey` and `GetKeyLastUsage`.
 
-use casemate_aws_wire::{Output, Result, Timestamp};
+use casemate_aws_wire::{Output, Result, Timestamp, UnixMillis};
 use serde_json::{Value, json};
 
-use crate::at_risk::OWNERS_NOTICE_MILLIS;
+use crate::at_risk::OWNERS_NOTICE;
 use crate::model::deadline::{Deadline, Hint as _, Loss, RefusedCall};
 use crate::model::records::KeyCount;
 use crate::request::Request;
@@ -16,14 +16,14 @@ pub(super) async fn list(request: &Request<'_>) -> Result<Output> {
     request.authorize_operation()?;
     request.kms.search_rate.admit(request.call.caller)?;
     let count = request.kms.database.get::<KeyCount>(&request.scope()).await?;
-    let deletions = next(request, Loss::Deletion, i64::MAX).await?;
-    let horizon = request.call.origin.time.0 + OWNERS_NOTICE_MILLIS;
+    let deletions = next(request, Loss::Deletion, UnixMillis::MAX).await?;
+    let horizon = request.call.origin.time.0 + OWNERS_NOTICE;
     let expiries = next(request, Loss::Expiry, horizon).await?;
     let total = count.map_or(0, |it| it.keys);
     request.reply(json!({ "TotalKeys": total, "Deletions": deletions, "Expiries": expiries }))
 }
 
-async fn next(request: &Request<'_>, loss: Loss, horizon: i64) -> Result<Value> {
+async fn next(request: &Request<'_>, loss: Loss, horizon: UnixMillis) -> Result<Value> {
     let (database, scope) = (&request.kms.database, request.scope());
     let mut candidates = database.page::<Deadline>(&scope, loss.name(), CANDIDATES_MAX).await?;
     candidates.retain(|it| it.loss == loss && it.due <= horizon);

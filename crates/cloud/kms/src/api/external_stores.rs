@@ -3,7 +3,7 @@
 //! A proxy is called by the request that needs it, and never inside a transaction or by
 //! maintenance, so that a slow one delays nobody else.
 
-use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, ids, now_millis, validate};
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixMillis, ids, validate};
 use casemate_crypto::Secret;
 use casemate_database::{Encrypted, Record as _, Transaction};
 use casemate_xks::client::{Failure, reply};
@@ -127,7 +127,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         account: request.account().clone(),
         region: request.call.region.clone(),
         name: input.custom_key_store_name.0,
-        created: now_millis(),
+        created: UnixMillis::now(),
         state: Disconnected,
         error_code: None,
         proxy: Proxy { endpoint: endpoint.0, path: path.0, access_key_id, secret },

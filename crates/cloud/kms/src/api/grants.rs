@@ -1,6 +1,6 @@
 //! Creating, listing, retiring and revoking grants.
 
-use casemate_aws_wire::{AccountId, Arn, Code, Error, Output, Result, Timestamp, ids, now_millis};
+use casemate_aws_wire::{AccountId, Arn, Code, Error, Output, Result, Timestamp, UnixMillis, ids};
 use casemate_crypto::digest::sha256;
 use casemate_database::Record;
 use casemate_iam::policy::{Principal, PrincipalIds, PrincipalMatch};
@@ -170,7 +170,8 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         None => ids::hex("", 64),
     };
     let (region, key_id, key_arn) = (key.region.clone(), key.id.clone(), key.arn.clone());
-    let grant = Grant { id, region, key_id, key_arn, created: now_millis(), terms, principal_ids };
+    let grant =
+        Grant { id, region, key_id, key_arn, created: UnixMillis::now(), terms, principal_ids };
     let (kms, scope, has_many) = (request.kms, grant.scope(), key.grants.len() >= COUNTED_MAX);
     if has_many && kms.grants.outdated(&scope).is_none() {
         // Loading them must not hold the write lock.

@@ -1,6 +1,8 @@
 //! Imported key material, which is unwrapped inside the HSM.
 
-use casemate_aws_wire::{Blob, Code, Error, Output, Result, Timestamp, now_millis};
+use std::time::Duration;
+
+use casemate_aws_wire::{Blob, Code, Error, Output, Result, Timestamp, UnixMillis};
 use casemate_database::{Record, Transaction};
 use casemate_sdk::{AttributeType, Attributes, Client};
 use serde_json::json;
@@ -55,7 +57,7 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
     request.kms.rsa_generation_rate.admit(request.call.caller)?;
     let quota = request.object_quota(&key);
     let pair = request.kms.generate(&key, quota, spec, &[AttributeType::Unwrap]).await?;
-    let (wrapping_key, valid_to) = (pair.hsm_object()?.clone(), now_millis() + DAY);
+    let (wrapping_key, valid_to) = (pair.hsm_object()?.clone(), UnixMillis::now() + DAY);
     let token = Blob::from(wrapping_key.id.clone().into_bytes());
 
     let store = async {
@@ -64,7 +66,8 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
         storage::dispose(&mut tx, wrapping_key.clone(), valid_to).await?;
         key.imports.push(ImportParameters { wrapping_key, algorithm, valid_to });
         if key.imports.len() > TOKENS_MAX {
-            storage::dispose(&mut tx, key.imports.remove(0).wrapping_key, now_millis()).await?;
+            storage::dispose(&mut tx, key.imports.remove(0).wrapping_key, UnixMillis::now())
+                .await?;
         }
         storage::save(&mut tx, &mut key).await?;
         request.call.commit(tx).await
@@ -81,8 +84,9 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
 pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Output> {
     let model = input.expiration_model.unwrap_or(ExpirationModel::Expires);
     // Rounded up, so that no material outlasts the limit in a policy.
-    let seconds =
-        input.valid_to.map(|time| Timestamp(time.0.saturating_add(999)).seconds().to_string());
+    let seconds = input
+        .valid_to
+        .map(|time| Timestamp(time.0 + Duration::from_millis(999)).seconds().to_string());
     let mut conditions = vec![("kms:expirationmodel", model.name())];
     conditions.extend(seconds.as_deref().map(|seconds| ("kms:validto", seconds)));
     let key = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
@@ -103,8 +107,8 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     request.kms.storing(&key.account, object, store).await
 }
 
-fn expiry(model: ExpirationModel, valid_to: Option<Timestamp>) -> Result<Option<i64>> {
-    let allowed = now_millis()..=now_millis() + 365 * DAY;
+fn expiry(model: ExpirationModel, valid_to: Option<Timestamp>) -> Result<Option<UnixMillis>> {
+    let allowed = UnixMillis::now()..=UnixMillis::now() + 365 * DAY;
     Err(Error::validation(match (model, valid_to) {
         (ExpirationModel::Never, None) => return Ok(None),
         (ExpirationModel::Never, Some(_)) => "ValidTo requires KEY_MATERIAL_EXPIRES",
@@ -130,7 +134,7 @@ async fn unwrap(request: &Request<'_>, key: &Key, input: &Import) -> Result<Mate
                 "The import token is not valid for this key.",
             )
         })?;
-    ensure(now_millis() < valid_to, || {
+    ensure(UnixMillis::now() < valid_to, || {
         Error::new(Code::ExpiredImportTokenException, "The import token has expired.")
     })?;
     let mut functions = keys::functions(key.spec, key.usage).to_vec();
@@ -199,7 +203,9 @@ async fn install(tx: &mut Transaction, key: &mut Key, material: Material) -> Res
     if let Some(known) = known {
         // Other front ends may be using the present HSM object, so the duplicate is dropped.
         match (&known.object, material.object) {
-            (Some(_), Some(duplicate)) => storage::dispose(tx, duplicate, now_millis()).await?,
+            (Some(_), Some(duplicate)) => {
+                storage::dispose(tx, duplicate, UnixMillis::now()).await?;
+            }
             (Some(_), None) => {}
             (None, object) => known.object = object,
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::{Output, Result, Timestamp, now_millis};
+use casemate_aws_wire::{Output, Result, Timestamp, UnixMillis};
 use serde_json::json;
 
 use crate::errors::{ensure, invalid_state};
@@ -59,7 +59,7 @@ pub(super) async fn schedule_deletion(request: &Request<'_>, input: Schedule) ->
         key.require_not_deleting()?;
         key.enabled = false;
         key.deletion = Some(Deletion { window_days, at: None });
-        key.start_deletion_window(now_millis());
+        key.start_deletion_window(UnixMillis::now());
         // A slow clock must not shorten the waiting period.
         key.deletion = key.deletion.map(|it| Deletion { at: it.at.map(|at| at + lag), ..it });
         Ok(())

@@ -1,6 +1,6 @@
 //! The `KeyMetadata` structure.
 
-use casemate_aws_wire::{Region, Result, Timestamp};
+use casemate_aws_wire::{Region, Result, Timestamp, UnixMillis};
 use serde_json::{Value, json};
 
 use crate::model::algorithms::Spec;
@@ -23,7 +23,8 @@ pub(super) async fn describe(kms: &Kms, key: &Key) -> Result<Value> {
         })
     });
     let current = key.materials.last();
-    let earliest_expiry = key.materials.iter().min_by_key(|it| it.valid_to.unwrap_or(i64::MAX));
+    let earliest_expiry =
+        key.materials.iter().min_by_key(|it| it.valid_to.unwrap_or(UnixMillis::MAX));
     let waiting_for_replicas = key.deletion.filter(|deletion| deletion.at.is_none());
     Ok(json!({
         "AWSAccountId": key.account,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, ids, now_millis};
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixMillis, ids};
 use casemate_crypto::Secret;
 use casemate_database::{Encrypted, Transaction};
 use serde_json::json;
@@ -136,7 +136,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         name,
         account: request.account().clone(),
         region: request.call.region.clone(),
-        created: now_millis(),
+        created: UnixMillis::now(),
         cluster_id: cluster_id.0,
         lineage: cluster.lineage,
         trust_anchor: trust_anchor.0,

@@ -1,5 +1,6 @@
 //! Requests about a cluster as a whole. They block.
 
+use casemate_aws_wire::UnixSeconds;
 use casemate_sdk::admin::Admin;
 use casemate_sdk::{Client, Credentials};
 
@@ -14,10 +15,11 @@ pub(crate) fn confirm(client: &Client) -> bool {
     anonymous(client).poll_unconfirmed().is_ok()
 }
 
-/// When the cluster was activated, and when its certificate or its CA expires, in Unix seconds.
-pub(crate) fn validity(client: &Client) -> Option<(i64, i64)> {
+/// When the cluster was activated, and when its certificate or its CA expires.
+pub(crate) fn validity(client: &Client) -> Option<(UnixSeconds, UnixSeconds)> {
     let status = anonymous(client).status().ok()?;
     let ends = [status.certificate_expiry, status.trust_anchor_expiry];
     let end = ends.into_iter().filter(|it| *it > 0).min()?;
-    Some((status.activated_at.try_into().ok()?, end.try_into().ok()?))
+    let start = UnixSeconds(status.activated_at.try_into().ok()?);
+    Some((start, UnixSeconds(end.try_into().ok()?)))
 }

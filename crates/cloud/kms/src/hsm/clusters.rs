@@ -1,6 +1,8 @@
 //! What KMS needs from the control plane.
 
-use casemate_aws_wire::{AccountId, Region, Result};
+use std::time::Duration;
+
+use casemate_aws_wire::{AccountId, Region, Result, UnixMillis};
 use casemate_sdk::Client;
 
 /// Finds clusters. The methods that can fail may block.
@@ -37,11 +39,11 @@ pub trait Clusters: Send + Sync {
     /// Removes a store's path as soon as its clients are dropped.
     fn detach(&self, store_id: &str);
 
-    /// The time by which to delete, in Unix milliseconds. `None` while nothing may be deleted.
-    fn deletion_time(&self) -> Result<Option<i64>>;
+    /// The time by which to delete. `None` while nothing may be deleted.
+    fn deletion_time(&self) -> Result<Option<UnixMillis>>;
 
-    /// By how many milliseconds this process's clock is known to be slow.
-    fn clock_lag(&self) -> Result<i64>;
+    /// By how much this process's clock is known to be slow.
+    fn clock_lag(&self) -> Result<Duration>;
 
     /// Whether material may be destroyed only after its deletion has reached the backup store.
     fn requires_shipping(&self) -> bool;

@@ -1,6 +1,6 @@
 //! What is already known about a difference between the database and a cluster.
 
-use casemate_aws_wire::{Result, now_millis};
+use casemate_aws_wire::{Result, UnixMillis};
 use casemate_database::{Database, Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +79,7 @@ impl Inventory {
         let location =
             if self.is_service { Location::Service(name) } else { Location::Store(name) };
         let released = self.unknown.extract_if(.., |it| ids.contains(&it.id));
-        let disposals = released.map(|it| Disposal::at(now_millis(), it.id, location.clone()));
+        let disposals = released.map(|it| Disposal::at(UnixMillis::now(), it.id, location.clone()));
         put_all(database, &Vec::from_iter(disposals)).await
     }
 }

@@ -1,6 +1,6 @@
 //! The result of the last comparison of all keys, which every front end reads from the database.
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Result, UnixMillis};
 use casemate_database::Database;
 use serde::{Deserialize, Serialize};
 
@@ -14,14 +14,14 @@ const PAUSE_MILLIS_PER_LOCATION: i64 = 500;
 const GRACE_MILLIS: i64 = 120_000;
 const LOCATIONS_MAX: usize = 300;
 
-/// Times are the database's, in Unix milliseconds.
+/// Times are the database's.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyCheck {
     /// When the last complete check began.
-    pub began: i64,
+    pub began: UnixMillis,
     /// When it ended.
-    pub completed: Option<i64>,
+    pub completed: Option<UnixMillis>,
     /// From then until the next check.
     pub pause: i64,
     /// The materials that it found in the clusters.
@@ -68,9 +68,13 @@ impl KeyCheck {
     }
 
     /// Stores the result of a check of every location, unless one that began later has ended.
-    pub async fn publish(database: &Database, began: i64, found: &[Inventory]) -> Result<()> {
+    pub async fn publish(
+        database: &Database,
+        began: UnixMillis,
+        found: &[Inventory],
+    ) -> Result<()> {
         let (last, now) = (Self::read(database).await?, database.now().await?);
-        if (began + 1..=now).contains(&last.began) {
+        if began < last.began && last.began <= now {
             return Ok(());
         }
         last.followed_by(found, began, now).write(database).await
@@ -80,7 +84,7 @@ impl KeyCheck {
         Ok(database.set_note(NOTE, Some(&serde_json::json!(self).to_string())).await?)
     }
 
-    fn followed_by(self, found: &[Inventory], began: i64, now: i64) -> Self {
+    fn followed_by(self, found: &[Inventory], began: UnixMillis, now: UnixMillis) -> Self {
         let services = found.iter().filter(|it| it.is_service);
         let mut failures = services.filter_map(|it| Some((&it.location, it.failure.as_ref()?)));
         if let Some((location, cause)) = failures.next() {
@@ -120,23 +124,23 @@ impl KeyCheck {
     }
 
     /// A result from the future is as doubtful as an old one.
-    fn is_older_than(&self, age: i64, now: i64) -> bool {
-        self.completed.is_none_or(|completed| (now - completed).abs() >= age)
+    fn is_older_than(&self, age: i64, now: UnixMillis) -> bool {
+        self.completed.is_none_or(|completed| now.millis_since(completed).abs() >= age)
     }
 
-    pub(crate) fn is_due(&self, now: i64) -> bool {
+    pub(crate) fn is_due(&self, now: UnixMillis) -> bool {
         self.failure.is_some() || self.is_older_than(self.pause, now)
     }
 
     /// Whether another check should have ended by now.
     #[must_use]
-    pub fn is_overdue(&self, now: i64) -> bool {
+    pub fn is_overdue(&self, now: UnixMillis) -> bool {
         self.is_older_than(2 * self.pause + GRACE_MILLIS, now)
     }
 
     /// Whether the service clusters were lately seen to have all material, so that no older backup is needed.
     #[must_use]
-    pub fn has_passed(&self, now: i64) -> bool {
+    pub fn has_passed(&self, now: UnixMillis) -> bool {
         !self.is_overdue(now) && self.locations.iter().all(|it| !it.is_service || it.missing == 0)
     }
 }
@@ -153,19 +157,30 @@ mod tests {
 
     #[test]
     fn missing_material_fails_the_check_until_it_is_acknowledged() {
-        let passes =
-            |remark| KeyCheck::default().followed_by(&[service(&[remark])], 0, 0).has_passed(0);
+        let passes = |remark| {
+            KeyCheck::default()
+                .followed_by(&[service(&[remark])], UnixMillis::EPOCH, UnixMillis::EPOCH)
+                .has_passed(UnixMillis::EPOCH)
+        };
         assert!(!passes(None) && !passes(Some(Remark::NotFound)));
         assert!(passes(Some(Remark::Acknowledged)) && passes(Some(Remark::Deleted)));
-        assert!(!KeyCheck::default().has_passed(0));
+        assert!(!KeyCheck::default().has_passed(UnixMillis::EPOCH));
     }
 
     #[test]
     fn an_unreachable_service_cluster_leaves_the_last_result_to_become_overdue() {
-        let last = KeyCheck::default().followed_by(&[service(&[None])], 0, 0);
+        let last = KeyCheck::default().followed_by(
+            &[service(&[None])],
+            UnixMillis::EPOCH,
+            UnixMillis::EPOCH,
+        );
         let down = Inventory { failure: Some("down".into()), ..service(&[]) };
-        let next = last.followed_by(&[down], 5, 5);
-        assert_eq!((next.completed, next.locations[0].missing), (Some(0), 1));
-        assert!(next.is_due(5) && !next.is_overdue(5) && next.is_overdue(200_000));
+        let next = last.followed_by(&[down], UnixMillis(5), UnixMillis(5));
+        assert_eq!((next.completed, next.locations[0].missing), (Some(UnixMillis::EPOCH), 1));
+        assert!(
+            next.is_due(UnixMillis(5))
+                && !next.is_overdue(UnixMillis(5))
+                && next.is_overdue(UnixMillis(200_000))
+        );
     }
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::{Result, now_millis};
+use casemate_aws_wire::{Result, UnixMillis};
 use casemate_database::{Database, Record as _};
 
 use super::report;
-use crate::at_risk::{OWNERS_NOTICE_MILLIS, PAGE, with_keys};
+use crate::at_risk::{OWNERS_NOTICE, PAGE, with_keys};
 use crate::model::DAY;
 use crate::model::deadline::{Deadline, Hint, RefusedCall};
 use crate::model::key::Key;
@@ -32,7 +32,7 @@ impl Kms {
 async fn repair(database: &Database) -> Result<()> {
     remove_outdated::<Deadline>(database).await?;
     remove_outdated::<RefusedCall>(database).await?;
-    let (mut after, horizon) = (String::new(), now_millis() + OWNERS_NOTICE_MILLIS + DAY);
+    let (mut after, horizon) = (String::new(), UnixMillis::now() + OWNERS_NOTICE + DAY);
     loop {
         let mut timers = database.page::<Timer>("", &after, PAGE).await?;
         timers.retain(|it| it.due <= horizon);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use casemate_aws_wire::{AccountId, Result, now_millis};
+use casemate_aws_wire::{AccountId, Result, UnixMillis};
 use casemate_database::Database;
 use casemate_iam::Activity;
 use casemate_sdk::{AttributeType, Attributes, Client, Search};
@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::{INTERVAL, LEASE, LEASE_NAME, RETRY_MILLIS, report};
+use super::{INTERVAL, LEASE, LEASE_NAME, RETRY, report};
 use crate::model::records::{Disposal, Location};
 use crate::object_counts;
 use crate::state::Kms;
@@ -71,7 +71,7 @@ impl Kms {
     }
 
     async fn assign_disposals(self: &Arc<Self>, holder: &str, workers: &mut Workers) -> Result<()> {
-        let (queue, now) = (self.disposals.get("").await?, now_millis());
+        let (queue, now) = (self.disposals.get("").await?, UnixMillis::now());
         let expired = Vec::from_iter(queue.expired(now).map(|it| it.id.clone()));
         for ids in expired.chunks(BATCH) {
             self.forget_creations(ids).await?;
@@ -127,11 +127,11 @@ impl Kms {
     }
 
     /// The queue in memory can be outdated, so the stored records decide what is destroyed.
-    async fn start_disposals(&self, ids: &[String], now: i64) -> Result<Vec<Disposal>> {
+    async fn start_disposals(&self, ids: &[String], now: UnixMillis) -> Result<Vec<Disposal>> {
         let mut tx = self.database.begin().await?;
         let mut disposals = tx.get_many::<Disposal>(ids).await?;
         disposals.retain(|it| it.due <= now);
-        disposals.iter_mut().for_each(|it| (it.started, it.due) = (true, now + RETRY_MILLIS));
+        disposals.iter_mut().for_each(|it| (it.started, it.due) = (true, now + RETRY));
         tx.put_many(&disposals).await?;
         tx.commit().await?;
         Ok(disposals)

@@ -15,7 +15,7 @@ mod uses;
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_aws_wire::Result;
+use casemate_aws_wire::{Result, UnixMillis};
 use tokio::task::JoinSet;
 
 use crate::state::Kms;
@@ -23,7 +23,7 @@ use crate::state::Kms;
 const INTERVAL: Duration = Duration::from_secs(1);
 const LEASE_NAME: &str = "kms";
 const LEASE: Duration = Duration::from_secs(15);
-const RETRY_MILLIS: i64 = 60_000;
+const RETRY: Duration = Duration::from_mins(1);
 
 impl Kms {
     /// Runs until it is cancelled. `holder` identifies this front end.
@@ -49,7 +49,7 @@ impl Kms {
     }
 
     /// `None` while nothing may be deleted.
-    async fn deletion_time(&self) -> Option<i64> {
+    async fn deletion_time(&self) -> Option<UnixMillis> {
         self.hsms.control_plane(|it| it.deletion_time()).await.unwrap_or_else(|error| {
             report(Err(error));
             None

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use casemate_aws_wire::{Error, Result, now_millis};
+use casemate_aws_wire::{Error, Result, UnixMillis};
 use casemate_database::Record as _;
 use casemate_events::PendingEvent;
 use casemate_iam::{Account, Activity};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::last_records::{LastRecords, digest};
-use super::{INTERVAL, LEASE, LEASE_NAME, RETRY_MILLIS, report};
+use super::{INTERVAL, LEASE, LEASE_NAME, RETRY, report};
 use crate::model::key::{Key, RotationType};
 use crate::model::records::Timer;
 use crate::model::writes;
@@ -52,7 +52,7 @@ impl Kms {
         last_records: &Arc<LastRecords>,
     ) -> Result<bool> {
         let mut timers = self.database.page::<Timer>("", after, BATCH).await?;
-        timers.retain(|timer| timer.due <= now_millis());
+        timers.retain(|timer| timer.due <= UnixMillis::now());
         if timers.is_empty() && after.is_empty() {
             last_records.clear();
         }
@@ -73,13 +73,13 @@ impl Kms {
     async fn run_timer(
         self: Arc<Self>,
         timer: Timer,
-        deletion_time: Option<i64>,
+        deletion_time: Option<UnixMillis>,
         last_records: Arc<LastRecords>,
     ) -> Result<bool> {
-        let now = now_millis();
+        let now = UnixMillis::now();
         let must_rotate = |key: &Key| key.next_rotation().is_some_and(|time| time <= now);
         let is_over =
-            |end: Option<i64>| end.zip(deletion_time).is_some_and(|(end, now)| end <= now);
+            |end: Option<UnixMillis>| end.zip(deletion_time).is_some_and(|(end, now)| end <= now);
         let Some(key) = self.database.get::<Key>(&timer.key).await? else {
             self.database.delete::<Timer>(&timer.id()).await?;
             return Ok(true);
@@ -125,7 +125,7 @@ impl Kms {
             }
         }
         let rotate = must_rotate(&key);
-        let next = if rotate { Some(now + RETRY_MILLIS) } else { key.next_event() };
+        let next = if rotate { Some(now + RETRY) } else { key.next_event() };
         tx.apply(writes::save_with_timer(&mut key, next)?).await?;
         let expiry = |id| event("DeleteExpiredKeyMaterial", &key, json!({ "keyMaterialId": id }));
         let events = Vec::from_iter(expired.into_iter().map(|id| expiry(id).pending()));

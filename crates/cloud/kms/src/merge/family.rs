@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{AccountId, Arn};
+use casemate_aws_wire::{AccountId, Arn, UnixMillis};
 use casemate_database::{Draft, Merged, Record as _, Result, Shape};
 use casemate_iam::InterimCalls;
 
@@ -27,7 +27,7 @@ const ALIAS: Shape = Shape { derived: &["created", "updated"], ..Shape::PLAIN };
 const KEY_GONE: &str = "its key no longer exists";
 
 /// The merge destroys nothing. A key that the lost history deleted is due once deletions resume.
-fn postpone_deletion(key: &mut Merged<Key>, time: i64) {
+fn postpone_deletion(key: &mut Merged<Key>, time: UnixMillis) {
     let Some(current) = key.current.clone().filter(|_| key.lost.is_none()) else { return };
     if !key.is_conflict() && !object_ids(&key.current).is_subset(&object_ids(&key.base)) {
         key.hold("the lost history deleted it, but it has new material");
@@ -91,7 +91,7 @@ fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) 
 }
 
 /// Gives all regions of a multi-Region key the replicas and the rotations of both histories.
-fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>], now: i64) -> Result<()> {
+fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>], now: UnixMillis) -> Result<()> {
     // A region that both histories know has the material of both.
     let shared = keys
         .iter()
@@ -175,7 +175,7 @@ fn plan_grant(
     })
 }
 
-pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls, now: i64) -> Result<()> {
+pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls, now: UnixMillis) -> Result<()> {
     let mut keys = draft.merge::<Key>(&KEY)?;
     keys.iter_mut().try_for_each(|it| plan_key(draft, it, calls))?;
     unite_regions(draft, &keys, now)?;

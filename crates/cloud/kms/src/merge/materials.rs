@@ -125,7 +125,7 @@ impl LostMaterial {
 
 #[cfg(test)]
 mod tests {
-    use casemate_aws_wire::{AccountId, Region};
+    use casemate_aws_wire::{AccountId, Region, UnixMillis};
 
     use super::*;
     use crate::model::key::RotationType;
@@ -139,7 +139,7 @@ mod tests {
                 format!("object-{time}"),
                 0,
             )),
-            rotated: (*time > 0).then_some((*time, RotationType::OnDemand)),
+            rotated: (*time > 0).then_some((UnixMillis(*time), RotationType::OnDemand)),
             ..Material::default()
         };
         Key {

@@ -7,6 +7,7 @@ mod stores;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{
     Database, Draft, Merge, Record as _, Result, Rules, Schema, Secrets, Shape,
 };
@@ -61,7 +62,7 @@ pub async fn prepare_merge(
 /// The rules for keys, grants and key stores.
 #[must_use]
 pub fn merge_rules(shared: BTreeSet<String>, calls: Arc<InterimCalls>) -> Vec<Rules> {
-    let now = casemate_aws_wire::now_millis();
+    let now = UnixMillis::now();
     vec![
         Rules::new(
             &[(Store::TABLE, &["account"]), (ExternalStore::TABLE, &["account"])],

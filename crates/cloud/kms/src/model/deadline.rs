@@ -3,6 +3,7 @@
 //! Both tables are only hints, because release 0.6 changes keys without them. Readers check each
 //! record against its key.
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -31,13 +32,13 @@ pub(crate) trait Hint: Record {
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(crate) struct Deadline {
     pub(crate) loss: Loss,
-    pub(crate) due: i64,
+    pub(crate) due: UnixMillis,
     key: String,
     owner: String,
 }
 record!(Deadline, "kms_deadlines", |it| id: id(it.loss, it.due, &it.key), scope: it.owner.clone());
 
-fn id(loss: Loss, due: i64, key: &str) -> String {
+fn id(loss: Loss, due: UnixMillis, key: &str) -> String {
     format!("{loss}/{due:020}/{key}")
 }
 
@@ -49,7 +50,7 @@ impl Deadline {
     }
 
     /// The ids that the copy of a key's timer for `due` can have.
-    pub(crate) fn possible_ids(key: &Key, due: i64) -> [String; 2] {
+    pub(crate) fn possible_ids(key: &Key, due: UnixMillis) -> [String; 2] {
         [Loss::Deletion, Loss::Expiry].map(|loss| id(loss, due, &key.id()))
     }
 }
@@ -69,10 +70,10 @@ impl Hint for Deadline {
 pub(crate) struct RefusedCall {
     pub(crate) key: String,
     /// The deletion's time, which tells it from a cancelled one.
-    pub(crate) deletion: Option<i64>,
+    pub(crate) deletion: Option<UnixMillis>,
     pub(crate) operation: String,
     pub(crate) caller: String,
-    pub(crate) time: i64,
+    pub(crate) time: UnixMillis,
 }
 record!(RefusedCall, "kms_refused_calls", |it| id: it.key.clone());
 

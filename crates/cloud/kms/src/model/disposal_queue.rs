@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::View;
 use immutable_chunkmap::map::MapS;
 
 use super::records::Disposal;
 
-type ByTime = MapS<(i64, Arc<str>), Arc<Disposal>>;
+type ByTime = MapS<(UnixMillis, Arc<str>), Arc<Disposal>>;
 
 #[derive(Clone, Default)]
 pub(crate) struct DisposalQueue {
@@ -16,22 +17,22 @@ pub(crate) struct DisposalQueue {
     creations: ByTime,
 }
 
-fn until(queue: &ByTime, now: i64) -> impl Iterator<Item = &Disposal> {
+fn until(queue: &ByTime, now: UnixMillis) -> impl Iterator<Item = &Disposal> {
     queue.into_iter().take_while(move |((time, _), _)| *time <= now).map(|(_, it)| &**it)
 }
 
 impl DisposalQueue {
     /// Oldest first.
-    pub(crate) fn due(&self, now: i64) -> impl Iterator<Item = &Disposal> {
+    pub(crate) fn due(&self, now: UnixMillis) -> impl Iterator<Item = &Disposal> {
         until(&self.destructions, now)
     }
 
     /// The creations that should have ended by `now`.
-    pub(crate) fn expired(&self, now: i64) -> impl Iterator<Item = &Disposal> {
+    pub(crate) fn expired(&self, now: UnixMillis) -> impl Iterator<Item = &Disposal> {
         until(&self.creations, now)
     }
 
-    const fn place(&mut self, disposal: &Disposal) -> (&mut ByTime, i64) {
+    const fn place(&mut self, disposal: &Disposal) -> (&mut ByTime, UnixMillis) {
         match disposal.expires {
             Some(end) => (&mut self.creations, end),
             None => (&mut self.destructions, disposal.due),

@@ -4,7 +4,7 @@
 //! does not find such a store, so it refuses to use the store's keys, and it cannot drop a member
 //! that it does not know when it writes a key.
 
-use casemate_aws_wire::{AccountId, Region};
+use casemate_aws_wire::{AccountId, Region, UnixMillis};
 use casemate_database::{Encrypted, Migration, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ pub(crate) struct ExternalStore {
     pub(crate) account: AccountId,
     pub(crate) region: Region,
     pub(crate) name: String,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
     pub(crate) state: ConnectionState,
     pub(crate) error_code: Option<String>,
     pub(crate) proxy: Proxy,

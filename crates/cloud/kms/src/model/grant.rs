@@ -1,7 +1,8 @@
 //! Grants, their constraints and their tokens.
 
 use casemate_aws_wire::{
-    AccountId, Arn, Code, Error, Member, Node, Path, Region, Result, Tags, ids, validate,
+    AccountId, Arn, Code, Error, Member, Node, Path, Region, Result, Tags, UnixMillis, ids,
+    validate,
 };
 use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize, Serializer};
@@ -17,7 +18,7 @@ pub(crate) struct Grant {
     pub(crate) region: Region,
     pub(crate) key_id: String,
     pub(crate) key_arn: String,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
     pub(crate) terms: Terms,
     #[serde(default)]
     pub(crate) principal_ids: PrincipalIds,

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{AccountId, Blob, Code, Error, Region, Result, Tags, ids, now_millis};
+use casemate_aws_wire::{AccountId, Blob, Code, Error, Region, Result, Tags, UnixMillis, ids};
 use casemate_iam::policy::PrincipalIds;
 use serde::{Deserialize, Serialize};
 
 use super::algorithms::{Spec, Usage, WrappingAlgorithm};
 use super::records::HsmObject;
-use super::{DAY, arn, path, record};
+use super::{arn, days, path, record};
 use crate::errors::{ensure, invalid_state, unsupported};
 use crate::wire::enumeration;
 
@@ -36,7 +36,7 @@ pub(crate) struct Key {
     pub(crate) origin: Origin,
     pub(crate) aws_managed: bool,
     pub(crate) store: Option<String>,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
     pub(crate) description: String,
     pub(crate) policy: String,
     #[serde(default)]
@@ -53,7 +53,7 @@ pub(crate) struct Key {
     pub(crate) pending_material: Option<Material>,
     pub(crate) imports: Vec<ImportParameters>,
     /// The due time of this key's `Timer` record.
-    pub(crate) timer: Option<i64>,
+    pub(crate) timer: Option<UnixMillis>,
 }
 record!(Key, "kms_keys", |it| id: path(&it.region, &it.id), scope: path(&it.account, &it.region));
 
@@ -61,20 +61,20 @@ record!(Key, "kms_keys", |it| id: path(&it.region, &it.id), scope: path(&it.acco
 pub(crate) struct Deletion {
     pub(crate) window_days: i64,
     /// Unset while a primary key waits for the deletion of its replicas.
-    pub(crate) at: Option<i64>,
+    pub(crate) at: Option<UnixMillis>,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Rotation {
     pub(crate) period_days: i64,
-    pub(crate) next: i64,
+    pub(crate) next: UnixMillis,
 }
 
 impl Rotation {
     pub(crate) const DEFAULT_DAYS: i64 = 365;
 
     pub(crate) fn starting_now(period_days: i64) -> Self {
-        Self { period_days, next: now_millis() + period_days * DAY }
+        Self { period_days, next: UnixMillis::now() + days(period_days) }
     }
 }
 
@@ -93,13 +93,13 @@ pub(crate) struct Material {
     /// SubjectPublicKeyInfo; empty for a secret key.
     pub(crate) public_key: Blob,
     pub(crate) description: Option<String>,
-    pub(crate) valid_to: Option<i64>,
-    pub(crate) rotated: Option<(i64, RotationType)>,
+    pub(crate) valid_to: Option<UnixMillis>,
+    pub(crate) rotated: Option<(UnixMillis, RotationType)>,
 }
 
 impl Material {
     pub(crate) fn is_usable(&self) -> bool {
-        self.object.is_some() && self.valid_to.is_none_or(|end| now_millis() < end)
+        self.object.is_some() && self.valid_to.is_none_or(|end| UnixMillis::now() < end)
     }
 
     pub(crate) fn hsm_object(&self) -> Result<&HsmObject> {
@@ -117,7 +117,7 @@ pub(crate) struct ImportParameters {
     /// Its id is the import token.
     pub(crate) wrapping_key: HsmObject,
     pub(crate) algorithm: WrappingAlgorithm,
-    pub(crate) valid_to: i64,
+    pub(crate) valid_to: UnixMillis,
 }
 
 /// Whether `text` is a UUID, or `mrk-` and 32 hexadecimal digits.
@@ -142,7 +142,7 @@ impl Key {
             origin: Origin::Kms,
             aws_managed: false,
             store: None,
-            created: now_millis(),
+            created: UnixMillis::now(),
             description: String::new(),
             policy,
             principal_ids: PrincipalIds::default(),
@@ -236,13 +236,13 @@ impl Key {
     }
 
     /// When automatic rotation is due. A disabled key catches up once it is enabled.
-    pub(crate) fn next_rotation(&self) -> Option<i64> {
+    pub(crate) fn next_rotation(&self) -> Option<UnixMillis> {
         let active = self.state() == KeyState::Enabled && !self.is_replica();
         self.rotation.filter(|_| active).map(|rotation| rotation.next)
     }
 
     /// The next deletion, rotation or expiry.
-    pub(crate) fn next_event(&self) -> Option<i64> {
+    pub(crate) fn next_event(&self) -> Option<UnixMillis> {
         let materials = self.materials.iter().chain(&self.pending_material);
         let deletion = self.deletion.and_then(|deletion| deletion.at);
         materials.filter_map(|it| it.valid_to).chain(deletion).chain(self.next_rotation()).min()
@@ -254,7 +254,7 @@ impl Key {
         &mut self,
         shared: &Self,
         regions: Option<Regions>,
-        now: i64,
+        now: UnixMillis,
     ) -> Vec<Material> {
         let mut own = std::mem::take(&mut self.materials);
         own.extend(self.pending_material.take());
@@ -272,10 +272,10 @@ impl Key {
     }
 
     /// Starts the waiting period of a scheduled deletion, unless replicas remain.
-    pub(crate) fn start_deletion_window(&mut self, now: i64) {
+    pub(crate) fn start_deletion_window(&mut self, now: UnixMillis) {
         let ready = self.is_replica() || self.regions.iter().all(|it| it.replicas.is_empty());
         if let Some(deletion) = self.deletion.as_mut().filter(|it| ready && it.at.is_none()) {
-            deletion.at = Some(now + deletion.window_days * DAY);
+            deletion.at = Some(now + days(deletion.window_days));
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Records and algorithms. Times are Unix milliseconds.
+//! Records and algorithms.
+
+use std::time::Duration;
 
 use casemate_aws_wire::{AccountId, Region};
 
@@ -13,7 +15,12 @@ pub(crate) mod records;
 pub(crate) mod search;
 pub(crate) mod writes;
 
-pub(crate) const DAY: i64 = 86_400_000;
+pub(crate) const DAY: Duration = Duration::from_hours(24);
+
+/// A period that a request or a record states in days.
+pub(crate) fn days(count: i64) -> Duration {
+    DAY * u32::try_from(count.max(0)).unwrap_or(u32::MAX)
+}
 
 /// Implements `Record` from a table name and the expressions for id and scope.
 macro_rules! record {

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use casemate_aws_wire::{AccountId, Region};
+use casemate_aws_wire::{AccountId, Region, UnixMillis};
 use casemate_database::{Encrypted, Migration, Schema};
 use casemate_sdk::Object;
 use serde::{Deserialize, Serialize};
@@ -63,17 +63,17 @@ impl HsmObject {
 pub(crate) struct Disposal {
     pub(crate) id: String,
     pub(crate) location: Location,
-    pub(crate) due: i64,
+    pub(crate) due: UnixMillis,
     /// Once set, no key can adopt the object.
     pub(crate) started: bool,
     /// Set while the object is being created, and the disposal is then never due. At this time the
     /// record is deleted and the object is kept, because a crash and a lost commit look the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) expires: Option<i64>,
+    pub(crate) expires: Option<UnixMillis>,
 }
 
 impl Disposal {
-    pub(crate) const fn at(due: i64, id: String, location: Location) -> Self {
+    pub(crate) const fn at(due: UnixMillis, id: String, location: Location) -> Self {
         Self { id, location, due, started: false, expires: None }
     }
 }
@@ -82,7 +82,7 @@ record!(Disposal, "kms_disposals", |it| id: it.id.clone());
 /// When a key next needs maintenance. Ids sort by due time.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Timer {
-    pub(crate) due: i64,
+    pub(crate) due: UnixMillis,
     pub(crate) key: String,
 }
 record!(Timer, "kms_timers", |it| id: format!("{:020}/{}", it.due, it.key));
@@ -99,7 +99,7 @@ record!(KeyCount, "kms_key_counts", |it| id: it.owner.clone());
 pub(crate) struct LastUse {
     pub(crate) key: String,
     pub(crate) operation: String,
-    pub(crate) time: i64,
+    pub(crate) time: UnixMillis,
     pub(crate) request_id: String,
 }
 record!(LastUse, "kms_last_uses", |it| id: it.key.clone());
@@ -110,8 +110,8 @@ pub(crate) struct Alias {
     pub(crate) account: AccountId,
     pub(crate) region: Region,
     pub(crate) key_id: String,
-    pub(crate) created: i64,
-    pub(crate) updated: i64,
+    pub(crate) created: UnixMillis,
+    pub(crate) updated: UnixMillis,
 }
 record!(Alias, "kms_aliases", |it| id: arn(&it.region, &it.account, &it.name),
     scope: path(&it.account, &it.region));
@@ -130,7 +130,7 @@ pub(crate) struct Store {
     pub(crate) account: AccountId,
     pub(crate) region: Region,
     pub(crate) name: String,
-    pub(crate) created: i64,
+    pub(crate) created: UnixMillis,
     pub(crate) cluster_id: String,
     pub(crate) lineage: String,
     pub(crate) trust_anchor: String,

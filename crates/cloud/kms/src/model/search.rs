@@ -24,7 +24,7 @@ impl SearchEntry {
     pub(crate) fn of(key: &Key) -> Self {
         let text = searchable_text(key, true, true);
         Self {
-            id: format!("{:019}/{}/{}", i64::MAX - key.created, key.region, key.id),
+            id: format!("{:019}/{}/{}", i64::MAX - key.created.0, key.region, key.id),
             scope: path(&key.account, &key.region),
             text: format!("{}{text}", state_word(key.state())),
         }

@@ -1,5 +1,6 @@
 //! What is written together with a key or a grant. Calls and the merge both take it from here.
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::{Record as _, Result, Writes};
 
 use super::deadline::Deadline;
@@ -13,14 +14,14 @@ pub(crate) fn save(key: &mut Key) -> Result<Writes> {
     save_with_timer(key, key.next_event())
 }
 
-pub(crate) fn save_with_timer(key: &mut Key, due: Option<i64>) -> Result<Writes> {
+pub(crate) fn save_with_timer(key: &mut Key, due: Option<UnixMillis>) -> Result<Writes> {
     let mut writes = set_timer(key, due)?;
     writes.put(&SearchEntry::of(key))?;
     writes.put(key)?;
     Ok(writes)
 }
 
-pub(crate) fn set_timer(key: &mut Key, due: Option<i64>) -> Result<Writes> {
+pub(crate) fn set_timer(key: &mut Key, due: Option<UnixMillis>) -> Result<Writes> {
     let mut writes = Writes::default();
     if let Some(due) = std::mem::replace(&mut key.timer, due) {
         writes.delete::<Timer>(&Timer { due, key: key.id() }.id());

@@ -1,6 +1,6 @@
 //! AWS managed keys (`alias/aws/SERVICE`), which are created on their first authorized use.
 
-use casemate_aws_wire::{AccountId, Error, Region, Result, now_millis};
+use casemate_aws_wire::{AccountId, Error, Region, Result, UnixMillis};
 use casemate_iam::Activity;
 use casemate_iam::policy::{Policy, PolicyKind};
 use serde_json::json;
@@ -63,7 +63,7 @@ impl Request<'_> {
         };
         let parsed =
             Policy::parse(&record.policy, PolicyKind::Resource).map_err(Error::internal)?;
-        Ok(Some(LoadedKey::new(record, parsed.into(), Some(Grants::default()), 0)))
+        Ok(Some(LoadedKey::new(record, parsed.into(), Some(Grants::default()), UnixMillis::EPOCH)))
     }
 
     /// Stores a key from [`Self::future_managed_key`], unless another request was first.
@@ -81,7 +81,7 @@ impl Request<'_> {
             }
             storage::adopt(&mut tx, &material).await?;
             key.materials.push(material);
-            storage::attach_alias(&mut tx, &mut key, &alias, now_millis()).await?;
+            storage::attach_alias(&mut tx, &mut key, &alias, UnixMillis::now()).await?;
             storage::insert(&mut tx, &mut key, usize::MAX).await?;
             let event = Activity::service("kms", "CreateKey").account(&key.account);
             let details = json!({ "aliasName": alias, "description": key.description });

@@ -6,8 +6,9 @@ mod managed_keys;
 mod outer_layer;
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use casemate_aws_wire::{AccountId, Output, PageRequest, Result};
+use casemate_aws_wire::{AccountId, Output, PageRequest, Result, UnixMillis};
 use casemate_database::{Record, Transaction};
 use casemate_iam::{Call, Quota};
 use serde_json::{Value, json};
@@ -25,9 +26,9 @@ use crate::storage;
 use crate::wire::{Field, Fields, Limit, Marker};
 
 /// A key's last use is recorded at most this often, which keeps writes off the hot path.
-const LAST_USE_MILLIS: i64 = 3_600_000;
+const LAST_USE_INTERVAL: Duration = Duration::from_hours(1);
 /// A call to a key that waits for its deletion is recorded at most this often.
-const REFUSAL_MILLIS: i64 = 60_000;
+const REFUSAL_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(crate) struct Request<'a> {
     pub(crate) kms: &'a Kms,
@@ -141,15 +142,17 @@ impl Request<'_> {
 
     /// The whole days for which `key` has certainly not been used, or else since its creation.
     pub(crate) async fn days_without_use(&self, key: &Key) -> Result<i64> {
-        let latest_possible = self.last_use(key).await?.map(|used| used.time + LAST_USE_MILLIS);
-        Ok((self.call.origin.time.0 - latest_possible.unwrap_or(key.created)).max(0) / DAY)
+        let latest_possible = self.last_use(key).await?.map(|used| used.time + LAST_USE_INTERVAL);
+        let unused = self.call.origin.time.0.since(latest_possible.unwrap_or(key.created));
+        Ok((unused.as_secs() / DAY.as_secs()).cast_signed())
     }
 
     /// Notes that the key's state has refused this call, if the key waits for its deletion.
     pub(crate) fn record_refusal(&self, key: &LoadedKey) {
         let (Some(deletion), time) = (key.deletion, self.call.origin.time.0) else { return };
-        if time - key.refusal_recorded_at.load(Ordering::Relaxed) >= REFUSAL_MILLIS {
-            key.refusal_recorded_at.store(time, Ordering::Relaxed);
+        let recorded = UnixMillis(key.refusal_recorded_at.load(Ordering::Relaxed));
+        if time >= recorded + REFUSAL_INTERVAL {
+            key.refusal_recorded_at.store(time.0, Ordering::Relaxed);
             let (operation, caller) = (self.call.operation.into(), self.call.caller.arn.clone());
             let call =
                 RefusedCall { key: key.id(), deletion: deletion.at, operation, caller, time };
@@ -159,8 +162,9 @@ impl Request<'_> {
 
     pub(crate) fn record_use(&self, key: &LoadedKey) {
         let time = self.call.origin.time.0;
-        if time - key.use_recorded_at.load(Ordering::Relaxed) >= LAST_USE_MILLIS {
-            key.use_recorded_at.store(time, Ordering::Relaxed);
+        let recorded = UnixMillis(key.use_recorded_at.load(Ordering::Relaxed));
+        if time >= recorded + LAST_USE_INTERVAL {
+            key.use_recorded_at.store(time.0, Ordering::Relaxed);
             let request_id = self.call.origin.request_id.to_string();
             let used =
                 LastUse { key: key.id(), operation: self.call.operation.into(), time, request_id };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_backend::Backend;
 use casemate_backend::error::{Context as _, Result};
 use casemate_backup::{Archive, FILES, Tip};
@@ -118,7 +119,7 @@ impl Copies<'_> {
         let path = self.scratch.directory.join("chain.backup");
         let damage = self.archive.as_mut().ok_or("there is no store")?.write_chain(tip, &path)?;
         let losses = Vec::from_iter(damage.map(|it| format!("in the backup store, {it}")));
-        let time = i64::try_from(link_at(&tip.cursor)?.time_ms())?;
+        let time = UnixMillis(i64::try_from(link_at(&tip.cursor)?.time_ms())?);
         self.report.copy(&tip.stream, time, CopySource::Store, &losses);
         Ok((path.metadata()?.len() > 0).then_some(path))
     }

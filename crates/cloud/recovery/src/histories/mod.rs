@@ -15,6 +15,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 pub use self::ancestry::{Ancestry, Line};
@@ -46,7 +47,7 @@ pub struct Mark {
 struct Discard {
     until: u64,
     after: u64,
-    time: i64,
+    time: UnixMillis,
 }
 
 /// What has become of a history.
@@ -58,8 +59,8 @@ pub enum Verdict {
     Open(u64),
     /// The open history of this generation has all that the database lacks of it.
     PartOf(u64),
-    /// It was given up at this time, in Unix milliseconds.
-    Discarded(i64),
+    /// It was given up at this time.
+    Discarded(UnixMillis),
     /// An earlier release may have merged or discarded it.
     Unexplained,
 }
@@ -138,7 +139,7 @@ impl Tree {
     }
 
     /// Gives up the writes of a line that `current` lacks, up to a revision.
-    pub fn discard(&mut self, line: &Line, until: u64, current: &Ancestry, time: i64) {
+    pub fn discard(&mut self, line: &Line, until: u64, current: &Ancestry, time: UnixMillis) {
         self.decide(line, Some(Discard { until, after: current.revision(line), time }));
     }
 
@@ -209,7 +210,7 @@ impl Tree {
     /// `shipped` is the ancestry of the database's newest backup, and `cutoff` the start of the
     /// retention period.
     #[must_use]
-    pub fn spared(&self, shipped: &Ancestry, cutoff: i64) -> Spared {
+    pub fn spared(&self, shipped: &Ancestry, cutoff: UnixMillis) -> Spared {
         let mut spared = Spared::default();
         for (history, verdict) in self.judge(shipped) {
             match verdict {

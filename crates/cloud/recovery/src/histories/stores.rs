@@ -3,6 +3,7 @@
 //! A database that is rolled back knows only the store of that time. So each store that it leaves
 //! gets a [`Move`] that names the next one, and is reported until then.
 
+use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 /// Besides its first claim, by which a store is still known after its own rollback.
@@ -26,8 +27,8 @@ pub struct Claim {
 pub struct Fate {
     /// The store that it names. `None` if the operator has given it up.
     pub successor: Option<String>,
-    /// In Unix milliseconds.
-    pub time: i64,
+    /// When that happened.
+    pub time: UnixMillis,
 }
 
 /// A store is its URL and its claims: another file system can be mounted at the same path.
@@ -50,8 +51,8 @@ pub struct KnownStore {
 pub struct Move {
     /// The URL of the next store.
     pub to: String,
-    /// In Unix milliseconds.
-    pub time: i64,
+    /// When the backup moved.
+    pub time: UnixMillis,
 }
 
 /// What a database remembers. The store that it used last is the last.
@@ -138,7 +139,7 @@ impl Stores {
     }
 
     /// Gives up the former stores.
-    pub fn give_up(&mut self, time: i64) {
+    pub fn give_up(&mut self, time: UnixMillis) {
         for store in self.0.iter_mut().rev().skip(1) {
             store.fate.get_or_insert(Fate { successor: None, time });
         }

@@ -1,5 +1,7 @@
 //! Generated sequences of operations, against a model that tracks each single write.
 
+use casemate_aws_wire::UnixMillis;
+
 use super::{
     Ancestry, Claim, DatabaseHistory, Fate, KnownStore, Line, Move, Stores, Tree, Verdict,
 };
@@ -229,9 +231,11 @@ impl World {
         {
             return false;
         }
-        self.database.stores.settle(&known, &Fate { successor: Some(to.clone()), time });
+        self.database
+            .stores
+            .settle(&known, &Fate { successor: Some(to.clone()), time: UnixMillis(time) });
         self.mounted[url].mark.take_if(|it| it.to != to);
-        self.mounted[url].mark.get_or_insert(Move { to, time });
+        self.mounted[url].mark.get_or_insert(Move { to, time: UnixMillis(time) });
         true
     }
 
@@ -291,7 +295,7 @@ impl World {
         store.discarded |= open & !safe;
         for (history, verdict) in store.tree.clone().judge(&current) {
             if verdict.is_open() {
-                store.tree.discard(&history.line, history.end(), &current, 0);
+                store.tree.discard(&history.line, history.end(), &current, UnixMillis(0));
             }
         }
         assert_eq!(self.open_writes(), 0, "{:?}", self.steps);
@@ -300,7 +304,7 @@ impl World {
     fn expire(&mut self) {
         let Some(own) = self.own_history().cloned() else { return };
         let Store { tree, backups, .. } = self.store_mut();
-        let spared = tree.spared(&own.ancestry, 1);
+        let spared = tree.spared(&own.ancestry, UnixMillis(1));
         let stays = |Line { generation, .. }: &Line| {
             *generation >= own.line.generation
                 || (&spared.whole | &spared.bases).contains(generation)
@@ -379,7 +383,7 @@ impl World {
             Step::GiveUp => {
                 self.store_mut().mark = None;
                 self.database.stores.cancel_move();
-                self.database.stores.give_up(now);
+                self.database.stores.give_up(UnixMillis(now));
                 self.begin_epoch();
             }
             Step::LoseEnd => self.lose_end(),
@@ -457,7 +461,7 @@ fn a_branch_stays_open_if_the_store_loses_its_end() {
 fn a_discarded_history_is_spared_for_a_full_period_from_its_discard() {
     let world = World::after(&[&LOSS[..], &[Step::Discard]].concat());
     let spared = |cutoff| world.store().tree.spared(&world.database.ancestry, cutoff).whole;
-    assert_eq!([spared(0), spared(1)], [[1].into(), [].into()]);
+    assert_eq!([spared(UnixMillis(0)), spared(UnixMillis(1))], [[1].into(), [].into()]);
 }
 
 #[test]

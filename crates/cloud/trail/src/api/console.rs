@@ -1,6 +1,8 @@
 //! The console's search of the history, by kind, service and words.
 
-use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, validate};
+use std::time::Duration;
+
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixSeconds, validate};
 use casemate_events::{EventHistory, Position, Query, head, source_member};
 use casemate_iam::policy::Access;
 use casemate_iam::{Call, DENIAL_CODES};
@@ -67,12 +69,13 @@ impl Search {
             token => Some(Position::parse(token).ok_or_else(invalid)?),
         };
         let last = match self.until.as_str() {
-            "" => Some(i64::MAX),
-            day => Timestamp::parse(day).map(|day| day.seconds() + 86_399),
+            "" => Some(UnixSeconds::MAX),
+            day => Timestamp::parse(day).map(|day| day.seconds() + Duration::from_secs(86_399)),
         };
         Ok(Query {
             notable_only: self.kind != Kind::All,
-            seconds: 0..=last.ok_or_else(|| Error::validation("Write the date as YYYY-MM-DD."))?,
+            seconds: UnixSeconds::EPOCH
+                ..=last.ok_or_else(|| Error::validation("Write the date as YYYY-MM-DD."))?,
             before,
             limit: PAGE_EVENTS,
             terms: Vec::new(),

@@ -2,15 +2,16 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use casemate_aws_wire::{Error, Output, Result, Timestamp};
+use casemate_aws_wire::{Error, Output, Result, Timestamp, UnixSeconds};
 use casemate_events::{EventHistory, head};
 use casemate_iam::Call;
 use casemate_iam::policy::Access;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-const INTERVALS: i64 = 60;
+const INTERVALS: u32 = 60;
 const CALLERS_LISTED: usize = 10;
 
 #[derive(Serialize, Deserialize)]
@@ -43,15 +44,14 @@ struct Caller {
     count: Count,
     operations: BTreeSet<String>,
     error_codes: BTreeSet<String>,
-    /// In Unix seconds.
-    last_call: i64,
+    last_call: UnixSeconds,
 }
 
 struct Counter {
     /// The resource, as an event spells it.
     member: String,
     event_names: Vec<String>,
-    seconds: BTreeMap<i64, Count>,
+    seconds: BTreeMap<UnixSeconds, Count>,
     callers: BTreeMap<String, Caller>,
 }
 
@@ -71,7 +71,7 @@ impl Counter {
         }
     }
 
-    fn add(&mut self, second: i64, event: &str) {
+    fn add(&mut self, second: UnixSeconds, event: &str) {
         // An encryption context can have a member of the same name, but it precedes the resources.
         let resources = event.rsplit_once(r#""resources":["#);
         if !resources.is_some_and(|(_, list)| list.contains(&self.member)) {
@@ -95,10 +95,10 @@ impl Counter {
     }
 
     /// Divides the seconds from `first` to `last` into intervals of equal length, oldest first.
-    fn intervals(&self, first: i64, last: i64) -> Vec<Value> {
-        let length = (last - first).max(0) / INTERVALS + 1;
+    fn intervals(&self, first: UnixSeconds, last: UnixSeconds) -> Vec<Value> {
+        let length = Duration::from_secs(last.since(first).as_secs() / u64::from(INTERVALS) + 1);
         let starts = (0..INTERVALS).map(|index| first + index * length).filter(|it| *it <= last);
-        let interval = |start: i64| {
+        let interval = |start: UnixSeconds| {
             let counts = self.seconds.range(start..start + length).map(|(_, count)| *count);
             json!({ "Start": start, "Count": counts.fold(Count::default(), Count::plus) })
         };
@@ -114,7 +114,8 @@ pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Ou
     call.record_parameters(&request);
     call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;
     let now = Timestamp::now().seconds();
-    let (account, wanted) = (&call.caller.account, now + 1 - i64::from(request.seconds));
+    let account = &call.caller.account;
+    let wanted = now + Duration::from_secs(1) - Duration::from_secs(request.seconds.into());
     let (counter, first) =
         history.visit_recent(account, wanted, Counter::new(request), Counter::add).await?;
     // Another front end's clock may be ahead.
@@ -133,6 +134,8 @@ pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Ou
 
 #[cfg(test)]
 mod tests {
+    use casemate_aws_wire::UnixSeconds;
+
     use super::{Counter, Request};
 
     #[test]
@@ -143,8 +146,8 @@ mod tests {
         let mut counter =
             Counter::new(Request { resource_arn: "k".into(), event_names, seconds: 0 });
         for last in 1..200 {
-            counter.add(last, event);
-            let intervals = counter.intervals(1, last);
+            counter.add(UnixSeconds(last), event);
+            let intervals = counter.intervals(UnixSeconds(1), UnixSeconds(last));
             let calls = intervals.iter().map(|it| it["Count"]["Calls"].as_i64().unwrap());
             assert_eq!(calls.sum::<i64>(), last);
         }

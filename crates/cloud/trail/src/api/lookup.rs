@@ -1,6 +1,6 @@
 //! CloudTrail's `LookupEvents`.
 
-use casemate_aws_wire::{Code, Error, Output, Result, Timestamp};
+use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixSeconds};
 use casemate_events::{EventHistory, Position, Query, Term};
 use casemate_iam::Call;
 use casemate_iam::policy::Access;
@@ -171,13 +171,13 @@ impl Request {
         }
         let invalid = || Error::new(Code::InvalidNextTokenException, "The NextToken is invalid.");
         let token = self.next_token.as_deref().filter(|token| !token.is_empty());
-        let first = self.start_time.map_or(0, Timestamp::seconds);
+        let first = self.start_time.map_or(UnixSeconds::EPOCH, Timestamp::seconds);
         Ok(Query {
             // Every change is notable.
             notable_only: attributes
                 .iter()
                 .any(|it| it.attribute_key == "ReadOnly" && it.attribute_value == "false"),
-            seconds: first..=self.end_time.map_or(i64::MAX, Timestamp::seconds),
+            seconds: first..=self.end_time.map_or(UnixSeconds::MAX, Timestamp::seconds),
             before: token.map(|token| Position::parse(token).ok_or_else(invalid)).transpose()?,
             limit,
             terms: attributes.iter().filter_map(Attribute::term).collect(),

@@ -1,5 +1,7 @@
 //! `ListPublicKeys`.
 
+use std::time::Duration;
+
 use casemate_aws_wire::{Blob, Code, Error, Output, Result, Timestamp, input};
 use casemate_database::Database;
 use casemate_iam::Call;
@@ -9,7 +11,7 @@ use serde::Serialize;
 use crate::records::PublicKey;
 
 /// How far ahead the key in use is said to be valid.
-const VALIDITY_MILLIS: i64 = 30 * 86_400_000;
+const VALIDITY: Duration = Duration::from_hours(30 * 24);
 
 input! {
     struct Request { start_time: Option<Timestamp>, end_time: Option<Timestamp> }
@@ -41,7 +43,7 @@ pub(super) async fn list(database: &Database, call: &Call<'_>) -> Result<Output>
     let mut keys = database.all::<PublicKey>().await?;
     keys.sort_by_key(|key| key.created);
     let ends = keys.iter().skip(1).map(|next| next.created);
-    let ends = ends.chain([call.origin.time.0 + VALIDITY_MILLIS]);
+    let ends = ends.chain([call.origin.time.0 + VALIDITY]);
     let entries = keys.iter().zip(ends).map(|(key, end)| Entry {
         value: &key.pkcs1,
         fingerprint: &key.fingerprint,

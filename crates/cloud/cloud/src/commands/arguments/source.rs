@@ -1,5 +1,6 @@
 //! The arguments that choose a backup store and a restore point.
 
+use casemate_aws_wire::UnixMillis;
 use casemate_backend::error::Result;
 use casemate_backup::Signer;
 use casemate_procedures::source::Source;
@@ -26,7 +27,7 @@ pub(crate) struct SourceArguments {
     origin: OriginArguments,
     /// Use what the store held at this time, such as 2030-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    at: Option<i64>,
+    at: Option<UnixMillis>,
     /// Use this generation of the store [default: the newest]
     #[arg(long, value_name = "NUMBER")]
     generation: Option<u64>,
@@ -35,10 +36,10 @@ pub(crate) struct SourceArguments {
     partial: bool,
 }
 
-fn parse_time(text: &str) -> Result<i64> {
+fn parse_time(text: &str) -> Result<UnixMillis> {
     let time = OffsetDateTime::parse(text, &Rfc3339)
         .map_err(|_error| "write it as 2030-01-31T12:00:00Z, with Z or an offset")?;
-    Ok(i64::try_from(time.unix_timestamp_nanos() / 1_000_000)?)
+    Ok(UnixMillis(i64::try_from(time.unix_timestamp_nanos() / 1_000_000)?))
 }
 
 impl OriginArguments {
@@ -72,8 +73,9 @@ mod tests {
 
     #[test]
     fn an_offered_time_reads_back_and_a_time_needs_its_zone() {
-        assert_eq!(parse_time(&format_time(1_900_000_000_007)).unwrap(), 1_900_000_000_007);
-        assert_eq!(parse_time("1970-01-01T01:00:01+01:00").unwrap(), 1000);
+        let time = UnixMillis(1_900_000_000_007);
+        assert_eq!(parse_time(&format_time(time)).unwrap(), time);
+        assert_eq!(parse_time("1970-01-01T01:00:01+01:00").unwrap(), UnixMillis(1000));
         assert!(parse_time("2030-01-31T12:00:00").is_err());
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use casemate_aws_wire::{Timestamp, validate};
+use casemate_aws_wire::{AccountId, Timestamp, validate};
 use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_backend::{Backend, config};
 use casemate_trail::{ChainReport, PublicKeys, Selection, TrailConfig};
@@ -19,7 +19,7 @@ pub(crate) struct CheckTrail {
     public_keys: Option<PathBuf>,
     /// Check only this account, or `operator`
     #[arg(long, value_parser = parse_account)]
-    account_id: Option<String>,
+    account_id: Option<AccountId>,
     /// Ignore what is older, such as 2030-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<Timestamp>,

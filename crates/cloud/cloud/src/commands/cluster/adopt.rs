@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use casemate_aws_wire::ids;
+use casemate_aws_wire::{AccountId, ids};
 use casemate_backend::Backend;
 use casemate_backend::error::Result;
 use casemate_control_plane::{Adoption, UnknownDaemon};
@@ -22,7 +22,7 @@ pub(crate) struct Adopt {
     daemons: Vec<String>,
     /// The owner of a cluster that the database does not know [default: its former owner]
     #[arg(long, value_name = "ID", requires = "cluster")]
-    account: Option<String>,
+    account: Option<AccountId>,
     /// That cluster's VPC [default: the account's default VPC]
     #[arg(long, value_name = "ID", requires = "cluster")]
     vpc: Option<String>,
@@ -49,12 +49,12 @@ impl Adopt {
             return Err(format!("there is no account {account}").into());
         }
         let former = unknown.iter().find(|it| it.addresses.cluster.as_ref() == Some(&cluster));
-        let former = former.and_then(|it| it.addresses.account.as_deref());
+        let former = former.and_then(|it| it.addresses.account.as_ref());
         let anchor = self.trust_anchor.as_deref().map(read_certificates).transpose()?;
         let adopted = backend.installation.census.adopt(&Adoption {
             cluster: &cluster,
             daemons: &self.daemons,
-            account: self.account.as_deref().or_else(|| former.filter(|it| accounts.contains(*it))),
+            account: self.account.as_ref().or_else(|| former.filter(|it| accounts.contains(*it))),
             vpc: self.vpc.as_deref(),
             trust_anchor: anchor.as_deref().map(certificates_to_pem),
         })?;
@@ -72,8 +72,8 @@ fn list(daemons: &[UnknownDaemon]) {
     }
     for UnknownDaemon { name, addresses, set_aside } in daemons {
         let state = if *set_aside { "set-aside" } else { "unknown" };
-        let [cluster, account] =
-            [&addresses.cluster, &addresses.account].map(|it| it.as_deref().unwrap_or("-"));
+        let cluster = addresses.cluster.as_deref().unwrap_or("-");
+        let account = addresses.account.as_deref().unwrap_or("-");
         println!("{state} {name} {} {cluster} {account}", addresses.provider_ip);
     }
 }

@@ -1,6 +1,6 @@
 //! The account of a local cloud, and its root user's access key.
 
-use casemate_aws_wire::validate;
+use casemate_aws_wire::{AccountId, Region, validate};
 use casemate_backend::Backend;
 use casemate_backend::error::{Exit, Result};
 use casemate_control_plane::network;
@@ -9,19 +9,21 @@ use casemate_iam::Credentials;
 use super::directory::{Directory, Options};
 use super::environment::AccessKey;
 
-pub(super) const DEFAULT_ID: &str = "123456789012";
-pub(super) const DEFAULT_REGION: &str = "us-east-1";
+pub(super) static DEFAULT_ID: AccountId = AccountId::from_static("123456789012");
+pub(super) static DEFAULT_REGION: Region = Region::from_static("us-east-1");
 const NAME: &str = "development";
 
 pub(super) struct Account {
-    pub(super) id: String,
+    pub(super) id: AccountId,
     /// Of the default VPC, of `env`, and of the seeded keys that name none.
-    pub(super) region: String,
+    pub(super) region: Region,
     pub(super) key: AccessKey,
 }
 
-pub(super) fn parse_id(id: &str) -> Result<String> {
-    Ok(validate::is_account(id).then(|| id.into()).ok_or("an account id has 12 digits")?)
+pub(super) fn parse_id(id: &str) -> Result<AccountId> {
+    Ok(validate::is_account(id)
+        .then(|| AccountId::new(id))
+        .ok_or("an account id has 12 digits")?)
 }
 
 impl Account {
@@ -30,17 +32,17 @@ impl Account {
         directory: &Directory,
         backend: &Backend,
         options: &Options,
-        wanted_id: Option<&str>,
-        region: &str,
+        wanted_id: Option<&AccountId>,
+        region: &Region,
     ) -> Result<Self> {
         let accounts = backend.iam.accounts().await?;
         let existing = accounts.iter().filter(|it| it.name == NAME).min_by_key(|it| it.created);
-        let id = existing.map(|it| it.id.as_str()).or(wanted_id).unwrap_or(DEFAULT_ID);
+        let id = existing.map(|it| &it.id).or(wanted_id).unwrap_or(&DEFAULT_ID);
         if wanted_id.is_some_and(|wanted| wanted != id) {
             let fact = format!("has the account {id}");
             return Err(Exit::Configuration.because(directory.conflict(&fact, "--account-id")));
         }
-        let with = |key| Self { id: id.into(), region: region.into(), key };
+        let with = |key| Self { id: id.clone(), region: region.clone(), key };
         let chosen = options.credentials();
         if let (None, Some(kept)) = (&chosen, AccessKey::read(&directory.env_file)?) {
             return Ok(with(kept));

@@ -36,7 +36,7 @@ pub(super) fn up(directory: &Directory, options: &Options) -> Result<()> {
     let start = Start::begin(backend.config.clone());
     let server = stopped.then(|| spawn_server(directory, &log)).transpose()?;
     wait_until_serving(&backend, &start, server, &log)?;
-    let account = Account::provide(directory, &backend, options, None, DEFAULT_REGION);
+    let account = Account::provide(directory, &backend, options, None, &DEFAULT_REGION);
     let account = backend.runtime.block_on(account)?;
     println!("{}", directory.publish(&backend, &account, Transport::Tls)?);
     Ok(())

@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::validate;
+use casemate_aws_wire::{AccountId, Region, validate};
 use casemate_backend::config::Config;
 use casemate_backend::error::{Context as _, Exit, Result, exit_of};
 use casemate_backend::{Backend, files};
@@ -42,10 +42,10 @@ pub(super) struct Run {
     seed: Option<PathBuf>,
     /// The id of a new cloud's account [default: 123456789012]
     #[arg(long, value_name = "ID", env = "CASEMATE_DEV_ACCOUNT_ID", value_parser = account::parse_id)]
-    account_id: Option<String>,
+    account_id: Option<AccountId>,
     /// Serve only these regions, separated by commas; the first replaces us-east-1 as the default
     #[arg(long, value_name = "REGIONS", env = "CASEMATE_DEV_REGIONS", value_delimiter = ',', value_parser = parse_region)]
-    regions: Vec<String>,
+    regions: Vec<Region>,
     #[command(flatten)]
     options: Options,
 }
@@ -136,8 +136,8 @@ impl Run {
         server.join().unwrap_or_else(|_| Err("the front end panicked".into()))
     }
 
-    fn region(&self) -> &str {
-        self.regions.first().map_or(DEFAULT_REGION, String::as_str)
+    fn region(&self) -> &Region {
+        self.regions.first().unwrap_or(&DEFAULT_REGION)
     }
 
     const fn transport(&self) -> Transport {
@@ -165,7 +165,7 @@ impl Run {
         seed: Seed,
         prepared: &Sender<String>,
     ) -> Result<Planter> {
-        let id = self.account_id.as_deref();
+        let id = self.account_id.as_ref();
         let provide = || Account::provide(directory, backend, &self.options, id, self.region());
         let account = attempt("set up the account", || backend.runtime.block_on(provide()))?;
         let planter = Planter::new(seed, account, backend, services);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Blob, now_millis};
+use casemate_aws_wire::{AccountId, Blob, UnixMillis};
 use casemate_backend::error::Result;
 use casemate_control_plane::network::{self, NetworkInterface, SecurityGroup, Subnet, Vpc};
 use casemate_crypto::Secret;
@@ -40,12 +40,15 @@ fn basic_credentials(header: &str) -> Option<Credentials> {
 }
 
 /// The ids of the account's records, in all regions.
-async fn ids_of<R: Record>(transaction: &mut Transaction, account: &str) -> Result<Vec<String>> {
+async fn ids_of<R: Record>(
+    transaction: &mut Transaction,
+    account: &AccountId,
+) -> Result<Vec<String>> {
     let is_own = |it: &R| it.scope().split('/').next() == Some(account);
     Ok(transaction.all::<R>().await?.into_iter().filter(is_own).map(|it| it.id()).collect())
 }
 
-async fn delete_all<R: Record>(transaction: &mut Transaction, account: &str) -> Result<()> {
+async fn delete_all<R: Record>(transaction: &mut Transaction, account: &AccountId) -> Result<()> {
     let ids = ids_of::<R>(transaction, account).await?;
     Ok(transaction.delete_many::<R>(&ids).await?)
 }
@@ -90,7 +93,8 @@ impl Reset {
 
     async fn delete_clusters(&self) -> Result<()> {
         let (began, account) = (Instant::now(), &self.planter.account.id);
-        while !casemate_control_plane::delete_account(&self.database, account, now_millis()).await?
+        while !casemate_control_plane::delete_account(&self.database, account, UnixMillis::now())
+            .await?
         {
             if began.elapsed() > CLUSTERS_TIMEOUT {
                 return Err("a cluster is not deleted yet, and its StateMessage says why".into());

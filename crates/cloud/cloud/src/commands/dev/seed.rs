@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{Blob, Code, Input, Protocol, validate};
+use casemate_aws_wire::{AccountId, Blob, Code, Input, Protocol, Region, validate};
 use casemate_backend::Backend;
 use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_crypto::Secret;
@@ -44,7 +44,7 @@ struct Entry {
     spec: Option<String>,
     usage: Option<String>,
     #[serde(default)]
-    region: String,
+    region: Region,
     description: Option<String>,
     policy: Option<String>,
     #[serde(default)]
@@ -58,7 +58,7 @@ pub(super) struct Seed {
 }
 
 impl Entry {
-    fn arn(&self, account: &str) -> String {
+    fn arn(&self, account: &AccountId) -> String {
         format!("arn:aws:kms:{}:{account}:key/{}", self.region, self.id)
     }
 
@@ -91,7 +91,7 @@ impl Entry {
         if !validate::is_region(&self.region) {
             return Err("`region` consists of lower-case letters, digits and hyphens".into());
         }
-        Kms::check_seed(&self.arn(DEFAULT_ID), self.spec(), self.usage())
+        Kms::check_seed(&self.arn(&DEFAULT_ID), self.spec(), self.usage())
             .map_err(|error| error.message)?;
         Ok(material)
     }
@@ -124,7 +124,7 @@ fn is_from_local_kms(text: &str) -> bool {
 
 impl Seed {
     /// `served` is empty if all regions are.
-    pub(super) fn read(file: Option<&Path>, region: &str, served: &[String]) -> Result<Self> {
+    pub(super) fn read(file: Option<&Path>, region: &Region, served: &[Region]) -> Result<Self> {
         let Some(file) = file else {
             let (variable, default) = LOCAL_KMS_SEED;
             if std::env::var_os(variable).is_some() || Path::new(default).exists() {
@@ -147,7 +147,7 @@ impl Seed {
         for mut entry in entries {
             let subject = format!("{}: key {}", file.display(), entry.id);
             if entry.region.is_empty() {
-                entry.region = region.into();
+                entry.region = region.clone();
             }
             if !served.is_empty() && !served.contains(&entry.region) {
                 return Err(format!("{subject}: --regions lacks {}", entry.region).into());
@@ -216,7 +216,7 @@ impl Planter {
 
     async fn call(
         &self,
-        region: &str,
+        region: &Region,
         operation: &str,
         input: &Value,
     ) -> casemate_aws_wire::Result<()> {

@@ -1,6 +1,8 @@
 //! The reconciler's use of the catalog, for a customer's cluster that has no HSM left.
 
-use casemate_aws_wire::now_millis;
+use std::time::Duration;
+
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::backup_chain::Link;
 use casemate_sdk::provider::Health;
 
@@ -13,12 +15,12 @@ use crate::deployment::record::{Deployment, Phase};
 use crate::site::error::{HostingError, Result};
 
 /// How long a cluster's `StateMessage` tells of its recovery.
-const NOTICE_MILLIS: i64 = 7 * 86_400_000;
+const NOTICE: Duration = Duration::from_hours(7 * 24);
 
 impl RestoreHistory {
     /// What the customer should know about the cluster's lost writes.
     pub(crate) fn notice(&self) -> Option<String> {
-        let offer = self.offer.as_ref().filter(|it| now_millis() - it.made < NOTICE_MILLIS);
+        let offer = self.offer.as_ref().filter(|it| UnixMillis::now().since(it.made) < NOTICE);
         let offer = offer.map(|it| {
             format!(
                 "The HSMs have lost writes up to {}, which {} has.",
@@ -34,7 +36,7 @@ impl RestoreHistory {
 
     fn recovery_notice(&self) -> Option<String> {
         let recovered = self.recovered.as_ref();
-        let recovered = recovered.filter(|it| now_millis() - it.chosen < NOTICE_MILLIS)?;
+        let recovered = recovered.filter(|it| UnixMillis::now().since(it.chosen) < NOTICE)?;
         let verb = if recovered.losses.is_empty() { "may be" } else { "are" };
         let time = format_time(recovered.time);
         Some(format!("Restored from a copy of {time}. Later writes {verb} missing."))
@@ -51,7 +53,8 @@ impl Copies {
     pub(crate) fn note_backup(&self, id: &str, link: &Link, source: &Health) -> Result<()> {
         let position = Position::of(link);
         if !source.has_majority {
-            let before = self.clusters.deployment(id)?.backup.map_or(0, |last| last.taken);
+            let before =
+                self.clusters.deployment(id)?.backup.map_or(UnixMillis::EPOCH, |last| last.taken);
             self.histories.update(id, |history| history.survivor = Some((position, before)))
         } else if source.closed {
             self.histories.update(id, |history| history.lineage.end_at(position))

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::Seek as _;
 use std::path::{Path, PathBuf};
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::Record as _;
 use casemate_sdk::admin::backup::Backup as BackupFile;
 use casemate_sdk::admin::trust_of;
@@ -69,7 +70,13 @@ struct Listing {
 }
 
 impl Listing {
-    fn add(&mut self, source: CopySource, location: Location, position: Position, time: i64) {
+    fn add(
+        &mut self,
+        source: CopySource,
+        location: Location,
+        position: Position,
+        time: UnixMillis,
+    ) {
         let name = match &location {
             Location::File(path) => path.display().to_string(),
             Location::Database(content) => format!("{content} in the database"),
@@ -189,7 +196,12 @@ impl Copies {
             // Its backup has the present time, although it may have been lagging for long.
             let position = Position::of(&last_link_of(path)?);
             listing.catalog.recorded = Some(position.incarnation.clone());
-            listing.add(CopySource::Survivor, Location::File(path.into()), position, 0);
+            listing.add(
+                CopySource::Survivor,
+                Location::File(path.into()),
+                position,
+                UnixMillis::EPOCH,
+            );
             if let Some(added) = listing.catalog.candidates.last_mut() {
                 added.name = format!("the survivor {daemon}");
             }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use crate::backups::lineage::{Lineage, Position};
@@ -41,8 +42,8 @@ pub(super) struct Candidate {
     /// Names it for the operator.
     pub(super) name: String,
     pub(super) position: Position,
-    /// It has every write of its incarnation before this time, in Unix milliseconds.
-    pub(super) time: i64,
+    /// It has every write of its incarnation before this time.
+    pub(super) time: UnixMillis,
     /// Why it cannot be restored. It still shows how far the cluster had come.
     pub(super) defect: Option<String>,
 }
@@ -66,7 +67,7 @@ pub(super) struct Choice {
     /// An index into the catalog's candidates.
     pub(super) candidate: usize,
     /// The copy has every write before this time.
-    pub(super) time: i64,
+    pub(super) time: UnixMillis,
     /// Describes the writes that are known to be missing from it.
     pub(super) losses: Vec<String>,
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use casemate_aws_wire::Timestamp;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_database::{Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -22,23 +22,23 @@ pub(crate) const SCHEMA: Schema =
 pub struct Recovered {
     /// A service cluster's name, or the API id.
     pub cluster: String,
-    /// The copy has every write before this time, in Unix milliseconds.
-    pub time: i64,
+    /// The copy has every write before this time.
+    pub time: UnixMillis,
     /// Where the copy was found.
     pub source: CopySource,
     /// Describes the writes that are known to be missing from it.
     pub losses: Vec<String>,
     /// Set until the operator acknowledges a loss, or a recovery that no command of theirs began.
     pub needs_review: bool,
-    /// When the copy was chosen, in Unix milliseconds.
-    pub chosen: i64,
+    /// When the copy was chosen.
+    pub chosen: UnixMillis,
 }
 
-/// Unix milliseconds as in `2030-01-31T12:00:00.123Z`.
+/// As in `2030-01-31T12:00:00.123Z`.
 #[must_use]
-pub fn format_time(millis: i64) -> String {
-    let seconds = Timestamp(millis).iso8601();
-    format!("{}.{:03}Z", seconds.trim_end_matches('Z'), millis % 1000)
+pub fn format_time(time: UnixMillis) -> String {
+    let seconds = Timestamp(time).iso8601();
+    format!("{}.{:03}Z", seconds.trim_end_matches('Z'), time.0 % 1000)
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,19 +61,19 @@ pub(crate) struct RestoreHistory {
     pub(super) stage: Stage,
     pub(super) lineage: Lineage,
     /// The last backup that was taken without a majority, and the time of the one before it.
-    pub(super) survivor: Option<(Position, i64)>,
+    pub(super) survivor: Option<(Position, UnixMillis)>,
     pub(crate) recovered: Option<Recovered>,
     #[serde(default)]
     pub(crate) offer: Option<Offer>,
 }
 
-/// A backup with writes that the cluster has lost. Times are Unix milliseconds.
+/// A backup with writes that the cluster has lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Offer {
     pub(crate) backup: String,
     /// It has the writes up to this time.
-    pub(crate) time: i64,
-    pub(crate) made: i64,
+    pub(crate) time: UnixMillis,
+    pub(crate) made: UnixMillis,
 }
 
 impl Record for RestoreHistory {

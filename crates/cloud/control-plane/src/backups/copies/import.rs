@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use casemate_aws_wire::now_millis;
+use casemate_aws_wire::UnixMillis;
 use casemate_crypto::digest::sha256;
 use casemate_iam::Activity;
 use casemate_sdk::admin::backup::RecoveryKey;
@@ -51,7 +51,7 @@ impl Imported {
             source: self.source,
             losses: self.losses.clone(),
             needs_review: was_pending || !is_attended || !self.losses.is_empty(),
-            chosen: now_millis(),
+            chosen: UnixMillis::now(),
         };
         RestoreHistory { recovered: Some(recovered), ..self.begin_restore(history) }
     }

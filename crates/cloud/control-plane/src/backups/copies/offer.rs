@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
-use casemate_aws_wire::now_millis;
+use casemate_aws_wire::UnixMillis;
 use casemate_iam::Activity;
 use serde_json::json;
 
@@ -29,7 +29,7 @@ impl Copies {
         let backup = Backup::of(&cluster);
         tenant::store(site, &backup, File::open(path).map_err(files::at(path))?)?;
 
-        let offer = Offer { backup: backup.id.clone(), time, made: now_millis() };
+        let offer = Offer { backup: backup.id.clone(), time, made: UnixMillis::now() };
         self.histories.update(id, |history| history.offer = Some(offer))?;
 
         let details =

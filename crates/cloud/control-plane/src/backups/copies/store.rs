@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_sdk::backup_chain::Link;
 
 use super::choice::{Candidate, Catalog, CopySource, choose};
@@ -45,8 +46,8 @@ pub trait CopyStore {
 /// Opens the store for one choice.
 pub type StoreOpener = Box<dyn Fn() -> io::Result<Box<dyn CopyStore>> + Send + Sync>;
 
-pub(super) fn time_of(link: &Link) -> i64 {
-    i64::try_from(link.time_ms()).unwrap_or(i64::MAX)
+pub(super) fn time_of(link: &Link) -> UnixMillis {
+    i64::try_from(link.time_ms()).map_or(UnixMillis::MAX, UnixMillis)
 }
 
 impl StoreListing<'_> {
@@ -78,7 +79,7 @@ pub fn extract_copy(
     store: &dyn CopyStore,
     cluster: &str,
     path: &Path,
-) -> io::Result<Option<(i64, Vec<String>)>> {
+) -> io::Result<Option<(UnixMillis, Vec<String>)>> {
     loop {
         let listing = store.list(cluster)?;
         let mut catalog = Catalog::default();

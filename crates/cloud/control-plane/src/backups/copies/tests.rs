@@ -1,5 +1,9 @@
 //! Scenarios for the choice of a copy. A position such as `b7` is index 7 of incarnation `b`.
 
+use std::time::Duration;
+
+use casemate_aws_wire::UnixMillis;
+
 use super::choice::CopySource::{self, Database, File, Store, Survivor};
 use super::choice::{Candidate, Catalog, choose};
 use crate::backups::lineage::{Fork, Position};
@@ -13,7 +17,7 @@ fn catalog(recorded: &str, forks: &[(&str, &str)], copies: &[(CopySource, &str)]
     let candidate = |&(source, name): &(CopySource, &str)| {
         let position = at(name);
         let time = i64::from(name.as_bytes()[0]) * 1000 + i64::try_from(position.index).unwrap();
-        Candidate { source, name: name.into(), position, time, defect: None }
+        Candidate { source, name: name.into(), position, time: UnixMillis(time), defect: None }
     };
     let (candidates, recorded) = (copies.iter().map(candidate).collect(), Some(recorded.into()));
     let mut catalog = Catalog { candidates, recorded, ..Catalog::default() };
@@ -103,7 +107,7 @@ fn the_operators_file_wins_only_if_it_has_writes_that_the_cluster_lacks() {
 #[test]
 fn a_survivor_has_the_time_of_the_newest_backup_that_it_contains() {
     let mut copies = catalog("a", &[], &[(Survivor, "a9"), (Store, "a7"), (File, "a2")]);
-    copies.candidates[0].time = 0;
+    copies.candidates[0].time = UnixMillis::EPOCH;
     assert_eq!(choose(&copies).unwrap().time, copies.candidates[1].time);
 }
 
@@ -117,7 +121,7 @@ fn forks_that_form_a_circle_end_the_search() {
 fn a_copy_from_before_a_rollback_does_not_win_by_its_higher_index() {
     for source in [Store, Database, File] {
         let mut copies = catalog("a", &[], &[(Store, "a20"), (source, "a90")]);
-        copies.candidates[0].time += 100;
+        copies.candidates[0].time += Duration::from_millis(100);
         assert_eq!(outcome(&copies), if source == Store { "a20" } else { "a90" });
         copies.lineage.note_rollback("a", copies.candidates[0].time);
         assert_eq!(outcome(&copies), "a20");

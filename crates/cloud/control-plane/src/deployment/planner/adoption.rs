@@ -1,6 +1,8 @@
 //! Heals a record that is older than the daemons. Nothing here loses data, and nothing rolls a
 //! cluster back: a daemon of another incarnation is left to the operator.
 
+use casemate_aws_wire::UnixMillis;
+
 use super::{Decision, Situation};
 use crate::deployment::observation::{Unknown, View, member_id, peer_ip};
 use crate::deployment::plan::ClusterKind;
@@ -174,7 +176,7 @@ impl Deployment {
 
 impl Instance {
     /// What a running daemon runs is not known, so it counts as outdated and is restarted in turn.
-    pub(crate) fn adopted(daemon: &Unknown, slot: Slot, release: &str, now: i64) -> Self {
+    pub(crate) fn adopted(daemon: &Unknown, slot: Slot, release: &str, now: UnixMillis) -> Self {
         Self {
             name: daemon.name.clone(),
             release: if daemon.reading.health.is_some() { "" } else { release }.to_owned(),

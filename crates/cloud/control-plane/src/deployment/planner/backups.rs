@@ -1,7 +1,5 @@
 //! When backups are taken and restored, and for whom they are encrypted.
 
-use std::time::Duration;
-
 use casemate_sdk::provider::Stage;
 
 use super::{Decision, Situation};
@@ -17,7 +15,7 @@ pub(super) fn take_if_due(situation: &Situation<'_>) -> Decision {
         return Reason::NeedsRecipient.into();
     }
     let due = situation.record.backup.as_ref().is_none_or(|last| {
-        let age = Duration::from_millis(situation.setting.now.abs_diff(last.taken));
+        let age = situation.setting.now.abs_diff(last.taken);
         age >= situation.plan.backup_interval || last.covers != view.coverage()
     });
     due.then(|| Step::new("back-up", &view.from.name, vec![Action::BackUp])).into()

@@ -18,6 +18,7 @@ mod zones;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
 use ipnet::Ipv4Net;
 pub(super) use zones::Pool;
 
@@ -96,9 +97,9 @@ pub(super) struct Setting {
     pub(super) pool: Pool,
     pub(super) grace: Duration,
     /// This process's wall clock, which may be wrong. Nothing irreversible depends on it.
-    pub(super) now: i64,
+    pub(super) now: UnixMillis,
     /// The time on which the installation's clocks agree.
-    pub(super) agreed_time: Option<i64>,
+    pub(super) agreed_time: Option<UnixMillis>,
     /// Random, for the name of a new daemon.
     pub(super) suffix: String,
 }

@@ -1,16 +1,18 @@
 //! Rolling restarts: for a new release, a new installation CA, or an ageing certificate.
 
+use std::time::Duration;
+
 use super::{Decision, Situation};
 use crate::deployment::observation::{View, is_serving};
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::deployment::step::{Action, Step};
 use crate::site::pki::DAEMON_VALIDITY;
 
-const ROLLBACK_WINDOW_MS: i64 = 24 * 60 * 60 * 1_000;
+const ROLLBACK_WINDOW: Duration = Duration::from_hours(24);
 
 impl Situation<'_> {
     pub(in crate::deployment) fn is_outdated(&self, instance: &Instance) -> bool {
-        let age = time::Duration::milliseconds(self.setting.now - instance.started);
+        let age = time::Duration::milliseconds(self.setting.now.millis_since(instance.started));
         instance.release != self.setting.release
             || instance.authority < self.setting.generation
             || age > DAEMON_VALIDITY / 2
@@ -58,10 +60,10 @@ fn raise_feature_level(situation: &Situation<'_>, view: &View) -> Option<Step> {
         return recorded.map(|_| save(None));
     }
     let now = situation.setting.agreed_time?;
-    let Some(upgraded) = recorded.filter(|it| *it - now < ROLLBACK_WINDOW_MS) else {
+    let Some(upgraded) = recorded.filter(|it| it.since(now) < ROLLBACK_WINDOW) else {
         return Some(save(Some(now)));
     };
     let raise = Action::RaiseFeatureLevel { via: view.from.clone(), level };
-    (now - upgraded >= ROLLBACK_WINDOW_MS)
+    (now.since(upgraded) >= ROLLBACK_WINDOW)
         .then(|| Step::new("raise-feature-level", &view.from.name, vec![raise]))
 }

@@ -1,5 +1,7 @@
 //! A model of the operator and the customer, who do what a blocked cluster names and nothing else.
 
+use casemate_aws_wire::UnixMillis;
+
 use super::Run;
 use super::world::FrontEnd;
 use crate::deployment::record::{Instance, Slot};
@@ -89,7 +91,7 @@ impl Run {
             world.enlist(daemon);
             let slot = world.database.hsms.iter().find(|(slot, _)| slot.id == daemon.slot_id());
             let slot = slot.map_or_else(|| Slot::without_interface(daemon), |it| it.0.clone());
-            members.push(Instance::adopted(daemon, slot, "release", world.now()));
+            members.push(Instance::adopted(daemon, slot, "release", UnixMillis(world.now())));
         }
         world.database.record = old.taken_over_by(members);
         old.instances.iter().for_each(|it| world.hsms.stop(&it.name));

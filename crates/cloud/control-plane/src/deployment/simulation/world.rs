@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use casemate_aws_wire::UnixMillis;
+
 use super::hosts::Hosts;
 use super::hsms::{AUTHORITY, DAY, Hsms, Position};
 use crate::deployment::observation::{ConditionTimers, Observation, Reading, Unknown};
@@ -212,8 +214,8 @@ impl World {
             on_hosts: self.hsms.on_hosts,
             pool: self.pool(false),
             grace: self.grace.unwrap_or(GRACE),
-            now: clock,
-            agreed_time: (clock == now).then_some(now),
+            now: UnixMillis(clock),
+            agreed_time: (clock == now).then_some(UnixMillis(now)),
             suffix: self.unique().to_string(),
         };
         if setting.on_hosts && Situation::new(&plan, &record, &seen, &setting).needs_vacancies() {
@@ -314,7 +316,7 @@ impl World {
                 front_end.timers.note_start(&instance.name, self.elapsed);
                 let is_listed = self.hosts.zones.contains_key(&instance.provider_ip);
                 (!hsms.on_hosts || is_listed && !hsms.is_hidden(&instance.name)).then_some(())?;
-                hsms.start(&instance, pass.setting.now);
+                hsms.start(&instance, pass.setting.now.0);
             }
             Action::Stop(name) => hsms.stop(&name),
             Action::Destroy(instance) => self.destroy(&instance.name, pass),

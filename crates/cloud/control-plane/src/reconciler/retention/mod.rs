@@ -4,10 +4,11 @@ mod rules;
 
 use std::sync::Arc;
 
+use casemate_aws_wire::UnixMillis;
 use casemate_database::Conflict;
 use casemate_iam::Account;
 
-use self::rules::{GRACE_MS, Removal, Uses};
+use self::rules::{GRACE, Removal, Uses};
 use crate::backups::Backups;
 use crate::clusters::Clusters;
 use crate::deletions::Deletions;
@@ -31,7 +32,7 @@ impl Retention {
         self.purge()
     }
 
-    async fn expire(&self, now: i64) -> casemate_database::Result<()> {
+    async fn expire(&self, now: UnixMillis) -> casemate_database::Result<()> {
         let database = &self.site.database;
         let clusters = self.clusters.cluster_table.read().await?;
         let deployments = self.clusters.deployment_table.read().await?;
@@ -69,7 +70,7 @@ impl Retention {
         }
 
         for cluster in clusters.records().filter(|cluster| cluster.state == ClusterState::Deleted) {
-            if cluster.deleted.is_some_and(|deleted| now - deleted > GRACE_MS) {
+            if cluster.deleted.is_some_and(|deleted| now.since(deleted) > GRACE) {
                 database.delete::<Cluster>(&cluster.id).await?;
             }
         }

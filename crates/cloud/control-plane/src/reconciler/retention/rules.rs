@@ -1,19 +1,22 @@
 //! When a backup expires, and when content that several backups may share is destroyed. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use casemate_aws_wire::UnixMillis;
 
 use crate::model::{BackupState, BackupSummary};
 
-const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
+const DAY: Duration = Duration::from_hours(24);
 /// How long an expired backup can be restored, and a deleted cluster stays listed.
-pub(super) const GRACE_MS: i64 = 7 * DAY_MS;
+pub(super) const GRACE: Duration = Duration::from_hours(7 * 24);
 
 /// The id of each cluster's newest ready backup among those that `is_restored` accepts.
 pub(super) fn newest<'a>(
     backups: impl Iterator<Item = &'a BackupSummary>,
     is_restored: impl Fn(&BackupSummary) -> bool,
 ) -> BTreeSet<&'a str> {
-    let mut newest = BTreeMap::<&str, (i64, &str)>::new();
+    let mut newest = BTreeMap::<&str, (UnixMillis, &str)>::new();
     let ready = backups.filter(|it| it.state == BackupState::Ready && it.source.is_none());
     for backup in ready.filter(|it| is_restored(it)) {
         let best = newest.entry(&backup.cluster_id).or_default();
@@ -27,20 +30,20 @@ pub(super) fn aged(
     mut backup: BackupSummary,
     cluster_days: Option<u16>,
     is_newest: bool,
-    now: i64,
+    now: UnixMillis,
 ) -> BackupSummary {
     let own_days = cluster_days.filter(|_| backup.source.is_none());
     backup.retention_days = own_days.unwrap_or(backup.retention_days);
-    let age = now - backup.source.as_ref().map_or(backup.created, |source| source.copied);
-    let expired = age > i64::from(backup.retention_days) * DAY_MS;
+    let age = now.since(backup.source.as_ref().map_or(backup.created, |source| source.copied));
+    let expired = age > u32::from(backup.retention_days) * DAY;
     match backup.state {
         BackupState::Ready if expired && !backup.never_expires && !is_newest => {
-            (backup.state, backup.delete_at) = (BackupState::PendingDeletion, Some(now + GRACE_MS));
+            (backup.state, backup.delete_at) = (BackupState::PendingDeletion, Some(now + GRACE));
         }
         BackupState::PendingDeletion if backup.delete_at.is_some_and(|at| at <= now) => {
             backup.state = BackupState::Deleted;
         }
-        BackupState::CreateInProgress if age > DAY_MS => backup.state = BackupState::Deleted,
+        BackupState::CreateInProgress if age > DAY => backup.state = BackupState::Deleted,
         _ => {}
     }
     backup
@@ -97,7 +100,7 @@ mod tests {
             retention_days: 90,
             never_expires: false,
             source: None,
-            created: i64::from(day) * DAY_MS,
+            created: UnixMillis::EPOCH + day * DAY,
             delete_at: None,
         }
     }
