@@ -71,7 +71,10 @@ pub enum RestoreError {
     /// The store names a successor. The number is that of the generation that would be restored.
     #[error("the backup store has moved to {1}, which has the later writes")]
     Moved(u64, String),
-    /// The same, if the mark cannot be verified.
+    /// The same, after its backups were deleted.
+    #[error("the backup store has moved to {0}, and holds no complete backup any more")]
+    Vacated(String),
+    /// Like [`Self::Moved`], if the mark cannot be verified.
     #[error("the backup store may have moved, because its mark {1}")]
     UnverifiedMove(u64, String),
     /// Objects are missing, changed, unreadable or out of order.
@@ -263,7 +266,14 @@ impl Archive {
             let consistent = self.offer(generation, selection, &choice.damage)?;
             return Err(RestoreError::Damaged { damage: choice.damage, consistent });
         }
-        Err(RestoreError::Empty)
+
+        let wants_newest = selection.generation.is_none() && selection.at.is_none();
+        match wants_newest.then(|| self.catalog.mark(&claims)).transpose()? {
+            Some(Marked::Moved(mark)) if mark.to != self.catalog.store.url() => {
+                Err(RestoreError::Vacated(mark.to))
+            }
+            _ => Err(RestoreError::Empty),
+        }
     }
 
     fn check_not_moved(&self, generation: u64, at: Option<UnixMillis>) -> Result<()> {

@@ -59,6 +59,16 @@ fn nothing_follows_the_other_writes_of_a_replica_that_has_our_claim() {
 }
 
 #[test]
+fn a_store_that_has_kept_only_its_claims_names_its_successor() {
+    let mut site = Site::new();
+    site.write(METADATA, "a");
+    site.mark_move(Some("s3://next"));
+    fs::remove_dir_all(site.root().join("backups")).unwrap();
+    let refusal = site.restore(Selection::default());
+    assert!(matches!(refusal, Err(RestoreError::Vacated(to)) if to == "s3://next"));
+}
+
+#[test]
 fn a_store_that_has_moved_restores_only_on_request_and_its_copy_as_usual() {
     let mut site = Site::new();
     let before = site.write(METADATA, "a");
