@@ -5,10 +5,11 @@ use casemate_database::Members;
 use crate::access::secrets_key::KeyInUse;
 use crate::backups::copies::RestoreHistory;
 use crate::clusters::ServiceCluster;
+use crate::clusters::hand_over::HandOver;
+use crate::deletions::abandoned::AbandonedChain;
 use crate::deployment::record::Deployment;
 use crate::model::{Backup, Cluster};
 use crate::network::{Allocation, NetworkInterface, SecurityGroup, Subnet, Vpc};
-use crate::{AbandonedChain, HandOver};
 
 const RELEASED: &str = "\
 abandoned_chains: stream folder time writer version state given_up

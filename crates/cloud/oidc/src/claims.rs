@@ -1,10 +1,14 @@
 //! What a token says.
 
+use std::time::Duration;
+
 use casemate_aws_wire::{Code, Error, Result, Timestamp, UnixSeconds};
 use serde_json::{Map, Value};
 
 use crate::invalid_token;
-use crate::limits::{CLOCK_SKEW, SUBJECT_LENGTH};
+use crate::limits::{CLOCK_SKEW_SECONDS, SUBJECT_LENGTH};
+
+const CLOCK_SKEW: Duration = Duration::from_secs(CLOCK_SKEW_SECONDS);
 
 /// The claims of a token. Outside this crate, they are those of a verified one.
 pub struct Claims(pub(crate) Map<String, Value>);

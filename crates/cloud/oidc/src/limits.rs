@@ -1,13 +1,11 @@
 //! Limits of web identity tokens. `docs/reference/limits.md` is generated from this file.
 
-use std::time::Duration;
-
 /// Bytes of a token.
 pub const TOKEN_BYTES: usize = 20_000;
 /// Characters of a token's subject.
 pub const SUBJECT_LENGTH: usize = 255;
-/// How much an issuer's clock may differ. A token is accepted this long after it expires.
-pub const CLOCK_SKEW: Duration = Duration::from_mins(5);
+/// Seconds by which an issuer's clock may differ. A token is accepted this long after it expires.
+pub const CLOCK_SKEW_SECONDS: u64 = 300;
 /// Keys tried for a token, among those that match its algorithm and key id.
 pub const KEYS_TRIED: usize = 8;
 /// Bytes of an issuer's response.

@@ -242,3 +242,60 @@ impl Command {
         Ok(ExitCode::SUCCESS)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::{Arg, CommandFactory as _, FromArgMatches as _};
+
+    use super::*;
+
+    const SAMPLES: &[&str] = &[
+        "1",
+        "10",
+        "eth0",
+        "123456789012",
+        "127.0.0.1",
+        "127.0.0.1:8443",
+        "127.0.0.0/17",
+        "2030-01",
+        "2030-01-31T12:00:00Z",
+        "kms.keys=1",
+        "http://127.0.0.1=aaaaaaaaaaaaaaaaaaaaaaaaaaa",
+        "5866666666666666666666666666666666666666666666666666666666666666",
+    ];
+
+    /// The words that give an argument a value which its parser accepts.
+    fn words_for(argument: &Arg) -> Vec<String> {
+        let option = argument.get_long().map(|name| format!("--{name}"));
+        if !argument.get_action().takes_values() {
+            return Vec::from_iter(option);
+        }
+
+        let alone = Arg::new("value").value_parser(argument.get_value_parser().clone());
+        let alone = clap::Command::new("alone").arg(alone);
+        let listed = argument.get_possible_values().into_iter().map(|it| it.get_name().to_owned());
+        let mut samples = listed.chain(SAMPLES.iter().map(ToString::to_string));
+        let value = samples.find(|it| alone.clone().try_get_matches_from(["alone", it]).is_ok());
+        let value = value.unwrap_or_else(|| panic!("{} accepts no sample", argument.get_id()));
+        option.into_iter().chain([value]).collect()
+    }
+
+    /// Each command, with all its arguments at once.
+    fn command_lines(command: &clap::Command) -> Vec<Vec<String>> {
+        let mut lines = Vec::from_iter(command.get_subcommands().flat_map(command_lines));
+        if lines.is_empty() {
+            lines.push(command.get_arguments().flat_map(words_for).collect());
+        }
+        lines.iter_mut().for_each(|line| line.insert(0, command.get_name().into()));
+        lines
+    }
+
+    /// clap panics at run time if a parser returns another type than its field has.
+    #[test]
+    fn every_argument_reaches_its_field() {
+        for line in command_lines(&Command::command()) {
+            let matches = Command::command().ignore_errors(true).get_matches_from(&line);
+            assert!(Command::from_arg_matches(&matches).is_ok(), "{line:?}");
+        }
+    }
+}

@@ -28,9 +28,9 @@ pub(crate) struct CheckTrail {
     until: Option<Timestamp>,
 }
 
-fn parse_account(text: &str) -> Result<String> {
+fn parse_account(text: &str) -> Result<AccountId> {
     let is_valid = validate::is_account(text) || text == "operator";
-    Ok(is_valid.then(|| text.to_owned()).ok_or("write twelve digits, or `operator`")?)
+    Ok(is_valid.then(|| AccountId::new(text)).ok_or("write twelve digits, or `operator`")?)
 }
 
 fn parse_time(text: &str) -> Result<Timestamp> {

@@ -50,9 +50,9 @@ pub(super) struct Run {
     options: Options,
 }
 
-fn parse_region(name: &str) -> Result<String> {
+fn parse_region(name: &str) -> Result<Region> {
     let valid = Some(name.trim()).filter(|it| validate::is_region(it));
-    Ok(valid.ok_or("a region consists of lower-case letters, digits and hyphens")?.into())
+    Ok(Region::new(valid.ok_or("a region consists of lower-case letters, digits and hyphens")?))
 }
 
 /// Repeats an idempotent step, unless its input is at fault.
