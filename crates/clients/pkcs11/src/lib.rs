@@ -36,6 +36,7 @@ mod objects;
 mod operations;
 mod pin;
 mod platform;
+mod prefetch;
 mod process;
 mod profile;
 mod sessions;

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 
-use casemate_sdk::{Buffer, Cipher, Digest, KeyInfo, KeyType, Object, Search, Signer, Verifier};
+use casemate_sdk::{
+    Attributes, Buffer, Cipher, Digest, KeyInfo, KeyType, Object, Search, Signer, Verifier,
+};
 use cryptoki_sys as ck;
 
 use crate::gcm_iv::IvBuffer;
@@ -53,6 +55,11 @@ impl Active {
 
 pub(crate) struct Finding {
     pub(crate) search: Search,
+    pub(crate) filter: Attributes,
+    /// Whether its pages have the objects' public attributes.
+    pub(crate) prefetches: bool,
+    /// How many objects its pages have had.
+    pub(crate) fetched: usize,
     /// The key types that match, if there are several, which a filter cannot express.
     pub(crate) key_types: Option<[KeyType; 2]>,
     /// Matches not yet returned; session objects come first.

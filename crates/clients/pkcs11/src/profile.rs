@@ -6,6 +6,7 @@ use casemate_sdk::{
 };
 
 use crate::platform::loaded_as_cloudhsm;
+use crate::prefetch::Values;
 
 /// `CASEMATE_PROFILE` takes precedence over the file name, and the file name over `casemate.toml`.
 pub(crate) fn select(configured: Profile) -> Profile {
@@ -34,17 +35,17 @@ pub(crate) fn filter(client: &Client, given: Attributes) -> (Attributes, Option<
     }
 }
 
-/// Reads attributes as the profile reports them.
+/// Reports the attributes that `read` returns as the profile has them.
 pub(crate) fn attribute_values(
     client: &Client,
-    object: &Object,
     mut numbers: Vec<u64>,
-) -> Result<Vec<Result<Buffer, Refusal>>> {
+    read: impl FnOnce(&[u64]) -> Result<Values>,
+) -> Result<Values> {
     if !is_cloudhsm(client) {
-        return client.attribute_values(object, &numbers);
+        return read(&numbers);
     }
     numbers.push(AttributeType::KeyType.number());
-    let mut values = client.attribute_values(object, &numbers)?;
+    let mut values = read(&numbers)?;
     let ed25519 = cloudhsm::ED25519_KEY_TYPES.1.number().to_be_bytes();
     if values.pop().is_some_and(|key_type| key_type.is_ok_and(|it| *it == ed25519)) {
         for (number, value) in numbers.into_iter().zip(&mut values) {

@@ -9,6 +9,7 @@ use cryptoki_sys as ck;
 use crate::code::{Code, Result};
 use crate::gcm_iv::IvPolicy;
 use crate::objects::Objects;
+use crate::prefetch::Prefetch;
 use crate::sessions::{Session, Sessions};
 use crate::slots::Slot;
 
@@ -20,6 +21,7 @@ pub(crate) struct Token {
     pub(crate) client: Client,
     pub(crate) sessions: Sessions,
     pub(crate) objects: Objects,
+    pub(crate) prefetch: Prefetch,
     pub(crate) ivs: IvPolicy,
     /// The last login generation that was seen.
     log_in_seen: AtomicU64,
@@ -37,6 +39,7 @@ impl Token {
                 .with_public_objects(file.public_objects),
             sessions: Sessions::new(index),
             objects: Objects::default(),
+            prefetch: Prefetch::new(file.prefetch_attributes),
             ivs: IvPolicy::default(),
             log_in_seen: AtomicU64::new(0),
         }
@@ -88,6 +91,8 @@ impl Token {
     fn follow_login(&self) {
         let number = self.client.login_generation();
         if self.log_in_seen.load(Ordering::Relaxed) != number {
+            // First, so that no other thread skips this and reads what the earlier login has fetched.
+            self.prefetch.invalidate();
             self.log_in_seen.store(number, Ordering::Relaxed);
             self.objects.forget_other_logins(|| self.client.login_generation());
         }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_keyfile::{Cause, Passphrase, Reader, decode_text};
+use casemate_keyfile::{Cause, Identity, Passphrase, Reader, decode_text};
 use casemate_protocol::limits;
 use serde::Deserialize;
 
@@ -53,6 +53,7 @@ struct ClientSection {
     clear_key_extraction: bool,
     unstored_keys: UnstoredKeys,
     public_objects: Option<bool>,
+    prefetch_attributes: Option<bool>,
 }
 
 #[derive(Default, Deserialize, PartialEq, Eq)]
@@ -98,6 +99,7 @@ impl Profile {
 /// A configuration file: the connection settings, and those of the interfaces above the client.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct ConfigFile {
     /// Where it was found.
     pub path: PathBuf,
@@ -118,6 +120,8 @@ pub struct ConfigFile {
     pub clear_key_extraction: bool,
     /// `client.public_objects`: whether searches find other users' objects that are public but not shared.
     pub public_objects: bool,
+    /// `client.prefetch_attributes`: whether the PKCS#11 library keeps the public attributes of a search's results for a second.
+    pub prefetch_attributes: bool,
     /// Set if `./casemate.toml` competed with another file. [`Self::find`] also logs it.
     pub warning: Option<String>,
 }
@@ -258,21 +262,8 @@ impl Config {
             }
             _ => return Err(wrong(NO_TRUST.to_owned())),
         };
-        let identity = match (file.client.certificate, file.client.key) {
-            (certificate, Some(key)) => {
-                let certificate = directory.join(certificate.as_ref().unwrap_or(&key));
-                let identity = files.identity(&directory.join(key), &certificate);
-                Some(
-                    identity
-                        .map_err(|error| {
-                            wrong(format!("`client.certificate` and `client.key`: {error}"))
-                        })?
-                        .into(),
-                )
-            }
-            (None, None) => None,
-            _ => return Err(wrong("`client.certificate` and `client.key` go together".to_owned())),
-        };
+        let identity = identity(&mut files, directory, file.client.certificate, file.client.key);
+        let identity = identity.map_err(wrong)?;
         let config = Self {
             addresses: file.cluster.addresses,
             every_hsm: true,
@@ -282,7 +273,7 @@ impl Config {
             polling: Duration::from_micros(file.client.polling_us.unwrap_or(POLLING_US).min(1_000)),
             keep_password: file.client.keep_password.unwrap_or(true),
             log_file: file.client.log_file.map(|file| directory.join(file)),
-            identity: identity.map(Arc::new),
+            identity: identity.map(|it| Arc::new(it.into())),
         };
         let token_label = file.cluster.token_label;
         let checked = token_label.as_deref().map_or(Ok(()), ConfigFile::check_token_label);
@@ -297,9 +288,30 @@ impl Config {
             unstored_session_keys: file.client.unstored_keys == UnstoredKeys::Session,
             clear_key_extraction: file.client.clear_key_extraction,
             public_objects: file.client.public_objects.unwrap_or(true),
+            prefetch_attributes: file.client.prefetch_attributes.unwrap_or(true),
             warning: None,
         })
     }
+}
+
+/// The client certificate and its key, which may be in one file.
+fn identity(
+    files: &mut Reader<'_>,
+    directory: &Path,
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
+) -> Result<Option<Identity>, String> {
+    let key = match (&certificate, key) {
+        (_, Some(key)) => directory.join(key),
+        (None, None) => return Ok(None),
+        _ => return Err("`client.certificate` and `client.key` go together".to_owned()),
+    };
+
+    let certificate = certificate.map_or_else(|| key.clone(), |it| directory.join(it));
+    let identity = files.identity(&key, &certificate);
+    identity
+        .map(Some)
+        .map_err(|error| format!("`client.certificate` and `client.key`: {error}"))
 }
 
 /// One usable address is enough to discover the others.

@@ -1,12 +1,15 @@
 //! Object management (PKCS#11 3.2 §5.7).
 
-use casemate_sdk::{AttributeType, Attributes, Error, KeyType, Object, Search};
+use std::time::Instant;
+
+use casemate_sdk::{AttributeType, Attributes, Error, Found, KeyType, Object, Search};
 use cryptoki_sys as ck;
 
 use crate::attributes::Wanted;
 use crate::code::{Code, Result};
 use crate::objects::Objects;
 use crate::operations::Finding;
+use crate::prefetch::Values;
 use crate::profile;
 use crate::sessions::Session;
 use crate::token::Token;
@@ -28,7 +31,9 @@ pub(super) fn adopt(
     // Read after the call, which may have renewed the login.
     let login = token.client.login_generation();
     let handle = token.objects.insert(session.handle, login, object.into());
-    if Objects::is_session_object(handle) && token.sessions.get(session.handle).is_err() {
+    if !Objects::is_session_object(handle) {
+        token.prefetch.invalidate();
+    } else if token.sessions.get(session.handle).is_err() {
         token.objects.forget(handle);
         return Err(Code(ck::CKR_SESSION_CLOSED));
     }
@@ -74,13 +79,27 @@ fn writable(token: &Token, session: &Session, handle: ck::CK_OBJECT_HANDLE) -> R
     Ok(object)
 }
 
+/// Changes an object. A write that has failed may still take effect.
+fn write(
+    token: &Token,
+    handle: ck::CK_OBJECT_HANDLE,
+    change: impl FnOnce() -> casemate_sdk::Result<()>,
+) -> Result<()> {
+    let result = change();
+    if !Objects::is_session_object(handle) {
+        token.prefetch.invalidate();
+    }
+    result.map_err(object_code)
+}
+
 /// `C_DestroyObject`
 pub(crate) fn destroy(
     token: &Token,
     session: &Session,
     handle: ck::CK_OBJECT_HANDLE,
 ) -> Result<()> {
-    token.client.destroy(&writable(token, session, handle)?).map_err(object_code)?;
+    let object = writable(token, session, handle)?;
+    write(token, handle, || token.client.destroy(&object))?;
     token.objects.forget(handle);
     Ok(())
 }
@@ -98,9 +117,52 @@ pub(crate) fn attributes(
     wanted: Wanted,
 ) -> Result<()> {
     let object = token.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
-    let values =
-        profile::attribute_values(&token.client, &object, wanted.numbers()).map_err(object_code)?;
-    wanted.write(&values)
+    let read = |numbers: &[u64]| match prefetched(token, handle, &object, numbers)? {
+        Some(values) => Ok(values),
+        None => token.client.attribute_values(&object, numbers),
+    };
+    let values = profile::attribute_values(&token.client, wanted.numbers(), read);
+    wanted.write(&values.map_err(object_code)?)
+}
+
+/// Reads attributes that were fetched with those of a search's other results, or fetches them so.
+fn prefetched(
+    token: &Token,
+    handle: ck::CK_OBJECT_HANDLE,
+    object: &Object,
+    numbers: &[u64],
+) -> casemate_sdk::Result<Option<Values>> {
+    let Token { client, prefetch, .. } = token;
+    let now = Instant::now();
+    if let Some(values) = prefetch.read(handle, numbers, now) {
+        return Ok(Some(values));
+    }
+    let Some(batch) = prefetch.take_batch(handle, numbers, now) else { return Ok(None) };
+
+    // Objects that the search has deferred or hidden can fill the page before this one.
+    let reference = object.reference().unwrap_or_default();
+    for after in [batch.after, reference.saturating_sub(1)] {
+        let ticket = prefetch.ticket(Instant::now());
+        let search = Search::new(batch.filter.clone()).after(after);
+        let mut search = search.with_public_attributes(&prefetch.unknown_numbers());
+        let page = search.next_page(client, batch.count)?;
+
+        let has_reached_it = page.last().and_then(|it| it.object.reference()) >= Some(reference);
+        prefetch.keep(ticket, with_handles(token, page));
+        if has_reached_it || search.is_done() {
+            break;
+        }
+    }
+    Ok(prefetch.read(handle, numbers, now))
+}
+
+fn with_handles(
+    token: &Token,
+    page: impl IntoIterator<Item = Found>,
+) -> Vec<(ck::CK_OBJECT_HANDLE, Found)> {
+    page.into_iter()
+        .filter_map(|it| Some((token.objects.token.handle(&it.object)?, it)))
+        .collect()
 }
 
 /// `C_SetAttributeValue`
@@ -111,7 +173,7 @@ pub(crate) fn set_attributes(
     template: Attributes,
 ) -> Result<()> {
     let mut object = writable(token, session, handle)?;
-    token.client.set_attributes(&mut object, template).map_err(object_code)?;
+    write(token, handle, || token.client.set_attributes(&mut object, template))?;
     token.objects.update(handle, object)
 }
 
@@ -128,9 +190,16 @@ pub(crate) fn begin_find(token: &Token, session: &Session, filter: Attributes) -
                 && object.session_attributes().is_some_and(|it| has_key_type(it, key_types))
         })
     };
-    let wanted = key_types.map(|_| AttributeType::KeyType);
-    let search = Search::new(filter).own_first().with_attributes(wanted.as_slice());
-    active.find = Some(Finding { search, key_types, found: found.into() });
+
+    let prefetches = token.prefetch.is_in_use(Instant::now());
+    let search = Search::new(filter.clone()).own_first();
+    let search = if prefetches {
+        search.with_public_attributes(&token.prefetch.unknown_numbers())
+    } else {
+        search.with_attributes(key_types.map(|_| AttributeType::KeyType).as_slice())
+    };
+    let found = found.into();
+    active.find = Some(Finding { search, filter, prefetches, fetched: 0, key_types, found });
     Ok(())
 }
 
@@ -161,12 +230,22 @@ pub(crate) fn count_found(token: &Token, session: &Session, most: usize) -> Resu
 fn fetch(token: &Token, finding: &mut Finding, most: usize) -> Result<usize> {
     /// Many programs ask for one handle at a time.
     const PAGE_MIN: usize = 16;
-    let Finding { search, key_types, found } = finding;
+    let Finding { search, filter, prefetches, fetched, key_types, found } = finding;
     while !search.is_done() && found.len() < most {
-        let wanted = most.saturating_sub(found.len()).max(PAGE_MIN);
+        // Pages grow, so that such a program lists many objects in few requests.
+        let wanted = most.saturating_sub(found.len()).max(PAGE_MIN).max(fetched.saturating_mul(3));
+        let ticket = token.prefetch.ticket(Instant::now());
         let page = search.next_page(&token.client, wanted)?;
-        let matching = page.iter().filter(|it| has_key_type(&it.attributes, *key_types));
-        found.extend(matching.filter_map(|it| token.objects.token.handle(&it.object)));
+        *fetched = fetched.saturating_add(page.len());
+
+        let matching = page.into_iter().filter(|it| has_key_type(&it.attributes, *key_types));
+        let page = with_handles(token, matching);
+        found.extend(page.iter().map(|(handle, _)| *handle));
+
+        token.prefetch.list(filter, &page);
+        if *prefetches {
+            token.prefetch.keep(ticket, page);
+        }
     }
     Ok(most.min(found.len()))
 }

@@ -1,19 +1,23 @@
 //! Searching token objects.
 
+use std::sync::Arc;
+
 use casemate_protocol::limits::FIND_PAGE_MAX;
 use casemate_protocol::messages::{Answer, Ask, FindObjects};
 
 use super::search_order::{Passes, Relation};
 use crate::{
-    AttributeType, Attributes, Client, Error, Object, ObjectClass, PrivateKey, PublicKey, Refusal,
-    Result, Role, SecretKey,
+    ATTRIBUTES, AttributeType, Attributes, Buffer, Client, Error, Object, ObjectClass, PrivateKey,
+    PublicKey, Refusal, Result, Role, SecretKey,
 };
 
 /// A paged search of token objects, by default in the order of their references.
 #[derive(Debug)]
 pub struct Search {
     filter: Attributes,
-    wanted: Vec<u64>,
+    wanted: Arc<[u64]>,
+    /// Whether the results omit the value of a data object, which may be a secret.
+    omits_data: bool,
     after: u64,
     done: bool,
     /// Set if the user's own objects come first.
@@ -32,6 +36,33 @@ pub struct Found {
     pub attributes: Attributes,
     /// The owner's name; may be empty unless attributes were requested.
     pub owner: String,
+    requested: Arc<[u64]>,
+}
+
+impl Found {
+    /// What [`Client::attribute_values`] would have returned at the time of the search. `None` if that
+    /// takes the HSM: for an attribute that was not requested, key material, and what is computed from it.
+    #[must_use]
+    pub fn attribute_values(&self, numbers: &[u64]) -> Option<Vec<Result<Buffer, Refusal>>> {
+        // An admin gets only the label.
+        let class = self.attributes.object_class()?;
+        numbers.iter().map(|&number| self.attribute_value(class, number)).collect()
+    }
+
+    fn attribute_value(&self, class: ObjectClass, number: u64) -> Option<Result<Buffer, Refusal>> {
+        if let Some((_, value)) = self.attributes.iter().find(|entry| entry.0 == number) {
+            return Some(Ok(value.to_vec().into()));
+        }
+
+        let is_withheld = |attribute: AttributeType| match (class, attribute) {
+            (ObjectClass::PrivateKey, AttributeType::EcPoint | AttributeType::PublicKeyInfo)
+            | (ObjectClass::Data, AttributeType::Value) => true,
+            _ => attribute.is_key_material(class) && attribute.row().classes.contains(class),
+        };
+        let is_absent = self.requested.contains(&number)
+            && !AttributeType::from_number(number).is_some_and(is_withheld);
+        is_absent.then_some(Err(Refusal::AttributeTypeInvalid(number)))
+    }
 }
 
 impl Search {
@@ -39,7 +70,15 @@ impl Search {
     #[must_use]
     pub fn new(filter: Attributes) -> Self {
         let done = filter.flag(AttributeType::Token) == Some(false);
-        Self { filter, wanted: Vec::new(), after: 0, done, passes: None, skipped: 0 }
+        Self {
+            filter,
+            wanted: Arc::default(),
+            omits_data: false,
+            after: 0,
+            done,
+            passes: None,
+            skipped: 0,
+        }
     }
 
     /// Returns a crypto user's own objects first, then those shared with the user, then other users' public ones.
@@ -58,6 +97,14 @@ impl Search {
     #[must_use]
     pub fn with_attributes(self, wanted: &[AttributeType]) -> Self {
         Self { wanted: wanted.iter().map(|attribute| attribute.number()).collect(), ..self }
+    }
+
+    /// Also returns every attribute that holds no secret, for [`Found::attribute_values`]. `unknown`
+    /// has the `CKA_*` numbers of further ones, which a newer HSM may know.
+    #[must_use]
+    pub fn with_public_attributes(self, unknown: &[u64]) -> Self {
+        let known = ATTRIBUTES.iter().map(|row| row.attribute.number());
+        Self { wanted: known.chain(unknown.iter().copied()).collect(), omits_data: true, ..self }
     }
 
     /// Whether the last page has been returned.
@@ -143,9 +190,12 @@ impl Search {
         let full = page.objects.into_iter().map(|it| (it.number, it.attributes, it.owner));
         let (mut found, mut fingerprints) = (Vec::new(), page.fingerprints.into_iter());
         for (number, attributes, owner) in bare.chain(full) {
-            let attributes = Attributes(attributes.unwrap_or_default());
+            let mut attributes = Attributes(attributes.unwrap_or_default());
+            if self.omits_data && attributes.object_class() == Some(ObjectClass::Data) {
+                attributes = attributes.without(AttributeType::Value);
+            }
             let object = Object::with_fingerprint(number, fingerprints.next().unwrap_or_default());
-            found.push(Found { object, attributes, owner });
+            found.push(Found { object, attributes, owner, requested: Arc::clone(&self.wanted) });
         }
         let more = page.more && !found.is_empty();
         Ok((found, more))
