@@ -150,7 +150,7 @@ pub struct Call<'a> {
     deadline: Instant,
     /// The preferred HSM.
     last: Option<usize>,
-    /// Whether it is a read that uses a key. Those go to near HSMs, and show which those are.
+    /// Whether it is a read that uses a key. Those take turns among the near HSMs, and show which those are.
     uses_key: bool,
     attempts: [Option<Attempt>; ATTEMPTS_MAX],
     /// Attempts that took effect, or still may.
@@ -233,8 +233,10 @@ impl<'a> Call<'a> {
         let leader = if self.kind == Kind::Change { self.hsms.leader(excluded) } else { None };
         let mut chosen = if self.uses_key {
             self.hsms.choose_near(self.last, excluded, now)
+        } else if self.kind == Kind::Read {
+            self.hsms.choose_for_read(self.last, excluded, now)
         } else {
-            leader.or_else(|| self.hsms.choose(self.last, excluded, self.kind != Kind::Read, now))
+            leader.or_else(|| self.hsms.choose(self.last, excluded, true, now))
         };
         if chosen.is_none() && busy == 0 {
             // All refuse writes, as during an election. The chosen HSM holds the write until there is a leader.

@@ -316,6 +316,17 @@ impl Hsms {
         self.choose(in_turn, excluded | !(near | in_turn.map_or(0, bit)), false, now)
     }
 
+    /// Like [`Self::choose`], for a read that uses no key: it leaves the thread's `last` HSM if that is distant.
+    pub(super) fn choose_for_read(
+        &self,
+        last: Option<usize>,
+        excluded: u32,
+        now: Instant,
+    ) -> Option<usize> {
+        let near = self.latencies.near(self.ready.load(Relaxed) & !excluded);
+        self.choose(last, !near, false, now)
+    }
+
     pub(super) fn record_latency(&self, latency: Duration, now: Instant) {
         if latency >= SLOW_REPLY {
             let until = now + latency.saturating_mul(BALANCING_FACTOR).min(BALANCING_MAX);

@@ -159,3 +159,19 @@ fn a_slowed_hsm_costs_little_time_and_is_used_again_once_it_recovers() {
     assert!(total(slow) > 0.95 * total(before), "{before:?} {slow:?}");
     assert!(f64::from(after[1]) > 0.3 * total(after), "{after:?}");
 }
+
+#[test]
+fn a_search_leaves_a_distant_hsm_once_it_is_measured_and_still_fails_over_to_it() {
+    let mut site = Site::new(1, 1, P256);
+    let asked = |site: &Site, last| {
+        let end = site.now + Duration::from_secs(1);
+        Call::new(&site.clients[0], Kind::Read, Some(last), end).next(site.now)
+    };
+    assert_eq!([0, 1, 2].map(|last| asked(&site, last)), [0, 1, 2].map(Next::Ask));
+
+    site.run([FAR, NEAR, FAR]);
+    assert_eq!([0, 1, 2].map(|last| asked(&site, last)), [Next::Ask(1); 3]);
+
+    site.clients[0].failed(1, site.now);
+    assert_eq!(asked(&site, 2), Next::Ask(2));
+}
