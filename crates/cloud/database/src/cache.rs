@@ -40,14 +40,18 @@ impl Evict {
 /// A value that was loaded on use, and its charge.
 type Used<V> = (Arc<V>, Option<Ticket>);
 
+/// The result of a load. The caller that loads holds the write lock, and the others wait to read.
+type Shared<V> = tokio::sync::RwLock<Option<Arc<V>>>;
+
 struct Entries<V> {
     /// What a preloader accounts for. Nothing else displaces these.
     kept: HashMap<String, Arc<V>>,
     /// What was loaded on use, and is not kept.
     values: HashMap<String, Used<V>>,
     /// The keys that are being loaded. An invalidation removes its key, and the load is then not
-    /// stored. Loads of other keys are, so one tenant's writes do not keep another's out.
-    loading: HashMap<String, Arc<()>>,
+    /// stored, and no later caller joins it. Loads of other keys go on, so one tenant's writes do not
+    /// keep another's out.
+    loading: HashMap<String, Arc<Shared<V>>>,
     /// Evicted to make room, and dropped one for each insertion. Dropping all at once would be
     /// charged to the account whose call filled the cache, and could throttle it.
     displaced: Vec<(String, Used<V>)>,
@@ -95,7 +99,7 @@ impl<V> Entries<V> {
 struct Load<'a, V> {
     entries: &'a RwLock<Entries<V>>,
     key: &'a str,
-    ticket: Arc<()>,
+    ticket: Arc<Shared<V>>,
 }
 
 impl<'a, V> Load<'a, V> {
@@ -187,7 +191,8 @@ impl<V: Send + Sync + 'static> Cache<V> {
         drop(value);
     }
 
-    /// The cached value, or else the one that `load` finds. Absence is not cached.
+    /// The cached value, or else the one that `load` finds. Concurrent callers share a load,
+    /// unless a write invalidated it before they arrived. Absence is neither cached nor shared.
     pub async fn get_or_load<E, F: Future<Output = Result<Option<V>, E>>>(
         &self,
         key: &str,
@@ -196,10 +201,31 @@ impl<V: Send + Sync + 'static> Cache<V> {
         if let Some(value) = self.get(key) {
             return Ok(Some(value));
         }
-        let registered = Load::start(&self.entries, key);
         // Boxing keeps the future of a cache hit small.
-        let Some(value) = Box::pin(load()).await?.map(Arc::new) else { return Ok(None) };
+        Box::pin(self.load(key, load)).await
+    }
+
+    async fn load<E, F: Future<Output = Result<Option<V>, E>>>(
+        &self,
+        key: &str,
+        load: impl FnOnce() -> F,
+    ) -> Result<Option<Arc<V>>, E> {
+        let registered = Load::start(&self.entries, key);
+        let mut result = registered.ticket.try_write().ok();
+        let shared = match &result {
+            Some(earlier) => Option::clone(earlier),
+            None => registered.ticket.read().await.clone(),
+        };
+        if shared.is_some() {
+            return Ok(shared);
+        }
+
+        // If that load has failed or found nothing, its waiters all load at once, and not in turn.
+        let Some(value) = load().await?.map(Arc::new) else { return Ok(None) };
         self.store_used(&registered, &value);
+        if let Some(result) = &mut result {
+            **result = Some(Arc::clone(&value));
+        }
         Ok(Some(value))
     }
 

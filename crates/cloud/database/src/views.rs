@@ -106,8 +106,10 @@ struct State<V> {
     /// The charge for `view`, unless a preloader accounts for it.
     ticket: Option<Ticket>,
     is_kept: bool,
-    /// Counts notifications.
+    /// Counts notifications, and the arrivals of callers who want the latest view.
     clock: u64,
+    /// When the last update of `view` began. It has every write from before.
+    updated: u64,
     /// Records that were written, and when that was notified.
     changed: BTreeMap<String, u64>,
     /// When everything was last invalidated.
@@ -160,6 +162,19 @@ impl<V> State<V> {
 
     fn current(&self) -> Option<Arc<V>> {
         self.view.clone().filter(|_| self.changed.is_empty())
+    }
+
+    /// The time after which an update must have begun to serve a caller who arrives now.
+    fn arrive(&mut self, latest: bool) -> u64 {
+        self.clock += u64::from(latest);
+        self.clock
+    }
+
+    /// The view, if it serves a caller who arrived then.
+    fn view_for(&self, arrival: u64, latest: bool) -> Option<Arc<V>> {
+        self.view
+            .clone()
+            .filter(|_| self.updated >= arrival || !latest && self.changed.is_empty())
     }
 }
 
@@ -290,19 +305,27 @@ impl<V: View> Views<V> {
             let mut position = (0..8).cycle();
             scopes.retain(|_, scope| position.next() != Some(0) || Arc::strong_count(scope) > 1);
         }
-        let (view, ticket, is_kept, clock, changed, invalidated) = Default::default();
-        let state = State { view, ticket, is_kept, clock, changed, invalidated };
+        let (view, ticket, is_kept, clock, updated, changed, invalidated) = Default::default();
+        let state = State { view, ticket, is_kept, clock, updated, changed, invalidated };
         let new = || Arc::new(Scope { state: Mutex::new(state), load: None.into() });
         Arc::clone(scopes.entry(name.into()).or_insert_with(new))
     }
 
     async fn update(&self, name: &str, latest: bool) -> Result<Arc<V>> {
         let scope = self.scope(name);
+        let arrival = lock(&scope.state).arrive(latest);
         let turn = async { Ok(scope.load.lock().await) };
         let load = within(UPDATE_DEADLINE, "waiting for cached records", turn).await?;
+
+        // Under steady writes no view is current for long, so waiters must not each want a newer one.
+        let shared = lock(&scope.state).view_for(arrival, latest);
+        if let Some(view) = shared {
+            return Ok(view);
+        }
+
         let mut update =
             Update { views: self, name, load, _room: MakeRoom(self.database.on_use()) };
-        let updated = self.renew(name, &scope, &mut update.load, latest).await;
+        let updated = self.renew(name, &scope, &mut update.load).await;
         if matches!(updated, Err(crate::Error::TooLarge(_))) {
             *update.load = None;
             lock(&scope.state).note(None);
@@ -315,12 +338,7 @@ impl<V: View> Views<V> {
         name: &str,
         scope: &Scope<V>,
         load: &mut Option<Load<V>>,
-        latest: bool,
     ) -> Result<Arc<V>> {
-        let current = lock(&scope.state).current();
-        if let Some(view) = current.filter(|_| !latest) {
-            return Ok(view);
-        }
         // The order matters: what the cursor has passed is in the state, what the state has is in
         // the snapshot, and the rest of the snapshot's writes are in its journal.
         let cursor = self.database.shared.feed.cursor();
@@ -338,6 +356,7 @@ impl<V: View> Views<V> {
         if let Some(view) = view.as_ref().filter(|_| changed.is_empty()) {
             let unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
             if unseen.is_some_and(|ids| ids.is_empty()) {
+                lock(&scope.state).updated = clock;
                 return Ok(Arc::clone(view));
             }
         }
@@ -375,6 +394,7 @@ impl<V: View> Views<V> {
         if state.invalidated == invalidated {
             state.changed.retain(|_, notified| *notified > clock);
             state.view = Some(Arc::clone(&view));
+            state.updated = clock;
             state.ticket = if state.is_kept { None } else { self.ticket(name, &view) };
         }
         Ok(view)

@@ -6,6 +6,7 @@ mod authentication;
 mod completeness;
 mod locks;
 mod servers;
+mod shared_loads;
 mod transfer;
 mod unknown_members;
 mod views;
