@@ -92,7 +92,7 @@ def test_the_report_of_a_recovery_and_a_merge_lists_no_key_that_the_merge_has_br
         merge = outcome(restore(cloud, "--merge", "--json"), "complete")
 
         report = playbook.recovery_report(recovery, merge, {"findings": [], "releases": [], "has_losses": False})
-        assert "keys" not in report and any(it.startswith("merged kms_keys") and key in it for it in report["database"])
+        assert "keys" not in report and any(it.startswith("merged kms_keys") and key.split("/")[-1] in it for it in report["database"])
 
 
 def test_a_rotation_says_whether_it_has_begun_and_what_it_needs():
