@@ -136,8 +136,13 @@ def test_failures_and_upgrades_need_no_human():
         new = {*cluster.addresses(), witness_spare.address}
         wait_for(lambda: members(cloud, cluster) == new, lambda: (cloud.report(), cluster.describe()))
         cluster.wait("ACTIVE", 2)
-        changes = [step for _, step in steps(cloud, cluster.id)[before:] if step in ("provision", "destroy", "admit")]
-        assert changes == ["provision", "destroy"] * 3
+
+        def changes():
+            return [step for _, step in steps(cloud, cluster.id)[before:] if step in ("provision", "destroy", "admit")]
+
+        # A step is logged after its host has shown it.
+        wait_for(lambda: len(changes()) >= 6, changes)
+        assert changes() == ["provision", "destroy"] * 3
         cluster.configure()
         assert all(has_key(cluster, label) for label in ("kept", "after a power loss", "while unlisted"))
 

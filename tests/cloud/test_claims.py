@@ -84,6 +84,8 @@ def test_a_production_installation_has_nothing_to_do_and_its_probes_ship_nothing
             wait_until_shipped(cloud)
             return sorted(store_directory(cloud).glob("backups/*/*/*/*"))
 
+        # Delivering the drill's own events to the trail is a write.
+        wait_for(lambda: not any(any(cloud.directory.glob(f"events/{it}")) for it in ("*.jsonl", "undelivered/*.gz")))
         before = objects()
         time.sleep(25)
         assert objects() == before and text(cloud).startswith(CLEAN)
