@@ -177,17 +177,24 @@ def recovery_report(recovery: Outcome, merge: Outcome | None, status: Status) ->
     remaining = list(status["findings"])
     if merge and not has_ended(merge):
         remaining.insert(0, "The merge has not ended. Resolve its error, and run `casemate-cloud restore merge` with the recovery key on a front end.")
-    has_failed = recovery_has_failed(recovery, merge, status)
+
+    keys = final_keys(recovery, merge)
+    if recovery_has_failed(recovery, merge, status):
+        result = "The cloud serves, but something is lost or left: see above."
+    elif any(it["kind"] == "unchecked" for it in keys):
+        result = "The cloud serves, and no loss is known, but some keys could not be checked: see above."
+    else:
+        result = "The cloud serves, and no loss is known."
 
     sections = {
         "clusters": lines(of_clusters) or ["This run has restored no cluster from a copy."],
         "database": database,
         "former_hsms": [f"Once no key is missing, free its host: {it}" for it in status["releases"]],
-        "keys": lines(final_keys(recovery, merge)),
+        "keys": lines(keys),
         "limit": ["A write that reached neither a survivor nor the store is lost, and cannot be listed."],
         "old_secrets": lines(facts, SECRETS),
         "remaining": [*remaining, "Follow `casemate-cloud status`, and move the recovery key offline."],
-        "result": ["The cloud serves, but something is lost or left: see above." if has_failed else "The cloud serves, and no loss is known."],
+        "result": [result],
     }
     return {name: section for name, section in sections.items() if section}
 

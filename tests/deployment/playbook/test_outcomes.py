@@ -160,6 +160,7 @@ def test_a_key_stays_unknown_unless_a_merge_has_found_otherwise(merge):
 def test_material_that_the_merge_has_recovered_is_not_missing():
     recovery, merge = read("incomplete", material("missing")), read("complete", material("recovered"), unchecked("cks-1"))
     assert outcomes.recovery_report(recovery, merge, HEALTHY)["keys"] == [material("recovered")["text"], unchecked("cks-1")["text"]]
+    assert "could not be checked" in outcomes.recovery_report(recovery, merge, HEALTHY)["result"][0]
     assert not outcomes.recovery_has_failed(recovery, merge, HEALTHY)
 
 
