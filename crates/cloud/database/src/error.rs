@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::Refusal;
+use crate::{EngineError, Refusal};
 
 /// The result of a database operation.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -12,7 +12,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 pub enum Error {
     /// The engine failed or is unreachable.
     #[error("database: {0}")]
-    Engine(#[from] sqlx::Error),
+    Engine(#[from] EngineError),
     /// A deadline passed. If it was that of a commit, the write may have happened.
     #[error("database: {} took more than {} s", .0, .1.as_secs())]
     Timeout(&'static str, Duration),
@@ -131,7 +131,7 @@ impl Error {
     pub(crate) fn is_disconnection(&self) -> bool {
         use std::io::ErrorKind::{InvalidData, PermissionDenied};
         match self {
-            Self::Engine(sqlx::Error::Io(error)) => {
+            Self::Engine(EngineError::Io(error)) => {
                 !matches!(error.kind(), InvalidData | PermissionDenied)
             }
             _ => self.has_state(&["08", "57P", "25P03"]),
@@ -154,8 +154,20 @@ impl Error {
     }
 
     fn code(&self) -> Option<std::borrow::Cow<'_, str>> {
-        let Self::Engine(sqlx::Error::Database(error)) = self else { return None };
+        let Self::Engine(error) = self else { return None };
         error.code()
+    }
+}
+
+impl From<sqlx::Error> for Error {
+    fn from(error: sqlx::Error) -> Self {
+        Self::Engine(error.into())
+    }
+}
+
+impl From<tokio_postgres::Error> for Error {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Self::Engine(error.into())
     }
 }
 
@@ -180,6 +192,11 @@ impl From<&Error> for casemate_aws_wire::Error {
         let message = format!("The service refused its record {refusal}. Tell its operator.");
         Self { message, ..internal }
     }
+}
+
+/// For a semaphore or a channel that closes only when the process ends.
+pub(crate) fn closed<E>(_: E) -> Error {
+    Error::Unavailable("the process is stopping".into())
 }
 
 /// Fails with [`Error::Timeout`] if `work` takes longer than `limit`.

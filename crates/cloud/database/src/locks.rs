@@ -12,8 +12,8 @@ use casemate_crypto::digest::sha256;
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, RwLock, Semaphore};
 
 use crate::admission::Backlog;
-use crate::engine::{Boxed, Connection, Engine, Purpose};
-use crate::error::within;
+use crate::engine::{Boxed, Connection, Engine, Purpose, Uncommitted};
+use crate::error::{closed, within};
 use crate::{Database, Result, lock};
 
 const LOCK_DEADLINE: Duration = Duration::from_secs(30);
@@ -122,7 +122,7 @@ impl Queues {
         let mut lane = std::pin::pin!(async {
             let account = self.calls.wait(account).await;
             let permit = Arc::clone(&self.lanes).acquire_owned().await;
-            let permit = permit.or(Err(sqlx::Error::PoolClosed))?;
+            let permit = permit.map_err(closed)?;
             let (since, backlog) = (Instant::now(), Arc::clone(&self.backlog));
             Ok(Lane { _permit: permit, _account: account, since, backlog })
         });
@@ -203,7 +203,11 @@ impl Database {
 
     /// Commits, and notes for [`Self::state`] whether the database accepts writes.
     pub(crate) async fn commit(&self, writer: &mut Writer) -> Result<()> {
-        let result = writer.connection.commit().await;
+        let result = match writer.connection.commit().await {
+            Err(Uncommitted::Statement(error)) => return Err(error),
+            Err(Uncommitted::Commit(error)) => Err(error),
+            Ok(()) => Ok(()),
+        };
         self.shared.health.note_commit(&result);
         result
     }

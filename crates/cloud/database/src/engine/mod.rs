@@ -1,16 +1,19 @@
 //! Connections to SQLite and PostgreSQL, and the few places where their SQL differs.
 
+mod connection;
+mod error;
 mod link;
-mod login;
 mod pool;
 mod postgres;
-mod url;
+mod statement;
 
 use std::pin::Pin;
 use std::time::Duration;
 
-pub(crate) use self::link::{Row, Statement};
-pub(crate) use self::pool::{Connection, Pool};
+pub(crate) use self::connection::{Connection, Uncommitted};
+pub use self::error::EngineError;
+pub(crate) use self::pool::Pool;
+pub(crate) use self::statement::{Row, Statement};
 
 /// A future without its type. Each crate that awaits an `async fn` compiles all the code behind it again.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = crate::Result<T>> + Send + 'a>>;
@@ -126,7 +129,7 @@ const POSTGRES: Dialect = Dialect {
     role: "CASE WHEN pg_is_in_recovery() THEN 'standby' \
            WHEN current_setting('transaction_read_only') = 'on' THEN 'read-only' \
            ELSE 'primary' END",
-    started: "CAST(pg_postmaster_start_time() AS TEXT)",
+    started: "CAST(EXTRACT(EPOCH FROM pg_postmaster_start_time()) AS TEXT)",
     indexed_tables: "SELECT CAST(tablename AS TEXT) FROM pg_indexes \
                      WHERE schemaname = current_schema() AND indexname = tablename || '_by_scope' \
                      ORDER BY tablename",

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::position::records;
 use super::{Change, decode, latest};
 use crate::engine::{Connection, Statement};
-use crate::{Database, Error, Result, lock};
+use crate::{Database, EngineError, Error, Result, lock};
 
 /// A front end that is further behind empties its caches.
 const REVISIONS_PER_POLL: i64 = 2_000;
@@ -182,7 +182,7 @@ pub(super) async fn read_tail(
             changes.extend(decode(records)?);
         }
     }
-    let (revision, records) = last.ok_or(sqlx::Error::RowNotFound)?;
+    let (revision, records) = last.ok_or(EngineError::NoRow)?;
     let cursor = Cursor { revision, records: records.into(), server_started: started.into() };
     continuous &= seen.is_some_and(|seen| seen.server_started == started);
     Ok(Tail { changes: continuous.then_some(changes), cursor, polled })

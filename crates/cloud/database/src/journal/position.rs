@@ -11,7 +11,7 @@ use super::{Change, decode, latest};
 use crate::engine::{Connection, Purpose, Statement};
 use crate::locks::Exclude;
 use crate::properties::{self, Property};
-use crate::{Database, Result};
+use crate::{Database, EngineError, Result};
 
 /// Identifies the snapshot from which an export was read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ impl Database {
 
     /// The position of the snapshot that `snapshot` reads.
     pub(crate) async fn position(&self, snapshot: &mut Connection) -> Result<Position> {
-        let missing = || sqlx::Error::RowNotFound;
+        let missing = || EngineError::NoRow;
         let number = latest(snapshot).await?.unsigned_abs();
         let time = snapshot.now().await?;
         let incarnation =

@@ -8,7 +8,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::servers::{Servers, connect, run_sql};
+use crate::servers::{Servers, connect, has_rows, run_sql};
 use crate::transfer::entries;
 use crate::{Item, item, open};
 
@@ -148,8 +148,8 @@ async fn the_first_release_excludes_accounts_and_shares_the_journal() {
         run_sql(&mut old, OLD_BEGIN).await;
         assert!(is_blocked(database.begin_for(&AccountId::new("a"))).await);
         run_sql(&mut old, OLD_COMMIT).await;
-        let insert = sqlx::query("INSERT INTO blobs VALUES ('blob', 0, $1)");
-        insert.bind(vec![7_u8]).execute(&mut old).await.unwrap();
+        let byte = if url.starts_with("sqlite") { "x'07'" } else { r"'\x07'" };
+        run_sql(&mut old, &format!("INSERT INTO blobs VALUES ('blob', 0, {byte})")).await;
         let Since::Changed(export) = database.export_since(&start).await.unwrap() else { panic!() };
         let shipped = entries(export).await;
         assert!(shipped.iter().any(|it| matches!(it, Entry::Record { id, .. } if id == "old")));
@@ -163,7 +163,7 @@ async fn the_first_release_excludes_accounts_and_shares_the_journal() {
         let sealed =
             "SELECT 1 FROM changes, revision WHERE revision = latest AND records LIKE '%\"new\"%'";
         let appears = async {
-            while sqlx::query(sealed).fetch_optional(&mut old).await.unwrap().is_none() {
+            while !has_rows(&mut old, sealed).await {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };

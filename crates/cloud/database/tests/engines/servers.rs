@@ -6,8 +6,10 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use sqlx::{AnyConnection, AssertSqlSafe, Connection as _, Executor as _};
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, SqliteConnection};
 use tempfile::TempDir;
+use tokio::net::UnixStream;
+use tokio_postgres::{Client, Config, NoTls};
 
 const NOBODY: u32 = 65534;
 
@@ -85,11 +87,42 @@ impl Drop for Servers {
     }
 }
 
-pub(crate) async fn connect(url: &str) -> AnyConnection {
-    sqlx::any::install_default_drivers();
-    AnyConnection::connect(url).await.unwrap()
+/// An administrator's connection.
+pub(crate) enum Sql {
+    Sqlite(SqliteConnection),
+    Postgres(Client),
 }
 
-pub(crate) async fn run_sql(connection: &mut AnyConnection, script: &str) {
-    connection.execute(AssertSqlSafe(script)).await.unwrap();
+/// Takes a URL that [`Servers`] has made.
+pub(crate) async fn connect(url: &str) -> Sql {
+    let Some(rest) = url.strip_prefix("postgres:///") else {
+        return Sql::Sqlite(SqliteConnection::connect(url).await.unwrap());
+    };
+    let (database, query) = rest.split_once('?').unwrap();
+    let parameter = |name| query.split('&').find_map(|it| it.strip_prefix(name));
+
+    let mut config = Config::new();
+    config.user("casemate").dbname(database);
+    if let Some(schema) = parameter("options[search_path]=") {
+        config.options(format!("-c search_path={schema}"));
+    }
+
+    let socket = UnixStream::connect(format!("{}/.s.PGSQL.5432", parameter("host=").unwrap()));
+    let (client, connection) = config.connect_raw(socket.await.unwrap(), NoTls).await.unwrap();
+    tokio::spawn(connection);
+    Sql::Postgres(client)
+}
+
+pub(crate) async fn run_sql(connection: &mut Sql, script: &str) {
+    match connection {
+        Sql::Sqlite(connection) => drop(connection.execute(AssertSqlSafe(script)).await.unwrap()),
+        Sql::Postgres(client) => client.batch_execute(script).await.unwrap(),
+    }
+}
+
+pub(crate) async fn has_rows(connection: &mut Sql, query: &'static str) -> bool {
+    match connection {
+        Sql::Sqlite(connection) => !connection.fetch_all(query).await.unwrap().is_empty(),
+        Sql::Postgres(client) => !client.query(query, &[]).await.unwrap().is_empty(),
+    }
 }

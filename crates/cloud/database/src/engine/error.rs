@@ -1,0 +1,74 @@
+//! The failures of the two drivers, in one form.
+
+use std::borrow::Cow;
+use std::io;
+
+/// A failure of a database engine, or of the connection to it.
+#[derive(Debug, thiserror::Error)]
+pub enum EngineError {
+    /// SQLite failed.
+    #[error(transparent)]
+    Sqlite(sqlx::Error),
+    /// PostgreSQL or its pooler refused a login or a statement.
+    #[error("error returned from database: {message}")]
+    Server {
+        /// The SQLSTATE.
+        state: String,
+        /// The server's text.
+        message: String,
+    },
+    /// The connection failed.
+    #[error("error communicating with database: {0}")]
+    Io(#[source] io::Error),
+    /// TLS could not be set up.
+    #[error("cannot establish a TLS connection: {0}")]
+    Tls(String),
+    /// PostgreSQL's answer is not the expected one.
+    #[error("{0}")]
+    Protocol(String),
+    /// A statement that always has a row had none.
+    #[error("a query has returned no row")]
+    NoRow,
+}
+
+impl EngineError {
+    /// SQLite's result code, or PostgreSQL's SQLSTATE.
+    pub(crate) fn code(&self) -> Option<Cow<'_, str>> {
+        match self {
+            Self::Sqlite(sqlx::Error::Database(error)) => error.code(),
+            Self::Server { state, .. } => Some(state.into()),
+            _ => None,
+        }
+    }
+}
+
+impl From<sqlx::Error> for EngineError {
+    fn from(error: sqlx::Error) -> Self {
+        match error {
+            sqlx::Error::Io(error) => Self::Io(error),
+            error => Self::Sqlite(error),
+        }
+    }
+}
+
+impl From<tokio_postgres::Error> for EngineError {
+    fn from(error: tokio_postgres::Error) -> Self {
+        if let Some(refusal) = error.as_db_error() {
+            let (state, message) = (refusal.code().code().into(), refusal.message().into());
+            return Self::Server { state, message };
+        }
+        if error.is_closed() {
+            let kind = io::ErrorKind::UnexpectedEof;
+            return Self::Io(io::Error::new(kind, "the server has closed the connection"));
+        }
+
+        let summary = error.to_string();
+        match error.into_source().map(|cause| cause.downcast::<io::Error>()) {
+            // The driver reports a message that it cannot encode or parse as invalid input.
+            Some(Ok(cause)) if cause.kind() != io::ErrorKind::InvalidInput => Self::Io(*cause),
+            Some(Ok(cause)) => Self::Protocol(format!("{summary}: {cause}")),
+            Some(Err(cause)) => Self::Protocol(format!("{summary}: {cause}")),
+            None => Self::Protocol(summary),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! One connection to PostgreSQL, which sends a statement without waiting for the previous answer.
+//!
+//! No statement stays prepared. Each therefore takes one round trip from its first use, also through
+//! a pooler, and is planned for the present size of its table.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::task::JoinHandle;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Config, NoTls};
+
+use super::tls::Negotiated;
+use super::url::Host;
+use crate::engine::statement::{Kind, Value};
+use crate::engine::{Row, Statement};
+use crate::{EngineError, Error, Result, lock};
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// Dropping it closes the socket, also in the middle of a statement.
+pub(in crate::engine) struct Client {
+    client: tokio_postgres::Client,
+    task: JoinHandle<()>,
+    /// Why the connection has ended. A statement learns only that it has.
+    failure: Arc<Mutex<Option<tokio_postgres::Error>>>,
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn open(host: &Host) -> Result<Box<dyn Stream>> {
+    if let Some(path) = host.socket() {
+        return Ok(Box::new(UnixStream::connect(path).await.map_err(EngineError::Io)?));
+    }
+
+    let connected = match host.address {
+        Some(address) => TcpStream::connect((address, host.port)).await,
+        None => TcpStream::connect((host.host.as_str(), host.port)).await,
+    };
+    let socket = connected.map_err(EngineError::Io)?;
+    socket.set_nodelay(true).map_err(EngineError::Io)?;
+
+    Ok(match host.tls.negotiate(socket, &host.host).await? {
+        Negotiated::Plain(socket) => Box::new(socket),
+        Negotiated::Encrypted(stream) => stream,
+    })
+}
+
+impl Client {
+    pub(super) async fn connect(host: &Host, config: &Config) -> Result<Self> {
+        let (client, mut connection) = config.connect_raw(open(host).await?, NoTls).await?;
+
+        let failure = Arc::new(Mutex::new(None));
+        let noted = Arc::clone(&failure);
+        let task = tokio::spawn(async move {
+            // The statements in progress fail when `connection` is dropped, which is after this.
+            let ended = (&mut connection).await;
+            *lock(&noted) = ended.err();
+        });
+        Ok(Self { client, task, failure })
+    }
+
+    pub(in crate::engine) async fn fetch(
+        &self,
+        statements: &[Statement<'_>],
+        answers: &mut Vec<Vec<Row>>,
+    ) -> Result<()> {
+        // The first poll sends a statement. Nothing may follow one that could not be sent, because
+        // the server would commit without it.
+        let mut sent = Vec::with_capacity(statements.len());
+        for statement in statements {
+            let mut answer = Box::pin(self.fetch_one(statement));
+            let early = poll_once(answer.as_mut()).await;
+            let has_failed = matches!(early, Poll::Ready(Err(_)));
+            sent.push((early, answer));
+            if has_failed {
+                break;
+            }
+        }
+
+        for (early, answer) in sent {
+            answers.push(match early {
+                Poll::Ready(rows) => rows?,
+                Poll::Pending => answer.await?,
+            });
+        }
+        Ok(())
+    }
+
+    async fn fetch_one(&self, statement: &Statement<'_>) -> Result<Vec<Row>> {
+        let rows = if statement.kind == Kind::Script {
+            self.client.batch_execute(&statement.sql).await.map(|()| Vec::new())
+        } else {
+            let parameters = Vec::from_iter(statement.values.iter().map(parameter));
+            self.client.query_typed(&statement.sql, &parameters).await
+        };
+        let rows = rows.map_err(|error| self.explain(error))?;
+        Ok(rows.into_iter().map(Row::Postgres).collect())
+    }
+
+    fn explain(&self, error: tokio_postgres::Error) -> Error {
+        let cause = lock(&self.failure).take_if(|_| error.is_closed());
+        cause.unwrap_or(error).into()
+    }
+}
+
+async fn poll_once<F: Future>(mut future: Pin<&mut F>) -> Poll<F::Output> {
+    std::future::poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await
+}
+
+fn parameter<'a>(value: &'a Value<'_>) -> (&'a (dyn ToSql + Sync), Type) {
+    match value {
+        Value::Text(text) => (text, Type::TEXT),
+        Value::Integer(integer) => (integer, Type::INT8),
+        Value::Bytes(bytes) => (bytes, Type::BYTEA),
+    }
+}
