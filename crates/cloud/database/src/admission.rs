@@ -26,7 +26,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct Backlog {
     by_account: HashMap<AccountId, u32>,
     total: u32,
-    /// The time from the end of one transaction to that of the next, without idle time.
+    /// The time from the end of one transaction to that of the next, per call and without idle time.
     pace: Duration,
     last_turn: Option<Instant>,
     last_warning: Option<Instant>,
@@ -59,10 +59,11 @@ impl Backlog {
         }
     }
 
-    /// Records that a transaction has occupied its lane from `start` to `end`.
-    pub(crate) fn note_turn(&mut self, start: Instant, end: Instant) {
+    /// Records that a transaction of so many `calls` has occupied its lane from `start` to `end`.
+    pub(crate) fn note_turn(&mut self, start: Instant, end: Instant, calls: u32) {
         let start = self.last_turn.map_or(start, |last| last.max(start));
-        self.pace = (self.pace * (SMOOTHING - 1) + (end - start).min(WAIT)) / SMOOTHING;
+        let pace = (end - start).min(WAIT) / calls.max(1);
+        self.pace = (self.pace * (SMOOTHING - 1) + pace) / SMOOTHING;
         self.last_turn = Some(end);
     }
 
@@ -119,7 +120,7 @@ mod tests {
         let (mut backlog, mut start) = (Backlog::new(), Instant::now());
         let duration = Duration::from_millis(millis);
         for _ in 0..1_000 {
-            backlog.note_turn(start, start + duration);
+            backlog.note_turn(start, start + duration, 1);
             start += duration / lanes;
         }
         backlog

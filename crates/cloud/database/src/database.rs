@@ -10,6 +10,7 @@ use crate::journal::feed::Feed;
 use crate::locks::Queues;
 use crate::monitor::Health;
 use crate::properties::{self, Property};
+use crate::transaction::Waiting;
 use crate::{Error, OnUse, Result, Schema, journal, merge, monitor, schema};
 
 /// The tables of this crate's records.
@@ -24,6 +25,7 @@ pub struct Database {
 pub(crate) struct Shared {
     pub(crate) pool: Arc<Pool>,
     pub(crate) queues: Queues,
+    pub(crate) waiting: Waiting,
     pub(crate) feed: Feed,
     pub(crate) health: Health,
     pub(crate) authenticator: Authenticator,
@@ -46,8 +48,8 @@ impl Database {
         let pool = Pool::new(url)?;
         let queues = Queues::new(pool.dialect.engine, pool.size);
         let (health, authenticator) = (Health::default(), Authenticator::default());
-        let (feed, on_use) = (Feed::new(), OnUse::new());
-        let shared = Shared { pool, queues, feed, health, authenticator, on_use };
+        let (waiting, feed, on_use) = (Waiting::default(), Feed::new(), OnUse::new());
+        let shared = Shared { pool, queues, waiting, feed, health, authenticator, on_use };
         Ok(Self { shared: Arc::new(shared) })
     }
 

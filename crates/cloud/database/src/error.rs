@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::{Instant, timeout, timeout_at};
+
 use crate::{EngineError, Refusal};
 
 /// The result of a database operation.
@@ -41,6 +43,9 @@ pub enum Error {
         /// The member's name.
         member: String,
     },
+    /// A record of this table was refused, because PostgreSQL could not have stored it.
+    #[error("database: a name in {0} contains a NUL character, or is too long")]
+    UnstorableName(String),
     /// A merge's planner asked for other records in each run. It has the name of the unit.
     #[error("database: the merge finds no plan for {0}, which is a fault of this program")]
     EndlessPlan(String),
@@ -116,6 +121,16 @@ impl Error {
             || self.code().is_some_and(|code| code == SQLITE_BUSY)
     }
 
+    /// The same failure, for one more of those who have shared a transaction.
+    pub(crate) fn duplicate(&self) -> Self {
+        match self {
+            Self::Engine(error) => Self::Engine(error.clone()),
+            Self::Timeout(what, limit) => Self::Timeout(what, *limit),
+            Self::Overloaded => Self::Overloaded,
+            other => Self::Unavailable(other.to_string().trim_start_matches("database: ").into()),
+        }
+    }
+
     /// Whether stored data is damaged.
     #[must_use]
     pub fn is_corrupt(&self) -> bool {
@@ -183,6 +198,9 @@ impl From<&Error> for casemate_aws_wire::Error {
             let message = "Rate exceeded: the service has too many writes waiting.".into();
             return Self { message, ..Self::throttled() };
         }
+        if matches!(error, Error::UnstorableName(_)) {
+            return Self::validation("A name contains a NUL character, or is too long.");
+        }
         let internal = Self::internal(error);
         if matches!(error, Error::TooLarge(_)) {
             let message = "The account's records exceed the service's memory. Tell its operator.";
@@ -205,5 +223,15 @@ pub(crate) async fn within<T>(
     what: &'static str,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    tokio::time::timeout(limit, work).await.unwrap_or(Err(Error::Timeout(what, limit)))
+    timeout(limit, work).await.unwrap_or(Err(Error::Timeout(what, limit)))
+}
+
+/// Like [`within`], for a wait that began at `start`.
+pub(crate) async fn since<T>(
+    start: Instant,
+    limit: Duration,
+    what: &'static str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    timeout_at(start + limit, work).await.unwrap_or(Err(Error::Timeout(what, limit)))
 }

@@ -27,6 +27,7 @@ mod monitor;
 mod on_use;
 mod preload;
 mod properties;
+mod reads;
 mod records;
 mod references;
 #[cfg(test)]
@@ -63,13 +64,14 @@ pub use merge::{
 pub use monitor::State;
 pub use on_use::{ON_USE_MIB, OnUse, Ticket};
 pub use preload::{CacheState, Charge, Loaded, Preload, Preloader, Source};
+pub use reads::{Found, Range, Reads};
 pub use records::Record;
 pub use references::{Gap, Reference};
 pub use replication::Replication;
 pub use round_trips::{count_round_trips, note_round_trips};
 pub use schema::{Migration, Schema};
 pub use secrets::{Encrypted, SecretCipher, Secrets};
-pub use transaction::Transaction;
+pub use transaction::{Outcome, Transaction};
 pub use transfer::{Entry, Export, Import, Since};
 pub use views::{Sorted, View, Views};
 pub use writes::Writes;

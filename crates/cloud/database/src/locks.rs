@@ -13,10 +13,12 @@ use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, RwLock,
 
 use crate::admission::Backlog;
 use crate::engine::{Boxed, Connection, Engine, Purpose, Uncommitted};
-use crate::error::{closed, within};
-use crate::{Database, Result, lock};
+use crate::error::{closed, since, within};
+use crate::reads::Fetched;
+use crate::{Database, Reads, Result, lock};
 
 const LOCK_DEADLINE: Duration = Duration::from_secs(30);
+const LOCK_WAIT: &str = "waiting for the write lock";
 /// An admitted call is throttled after all if later ones of other accounts delay it this long.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
 
@@ -54,7 +56,23 @@ impl Exclude<'_> {
 }
 
 /// A place at the head of this process's queues, given up when dropped.
-pub(crate) type Turn = Box<dyn Send + Sync>;
+pub(crate) struct Turn {
+    _guards: Guards,
+    lane: Option<Lane>,
+    /// When the wait for it began.
+    asked: tokio::time::Instant,
+}
+
+type Guards = Box<dyn Send + Sync>;
+
+impl Turn {
+    pub(crate) fn for_calls(mut self, calls: usize) -> Self {
+        if let Some(lane) = &mut self.lane {
+            lane.calls = u32::try_from(calls).unwrap_or(u32::MAX);
+        }
+        self
+    }
+}
 
 /// A queue for each name.
 #[derive(Default)]
@@ -82,12 +100,13 @@ struct Lane {
     _permit: OwnedSemaphorePermit,
     _account: OwnedMutexGuard<()>,
     since: Instant,
+    calls: u32,
     backlog: Arc<Mutex<Backlog>>,
 }
 
 impl Drop for Lane {
     fn drop(&mut self) {
-        lock(&self.backlog).note_turn(self.since, Instant::now());
+        lock(&self.backlog).note_turn(self.since, Instant::now(), self.calls);
     }
 }
 
@@ -124,7 +143,7 @@ impl Queues {
             let permit = Arc::clone(&self.lanes).acquire_owned().await;
             let permit = permit.map_err(closed)?;
             let (since, backlog) = (Instant::now(), Arc::clone(&self.backlog));
-            Ok(Lane { _permit: permit, _account: account, since, backlog })
+            Ok(Lane { _permit: permit, _account: account, since, calls: 1, backlog })
         });
         loop {
             if let Ok(lane) = tokio::time::timeout(CALL_DEADLINE, &mut lane).await {
@@ -138,32 +157,32 @@ impl Queues {
     }
 
     async fn wait(&self, exclude: Exclude<'_>) -> Result<Turn> {
+        let asked = tokio::time::Instant::now();
         let lane = match exclude {
             Exclude::Call(account) => Some(self.lane(account).await?),
             _ => None,
         };
         let everyone = Arc::clone(&self.everyone);
-        let turn: Turn = match (exclude, self.engine) {
+        let guards: Guards = match (exclude, self.engine) {
             (Exclude::Account(account) | Exclude::Call(account), Engine::Sqlite) => {
-                Box::new((self.accounts.wait(account).await, everyone.write_owned().await, lane))
+                Box::new((self.accounts.wait(account).await, everyone.write_owned().await))
             }
             (Exclude::Account(account) | Exclude::Call(account), Engine::Postgres) => Box::new((
                 self.accounts.wait(account).await,
                 Arc::clone(&self.writers).acquire_owned().await,
                 everyone.read_owned().await,
-                lane,
             )),
             (Exclude::Everyone, _) | (_, Engine::Sqlite) => Box::new(everyone.write_owned().await),
             (Exclude::Sealers | Exclude::Nobody, Engine::Postgres) => Box::new(()),
         };
-        Ok(turn)
+        Ok(Turn { _guards: guards, lane, asked })
     }
 }
 
 /// A connection in a write transaction.
 pub(crate) struct Writer {
     pub(crate) connection: Connection,
-    _turn: Turn,
+    _turn: Guards,
 }
 
 impl Database {
@@ -177,21 +196,45 @@ impl Database {
         purpose: Purpose,
         exclude: Exclude<'a>,
     ) -> Boxed<'a, Writer> {
+        Box::pin(async move {
+            let turn = within(LOCK_DEADLINE, LOCK_WAIT, self.shared.queues.wait(exclude)).await?;
+            Ok(self.begin_in(turn, purpose, exclude, &Reads::default()).await?.0)
+        })
+    }
+
+    /// Waits for the other writers of this process.
+    pub(crate) async fn turn(&self, exclude: Exclude<'_>) -> Result<Turn> {
+        self.shared.health.check_commits()?;
+        within(LOCK_DEADLINE, LOCK_WAIT, self.shared.queues.wait(exclude)).await
+    }
+
+    /// Waits for the writers of other processes, and makes the `reads` in the same round trip.
+    pub(crate) fn begin_in<'a>(
+        &'a self,
+        turn: Turn,
+        purpose: Purpose,
+        exclude: Exclude<'a>,
+        reads: &'a Reads,
+    ) -> Boxed<'a, (Writer, Fetched)> {
+        let asked = turn.asked;
         let begin = async move {
-            let turn = self.shared.queues.wait(exclude).await?;
             loop {
                 let mut connection = match self.engine() {
                     // All other writers wait for this one, so it must not queue behind reads.
                     Engine::Sqlite => self.shared.pool.reserved(),
                     Engine::Postgres => self.shared.pool.acquire().await?,
                 };
-                match connection.begin(purpose, &exclude.advisory_locks()).await {
+                connection.defer_begin(purpose, &exclude.advisory_locks());
+
+                let mut fetched = Fetched::default();
+                match fetched.fill(&mut connection, reads).await {
                     Err(error) if error.is_lock_timeout() => {}
-                    result => return result.map(|()| Writer { connection, _turn: turn }),
+                    Err(error) => return Err(error),
+                    Ok(()) => return Ok((Writer { connection, _turn: Box::new(turn) }, fetched)),
                 }
             }
         };
-        Box::pin(within(LOCK_DEADLINE, "waiting for the write lock", begin))
+        Box::pin(since(asked, LOCK_DEADLINE, LOCK_WAIT, begin))
     }
 
     /// A connection that is in no transaction, but whose owner may need another like a writer.

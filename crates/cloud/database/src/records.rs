@@ -25,6 +25,7 @@ pub trait Record: Serialize + DeserializeOwned + Send + Sync {
 }
 
 /// A row of a table of records. Nothing has verified it.
+#[derive(Clone, PartialEq)]
 pub(crate) struct Stored {
     pub(crate) id: String,
     pub(crate) scope: String,
@@ -55,6 +56,33 @@ pub(crate) enum Selection<'a> {
     All,
 }
 
+impl Selection<'_> {
+    pub(crate) const fn limit(self) -> Option<usize> {
+        match self {
+            Self::Page { limit, .. } | Self::Scan { limit, .. } => Some(limit),
+            Self::Id(_) | Self::Scope(_) | Self::All => None,
+        }
+    }
+
+    pub(crate) const fn with_more_rows(mut self, rows: usize) -> Self {
+        if let Self::Page { limit, .. } | Self::Scan { limit, .. } = &mut self {
+            *limit = limit.saturating_add(rows);
+        }
+        self
+    }
+
+    /// Whether it would select `row` if it had no limit.
+    pub(crate) fn contains(self, row: &Stored) -> bool {
+        match self {
+            Self::Id(id) => row.id == id,
+            Self::Scope(scope) => row.scope == scope,
+            Self::Page { scope, after, .. } => row.scope == scope && *row.id > *after,
+            Self::Scan { after, .. } => *row.id > *after,
+            Self::All => true,
+        }
+    }
+}
+
 /// The rows have the id or scope that was asked for, whatever the server answers, so that their
 /// MACs are checked against it.
 pub(crate) async fn select(
@@ -77,7 +105,7 @@ pub(crate) async fn select(
     }
     let mut select =
         Statement::new(format!("SELECT id, scope, body FROM {table} {clause}")).texts(keys);
-    if let Selection::Page { limit, .. } | Selection::Scan { limit, .. } = selection {
+    if let Some(limit) = selection.limit() {
         select = select.integer(limit);
     }
     let as_asked = |row: &Row| {
@@ -110,11 +138,19 @@ pub(crate) async fn select_many(
     table: &str,
     ids: &[String],
 ) -> Result<Vec<Stored>> {
+    found_rows(ids, &connection.fetch(rows_by_id(table, ids)).await?)
+}
+
+pub(crate) fn rows_by_id<'a>(table: &str, ids: &'a [String]) -> Statement<'a> {
     // A look-up yields one value, and compact JSON has no line break.
-    let query = format!("body || '\n' || scope FROM {table} WHERE id = column1");
+    look_up(&format!("body || '\n' || scope FROM {table} WHERE id = column1"), ids)
+}
+
+/// Decodes the answer to [`rows_by_id`].
+pub(crate) fn found_rows(ids: &[String], answer: &[Row]) -> Result<Vec<Stored>> {
     let asked: HashSet<_> = ids.iter().map(String::as_str).collect();
     let mut rows = Vec::with_capacity(ids.len());
-    for row in look_up(connection, &query, ids).await? {
+    for row in answer {
         let (id, (body, scope)) = (row.text(1)?, row.text(0)?.split_once('\n').unwrap_or_default());
         if asked.contains(id) {
             rows.push(Stored { id: id.into(), scope: scope.into(), body: body.into() });
@@ -128,7 +164,7 @@ pub(crate) async fn select_many(
 ///
 /// Unlike an IN list, the subquery gets the plan of a single look-up, which stays good when the
 /// table grows. The keys are padded to one of a few lengths, so that few statements are prepared.
-async fn look_up(connection: &mut Connection, query: &str, keys: &[String]) -> Result<Vec<Row>> {
+fn look_up<'a>(query: &str, keys: &'a [String]) -> Statement<'a> {
     const ABSENT: &str = "\u{fffd}";
     let length = keys.len().next_power_of_two().min(BATCH_ROWS).max(keys.len());
     // The limit keeps the subquery from being evaluated again for the condition.
@@ -139,26 +175,20 @@ async fn look_up(connection: &mut Connection, query: &str, keys: &[String]) -> R
     );
     let keys = keys.iter().map(|key| if key.contains('\0') { ABSENT } else { key });
     let padded = keys.chain(std::iter::repeat(ABSENT)).take(length);
-    connection.fetch(Statement::new(sql).texts(padded)).await
-}
-
-pub(crate) async fn count(
-    connection: &mut Connection,
-    table: &'static str,
-    scope: &str,
-) -> Result<usize> {
-    let select = Statement::new(format!("SELECT COUNT(*) FROM {table} WHERE scope = $1"));
-    Ok(usize::try_from(connection.one(select.text(scope)).await?.integer(0)?).unwrap_or(usize::MAX))
+    Statement::new(sql).texts(padded)
 }
 
 impl Database {
     /// Fails if any row is not authentic, because skipping one could drop a Deny.
-    pub(crate) fn decode<R: Record>(&self, rows: &[Stored]) -> Result<Vec<R>> {
+    pub(crate) fn decode<'a, R: Record>(
+        &self,
+        rows: impl IntoIterator<Item = &'a Stored>,
+    ) -> Result<Vec<R>> {
         let decode = |row: &Stored| {
             let content = self.shared.authenticator.verify(row.place(R::TABLE), &row.body)?;
             Ok(serde_json::from_str(&content)?)
         };
-        rows.iter().map(decode).collect()
+        rows.into_iter().map(decode).collect()
     }
 
     /// The record in an entry of an export, verified as if it were stored. `None` for another entry.
@@ -177,11 +207,6 @@ impl Database {
         selection: Selection<'_>,
     ) -> Result<Vec<Stored>> {
         select(&mut self.shared.pool.acquire().await?, table, selection).await
-    }
-
-    /// The number of records in a scope.
-    pub async fn count<R: Record>(&self, scope: &str) -> Result<usize> {
-        count(&mut self.shared.pool.acquire().await?, R::TABLE, scope).await
     }
 
     /// The record with this id.
@@ -210,7 +235,7 @@ impl Database {
         let mut occupied = BTreeSet::new();
         let query = format!("scope FROM {} WHERE scope = column1 ORDER BY id LIMIT 1", R::TABLE);
         for scopes in scopes.chunks(BATCH_ROWS) {
-            for row in look_up(&mut self.shared.pool.acquire().await?, &query, scopes).await? {
+            for row in self.read(look_up(&query, scopes)).await? {
                 occupied.insert(row.text(0)?.to_owned());
             }
         }
@@ -229,7 +254,7 @@ impl Database {
         for ids in ids.chunks(BATCH_ROWS) {
             let mut connection = self.shared.pool.acquire().await?;
             let query = format!("substr(body, 1, 1024) FROM {} WHERE id = column1", R::TABLE);
-            let rows = look_up(&mut connection, &query, ids).await?;
+            let rows = connection.fetch(look_up(&query, ids)).await?;
             match rows.iter().map(head).collect::<Option<Vec<R>>>() {
                 Some(heads) => records.extend(heads),
                 None => {

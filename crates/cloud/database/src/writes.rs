@@ -10,6 +10,16 @@ pub(crate) enum Write {
     Delete(&'static str, String),
 }
 
+impl Write {
+    /// The table and the id.
+    pub(crate) const fn row(&self) -> (&str, &String) {
+        match self {
+            Self::Put(record_type, row) => (record_type.table, &row.id),
+            Self::Delete(table, id) => (table, id),
+        }
+    }
+}
+
 /// Writes in their order, for [`crate::Transaction::apply`] or [`crate::Draft::apply`].
 #[derive(Default)]
 #[must_use]

@@ -50,7 +50,7 @@ impl PendingEvent {
 
     /// Adds `events` to the transaction, and commits it.
     pub async fn commit(mut transaction: Transaction, events: &[Self]) -> Result<()> {
-        transaction.put_many(events).await?;
+        events.iter().try_for_each(|event| transaction.put_new(event))?;
         transaction.commit().await?;
         if !events.is_empty() {
             COMMITTED.notify_one();

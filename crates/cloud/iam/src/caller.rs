@@ -208,15 +208,6 @@ impl Caller {
         self.kind == CallerKind::Root || self.federated_by.as_deref() == Some(&self.account)
     }
 
-    /// Whether [`Self::confirm`] checks the same for both.
-    #[must_use]
-    pub fn has_same_basis(&self, other: &Self) -> bool {
-        let (own, others) = (&self.basis.entries, &other.basis.entries);
-        self.access_key_id == other.access_key_id
-            && self.access_key_version == other.access_key_version
-            && own.iter().map(Arc::as_ptr).eq(others.iter().map(Arc::as_ptr))
-    }
-
     /// Names the caller's share of the account's rate limits. Each long-term key has one. The
     /// sessions that one key or token subject obtains for one role have one together, so that
     /// asking for more sessions gains nothing.

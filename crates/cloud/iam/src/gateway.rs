@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use casemate_aws_wire::{Code, Error, Output, Protocol, Region, Result};
-use casemate_database::Database;
+use casemate_database::{Database, count_round_trips, note_round_trips};
 use casemate_events::EventLog;
 
 use crate::call::Call;
@@ -16,6 +16,9 @@ use crate::rate::AccountLimiter;
 
 /// Slows down a client that repeats throttled calls at once.
 const THROTTLING_DELAY: Duration = Duration::from_millis(50);
+
+/// The log target that shows how many round trips to the database each call has waited for.
+const ROUND_TRIPS: &str = "round_trips";
 
 /// The one region of IAM and STS, whichever a client signs for.
 const GLOBAL_REGION: &Region = &Region::from_static("us-east-1");
@@ -137,7 +140,7 @@ impl Gateway {
 
     async fn perform(&self, service: &dyn Service, call: &Call<'_>) -> Result<Output> {
         let (name, effect) = (service.info().name, service.effect(call.operation));
-        let _admission = match effect {
+        let admission = match effect {
             Some(Effect::Write | Effect::Prepare) => {
                 Some(self.database.admit_write(&call.caller.account)?)
             }
@@ -147,7 +150,14 @@ impl Gateway {
         let call = if is_global { &call.in_region(GLOBAL_REGION) } else { call };
         call.details().operation = Some((name, effect));
         let mut recorder = Recorder { events: &self.events, service: name, call, outcome: None };
-        let result = service.call(call).await;
+        let mut reply = service.call(call);
+        if admission.is_some() {
+            reply = after_basis(call, reply);
+        }
+        if tracing::enabled!(target: ROUND_TRIPS, tracing::Level::DEBUG) {
+            reply = counting_round_trips(name, call, reply);
+        }
+        let result = reply.await;
         debug_assert!(
             result.is_err() || !call.details().owes_commit(),
             "{} must commit its event with `Call::commit`",
@@ -157,6 +167,25 @@ impl Gateway {
         recorder.outcome = Some(result.as_ref().map(drop).map_err(translate));
         result
     }
+}
+
+fn after_basis<'a>(call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {
+    Box::pin(async move {
+        let result = reply.await;
+        call.await_basis().await.and(result)
+    })
+}
+
+fn counting_round_trips<'a>(service: &'a str, call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {
+    Box::pin(async move {
+        let (result, count) = count_round_trips(reply).await;
+        // A call that makes calls of its own has waited for theirs too.
+        note_round_trips(count);
+
+        let (operation, request_id) = (call.operation, call.origin.request_id.to_string());
+        tracing::debug!(target: ROUND_TRIPS, service, operation, request_id, count, "answered a call");
+        result
+    })
 }
 
 /// Records the event when dropped, so that a cancelled call leaves one too.

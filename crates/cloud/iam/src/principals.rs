@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use casemate_aws_wire::{AccountId, Arn, Result};
-use casemate_database::{Database, Record};
+use casemate_database::{Database, Reads, Record};
 use serde::{Deserialize, Serialize};
 
 use crate::policy::{Principal, PrincipalIds};
@@ -62,38 +62,44 @@ fn current_ids(arns: BTreeSet<&String>, found: Vec<Identity>) -> PrincipalIds {
     PrincipalIds(arns.into_iter().filter_map(bind).collect())
 }
 
-/// The current ids of those principals that are existing users or roles.
-pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<PrincipalIds> {
-    let arns = principals.iter().filter_map(|principal| match principal {
-        Principal::Arn(arn) => Some(arn),
-        _ => None,
-    });
-    // The binding decides whom a Deny applies to, so a forged id must not get into it.
-    let (arns, mut found) = (arns.collect(), Vec::new());
-    for ids in record_ids(&arns).chunks(VERIFIED_BATCH) {
-        found.extend(database.get_many::<Identity>(ids).await?);
-    }
-    Ok(current_ids(arns, found))
+/// What [`bind`] has found.
+pub struct Binding {
+    /// The current ids of those principals that are existing users or roles.
+    pub ids: PrincipalIds,
+    /// The index of the first account, user or role that does not exist.
+    pub first_missing: Option<usize>,
 }
 
-/// The index of the first account, user or role that does not exist. `ids` comes from [`bind`]
-/// with these principals.
-pub async fn first_missing(
-    database: &Database,
-    principals: &[&Principal],
-    ids: &PrincipalIds,
-) -> Result<Option<usize>> {
-    let named = BTreeSet::from_iter(principals.iter().filter_map(|principal| match principal {
-        Principal::Account(id) => Some(id.to_string()),
-        _ => None,
-    }));
-    let accounts = database.get_many::<Account>(&Vec::from_iter(named)).await?;
+/// Looks up the accounts, users and roles among `principals`.
+pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<Binding> {
+    let (mut arns, mut accounts) = (BTreeSet::new(), BTreeSet::new());
+    for principal in principals {
+        match principal {
+            Principal::Arn(arn) => arns.extend([arn]),
+            Principal::Account(id) => accounts.extend([id.to_string()]),
+            Principal::Everyone | Principal::External(_) => {}
+        }
+    }
+    let (accounts, entities) = (Vec::from_iter(accounts), record_ids(&arns));
+
+    // The binding decides whom a Deny applies to, so a forged id must not get into it.
+    let (first, rest) = entities.split_at(entities.len().min(VERIFIED_BATCH));
+    let reads = Reads::default().records::<Account>(accounts.iter().cloned());
+    let found = database.read_all(&reads.records::<Identity>(first.iter().cloned())).await?;
+    let mut identities = found.get_many::<Identity>(first)?;
+    for ids in rest.chunks(VERIFIED_BATCH) {
+        identities.extend(database.get_many::<Identity>(ids).await?);
+    }
+
+    let ids = current_ids(arns, identities);
+    let accounts = found.get_many::<Account>(&accounts)?;
     let accounts = BTreeSet::from_iter(accounts.iter().map(|account| &account.id));
-    Ok(principals.iter().position(|principal| match principal {
+    let first_missing = principals.iter().position(|principal| match principal {
         Principal::Everyone | Principal::External(_) => false,
         Principal::Account(id) => !accounts.contains(id),
         Principal::Arn(arn) => !ids.0.contains_key(arn) && !arn.starts_with("arn:aws:sts:"),
-    }))
+    });
+    Ok(Binding { ids, first_missing })
 }
 
 /// The unique ids of an account's entities. A user keeps its id when it is renamed.

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{AccountId, Code, Error, Result, UnixMillis};
-use casemate_database::{Migration, Record, Schema, Transaction, Writes};
+use casemate_database::{Migration, Range, Reads, Record, Schema, Transaction, Writes};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Source;
@@ -115,19 +115,25 @@ fn source(caller: &Caller, key: &AccessKey) -> Source {
     }
 }
 
+/// The sessions of `holder` that are valid at `now`. It includes those that have expired within the
+/// same second, so that concurrent calls need only one count.
+fn valid_sessions((account, owner): &Holder, now: UnixMillis) -> Range {
+    let second = UnixMillis(now.0 - now.0.rem_euclid(1_000));
+    let (after, before) = (format!("{account}/{second:020}"), format!("{account}/~"));
+    Range::between::<Expiry>(owner.as_deref(), after, before)
+}
+
 impl Iam {
     async fn count_sessions(
         &self,
         transaction: &mut Transaction,
         holder: &Holder,
+        now: UnixMillis,
     ) -> Result<usize> {
         if let Some(count) = self.session_counts.recent(holder, Instant::now()) {
             return Ok(count);
         }
-        let (account, owner) = holder;
-        let (after, before) =
-            (format!("{account}/{:020}", UnixMillis::now()), format!("{account}/~"));
-        let count = transaction.count_between::<Expiry>(owner.as_deref(), &after, &before).await?;
+        let count = transaction.count_in(valid_sessions(holder, now)).await?;
         self.session_counts.note_count(holder, count, Instant::now());
         Ok(count)
     }
@@ -138,15 +144,16 @@ impl Iam {
         transaction: &mut Transaction,
         caller: &Caller,
         key: &AccessKey,
+        now: UnixMillis,
     ) -> Result<()> {
         let quota = |quota, default| caller.quota_of(&key.account, quota, default);
         let account = (key.account.clone(), None);
         let principal = (key.account.clone(), Some(key.principal_id().into()));
-        let valid = self.count_sessions(transaction, &account).await?;
+        let valid = self.count_sessions(transaction, &account, now).await?;
         check_quota(valid, quota(Quota::Sessions, SESSIONS_PER_ACCOUNT), "An account")?;
         let own_quota = quota(Quota::SessionsPerPrincipal, SESSIONS_PER_PRINCIPAL);
         if valid >= own_quota {
-            let own = self.count_sessions(transaction, &principal).await?;
+            let own = self.count_sessions(transaction, &principal, now).await?;
             check_quota(own, own_quota, "A role or user")?;
         }
         self.session_counts.note_new_session(&account);
@@ -162,10 +169,17 @@ impl Iam {
         mut session: Session,
         role: Option<&Entity>,
     ) -> Result<Transaction> {
-        let mut transaction = call.begin(&self.database, &key.account).await?;
+        let (caller, now) = (call.caller, UnixMillis::now());
+        let mut reads = Reads::default().records::<Entity>(role.map(Entity::id));
+        let account = (key.account.clone(), None);
+        if self.session_counts.recent(&account, Instant::now()).is_none() {
+            reads = reads.count(valid_sessions(&account, now));
+        }
+
+        let mut transaction = call.join(&self.database, &key.account, reads).await?;
         confirm_entities(&mut transaction, role.as_slice()).await?;
-        let caller = call.caller;
-        self.admit_session(&mut transaction, caller, &key).await?;
+        self.admit_session(&mut transaction, caller, &key, now).await?;
+
         session.source = Some(source(caller, &key));
         session.suspensions =
             caller.session.as_ref().map(|it| it.suspensions.clone()).unwrap_or_default();
@@ -174,8 +188,9 @@ impl Iam {
         let accounts = transaction.get_many::<Account>(&ids).await?;
         session.suspensions.extend(accounts.into_iter().map(|it| (it.id, it.suspensions)));
         key.session = Some(session);
-        transaction.put(&Expiry::of(&key)).await?;
-        transaction.put(&key).await?;
+
+        transaction.put_new(&Expiry::of(&key))?;
+        transaction.put_new(&key)?;
         Ok(transaction)
     }
 

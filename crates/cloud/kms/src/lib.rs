@@ -30,7 +30,6 @@ mod deleted_key;
 mod errors;
 mod external;
 mod grant_scan;
-mod group_commit;
 mod hsm;
 mod inventory;
 mod key_reader;

@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use casemate_aws_wire::{AccountId, Code, Error, Result, UnixMillis, ids};
 use casemate_crypto::digest::sha256;
-use casemate_database::{Record as _, Transaction};
+use casemate_database::{Reads, Record as _, Transaction};
 use casemate_sdk::{AttributeType, Attributes, Client};
 
 use crate::errors::{cluster_full, ensure, invalid_state, limit_exceeded};
-use crate::group_commit::Write;
 use crate::hsm::keys::{self, Created};
 use crate::model::algorithms::Spec;
 use crate::model::key::{Key, Material, Origin, Rotation, RotationType};
 use crate::model::records::{Disposal, HsmObject, Location};
-use crate::object_counts::{self, ObjectQuota};
+use crate::object_counts::{self, ObjectCount, ObjectQuota};
 use crate::state::Kms;
 use crate::storage;
 
@@ -50,8 +49,7 @@ impl Kms {
         let disposal =
             Disposal { expires, ..Disposal::at(UnixMillis::MAX, id.clone(), location.clone()) };
         let is_charged = matches!(location, Location::Service(_));
-        let claim = is_charged.then(|| (key.account.clone(), quota));
-        self.group_commit.write(Write::Disposal(disposal, claim), Vec::new()).await?;
+        self.record_creation(&disposal, is_charged.then_some((&key.account, quota))).await?;
         let template = template.id(id.as_bytes());
         let created = self.hsms.call(&location, move |client| create(client, template)).await;
         let created = created.inspect_err(|_| {
@@ -70,6 +68,28 @@ impl Kms {
             public_key: created.public_key.into(),
             ..Material::default()
         })
+    }
+
+    /// `payer` is charged for an object in a service cluster. The write depends only on the counts
+    /// of objects, so all accounts share its transaction, and no rotation waits behind their calls.
+    async fn record_creation(
+        &self,
+        disposal: &Disposal,
+        payer: Option<(&AccountId, ObjectQuota)>,
+    ) -> Result<()> {
+        let reads = Reads::default().records::<ObjectCount>(payer.map(|it| it.0.to_string()));
+        let mut tx = self.database.join_named(Disposal::TABLE, reads).await?;
+
+        let charged = match payer {
+            Some((account, quota)) => object_counts::charge(&mut tx, account, quota).await,
+            None => Ok(()),
+        };
+        if charged.is_ok() {
+            tx.put_new(disposal)?;
+        }
+        // A refusal waits for the commit too, because it may rest on the others' charges.
+        tx.commit().await?;
+        charged
     }
 
     /// Runs the transaction that stores new material, and disposes of the material if that fails.

@@ -56,10 +56,10 @@ pub(crate) fn account_of(label: &str) -> Option<AccountId> {
 }
 
 /// Some accounts' counts, as a transaction changes them.
-pub(crate) struct Counts(BTreeMap<AccountId, ObjectCount>);
+struct Counts(BTreeMap<AccountId, ObjectCount>);
 
 impl Counts {
-    pub(crate) async fn read(tx: &mut Transaction, accounts: BTreeSet<AccountId>) -> Result<Self> {
+    async fn read(tx: &mut Transaction, accounts: BTreeSet<AccountId>) -> Result<Self> {
         let ids = Vec::from_iter(accounts.iter().map(String::from));
         let stored = tx.get_many::<ObjectCount>(&ids).await?;
         Ok(Self(stored.into_iter().map(|it| (it.account.clone(), it)).collect()))
@@ -70,11 +70,7 @@ impl Counts {
         self.0.entry(account.clone()).or_insert_with(new)
     }
 
-    pub(crate) fn add(
-        &mut self,
-        account: &AccountId,
-        quota: ObjectQuota,
-    ) -> casemate_aws_wire::Result<()> {
+    fn add(&mut self, account: &AccountId, quota: ObjectQuota) -> casemate_aws_wire::Result<()> {
         let count = self.of(account);
         if count.objects >= quota.0 {
             return Err(quota.refusal());
@@ -94,9 +90,20 @@ impl Counts {
         count.objects = listed.saturating_add_signed(count.changes - changes);
     }
 
-    pub(crate) async fn write(self, tx: &mut Transaction) -> Result<()> {
+    async fn write(self, tx: &mut Transaction) -> Result<()> {
         tx.put_many(&Vec::from_iter(self.0.into_values())).await
     }
+}
+
+/// Counts one more object of `account`, or else writes nothing.
+pub(crate) async fn charge(
+    tx: &mut Transaction,
+    account: &AccountId,
+    quota: ObjectQuota,
+) -> casemate_aws_wire::Result<()> {
+    let mut counts = Counts::read(tx, [account.clone()].into()).await?;
+    counts.add(account, quota)?;
+    Ok(counts.write(tx).await?)
 }
 
 /// Ends the charge for one object of each of the `accounts`, which can repeat.

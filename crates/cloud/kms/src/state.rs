@@ -12,7 +12,6 @@ use casemate_iam::{AccountLimiter, Quota};
 use serde::{Deserialize, Serialize};
 
 use crate::external::{Endpoints, External};
-use crate::group_commit::GroupCommit;
 use crate::hsm::{Clusters, Pool};
 use crate::key_reader::{KeyReader, StoredKey};
 use crate::limits::KEYS_CACHED;
@@ -71,7 +70,6 @@ impl Default for Quotas {
 /// The KMS service.
 pub struct Kms {
     pub(crate) database: Database,
-    pub(crate) group_commit: GroupCommit,
     pub(crate) secrets: Secrets,
     pub(crate) hsms: Pool,
     pub(crate) external: External,
@@ -174,7 +172,6 @@ impl Kms {
         crate::migrate(&database).await?;
         storage::complete_search_entries(&database).await?;
         Ok(Arc::new(Self {
-            group_commit: GroupCommit::new(database.clone()),
             hsms: Pool::new(clusters, database.clone(), secrets.clone()),
             external: External::new(endpoints, database.clone(), secrets.clone()),
             keys: Cache::new(&database, KEYS_CACHED, preload::KEYS.rules)

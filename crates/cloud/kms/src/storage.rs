@@ -1,7 +1,7 @@
 //! Database writes that keep a key's dependent records consistent with it.
 
 use casemate_aws_wire::{Code, Error, Result, UnixMillis};
-use casemate_database::{Database, Record, Transaction};
+use casemate_database::{Database, Reads, Record, Transaction};
 
 use crate::errors::{ensure, key_not_found, limit_exceeded};
 use crate::model::external::OuterKey;
@@ -10,6 +10,17 @@ use crate::model::key::{Key, Material, Origin};
 use crate::model::records::{Alias, Disposal, HsmObject, KeyCount, LastUse};
 use crate::model::search::SearchEntry;
 use crate::model::{arn, path, writes};
+
+/// What a change of `key` usually reads and writes.
+pub(crate) fn reads(key: &Key) -> Reads {
+    writes::records_of(key).records::<Key>(related_ids(key))
+}
+
+/// What [`insert`] and [`adopt`] read and write for a new key.
+pub(crate) fn reads_to_insert(key: &Key) -> Reads {
+    let objects = key.materials.iter().filter_map(|it| Some(it.object.as_ref()?.id.clone()));
+    reads(key).records::<KeyCount>(KeyCount::owners(key)).records::<Disposal>(objects)
+}
 
 /// Reads the current version of a key that came from the cache. If its policy has changed since,
 /// the client must retry, or a caller whom the new policy removes could still overwrite it.
@@ -99,16 +110,17 @@ async fn count(tx: &mut Transaction, key: &Key, change: isize) -> Result<usize> 
     Ok(keys)
 }
 
+fn related_ids(key: &Key) -> Vec<String> {
+    let regions = key.regions.iter().flat_map(|it| it.replicas.iter().chain([&it.primary]));
+    regions
+        .filter(|region| **region != key.region)
+        .map(|region| path(region, &key.id))
+        .collect()
+}
+
 /// The same multi-Region key in its other regions.
 pub(crate) async fn related(tx: &mut Transaction, key: &Key) -> Result<Vec<Key>> {
-    let mut keys = Vec::new();
-    let Some(regions) = &key.regions else { return Ok(keys) };
-    for region in regions.replicas.iter().chain([&regions.primary]) {
-        if *region != key.region {
-            keys.extend(tx.get::<Key>(&path(region, &key.id)).await?);
-        }
-    }
-    Ok(keys)
+    Ok(tx.get_many(&related_ids(key)).await?)
 }
 
 /// Saves a key and copies its shared properties to the related keys.

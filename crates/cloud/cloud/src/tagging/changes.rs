@@ -5,6 +5,7 @@ use casemate_aws_wire::{
     AccountId, Arn, Error, Input, Output, Params, Protocol, Region, Result, Tags, Text, add_tags,
     input, validate,
 };
+use casemate_database::Reads;
 use casemate_iam::policy::{Access, tag_context};
 use casemate_iam::{Call, Origin};
 use serde_json::{Map, Value, json};
@@ -154,7 +155,8 @@ impl Tagging {
         };
         call.authorize(&Access { context: &context, ..Access::new(&action, "*") })?;
         // This event records the intent. Each service then commits its change with its own event.
-        call.commit(call.begin(&self.database, &call.caller.account).await?).await?;
+        let intent = call.join(&self.database, &call.caller.account, Reads::default()).await?;
+        call.commit(intent).await?;
         let mut failed = Map::new();
         for arn in arns {
             if let Err(error) = Box::pin(self.change_one(call, arn, change)).await {

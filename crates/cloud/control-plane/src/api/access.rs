@@ -1,7 +1,7 @@
 //! Ownership and authorization of clusters and backups.
 
 use casemate_aws_wire::{AccountId, Output, Region, Result, Tags};
-use casemate_database::{Database, Record, Transaction};
+use casemate_database::{Database, Reads, Record, Transaction};
 use casemate_iam::Call;
 use casemate_iam::policy::{Access, tag_context};
 
@@ -97,7 +97,7 @@ pub(super) async fn begin_authorized<R: Resource>(
     request_tags: &Tags,
 ) -> Result<Transaction> {
     owned::<R>(call, id, database.get(id).await?, request_tags)?;
-    call.begin(database, &call.caller.account).await
+    call.begin(database, &call.caller.account, Reads::default().record::<R>(id)).await
 }
 
 /// Authorizes the call on a record and changes it atomically. `change` returns the call's result.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use casemate_aws_wire::{Output, PageRequest, Result, Tags, ids, validate};
-use casemate_database::{Record as _, Transaction};
+use casemate_database::{Reads, Record as _, Transaction};
 use casemate_iam::{Call, Quota};
 use serde_json::json;
 
@@ -118,7 +118,8 @@ impl CloudHsm {
             return Err(invalid("NetworkType must be IPV4: subnets have no IPv6 addresses."));
         }
         let retention = request.backup_retention_policy.map(|policy| policy.days()).transpose()?;
-        let mut transaction = call.begin(&self.database, &call.caller.account).await?;
+        let mut transaction =
+            call.begin(&self.database, &call.caller.account, Reads::default()).await?;
         let (vpc, subnets) = placement(&mut transaction, call, &request.subnet_ids).await?;
         let id = ids::base32("cluster-", 11);
         let group = SecurityGroup::of_cluster(&vpc, &id);

@@ -168,7 +168,7 @@ impl CloudHsm {
         if policy.principals().any(|principal| *principal == Principal::Everyone) {
             return Err(invalid("A backup's policy must name its principals; * is not allowed."));
         }
-        let ids = principals::bind(&self.database, &Vec::from_iter(policy.principals())).await?;
+        let ids = principals::bind(&self.database, &Vec::from_iter(policy.principals())).await?.ids;
         let change = |backup: &mut Backup| {
             (backup.policy, backup.principal_ids) = (Some(document.into()), ids);
             require_state(&backup.id, backup.state, &[BackupState::Ready])?;

@@ -15,7 +15,7 @@ mod view;
 mod vpcs;
 
 use casemate_aws_wire::{Code, Protocol};
-use casemate_database::{Database, Views};
+use casemate_database::{Database, Reads, Views};
 use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ macro_rules! operations {
     };
     (@Write $request:ident $input:ident $handler:path) => {{
         $handler(&$request, &mut $request.database.rehearse().await?, &$input).await?;
-        let mut transaction = $request.call.begin($request.database, &$request.call.caller.account).await?;
+        let mut transaction = $request.call.begin($request.database, &$request.call.caller.account, Reads::default()).await?;
         let result = Value::from($handler(&$request, &mut transaction, &$input).await?);
         $request.commit(transaction, result).await
     }};

@@ -148,10 +148,9 @@ impl Database {
         for row in select_many(transaction.connection(), table, ids).await? {
             rows.extend(to_rewrite(&keys, trust, table, &row).map(|body| Stored { body, ..row }));
         }
-        if !rows.is_empty() {
-            transaction.upsert(table, &rows).await?;
-        }
+        let count = rows.len() as u64;
+        transaction.upsert(table, rows).await?;
         transaction.commit().await?;
-        Ok(rows.len() as u64)
+        Ok(count)
     }
 }

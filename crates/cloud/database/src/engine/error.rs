@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 use std::io;
+use std::sync::Arc;
 
 /// A failure of a database engine, or of the connection to it.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum EngineError {
     /// SQLite failed.
     #[error(transparent)]
-    Sqlite(sqlx::Error),
+    Sqlite(Arc<sqlx::Error>),
     /// PostgreSQL or its pooler refused a login or a statement.
     #[error("error returned from database: {message}")]
     Server {
@@ -19,7 +20,7 @@ pub enum EngineError {
     },
     /// The connection failed.
     #[error("error communicating with database: {0}")]
-    Io(#[source] io::Error),
+    Io(#[source] Arc<io::Error>),
     /// TLS could not be set up.
     #[error("cannot establish a TLS connection: {0}")]
     Tls(String),
@@ -32,10 +33,14 @@ pub enum EngineError {
 }
 
 impl EngineError {
+    pub(crate) fn io(error: io::Error) -> Self {
+        Self::Io(error.into())
+    }
+
     /// SQLite's result code, or PostgreSQL's SQLSTATE.
     pub(crate) fn code(&self) -> Option<Cow<'_, str>> {
         match self {
-            Self::Sqlite(sqlx::Error::Database(error)) => error.code(),
+            Self::Sqlite(error) => error.as_database_error()?.code(),
             Self::Server { state, .. } => Some(state.into()),
             _ => None,
         }
@@ -45,8 +50,8 @@ impl EngineError {
 impl From<sqlx::Error> for EngineError {
     fn from(error: sqlx::Error) -> Self {
         match error {
-            sqlx::Error::Io(error) => Self::Io(error),
-            error => Self::Sqlite(error),
+            sqlx::Error::Io(error) => Self::io(error),
+            error => Self::Sqlite(error.into()),
         }
     }
 }
@@ -59,13 +64,13 @@ impl From<tokio_postgres::Error> for EngineError {
         }
         if error.is_closed() {
             let kind = io::ErrorKind::UnexpectedEof;
-            return Self::Io(io::Error::new(kind, "the server has closed the connection"));
+            return Self::io(io::Error::new(kind, "the server has closed the connection"));
         }
 
         let summary = error.to_string();
         match error.into_source().map(|cause| cause.downcast::<io::Error>()) {
             // The driver reports a message that it cannot encode or parse as invalid input.
-            Some(Ok(cause)) if cause.kind() != io::ErrorKind::InvalidInput => Self::Io(*cause),
+            Some(Ok(cause)) if cause.kind() != io::ErrorKind::InvalidInput => Self::io(*cause),
             Some(Ok(cause)) => Self::Protocol(format!("{summary}: {cause}")),
             Some(Err(cause)) => Self::Protocol(format!("{summary}: {cause}")),
             None => Self::Protocol(summary),

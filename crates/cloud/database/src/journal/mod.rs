@@ -121,11 +121,10 @@ pub(crate) async fn collect(
     Ok(())
 }
 
-pub(crate) async fn append(connection: &mut Connection, changes: &[Change]) -> Result<()> {
+pub(crate) fn append(connection: &mut Connection, changes: &[Change]) -> Result<()> {
     let records = serde_json::to_string(changes)?;
-    connection
-        .execute(Statement::new("INSERT INTO unsealed VALUES ($1)").text(&records))
-        .await
+    connection.defer(Statement::new("INSERT INTO unsealed VALUES ($1)").owned_text(records));
+    Ok(())
 }
 
 pub(crate) async fn latest(connection: &mut Connection) -> Result<i64> {
@@ -163,10 +162,10 @@ pub(crate) async fn add_revisions(
     for (revision, changes) in (previous + 1..).zip(revisions) {
         let records = serde_json::to_string(&[&[Change::stamp(time)], *changes].concat())?;
         let insert = Statement::new("INSERT INTO changes VALUES ($1, $2)");
-        connection.execute(insert.integer(revision).text(&records)).await?;
+        connection.defer(insert.integer(revision).owned_text(records));
     }
     let prune = Statement::new("DELETE FROM changes WHERE revision <= $1");
-    connection.execute(prune.integer(latest - REVISIONS_KEPT)).await?;
+    connection.defer(prune.integer(latest - REVISIONS_KEPT));
     Ok(latest)
 }
 

@@ -297,9 +297,9 @@ impl Merge {
         for ((table, id), row) in writes {
             match row {
                 Some(Stored { scope, body }) => {
-                    tx.upsert(&table, &[records::Stored { id, scope, body }]).await?;
+                    tx.upsert(&table, vec![records::Stored { id, scope, body }]).await?;
                 }
-                None => tx.delete_where(&table, "id = $1", &id).await?,
+                None => tx.delete_where(&table, "id = $1", &[&id]).await?,
             }
         }
         if !self.changes.is_decided {

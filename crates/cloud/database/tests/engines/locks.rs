@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use casemate_aws_wire::AccountId;
-use casemate_database::{Cache, Database, Entry, Error, Evict, Since};
+use casemate_database::{Cache, Database, Entry, Error, Evict, Reads, Since};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -60,8 +60,10 @@ async fn other_work_waits_only_for_the_calls_that_have_a_lane() {
             let (database, queued) = (database.clone(), queued.clone());
             calls.spawn(async move {
                 queued.send(()).unwrap();
-                let mut transaction =
-                    database.begin_call(&AccountId::new(&account.to_string())).await.unwrap();
+                let mut transaction = database
+                    .begin_call(&AccountId::new(&account.to_string()), Reads::default())
+                    .await
+                    .unwrap();
                 transaction.put(&item(account, 1)).await.unwrap();
                 transaction.commit().await.unwrap();
             });

@@ -7,6 +7,7 @@ mod completeness;
 mod locks;
 mod servers;
 mod shared_loads;
+mod transactions;
 mod transfer;
 mod unknown_members;
 mod views;

@@ -1,7 +1,7 @@
 //! Long-term access keys of users and of the root user.
 
 use casemate_aws_wire::{AccountId, Error, Result, Timestamp, enumeration, input, validate};
-use casemate_database::Transaction;
+use casemate_database::{Range, Reads, Transaction};
 use serde_json::{Value, json};
 
 use super::input::{NoMembers, check_quota};
@@ -53,7 +53,8 @@ fn authorized_owner(request: &Request<'_>) -> Result<Owner> {
 pub(super) async fn create(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     let (owner, credentials) = (authorized_owner(request)?, Credentials::generate());
     let key = request.iam.access_key(request.account(), &owner.id, &credentials).await?;
-    let mut transaction = request.begin().await?;
+    let reads = Reads::default().count(Range::scope::<AccessKey>(&owner.id));
+    let mut transaction = request.begin(reads.record::<AccessKey>(&key.id)).await?;
     let existing = transaction.count::<AccessKey>(&owner.id).await?;
     check_quota("AccessKeysPerUser", existing + 1, KEYS_PER_USER)?;
     transaction.put(&key).await?;
@@ -72,7 +73,7 @@ pub(super) async fn list(request: &Request<'_>, _: NoMembers) -> Result<Outcome>
 /// Authorizes a change, begins it, and reads the key.
 async fn begin(request: &Request<'_>, id: &str) -> Result<(Transaction, AccessKey)> {
     let owner = authorized_owner(request)?;
-    let mut transaction = request.begin().await?;
+    let mut transaction = request.begin(Reads::default().record::<AccessKey>(id)).await?;
     let key = transaction.get::<AccessKey>(id).await?;
     let key = key.filter(|key| key.owner == owner.id && key.session.is_none());
     Ok((transaction, key.ok_or_else(|| missing(id))?))

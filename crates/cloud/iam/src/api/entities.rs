@@ -147,7 +147,7 @@ async fn set_trust_policy(request: &Request<'_>, role: &mut Entity, document: &s
         ));
     }
     let named = Vec::from_iter(policy.principals());
-    role.trusted_ids = principals::bind(&request.iam.database, &named).await?;
+    role.trusted_ids = principals::bind(&request.iam.database, &named).await?.ids;
     role.trust_policy = Some(document);
     Ok(())
 }

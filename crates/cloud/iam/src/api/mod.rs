@@ -185,10 +185,12 @@ impl Iam {
     async fn perform(&self, call: &Call<'_>, operation: &Operation<Handler>) -> Result<Value> {
         // Reads and refused calls end here, without the write lock.
         let request = Request::new(self, call, operation.effect).await?;
-        if let Outcome::Done(result) = (operation.handler)(&request).await? {
-            return Ok(result);
-        }
-        let mut transaction = request.begin().await?;
+        let reads = match (operation.handler)(&request).await? {
+            Outcome::Done(result) => return Ok(result),
+            change => change.records(),
+        };
+
+        let mut transaction = request.begin(reads).await?;
         let request = Request::new(self, call, operation.effect).await?;
         let result = match (operation.handler)(&request).await? {
             Outcome::Done(result) => result,

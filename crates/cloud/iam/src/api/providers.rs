@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use casemate_aws_wire::{
     AccountId, Arn, Code, Error, Result, Text, Timestamp, UnixMillis, input, validate,
 };
-use casemate_database::Record as _;
+use casemate_database::{Reads, Record as _};
 use serde_json::{Value, json};
 
 use super::input::{
@@ -94,7 +94,7 @@ async fn change(
 ) -> Result<Outcome> {
     // Refused calls end here, without the write lock.
     let id = target(request, arn, conditions).await?.id();
-    let mut transaction = request.begin().await?;
+    let mut transaction = request.begin(Reads::default().record::<Provider>(&id)).await?;
     match edit(authorized(request, arn, transaction.get(&id).await?, conditions)?)? {
         Some(provider) => transaction.put(&provider).await?,
         None => transaction.delete::<Provider>(&id).await?,
@@ -128,7 +128,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
     for id in input.client_i_d_list.unwrap_or_default() {
         insert_client_id(&mut provider, id.0)?;
     }
-    let mut transaction = request.begin().await?;
+    let mut transaction = request.begin(Reads::default().record::<Provider>(provider.id())).await?;
     if transaction.get::<Provider>(&provider.id()).await?.is_some() {
         let message = format!("Provider with url {url} already exists.");
         return Err(Error::new(Code::EntityAlreadyExists, message).with_status(409));

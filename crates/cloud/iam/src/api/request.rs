@@ -5,7 +5,7 @@ use std::sync::Arc;
 use casemate_aws_wire::{
     AccountId, Code, Error, Member, PageRequest, Params, Result, Tags, validate,
 };
-use casemate_database::{Record, Transaction, View as _, heap_bytes};
+use casemate_database::{Reads, Record, Transaction, View as _, heap_bytes};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -15,6 +15,7 @@ use crate::instance_profiles::InstanceProfile;
 use crate::limits::{ENTITIES_PER_KIND, PAGE_BYTES};
 use crate::policy::{Access, tag_context};
 use crate::records::{Entity, Kind};
+use crate::uses::LastUse;
 use crate::{Call, CallerKind, Effect, Iam, Quota, builtin};
 
 /// The parameters that name an entity or a page, which are read here for all operations alike.
@@ -35,6 +36,21 @@ pub(super) enum Outcome {
 impl Outcome {
     pub(super) fn store(entity: Entity) -> Self {
         Self::Store(entity, json!({}))
+    }
+
+    /// The records that it writes.
+    pub(super) fn records(&self) -> Reads {
+        let reads = Reads::default();
+        match self {
+            Self::Done(_) => reads,
+            Self::Store(entity, _) => reads.record::<Entity>(entity.id()),
+            Self::Move(old_id, entity) => reads.records::<Entity>([old_id.clone(), entity.id()]),
+            Self::Delete(entity, _) => {
+                reads.record::<Entity>(entity.id()).record::<LastUse>(&entity.unique_id)
+            }
+            Self::StoreProfile(profile, _) => reads.record::<InstanceProfile>(profile.id()),
+            Self::DeleteProfile(id) => reads.record::<InstanceProfile>(id),
+        }
     }
 }
 
@@ -134,8 +150,8 @@ impl<'a> Request<'a> {
         names::check_parameters(&self.params).map(|()| input)
     }
 
-    pub(super) async fn begin(&self) -> Result<Transaction> {
-        self.call.begin(&self.iam.database, self.account()).await
+    pub(super) async fn begin(&self, reads: Reads) -> Result<Transaction> {
+        self.call.begin(&self.iam.database, self.account(), reads).await
     }
 
     /// Commits a change together with its event, which has `result` without its secrets.

@@ -174,18 +174,7 @@ impl Call<'_> {
     pub async fn commit(&self, transaction: Transaction) -> Result<()> {
         debug_assert!(self.details().is_confirmed, "a write must start with `Call::begin`");
         self.charge_records(transaction.written_bytes())?;
-        self.commit_by(
-            |events| async move { Ok(PendingEvent::commit(transaction, &events).await?) },
-        )
-        .await
-    }
 
-    /// Like [`Self::commit`], for a change whose transaction is shared with other calls. `commit`
-    /// must store the events in it.
-    pub async fn commit_by<Done: Future<Output = Result<()>>>(
-        &self,
-        commit: impl FnOnce(Vec<PendingEvent>) -> Done,
-    ) -> Result<()> {
         let mut events = Vec::new();
         {
             let mut details = self.details();
@@ -193,8 +182,11 @@ impl Call<'_> {
             each_event(service, self, &details, None, |event| events.push(event.pending()));
             details.event_bytes = events.iter().map(PendingEvent::bytes).sum();
             details.commit = Commit::Attempted;
+            // The commit waits for the same outcome.
+            details.basis = None;
         }
-        commit(events).await?;
+
+        PendingEvent::commit(transaction, &events).await?;
         self.details().commit = Commit::Done;
         Ok(())
     }

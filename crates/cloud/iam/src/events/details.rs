@@ -51,6 +51,8 @@ pub(crate) struct Details {
     pub(crate) denial: Option<Denial>,
     /// Whether the caller was checked again in the call's transaction.
     pub(crate) is_confirmed: bool,
+    /// The end of a shared transaction whose uncommitted writes the call has seen.
+    pub(crate) basis: Option<casemate_database::Outcome>,
     /// What the call has been charged against [`crate::Quota::Bytes`].
     pub(crate) charged_bytes: usize,
     /// The sizes of the records that it writes, and of the events that it has committed with them.

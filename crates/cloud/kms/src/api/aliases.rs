@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixMillis, validate};
-use casemate_database::{Record, Transaction};
+use casemate_database::{Reads, Record, Transaction};
 use casemate_iam::Quota;
 use serde_json::json;
 
@@ -67,11 +67,16 @@ async fn attach(
 }
 
 /// Authorizes the operation on the alias's key, and begins a transaction that removes the alias.
-async fn detach(request: &Request<'_>, arn: &str) -> Result<(Transaction, Alias, Key)> {
+async fn detach(
+    request: &Request<'_>,
+    arn: &str,
+    reads: Reads,
+) -> Result<(Transaction, Alias, Key)> {
     let alias = request.kms.database.get::<Alias>(arn).await?;
     let alias = alias.ok_or_else(|| not_found(format!("Alias {arn} is not found.")))?;
     let key = request.key(&alias.key_id).await?;
-    let mut tx = request.begin(request.account()).await?;
+    let reads = reads.and(storage::reads(&key)).record::<Alias>(arn);
+    let mut tx = request.join(request.account(), reads).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     ensure(key.aliases.remove(&alias.name), || {
         invalid_state(format!("{arn} was changed by another request."))
@@ -98,7 +103,8 @@ pub(super) async fn validate(request: &Request<'_>, input: Named) -> Result<Outp
 pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output> {
     let arn = authorize(request, &input.alias_name)?;
     let key = request.key(&input.target_key_id).await?;
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx =
+        request.join(request.account(), storage::reads(&key).record::<Alias>(&arn)).await?;
     require_free(tx.get::<Alias>(&arn).await?.as_ref())?;
     attach(request, &mut tx, &key, &input.alias_name, UnixMillis::now()).await?;
     request.commit_for(tx, &key.arn).await?;
@@ -108,7 +114,7 @@ pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output
 pub(super) async fn update(request: &Request<'_>, input: Point) -> Result<Output> {
     let arn = authorize(request, &input.alias_name)?;
     let new = request.key(&input.target_key_id).await?;
-    let (mut tx, alias, old) = detach(request, &arn).await?;
+    let (mut tx, alias, old) = detach(request, &arn, storage::reads(&new)).await?;
     let kind = |key: &Key| (key.usage, key.spec.pair().is_some());
     ensure(kind(&old) == kind(&new), || {
         Error::validation("The current and the new key must have the same type and key usage.")
@@ -119,7 +125,8 @@ pub(super) async fn update(request: &Request<'_>, input: Point) -> Result<Output
 }
 
 pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output> {
-    let (tx, _, key) = detach(request, &authorize(request, &input.alias_name)?).await?;
+    let arn = authorize(request, &input.alias_name)?;
+    let (tx, _, key) = detach(request, &arn, Reads::default()).await?;
     request.commit_for(tx, &key.arn()).await?;
     request.reply_empty()
 }

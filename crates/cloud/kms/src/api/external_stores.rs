@@ -11,8 +11,8 @@ use casemate_xks::{Call, Credential, is_uri_path};
 use serde_json::{Value, json};
 
 use super::store_requests::{
-    Connectivity, Create, ProxyCredential, StoreType, Update, check_name_and_quota, check_no_keys,
-    require_state, store_not_found,
+    Connectivity, Create, ProxyCredential, StoreType, Update, begin, check_name_and_quota,
+    check_no_keys, require_state, store_not_found,
 };
 use crate::errors::ensure;
 use crate::external::{LoadedStore, errors, host};
@@ -38,7 +38,7 @@ fn own(request: &Request<'_>, id: &str, store: Option<ExternalStore>) -> Result<
 
 /// Begins the transaction for a store that was read before its proxy was called.
 async fn begin_unchanged(request: &Request<'_>, read: &ExternalStore) -> Result<Transaction> {
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx = begin(request, &read.id).await?;
     let stored = own(request, &read.id, tx.get(&read.id).await?)?;
     ensure(stored == *read, || {
         Error::unavailable("The key store changed while the call was in progress. Try again.")
@@ -133,7 +133,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         proxy: Proxy { endpoint: endpoint.0, path: path.0, access_key_id, secret },
     };
     check_proxy(request, &store).await?;
-    let tx = request.begin(request.account()).await?;
+    let tx = begin(request, &store.id).await?;
     request.call.record_response(&json!({ "customKeyStoreId": store.id }));
     save_unique(request, tx, &store).await?;
     request.reply(json!({ "CustomKeyStoreId": store.id }))
@@ -184,7 +184,7 @@ pub(super) async fn connect(request: &Request<'_>, id: &str) -> Result<Output> {
 }
 
 pub(super) async fn disconnect(request: &Request<'_>, id: &str) -> Result<Output> {
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx = begin(request, id).await?;
     let store = own(request, id, tx.get(id).await?)?;
     require_state(id, store.state, &[Connected, Failed])?;
     let store = ExternalStore { state: Disconnected, error_code: None, ..store };
@@ -194,7 +194,7 @@ pub(super) async fn disconnect(request: &Request<'_>, id: &str) -> Result<Output
 }
 
 pub(super) async fn delete(request: &Request<'_>, id: &str) -> Result<Output> {
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx = begin(request, id).await?;
     let store = own(request, id, tx.get(id).await?)?;
     check_no_keys(&mut tx, id).await?;
     require_state(id, store.state, &[Disconnected])?;

@@ -2,7 +2,7 @@
 
 use casemate_aws_wire::{AccountId, Arn, Code, Error, Output, Result, Timestamp, UnixMillis, ids};
 use casemate_crypto::digest::sha256;
-use casemate_database::Record;
+use casemate_database::{Range, Reads, Record, Transaction};
 use casemate_iam::policy::{Principal, PrincipalIds, PrincipalMatch};
 use casemate_iam::{Quota, principals};
 use serde_json::{Value, json};
@@ -19,9 +19,6 @@ use crate::model::{arn, path, root_arn, writes};
 use crate::request::{Permission, Request, page};
 use crate::storage;
 use crate::wire::{KeyId, Limit, Marker, Text, input};
-
-/// The database counts the grants of a key that has fewer. Otherwise their view is faster.
-const COUNTED_MAX: usize = 1_000;
 
 type PrincipalName = Option<Text<1, 256>>;
 type ServiceName = Option<Text<1, 128>>;
@@ -143,12 +140,10 @@ async fn check_terms(request: &Request<'_>, key: &Key, terms: &Terms) -> Result<
     let names = Vec::from_iter(names.filter(|name| !is_service(name)));
     let parse = |name: &&String| Principal::parse(name).ok_or_else(|| invalid_principal(name));
     let named = names.iter().map(parse).collect::<Result<Vec<_>>>()?;
-    let (database, named) = (&request.kms.database, Vec::from_iter(&named));
-    let ids = principals::bind(database, &named).await?;
-    match principals::first_missing(database, &named, &ids).await? {
-        Some(index) => Err(invalid_principal(names[index])),
-        None => Ok(ids),
-    }
+    let binding = principals::bind(&request.kms.database, &Vec::from_iter(&named)).await?;
+    binding
+        .first_missing
+        .map_or(Ok(binding.ids), |index| Err(invalid_principal(names[index])))
 }
 
 pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Output> {
@@ -172,31 +167,33 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     let (region, key_id, key_arn) = (key.region.clone(), key.id.clone(), key.arn.clone());
     let grant =
         Grant { id, region, key_id, key_arn, created: UnixMillis::now(), terms, principal_ids };
-    let (kms, scope, has_many) = (request.kms, grant.scope(), key.grants.len() >= COUNTED_MAX);
-    if has_many && kms.grants.outdated(&scope).is_none() {
-        // Loading them must not hold the write lock.
-        kms.grant_index(&scope).await?;
-    }
-    let mut tx = request.begin(&key.account).await?;
-    storage::reload(&mut tx, &key).await?;
-    let existing = if input.name.is_some() { tx.get::<Grant>(&grant.id).await? } else { None };
-    if existing.is_none() {
-        let default = kms.quotas.grants_per_key;
-        let quota = request.call.caller.quota_of(&key.account, Quota::GrantsPerKey, default);
-        let index = if has_many { kms.grant_index(&scope).await? } else { None };
-        let count = match index {
-            Some(index) => index.len(),
-            None => tx.count::<Grant>(&scope).await?,
-        };
-        ensure(count < quota, || limit_exceeded(format!("A KMS key has at most {quota} grants.")))?;
-    }
-    // The same terms for a recreated principal replace its predecessor's grant.
-    if existing.is_none_or(|it| it.principal_ids != grant.principal_ids) {
-        tx.apply(writes::save_grant(&grant)?).await?;
-    }
+
+    let tx = store(request, &key, &grant).await?;
     request.call.record_response(&json!({ "grantId": grant.id, "keyId": grant.key_arn }));
     request.call.commit(tx).await?;
     request.reply(json!({ "GrantId": grant.id, "GrantToken": GrantToken::new(&grant) }))
+}
+
+/// Puts a grant within its key's quota, in a transaction that is not yet committed.
+async fn store(request: &Request<'_>, key: &Key, grant: &Grant) -> Result<Transaction> {
+    let (writes, of_key) = (writes::save_grant(grant)?, Range::scope::<Grant>(&grant.scope()));
+    let reads = Reads::default().record::<Key>(key.id()).written_by(&writes).count(of_key.clone());
+    let mut tx = request.join(&key.account, reads).await?;
+    storage::reload(&mut tx, key).await?;
+
+    let existing = tx.get::<Grant>(&grant.id).await?;
+    if existing.is_none() {
+        let default = request.kms.quotas.grants_per_key;
+        let quota = request.call.caller.quota_of(&key.account, Quota::GrantsPerKey, default);
+        let count = tx.count_in(of_key).await?;
+        ensure(count < quota, || limit_exceeded(format!("A KMS key has at most {quota} grants.")))?;
+    }
+
+    // The same terms for a recreated principal replace its predecessor's grant.
+    if existing.is_none_or(|it| it.principal_ids != grant.principal_ids) {
+        tx.apply(writes).await?;
+    }
+    Ok(tx)
 }
 
 async fn entries(request: &Request<'_>, grants: Vec<Grant>) -> Result<Vec<(String, Value)>> {
@@ -290,8 +287,10 @@ fn grant_not_found(id: &str) -> Error {
 async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> Result<Output> {
     stop_dry_run(dry_run)?;
     let owner = Arn::parse(&grant.key_arn).ok_or_else(|| Error::internal("a grant has no key"))?;
-    let mut tx = request.begin(&AccountId::new(owner.account)).await?;
-    tx.apply(writes::remove_grant(&grant.id)).await?;
+    let writes = writes::remove_grant(&grant.id);
+    let reads = Reads::default().written_by(&writes);
+    let mut tx = request.join(&AccountId::new(owner.account), reads).await?;
+    tx.apply(writes).await?;
     request.commit_for(tx, &grant.key_arn).await?;
     request.reply_empty()
 }

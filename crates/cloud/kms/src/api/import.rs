@@ -14,6 +14,7 @@ use crate::material::material_id;
 use crate::model::DAY;
 use crate::model::algorithms::{Spec, WrappingAlgorithm};
 use crate::model::key::{ExpirationModel, ImportParameters, Key, KeyState, Material, Origin};
+use crate::model::records::Disposal;
 use crate::request::{Permission, Request};
 use crate::storage;
 use crate::wire::{Data, KeyId, Text, enumeration, input};
@@ -61,7 +62,8 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
     let token = Blob::from(wrapping_key.id.clone().into_bytes());
 
     let store = async {
-        let mut tx = request.begin(request.account()).await?;
+        let reads = storage::reads(&key).record::<Disposal>(&wrapping_key.id);
+        let mut tx = request.begin(request.account(), reads).await?;
         let mut key = storage::reload(&mut tx, &key).await?;
         storage::dispose(&mut tx, wrapping_key.clone(), valid_to).await?;
         key.imports.push(ImportParameters { wrapping_key, algorithm, valid_to });
@@ -96,8 +98,9 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     material.description = input.key_material_description.as_deref().map(Into::into);
 
     let object = material.object.clone();
+    let reads = storage::reads(&key).records::<Disposal>(object.iter().map(|it| it.id.clone()));
     let store = async {
-        let mut tx = request.begin(request.account()).await?;
+        let mut tx = request.begin(request.account(), reads).await?;
         let mut key = storage::reload(&mut tx, &key).await?;
         check_import(&mut key, &material, &input)?;
         let result = json!({ "KeyId": key.arn(), "KeyMaterialId": material.id });
@@ -222,7 +225,7 @@ async fn install(tx: &mut Transaction, key: &mut Key, material: Material) -> Res
 pub(super) async fn delete(request: &Request<'_>, input: Delete) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
     key.require_origin(&[Origin::External])?;
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx = request.begin(request.account(), storage::reads(&key)).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
     let current = key.materials.last().map(|material| material.id.clone());
     let id = input.key_material_id.map(|id| id.0).or(current);

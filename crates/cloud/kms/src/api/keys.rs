@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use casemate_aws_wire::{Error, Output, Region, Result, Tags, Timestamp, ids};
+use casemate_aws_wire::{Code, Error, Output, Region, Result, Tags, Timestamp, ids};
+use casemate_database::{Reads, Record as _, Transaction};
 use casemate_iam::Quota;
 use serde_json::json;
 
@@ -10,11 +11,12 @@ use super::given::Given;
 use super::store_requests::StoreId;
 use super::tags::{self, Tag};
 use super::{external_stores, metadata, policies, stores};
-use crate::errors::{ensure, unsupported};
-use crate::group_commit::Write;
+use crate::errors::{ensure, invalid_store_state, unsupported};
 use crate::model::algorithms::{Spec, Usage};
+use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::grant::GrantTokens;
 use crate::model::key::{Key, Origin, Regions};
+use crate::model::records::Store;
 use crate::model::{arn, path};
 use crate::request::{Permission, Request, page};
 use crate::storage;
@@ -89,13 +91,55 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
     }
     request.call.record_resource(&key.arn());
     request.call.record_result(&result);
-    let caller = request.call.caller.clone().into();
     let object = key.materials.first().and_then(|it| it.object.clone());
-    let write =
-        Write::NewKey { key: key.into(), outer, quota, caller, is_id_given: given.has_id() };
-    let store = request.call.commit_by(|events| kms.group_commit.write(write, events));
+    let store = Box::pin(store(request, key, outer, quota, given.has_id()));
     kms.storing(request.account(), object, store).await?;
     request.reply(result)
+}
+
+/// Commits a new key, whose material exists, with the call's event.
+async fn store(
+    request: &Request<'_>,
+    mut key: Key,
+    outer: Option<OuterKey>,
+    quota: usize,
+    is_id_given: bool,
+) -> Result<()> {
+    let reads = storage::reads_to_insert(&key);
+    let reads = match &outer {
+        Some(outer) => reads.record::<ExternalStore>(&outer.store).record::<OuterKey>(outer.id()),
+        None => reads.records::<Store>(key.store.clone()),
+    };
+    let mut tx = if is_id_given {
+        begin_with_free_id(request, &key, reads).await?
+    } else {
+        request.join(&key.account, reads).await?
+    };
+
+    let deleted = || invalid_store_state("The custom key store was deleted.");
+    if let Some(outer) = &outer {
+        tx.get::<ExternalStore>(&outer.store).await?.ok_or_else(deleted)?;
+        storage::claim(&mut tx, outer).await?;
+    } else if let Some(store) = &key.store {
+        tx.get::<Store>(store).await?.ok_or_else(deleted)?;
+    }
+
+    for material in &key.materials {
+        storage::adopt(&mut tx, material).await?;
+    }
+    storage::insert(&mut tx, &mut key, quota).await?;
+    request.call.commit(tx).await
+}
+
+/// Another account can ask for the same id.
+async fn begin_with_free_id(request: &Request<'_>, key: &Key, reads: Reads) -> Result<Transaction> {
+    let mut tx = request.begin(&key.account, reads).await?;
+    tx.lock(&key.id()).await?;
+    ensure(tx.get::<Key>(&key.id()).await?.is_none(), || {
+        let message = format!("A key with the id {} already exists.", key.id);
+        Error::new(Code::AlreadyExistsException, message)
+    })?;
+    Ok(tx)
 }
 
 fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {

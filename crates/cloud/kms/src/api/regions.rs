@@ -65,7 +65,8 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
     };
     keys::authorize_creation(&there, &mut replica, bypass, policy_given).await?;
 
-    let mut tx = request.begin(request.account()).await?;
+    let reads = storage::reads(&primary).and(storage::reads_to_insert(&replica));
+    let mut tx = request.begin(request.account(), reads).await?;
     let mut primary = storage::reload(&mut tx, &primary).await?;
     let mut regions = regions_of_primary(&primary)?;
     ensure(region != regions.primary && regions.replicas.insert(region.clone()), || {
@@ -96,7 +97,8 @@ pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) 
     regions_of_primary(&old)?;
     let new = there.key_with(&old.id, Permission::with(&conditions)).await?;
 
-    let mut tx = request.begin(request.account()).await?;
+    let reads = storage::reads(&old).and(storage::reads(&new));
+    let mut tx = request.begin(request.account(), reads).await?;
     let mut old = storage::reload(&mut tx, &old).await?;
     let mut regions = regions_of_primary(&old)?;
     storage::reload(&mut tx, &new).await?.require_enabled()?;

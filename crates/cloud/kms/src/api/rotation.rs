@@ -8,8 +8,10 @@ use crate::material::rotate;
 use crate::model::algorithms::Spec;
 use crate::model::key::{Key, Material, Origin, Rotation, RotationType};
 use crate::model::path;
+use crate::model::records::Disposal;
 use crate::request::{Permission, Request, page};
 use crate::state::Kms;
+use crate::storage;
 use crate::wire::{KeyId, Limit, Marker, Number, enumeration, input};
 
 enumeration! {
@@ -74,8 +76,9 @@ pub(super) async fn on_demand(request: &Request<'_>, input: Named) -> Result<Out
     let quota = request.object_quota(&key);
     let material = request.kms.next_material(&key, quota, RotationType::OnDemand).await?;
     let object = material.as_ref().and_then(|it| it.object.clone());
+    let reads = storage::reads(&key).records::<Disposal>(object.iter().map(|it| it.id.clone()));
     let store = async {
-        let mut tx = request.begin(&key.account).await?;
+        let mut tx = request.join(&key.account, reads).await?;
         rotate(&mut tx, &key, material, RotationType::OnDemand).await?;
         request.commit(tx, json!({ "KeyId": key.arn })).await
     };

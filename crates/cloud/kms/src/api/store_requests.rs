@@ -1,7 +1,7 @@
 //! The requests and the rules that both types of custom key store share.
 
 use casemate_aws_wire::{Code, Error, Result};
-use casemate_database::Transaction;
+use casemate_database::{Reads, Transaction};
 use casemate_iam::Quota;
 
 use crate::errors::{ensure, invalid_store_state, limit_exceeded, unsupported};
@@ -167,4 +167,10 @@ pub(super) async fn check_no_keys(tx: &mut Transaction, id: &str) -> Result<()> 
     ensure(tx.get::<KeyCount>(id).await?.is_none_or(|count| count.keys == 0), || {
         Error::new(Code::CustomKeyStoreHasCMKsException, "The custom key store contains KMS keys.")
     })
+}
+
+/// Starts a transaction on the key store of either type that has this id.
+pub(super) async fn begin(request: &Request<'_>, id: &str) -> Result<Transaction> {
+    let reads = Reads::default().record::<Store>(id).record::<ExternalStore>(id);
+    request.begin(request.account(), reads.record::<KeyCount>(id)).await
 }

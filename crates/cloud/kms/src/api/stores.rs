@@ -11,8 +11,8 @@ use serde_json::json;
 
 use super::external_stores;
 use super::store_requests::{
-    Create, Describe, Named, StoreType, Update, check_name_and_quota, check_no_keys, require_state,
-    store_not_found,
+    Create, Describe, Named, StoreType, Update, begin, check_name_and_quota, check_no_keys,
+    require_state, store_not_found,
 };
 use crate::errors::{ensure, unsupported};
 use crate::hsm::CustomerCluster;
@@ -145,7 +145,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     };
     request.call.record_defaults(json!({ "clusterId": store.cluster_id }));
     request.call.record_response(&json!({ "customKeyStoreId": store.id }));
-    save_unique(request, request.begin(request.account()).await?, &store).await?;
+    save_unique(request, begin(request, &store.id).await?, &store).await?;
     request.reply(json!({ "CustomKeyStoreId": store.id }))
 }
 
@@ -162,7 +162,7 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
     if let Some(given) = &input.key_store_password {
         password = Some(encrypt(request, id, given).await?);
     }
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx = begin(request, id).await?;
     let mut store = load(request, &mut tx, id).await?;
     members_fit?;
     if cluster.is_some() || password.is_some() {
@@ -191,7 +191,7 @@ pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Outpu
         return external_stores::connect(request, id).await;
     }
     let next_password = encrypt(request, id, &ids::base32("", 32).into()).await?;
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx = begin(request, id).await?;
     let mut store = load(request, &mut tx, id).await?;
     require_state(&store.id, store.state, &[Disconnected, Connecting, Connected])?;
     if store.state == Disconnected {
@@ -209,7 +209,7 @@ pub(super) async fn disconnect(request: &Request<'_>, input: Named) -> Result<Ou
     if external_stores::exists(request, &input.custom_key_store_id).await? {
         return external_stores::disconnect(request, &input.custom_key_store_id).await;
     }
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx = begin(request, &input.custom_key_store_id).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
     require_state(&store.id, store.state, &[Connecting, Connected, Failed])?;
     let store = Store { state: Disconnected, error_code: None, ..store };
@@ -223,7 +223,7 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output
     if external_stores::exists(request, &input.custom_key_store_id).await? {
         return external_stores::delete(request, &input.custom_key_store_id).await;
     }
-    let mut tx = request.begin(request.account()).await?;
+    let mut tx = begin(request, &input.custom_key_store_id).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
     check_no_keys(&mut tx, &store.id).await?;
     require_state(&store.id, store.state, &[ConnectionState::Disconnected])?;

@@ -317,10 +317,6 @@ impl Grants {
         })
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.by_id.len()
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.by_id.len() == 0
     }

@@ -1,7 +1,7 @@
 //! What is written together with a key or a grant. Calls and the merge both take it from here.
 
 use casemate_aws_wire::UnixMillis;
-use casemate_database::{Record as _, Result, Writes};
+use casemate_database::{Reads, Record as _, Result, Writes};
 
 use super::deadline::Deadline;
 use super::grant::{Grant, Retirable};
@@ -19,6 +19,16 @@ pub(crate) fn save_with_timer(key: &mut Key, due: Option<UnixMillis>) -> Result<
     writes.put(&SearchEntry::of(key))?;
     writes.put(key)?;
     Ok(writes)
+}
+
+/// The records that [`save`] writes, unless the key's next event changes.
+pub(crate) fn records_of(key: &Key) -> Reads {
+    let times = Vec::from_iter(key.timer.into_iter().chain(key.next_event()));
+    let timers = times.iter().map(|&due| Timer { due, key: key.id() }.id());
+    let deadlines = times.iter().flat_map(|&due| Deadline::possible_ids(key, due));
+
+    let reads = Reads::default().records::<Timer>(timers).records::<Deadline>(deadlines);
+    reads.record::<SearchEntry>(SearchEntry::of(key).id()).record::<Key>(key.id())
 }
 
 pub(crate) fn set_timer(key: &mut Key, due: Option<UnixMillis>) -> Result<Writes> {

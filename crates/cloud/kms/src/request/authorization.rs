@@ -213,11 +213,11 @@ impl Request<'_> {
             )
         })?;
         let named = Vec::from_iter(policy.principals());
-        let ids = principals::bind(&self.kms.database, &named).await?;
-        ensure(
-            principals::first_missing(&self.kms.database, &named, &ids).await?.is_none(),
-            || malformed("Policy contains a statement with one or more invalid principals."),
-        )?;
+        let principals::Binding { ids, first_missing } =
+            principals::bind(&self.kms.database, &named).await?;
+        ensure(first_missing.is_none(), || {
+            malformed("Policy contains a statement with one or more invalid principals.")
+        })?;
         let update = Permission::with(&[("kms:policyname", "default")]);
         let decision = self.call.decide(&Access {
             owner: Some(&key.account),

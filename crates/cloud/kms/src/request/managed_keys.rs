@@ -74,8 +74,10 @@ impl Request<'_> {
         let mut material = self.kms.generate_material(&key, self.object_quota(&key)).await?;
         let object = material.object.clone();
         let store = async {
-            let mut tx = self.begin(&key.account).await?;
-            if tx.get::<Alias>(&arn(&key.region, &key.account, &alias)).await?.is_some() {
+            let alias_arn = arn(&key.region, &key.account, &alias);
+            let reads = storage::reads_to_insert(&key).record::<Alias>(&alias_arn);
+            let mut tx = self.begin(&key.account, reads).await?;
+            if tx.get::<Alias>(&alias_arn).await?.is_some() {
                 storage::discard(&mut tx, &mut material).await?;
                 return Ok(tx.commit().await?);
             }

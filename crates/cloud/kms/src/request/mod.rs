@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use casemate_aws_wire::{AccountId, Output, PageRequest, Result, UnixMillis};
-use casemate_database::{Record, Transaction};
+use casemate_database::{Reads, Record, Transaction};
 use casemate_iam::{Call, Quota};
 use serde_json::{Value, json};
 
@@ -61,9 +61,14 @@ impl Request<'_> {
         if has_lost_material { quota.with_reserve() } else { quota }
     }
 
-    /// Starts the call's transaction on the records of `account`.
-    pub(crate) async fn begin(&self, account: &AccountId) -> Result<Transaction> {
-        self.call.begin(&self.kms.database, account).await
+    /// Starts a transaction of the call's own on the records of `account`.
+    pub(crate) async fn begin(&self, account: &AccountId, reads: Reads) -> Result<Transaction> {
+        self.call.begin(&self.kms.database, account, reads).await
+    }
+
+    /// Starts the call's part of a shared transaction. See [`Call::join`].
+    pub(crate) async fn join(&self, account: &AccountId, reads: Reads) -> Result<Transaction> {
+        self.call.join(&self.kms.database, account, reads).await
     }
 
     /// Applies `change` to the stored key, and commits it with the call's event.
@@ -88,7 +93,7 @@ impl Request<'_> {
         key: &Key,
         change: impl FnOnce(&mut Key) -> Result<()>,
     ) -> Result<(Transaction, Key)> {
-        let mut tx = self.begin(&key.account).await?;
+        let mut tx = self.join(&key.account, storage::reads(key)).await?;
         let mut key = storage::reload(&mut tx, key).await?;
         change(&mut key)?;
         storage::save_shared(&mut tx, &mut key).await?;

@@ -38,15 +38,15 @@ impl Drop for Client {
 
 async fn open(host: &Host) -> Result<Box<dyn Stream>> {
     if let Some(path) = host.socket() {
-        return Ok(Box::new(UnixStream::connect(path).await.map_err(EngineError::Io)?));
+        return Ok(Box::new(UnixStream::connect(path).await.map_err(EngineError::io)?));
     }
 
     let connected = match host.address {
         Some(address) => TcpStream::connect((address, host.port)).await,
         None => TcpStream::connect((host.host.as_str(), host.port)).await,
     };
-    let socket = connected.map_err(EngineError::Io)?;
-    socket.set_nodelay(true).map_err(EngineError::Io)?;
+    let socket = connected.map_err(EngineError::io)?;
+    socket.set_nodelay(true).map_err(EngineError::io)?;
 
     Ok(match host.tls.negotiate(socket, &host.host).await? {
         Negotiated::Plain(socket) => Box::new(socket),

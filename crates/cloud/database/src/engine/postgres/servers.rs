@@ -93,7 +93,7 @@ async fn search_addresses(host: Host, logins: Arc<Logins>) -> Result<Connected> 
         return connect(host, logins).await;
     }
     let name = (host.host.clone(), host.port);
-    let resolve = async { Ok(tokio::net::lookup_host(name).await.map_err(EngineError::Io)?) };
+    let resolve = async { Ok(tokio::net::lookup_host(name).await.map_err(EngineError::io)?) };
     let mut attempts = JoinSet::new();
     for address in within(CONNECT_DEADLINE, "resolving the name", resolve).await? {
         let host = Host { address: Some(address.ip()), ..host.clone() };
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn each_cause_is_named_once_and_whole() {
-        let refused = || Error::from(EngineError::Io(std::io::Error::other("refused")));
+        let refused = || Error::from(EngineError::io(std::io::Error::other("refused")));
         let standby = Error::Unavailable("the server is a standby".into());
         assert_eq!(
             unavailable(&[standby, unavailable(&[refused()]), refused()]).to_string(),

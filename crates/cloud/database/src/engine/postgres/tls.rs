@@ -102,7 +102,7 @@ fn read_pem(source: &str) -> Result<Cow<'_, [u8]>> {
         return Ok(source.as_bytes().into());
     }
     let named = |error: io::Error| io::Error::new(error.kind(), format!("{source}: {error}"));
-    Ok(std::fs::read(source).map_err(named).map_err(EngineError::Io)?.into())
+    Ok(std::fs::read(source).map_err(named).map_err(EngineError::io)?.into())
 }
 
 fn read_certificates(parameter: &str, source: &str) -> Result<Vec<CertificateDer<'static>>> {
@@ -118,8 +118,8 @@ impl Tls {
         }
 
         // Only one byte is read, so that no later plaintext can pass for a part of the session.
-        socket.write_all(&SSL_REQUEST).await.map_err(EngineError::Io)?;
-        match socket.read_u8().await.map_err(EngineError::Io)? {
+        socket.write_all(&SSL_REQUEST).await.map_err(EngineError::io)?;
+        match socket.read_u8().await.map_err(EngineError::io)? {
             b'S' => self.handshake(socket, host).await.map_err(explain),
             b'N' if self.mode == SslMode::Prefer => Ok(Negotiated::Plain(socket)),
             b'N' => Err(failure("server does not support TLS")),
@@ -130,7 +130,7 @@ impl Tls {
     async fn handshake(&self, socket: TcpStream, host: &str) -> Result<Negotiated> {
         let name = ServerName::try_from(host.to_owned()).map_err(failure)?;
         let connector = TlsConnector::from(Arc::new(self.client_config()?));
-        let stream = connector.connect(name, socket).await.map_err(EngineError::Io)?;
+        let stream = connector.connect(name, socket).await.map_err(EngineError::io)?;
         Ok(Negotiated::Encrypted(Box::new(stream)))
     }
 

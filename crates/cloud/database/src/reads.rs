@@ -1,0 +1,191 @@
+//! Reads that are named ahead, so that all of them take one round trip.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use crate::engine::{Connection, Row, Statement};
+use crate::records::{BATCH_ROWS, Stored, found_rows, rows_by_id};
+use crate::writes::Write;
+use crate::{Database, EngineError, Record, Result, Writes};
+
+/// The records and counts that a caller is going to need.
+#[derive(Default)]
+#[must_use]
+pub struct Reads {
+    /// By table.
+    ids: BTreeMap<String, BTreeSet<String>>,
+    counts: BTreeSet<Range>,
+}
+
+/// The rows of a table that a count includes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[must_use]
+pub struct Range {
+    pub(crate) table: &'static str,
+    scope: Option<String>,
+    /// Both bounds are excluded.
+    between: Option<(String, String)>,
+}
+
+impl Range {
+    /// The records of a scope.
+    pub fn scope<R: Record>(scope: &str) -> Self {
+        Self { table: R::TABLE, scope: Some(scope.into()), between: None }
+    }
+
+    /// The records whose ids lie between the two, in one scope or in all.
+    pub fn between<R: Record>(scope: Option<&str>, after: String, before: String) -> Self {
+        Self { table: R::TABLE, scope: scope.map(String::from), between: Some((after, before)) }
+    }
+
+    pub(crate) fn contains(&self, id: &str, scope: &str) -> bool {
+        self.scope.as_ref().is_none_or(|it| it == scope)
+            && self.between.as_ref().is_none_or(|(after, before)| &**after < id && id < &**before)
+    }
+
+    fn statement(&self) -> Statement<'_> {
+        let bounds = self.between.iter().flat_map(|it| [("id >", &it.0), ("id <", &it.1)]);
+        let mut terms = Vec::from_iter(self.scope.iter().map(|it| ("scope =", it)).chain(bounds));
+        // PostgreSQL rejects NUL in text, so no record has such a scope.
+        let is_possible = terms.iter().all(|(_, value)| !value.contains('\0'));
+        terms.retain(|_| is_possible);
+
+        let mut sql = format!("SELECT COUNT(*) FROM {} WHERE {is_possible}", self.table);
+        for (parameter, (comparison, _)) in (1..).zip(&terms) {
+            sql += &format!(" AND {comparison} ${parameter}");
+        }
+        Statement::new(sql).texts(terms.into_iter().map(|(_, value)| value.as_str()))
+    }
+}
+
+impl Reads {
+    /// Adds a record that will be read, put or deleted. It need not exist.
+    pub fn record<R: Record>(self, id: impl Into<String>) -> Self {
+        self.rows(R::TABLE, [id.into()])
+    }
+
+    /// Like [`Self::record`], for several.
+    pub fn records<R: Record>(self, ids: impl IntoIterator<Item = String>) -> Self {
+        self.rows(R::TABLE, ids)
+    }
+
+    /// Adds the records that `writes` put or delete.
+    pub fn written_by(self, writes: &Writes) -> Self {
+        let rows = writes.0.iter().map(Write::row);
+        rows.fold(self, |reads, (table, id)| reads.rows(table, [id.clone()]))
+    }
+
+    /// Adds a count.
+    pub fn count(mut self, range: Range) -> Self {
+        self.counts.insert(range);
+        self
+    }
+
+    /// Adds all that `other` names.
+    pub fn and(mut self, other: Self) -> Self {
+        self.counts.extend(other.counts);
+        other.ids.into_iter().fold(self, |reads, (table, ids)| reads.rows(&table, ids))
+    }
+
+    pub(crate) fn rows(mut self, table: &str, ids: impl IntoIterator<Item = String>) -> Self {
+        self.ids.entry(table.into()).or_default().extend(ids);
+        self
+    }
+}
+
+/// What has been read, as it is stored. Nothing has verified it.
+#[derive(Default)]
+pub(crate) struct Fetched {
+    /// By table and id. `None` for a row that does not exist.
+    rows: HashMap<String, HashMap<String, Option<Stored>>>,
+    counts: BTreeMap<Range, usize>,
+    bytes: usize,
+}
+
+impl Fetched {
+    /// The size of the rows.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn has_read(&self, table: &str, id: &str) -> bool {
+        self.rows.get(table).is_some_and(|rows| rows.contains_key(id))
+    }
+
+    /// `None` also if the row has not been read.
+    pub(crate) fn row(&self, table: &str, id: &str) -> Option<&Stored> {
+        self.rows.get(table)?.get(id)?.as_ref()
+    }
+
+    pub(crate) fn count(&self, range: &Range) -> Option<usize> {
+        self.counts.get(range).copied()
+    }
+
+    pub(crate) fn note(&mut self, table: &str, id: String, row: Option<Stored>) {
+        self.bytes += id.len() + row.as_ref().map_or(0, |it| it.body.len());
+        self.rows.entry(table.into()).or_default().insert(id, row);
+    }
+
+    /// Reads what it lacks of `reads`, together with the connection's deferred statements.
+    pub(crate) async fn fill(&mut self, connection: &mut Connection, reads: &Reads) -> Result<()> {
+        let mut batches = Vec::new();
+        for (table, ids) in &reads.ids {
+            let unread = Vec::from_iter(ids.iter().filter(|id| !self.has_read(table, id)).cloned());
+            batches.extend(unread.chunks(BATCH_ROWS).map(|ids| (table, ids.to_vec())));
+        }
+        let ranges = Vec::from_iter(reads.counts.iter().filter(|it| self.count(it).is_none()));
+
+        let look_ups = batches.iter().map(|(table, ids)| rows_by_id(table, ids));
+        let statements = look_ups.chain(ranges.iter().map(|range| range.statement())).collect();
+        let mut answers = connection.fetch_all(statements).await?.into_iter();
+
+        for ((table, ids), rows) in batches.iter().zip(&mut answers) {
+            self.note_batch(table, ids, &rows)?;
+        }
+        for (range, rows) in ranges.into_iter().zip(answers) {
+            let count = rows.first().ok_or(EngineError::NoRow)?.integer(0)?;
+            self.counts.insert(range.clone(), usize::try_from(count).unwrap_or(usize::MAX));
+        }
+        Ok(())
+    }
+
+    fn note_batch(&mut self, table: &str, ids: &[String], rows: &[Row]) -> Result<()> {
+        let mut absent = HashSet::<&String>::from_iter(ids);
+        for row in found_rows(ids, rows)? {
+            absent.remove(&row.id);
+            self.note(table, row.id.clone(), Some(row));
+        }
+        for id in ids.iter().filter(|id| absent.contains(id)) {
+            self.note(table, id.clone(), None);
+        }
+        Ok(())
+    }
+}
+
+/// The result of [`Database::read_all`].
+pub struct Found<'a> {
+    database: &'a Database,
+    fetched: Fetched,
+}
+
+impl Found<'_> {
+    /// Those of the records that were named and exist.
+    pub fn get_many<R: Record>(&self, ids: &[String]) -> Result<Vec<R>> {
+        self.database.decode(ids.iter().filter_map(|id| self.fetched.row(R::TABLE, id)))
+    }
+}
+
+impl Database {
+    /// Reads records of several tables in one round trip. They need not be of one moment.
+    pub async fn read_all(&self, reads: &Reads) -> Result<Found<'_>> {
+        let mut fetched = Fetched::default();
+        fetched.fill(&mut self.shared.pool.acquire().await?, reads).await?;
+        Ok(Found { database: self, fetched })
+    }
+
+    /// The number of records in a scope.
+    pub async fn count<R: Record>(&self, scope: &str) -> Result<usize> {
+        let range = Range::scope::<R>(scope);
+        let found = self.read_all(&Reads::default().count(range.clone())).await?;
+        Ok(found.fetched.count(&range).ok_or(EngineError::NoRow)?)
+    }
+}

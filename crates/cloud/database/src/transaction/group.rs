@@ -1,0 +1,144 @@
+//! Callers that wait for the same lock share the next transaction of the database.
+//!
+//! A task of the group's own takes the lock and reads what all members have named. It gives each
+//! member in turn a [`Transaction`] on the state that the earlier ones have left, and then commits
+//! for all. No member is answered before that.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use casemate_aws_wire::AccountId;
+use tokio::sync::{Mutex, oneshot, watch};
+
+use super::session::Session;
+use super::{Mode, Transaction};
+use crate::error::closed;
+use crate::locks::Exclude;
+use crate::round_trips::counted;
+use crate::{Database, Reads, Result, count_round_trips, lock, note_round_trips};
+
+/// Bounds how long a group holds its lock, and how much it writes at once.
+const MEMBERS_MAX: usize = 64;
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Lock {
+    Call(AccountId),
+    Named(String),
+}
+
+impl Lock {
+    fn exclude(&self) -> Exclude<'_> {
+        match self {
+            Self::Call(account) => Exclude::Call(account),
+            Self::Named(name) => Exclude::Account(name),
+        }
+    }
+}
+
+/// A result of the group's task, and the round trips that it took.
+type Counted<T> = (Result<T>, u32);
+type Member = oneshot::Sender<Counted<Transaction>>;
+
+/// Each lock that has an entry also has a task that will take the first of its callers.
+#[derive(Default)]
+pub(crate) struct Waiting(std::sync::Mutex<HashMap<Lock, Vec<(Reads, Member)>>>);
+
+/// The end of a shared transaction.
+#[derive(Clone)]
+pub struct Outcome(watch::Receiver<Option<Counted<()>>>);
+
+impl Outcome {
+    /// Waits for the commit.
+    pub async fn committed(mut self) -> Result<()> {
+        let ended = self.0.wait_for(Option::is_some).await.map_err(closed)?;
+        let (result, trips) = ended.as_ref().ok_or_else(|| closed(()))?;
+        note_round_trips(*trips);
+        result.as_ref().copied().map_err(crate::Error::duplicate)
+    }
+}
+
+impl Database {
+    /// Like [`Self::begin_call`], but shares the commit with the calls that wait beside this one.
+    ///
+    /// The caller must decide on what the transaction reads, because nothing else shows the others'
+    /// writes. It must not wait for anything else meanwhile, nor delete records in bulk. If it gives
+    /// an answer without committing, it must first await [`Transaction::basis`].
+    pub async fn join_call(&self, account: &AccountId, reads: Reads) -> Result<Transaction> {
+        self.join(Lock::Call(account.clone()), reads).await
+    }
+
+    /// Like [`Self::join_call`], under the lock of [`Self::begin_named`].
+    pub async fn join_named(&self, lock: &str, reads: Reads) -> Result<Transaction> {
+        self.join(Lock::Named(lock.into()), reads).await
+    }
+
+    async fn join(&self, key: Lock, reads: Reads) -> Result<Transaction> {
+        let (member, turn) = oneshot::channel();
+        {
+            let mut waiting = lock(&self.shared.waiting.0);
+            let callers = waiting.entry(key.clone()).or_default();
+            callers.push((reads, member));
+            if callers.len() == 1 {
+                self.start_group(key);
+            }
+        }
+
+        let (transaction, trips) = turn.await.map_err(closed)?;
+        note_round_trips(trips);
+        transaction
+    }
+
+    fn start_group(&self, key: Lock) {
+        let database = self.clone();
+        tokio::spawn(async move { count_round_trips(database.run_group(&key)).await });
+    }
+
+    fn take_members(&self, key: &Lock) -> (Reads, Vec<Member>) {
+        let mut waiting = lock(&self.shared.waiting.0);
+        let mut callers = waiting.remove(key).unwrap_or_default();
+        if callers.len() > MEMBERS_MAX {
+            waiting.insert(key.clone(), callers.split_off(MEMBERS_MAX));
+            self.start_group(key.clone());
+        }
+        drop(waiting);
+
+        let (reads, members): (Vec<_>, _) = callers.into_iter().unzip();
+        (reads.into_iter().fold(Reads::default(), Reads::and), members)
+    }
+
+    async fn run_group(&self, key: &Lock) {
+        let turn = self.turn(key.exclude()).await;
+        let (reads, members) = self.take_members(key);
+
+        let begun = async {
+            let turn = turn?.for_calls(members.len());
+            Session::begin(self, key.exclude(), turn, &reads).await
+        };
+        match begun.await {
+            Ok(session) => self.serve(session, members).await,
+            Err(error) => {
+                members.into_iter().for_each(|it| drop(it.send((Err(error.duplicate()), 0))));
+            }
+        }
+    }
+
+    async fn serve(&self, session: Session, members: Vec<Member>) {
+        let shared = Arc::new(Mutex::new(session));
+        let (end, outcome) = watch::channel(None);
+        let trips = counted();
+
+        let mut session = Arc::clone(&shared).lock_owned().await;
+        for member in members {
+            let (outcome, follows_writes) = (Outcome(outcome.clone()), session.has_writes());
+            let mode = Mode::Shared { outcome, follows_writes };
+            drop(member.send((Ok(Transaction::new(self, session, mode)), trips)));
+
+            // The member's turn ends when it commits or drops its transaction.
+            session = Arc::clone(&shared).lock_owned().await;
+            session.undo();
+        }
+
+        let committed = session.commit().await;
+        end.send_replace(Some((committed, counted() - trips)));
+    }
+}

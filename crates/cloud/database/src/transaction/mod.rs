@@ -1,0 +1,325 @@
+//! Writing records.
+//!
+//! ```text
+//! [BEGIN, locks, named reads] ──▶ decide in memory ──▶ [writes, journal, COMMIT]
+//! ```
+//!
+//! Each bracket is one round trip. A row that was not named takes one more when it is first read,
+//! put or deleted.
+
+mod group;
+mod session;
+mod staged;
+mod start;
+
+use std::collections::HashMap;
+
+use casemate_aws_wire::UnixMillis;
+use tokio::sync::OwnedMutexGuard;
+
+pub use self::group::Outcome;
+pub(crate) use self::group::Waiting;
+use self::session::Session;
+use crate::engine::{Boxed, Connection, Engine, Statement};
+use crate::records::{BATCH_ROWS, Selection, Stored, placeholders};
+use crate::unknown::Type;
+use crate::writes::Write;
+use crate::{Database, Error, Range, Record, Result, Writes};
+
+/// PostgreSQL can refuse a row of an index from 2,704 bytes.
+const KEY_BYTES_MAX: usize = 2_600;
+
+/// A write transaction. It reads its own writes. Dropping it rolls them back.
+pub struct Transaction {
+    session: OwnedMutexGuard<Session>,
+    database: Database,
+    mode: Mode,
+    /// By table and id, the rows whose unknown members a put under that id inherits.
+    deleted: HashMap<(&'static str, String), Stored>,
+    bytes: usize,
+    written_bytes: usize,
+}
+
+enum Mode {
+    Alone,
+    Shared { outcome: Outcome, follows_writes: bool },
+    Rehearsal,
+}
+
+impl Transaction {
+    fn new(database: &Database, session: OwnedMutexGuard<Session>, mode: Mode) -> Self {
+        let (deleted, bytes, written_bytes) = Default::default();
+        Self { session, database: database.clone(), mode, deleted, bytes, written_bytes }
+    }
+
+    const fn is_rehearsal(&self) -> bool {
+        matches!(self.mode, Mode::Rehearsal)
+    }
+
+    pub(crate) fn connection(&mut self) -> &mut Connection {
+        debug_assert!(!matches!(self.mode, Mode::Shared { .. }), "it could not be undone");
+        self.session.connection()
+    }
+
+    /// Set if it sees writes of others that have not committed. Whatever it finds holds only once
+    /// they have.
+    #[must_use]
+    pub fn basis(&self) -> Option<Outcome> {
+        match &self.mode {
+            Mode::Shared { outcome, follows_writes: true } => Some(outcome.clone()),
+            _ => None,
+        }
+    }
+
+    /// The size of the records that were read and put so far.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The size of the records that it has inserted or changed, all of which go to the backup.
+    #[must_use]
+    pub fn written_bytes(&self) -> usize {
+        self.written_bytes
+    }
+
+    /// The record with this id.
+    pub async fn get<R: Record>(&mut self, id: &str) -> Result<Option<R>> {
+        Ok(self.get_many(&[id.into()]).await?.pop())
+    }
+
+    /// See [`Database::get_many`].
+    pub async fn get_many<R: Record>(&mut self, ids: &[String]) -> Result<Vec<R>> {
+        let mut records = Vec::new();
+        for ids in ids.chunks(BATCH_ROWS) {
+            self.read_rows(R::TABLE, ids).await?;
+
+            let rows = ids.iter().filter_map(|id| self.session.row(R::TABLE, id));
+            self.bytes += rows.clone().map(|row| row.body.len()).sum::<usize>();
+            records.extend(self.database.decode(rows)?);
+        }
+        Ok(records)
+    }
+
+    fn read_rows<'a>(&'a mut self, table: &'a str, ids: &'a [String]) -> Boxed<'a, ()> {
+        Box::pin(self.session.read_rows(Vec::from_iter(ids.iter().map(|id| (table, id)))))
+    }
+
+    /// The records of a scope, in id order.
+    pub async fn list<R: Record>(&mut self, scope: &str) -> Result<Vec<R>> {
+        self.select(Selection::Scope(scope)).await
+    }
+
+    /// Up to `limit` records of a scope whose ids sort after `after`.
+    pub async fn page<R: Record>(
+        &mut self,
+        scope: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<R>> {
+        self.select(Selection::Page { scope, after, limit }).await
+    }
+
+    /// The whole table, in id order.
+    pub async fn all<R: Record>(&mut self) -> Result<Vec<R>> {
+        self.select(Selection::All).await
+    }
+
+    async fn select<R: Record>(&mut self, selection: Selection<'_>) -> Result<Vec<R>> {
+        let rows: Boxed<'_, _> = Box::pin(self.session.select(R::TABLE, selection));
+        let rows = rows.await?;
+        self.bytes += rows.iter().map(|row| row.body.len()).sum::<usize>();
+        self.database.decode(&rows)
+    }
+
+    /// The number of records in a scope.
+    pub async fn count<R: Record>(&mut self, scope: &str) -> Result<usize> {
+        self.count_in(Range::scope::<R>(scope)).await
+    }
+
+    /// The number of records in a range.
+    pub fn count_in(&mut self, range: Range) -> Boxed<'_, usize> {
+        Box::pin(self.session.count(range))
+    }
+
+    /// Also excludes the transactions that lock `name`, for records that accounts share. Locks
+    /// must always be taken in the same order, so a transaction that needs one is not shared.
+    pub async fn lock(&mut self, name: &str) -> Result<()> {
+        if self.is_rehearsal() {
+            return Ok(());
+        }
+        self.session.lock(name).await
+    }
+
+    /// See [`Database::now`].
+    pub async fn now(&mut self) -> Result<UnixMillis> {
+        self.session.connection_as_is().now().await
+    }
+
+    /// Inserts or replaces a record, which keeps the stored members that its type does not know.
+    /// Storing an unchanged record notifies nobody.
+    pub async fn put<R: Record>(&mut self, record: &R) -> Result<()> {
+        self.put_many(std::slice::from_ref(record)).await
+    }
+
+    /// Like [`Self::put`], for several records.
+    pub async fn put_many<R: Record>(&mut self, records: &[R]) -> Result<()> {
+        for records in records.chunks(BATCH_ROWS) {
+            let mut writes = Writes::default();
+            records.iter().try_for_each(|record| writes.put(record))?;
+            self.apply(writes).await?;
+        }
+        Ok(())
+    }
+
+    /// Inserts a record whose id is random, so that no row has to be read first.
+    pub fn put_new<R: Record>(&mut self, record: &R) -> Result<()> {
+        self.stage_put(Type::of::<R>(), Stored::of_record(record)?)
+    }
+
+    /// Like [`Self::put`], for a record that had the id `old_id`.
+    pub async fn rename<R: Record>(&mut self, old_id: &str, record: &R) -> Result<()> {
+        self.delete::<R>(old_id).await?;
+        if let Some(row) = self.deleted.remove(&(R::TABLE, old_id.into())) {
+            self.deleted.insert((R::TABLE, record.id()), row);
+        }
+        self.put(record).await
+    }
+
+    /// Deletes a record if it exists. If the transaction puts it again, it counts as replaced.
+    pub async fn delete<R: Record>(&mut self, id: &str) -> Result<()> {
+        let mut writes = Writes::default();
+        writes.delete::<R>(id);
+        self.apply(writes).await
+    }
+
+    /// Makes each of the writes.
+    pub fn apply(&mut self, writes: Writes) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            if !self.is_rehearsal() {
+                self.session.read_rows(Vec::from_iter(writes.0.iter().map(Write::row))).await?;
+            }
+
+            for write in writes.0 {
+                match write {
+                    Write::Put(record_type, row) => self.stage_put(record_type, row)?,
+                    Write::Delete(table, id) => self.stage_deletion(table, id),
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn stage_put(&mut self, record_type: Type, mut row: Stored) -> Result<()> {
+        self.bytes += row.body.len();
+        if self.is_rehearsal() {
+            return Ok(());
+        }
+
+        let table = record_type.table;
+        let deleted = self.deleted.remove(&(table, row.id.clone()));
+        let earlier = deleted.as_ref().or_else(|| self.session.row(table, &row.id));
+        let authenticator = &self.database.shared.authenticator;
+        // Only an object has members. A row that is not authentic is reported, and replaced whole.
+        if let Some(earlier) = earlier.filter(|_| row.body.starts_with('{'))
+            && let Ok(earlier) = authenticator.verify(earlier.place(table), &earlier.body)
+        {
+            row.body = record_type.rewrite(&row.id, row.body, &[&earlier])?;
+        }
+        self.stage(table, row)
+    }
+
+    /// Adds the MAC to a row that was just read.
+    fn stage(&mut self, table: &str, mut row: Stored) -> Result<()> {
+        self.check_storable(table, &row)?;
+        row.body = self.database.shared.authenticator.attach(row.place(table), &row.body)?;
+
+        let (id, bytes) = (row.id.clone(), row.body.len());
+        if self.session.write(table, &id, Some(row)) {
+            self.written_bytes += bytes;
+        }
+        Ok(())
+    }
+
+    /// A row that PostgreSQL refuses would fail all who share the commit.
+    fn check_storable(&self, table: &str, Stored { id, scope, .. }: &Stored) -> Result<()> {
+        let is_shared = matches!(self.mode, Mode::Shared { .. });
+        let is_doubtful =
+            id.contains('\0') || scope.contains('\0') || id.len() + scope.len() > KEY_BYTES_MAX;
+        if is_shared && is_doubtful && self.database.engine() == Engine::Postgres {
+            return Err(Error::UnstorableName(table.into()));
+        }
+        Ok(())
+    }
+
+    fn stage_deletion(&mut self, table: &'static str, id: String) {
+        let present = self.session.row(table, &id).filter(|_| !self.is_rehearsal());
+        if let Some(row) = present.cloned() {
+            self.session.write(table, &id, None);
+            self.deleted.insert((table, id), row);
+        }
+    }
+
+    /// Inserts or replaces rows whose bodies already have their unknown members.
+    pub(crate) async fn upsert(&mut self, table: &str, rows: Vec<Stored>) -> Result<()> {
+        if self.is_rehearsal() {
+            return Ok(());
+        }
+        self.read_rows(table, &Vec::from_iter(rows.iter().map(|row| row.id.clone()))).await?;
+        rows.into_iter().try_for_each(|row| self.stage(table, row))
+    }
+
+    /// Deletes those of the records that exist, without reading them.
+    pub async fn delete_many<R: Record>(&mut self, ids: &[String]) -> Result<()> {
+        for ids in ids.chunks(BATCH_ROWS) {
+            let condition = format!("id IN {}", placeholders(1, ids.len()));
+            let ids = Vec::from_iter(ids.iter().map(String::as_str));
+            self.delete_where(R::TABLE, &condition, &ids).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the records of a scope.
+    pub async fn delete_scope<R: Record>(&mut self, scope: &str) -> Result<()> {
+        self.delete_where(R::TABLE, "scope = $1", &[scope]).await
+    }
+
+    /// Deletes the records that have the id of an `Other` in `scope`.
+    pub async fn delete_matching<R: Record, Other: Record>(&mut self, scope: &str) -> Result<()> {
+        let condition = format!("id IN (SELECT id FROM {} WHERE scope = $1)", Other::TABLE);
+        self.delete_where(R::TABLE, &condition, &[scope]).await
+    }
+
+    pub(crate) fn delete_where<'a>(
+        &'a mut self,
+        table: &'a str,
+        condition: &str,
+        values: &'a [&'a str],
+    ) -> Boxed<'a, ()> {
+        debug_assert!(!matches!(self.mode, Mode::Shared { .. }), "it could not be undone");
+        let sql = format!("DELETE FROM {table} WHERE {condition} RETURNING id, scope");
+        let delete = Statement::uncached(sql).texts(values.iter().copied());
+        Box::pin(async move {
+            if self.is_rehearsal() {
+                return Ok(());
+            }
+            self.session.delete(table, delete).await
+        })
+    }
+
+    /// Makes the writes durable, and invalidates this process's caches before it returns.
+    pub fn commit(self) -> Boxed<'static, ()> {
+        let Self { mut session, mode, .. } = self;
+        Box::pin(async move {
+            match mode {
+                Mode::Rehearsal => Ok(()),
+                Mode::Alone => session.commit().await,
+                Mode::Shared { outcome, .. } => {
+                    session.keep();
+                    drop(session);
+                    outcome.committed().await
+                }
+            }
+        })
+    }
+}

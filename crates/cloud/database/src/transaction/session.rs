@@ -1,0 +1,181 @@
+//! A transaction of the database, which reads each row once and sends its writes with the commit.
+
+use super::staged::Staged;
+use crate::engine::{Connection, Purpose, Statement};
+use crate::journal::{self, Change};
+use crate::locks::{Exclude, Turn, Writer, advisory_lock};
+use crate::reads::Fetched;
+use crate::records::{Selection, Stored, select};
+use crate::{Database, Engine, EngineError, Range, Reads, Result};
+
+/// Beyond this size, the rows that were read are forgotten.
+const FETCHED_BYTES_MAX: usize = 4 << 20;
+
+pub(super) struct Session {
+    writer: Writer,
+    database: Database,
+    fetched: Fetched,
+    pub(super) staged: Staged,
+    /// What the statements that are no longer staged change.
+    changes: Vec<Change>,
+    /// Operator commands exit before the next poll, and front ends of release 0.3.0 see only sealed
+    /// changes. So a transaction that excludes everyone seals its own.
+    seals: bool,
+    /// Whether writes since [`Self::keep`] are past undoing.
+    has_flushed: bool,
+}
+
+impl Session {
+    /// Takes the locks and reads in one round trip.
+    pub(super) async fn begin(
+        database: &Database,
+        exclude: Exclude<'_>,
+        turn: Turn,
+        reads: &Reads,
+    ) -> Result<Self> {
+        let (writer, fetched) = database.begin_in(turn, Purpose::Write, exclude, reads).await?;
+        let seals = matches!(exclude, Exclude::Everyone);
+        Ok(Self { fetched, seals, ..Self::new(database, writer) })
+    }
+
+    pub(super) fn new(database: &Database, writer: Writer) -> Self {
+        Self {
+            writer,
+            database: database.clone(),
+            fetched: Fetched::default(),
+            staged: Staged::default(),
+            changes: Vec::new(),
+            seals: false,
+            has_flushed: false,
+        }
+    }
+
+    /// Makes sure that [`Self::row`] knows the rows of `reads`.
+    pub(super) async fn read(&mut self, reads: &Reads) -> Result<()> {
+        if self.fetched.bytes() > FETCHED_BYTES_MAX {
+            self.fetched = Fetched::default();
+        }
+        self.fetched.fill(&mut self.writer.connection, reads).await
+    }
+
+    /// Like [`Self::read`], for those of the rows that it has not written.
+    pub(super) async fn read_rows(
+        &mut self,
+        rows: impl IntoIterator<Item = (&str, &String)>,
+    ) -> Result<()> {
+        let unwritten = rows.into_iter().filter(|(table, id)| self.staged.row(table, id).is_none());
+        let reads = unwritten.fold(Reads::default(), |all, it| all.rows(it.0, [it.1.clone()]));
+        self.read(&reads).await
+    }
+
+    /// A row that was just read, as the transaction has left it. It is not verified.
+    pub(super) fn row(&self, table: &str, id: &str) -> Option<&Stored> {
+        self.staged.row(table, id).unwrap_or_else(|| self.fetched.row(table, id))
+    }
+
+    /// Puts or deletes a row that was just read. Returns whether that is a change.
+    pub(super) fn write(&mut self, table: &str, id: &str, row: Option<Stored>) -> bool {
+        let present = self.row(table, id);
+        if present == row.as_ref() {
+            return false;
+        }
+        let scope = present.map(|it| it.scope.clone());
+        self.staged.set(table, id, scope, row);
+        true
+    }
+
+    pub(super) async fn select(
+        &mut self,
+        table: &str,
+        selection: Selection<'_>,
+    ) -> Result<Vec<Stored>> {
+        let wider = selection.with_more_rows(self.staged.len(table));
+        let stored = select(&mut self.writer.connection, table, wider).await?;
+
+        for row in &stored {
+            if self.fetched.bytes() + row.body.len() <= FETCHED_BYTES_MAX {
+                self.fetched.note(table, row.id.clone(), Some(row.clone()));
+            }
+        }
+        Ok(self.staged.select(table, selection, stored))
+    }
+
+    pub(super) async fn count(&mut self, range: Range) -> Result<usize> {
+        self.read(&Reads::default().count(range.clone())).await?;
+        let stored = self.fetched.count(&range).ok_or(EngineError::NoRow)?;
+        Ok(self.staged.count(&range, stored))
+    }
+
+    pub(super) async fn lock(&mut self, name: &str) -> Result<()> {
+        if self.database.engine() == Engine::Sqlite {
+            return Ok(());
+        }
+        // Its last holder may have changed what was read without it.
+        self.fetched = Fetched::default();
+        self.writer.connection.execute(Statement::script(advisory_lock(name))).await
+    }
+
+    /// For a statement that neither reads nor writes records.
+    pub(super) const fn connection_as_is(&mut self) -> &mut Connection {
+        &mut self.writer.connection
+    }
+
+    /// For any statement. The staged writes precede it.
+    pub(super) fn connection(&mut self) -> &mut Connection {
+        let staged = std::mem::take(&mut self.staged);
+        for statement in staged.into_statements(&mut self.changes) {
+            self.writer.connection.defer(statement);
+        }
+        (self.fetched, self.has_flushed) = (Fetched::default(), true);
+        &mut self.writer.connection
+    }
+
+    /// Runs a statement that returns the id and scope of each row that it deletes.
+    pub(super) async fn delete(&mut self, table: &str, statement: Statement<'_>) -> Result<()> {
+        for row in self.connection().fetch(statement).await? {
+            let (id, scope) = (row.text(0)?.into(), row.text(1)?.into());
+            self.changes.push(Change { table: table.into(), id, scope });
+        }
+        Ok(())
+    }
+
+    /// Whether it has written anything that others cannot see yet.
+    pub(super) fn has_writes(&self) -> bool {
+        !self.staged.is_empty() || !self.changes.is_empty()
+    }
+
+    /// Protects the writes so far from [`Self::undo`].
+    pub(super) fn keep(&mut self) {
+        self.staged.keep();
+        self.has_flushed = false;
+    }
+
+    /// Takes back the writes since [`Self::keep`]. If they were sent, the transaction fails.
+    pub(super) fn undo(&mut self) {
+        self.staged.undo();
+        if self.has_flushed {
+            self.writer.connection.close();
+        }
+        self.writer.connection.resume();
+    }
+
+    /// Makes the writes durable, and invalidates this process's caches before it returns.
+    pub(super) async fn commit(&mut self) -> Result<()> {
+        self.connection();
+        let connection = &mut self.writer.connection;
+        if self.changes.is_empty() {
+            return connection.rollback().await;
+        }
+
+        if self.seals {
+            Box::pin(journal::seal(connection, &self.changes)).await?;
+        } else {
+            journal::append(connection, &self.changes)?;
+        }
+
+        let committed = self.database.commit(&mut self.writer).await;
+        // A commit whose answer was lost may have succeeded.
+        self.database.shared.feed.publish(Some(&self.changes));
+        committed
+    }
+}

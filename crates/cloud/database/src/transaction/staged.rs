@@ -1,0 +1,154 @@
+//! The writes that a transaction has not sent yet, and how they change what it reads. It does no I/O.
+
+use std::collections::BTreeMap;
+
+use crate::Range;
+use crate::engine::Statement;
+use crate::journal::Change;
+use crate::records::{BATCH_ROWS, Selection, Stored, placeholders};
+
+struct Pending {
+    /// The scope of the row that the database has under this id, if it has one.
+    stored_scope: Option<String>,
+    /// Its body has the MAC. `None` deletes the row.
+    row: Option<Stored>,
+}
+
+#[derive(Default)]
+pub(super) struct Staged {
+    /// By table and id.
+    tables: BTreeMap<String, BTreeMap<String, Pending>>,
+    /// What each write since [`Self::keep`] has replaced.
+    undo: Vec<(String, String, Option<Pending>)>,
+}
+
+impl Staged {
+    pub(super) fn is_empty(&self) -> bool {
+        self.tables.values().all(BTreeMap::is_empty)
+    }
+
+    fn of_table(&self, table: &str) -> impl Iterator<Item = (&String, &Pending)> {
+        self.tables.get(table).into_iter().flatten()
+    }
+
+    /// The number of a table's rows that are written.
+    pub(super) fn len(&self, table: &str) -> usize {
+        self.tables.get(table).map_or(0, BTreeMap::len)
+    }
+
+    /// `None` if the row is not written, and `Some(None)` if it is deleted.
+    pub(super) fn row(&self, table: &str, id: &str) -> Option<Option<&Stored>> {
+        Some(self.tables.get(table)?.get(id)?.row.as_ref())
+    }
+
+    /// Replaces the row whose scope is `scope` now, or which does not exist.
+    pub(super) fn set(
+        &mut self,
+        table: &str,
+        id: &str,
+        scope: Option<String>,
+        row: Option<Stored>,
+    ) {
+        let rows = self.tables.entry(table.into()).or_default();
+        let stored_scope = rows.get(id).map_or(scope, |it| it.stored_scope.clone());
+        let replaced = rows.insert(id.into(), Pending { stored_scope, row });
+        self.undo.push((table.into(), id.into(), replaced));
+    }
+
+    pub(super) fn keep(&mut self) {
+        self.undo.clear();
+    }
+
+    /// Takes back the writes since [`Self::keep`].
+    pub(super) fn undo(&mut self) {
+        while let Some((table, id, replaced)) = self.undo.pop() {
+            let rows = self.tables.entry(table).or_default();
+            match replaced {
+                Some(pending) => rows.insert(id, pending),
+                None => rows.remove(&id),
+            };
+        }
+    }
+
+    /// The count after these writes, if the database counts `stored` without them.
+    pub(super) fn count(&self, range: &Range, stored: usize) -> usize {
+        let (mut added, mut removed) = (0, 0);
+        for (id, Pending { stored_scope, row }) in self.of_table(range.table) {
+            added += usize::from(row.as_ref().is_some_and(|it| range.contains(id, &it.scope)));
+            removed += usize::from(stored_scope.as_ref().is_some_and(|it| range.contains(id, it)));
+        }
+        stored.saturating_add(added).saturating_sub(removed)
+    }
+
+    /// The selection's rows after these writes. To fill its limit, `stored` must have been read with
+    /// one that is higher by [`Self::len`].
+    pub(super) fn select(
+        &self,
+        table: &str,
+        selection: Selection<'_>,
+        mut stored: Vec<Stored>,
+    ) -> Vec<Stored> {
+        if self.len(table) == 0 {
+            return stored;
+        }
+
+        stored.retain(|row| self.row(table, &row.id).is_none());
+        let written = self.of_table(table).filter_map(|(_, pending)| pending.row.as_ref());
+        stored.extend(written.filter(|row| selection.contains(row)).cloned());
+
+        stored.sort_by(|a, b| a.id.cmp(&b.id));
+        stored.truncate(selection.limit().unwrap_or(usize::MAX));
+        stored
+    }
+
+    /// The statements that make the writes. It adds what they change to `changes`.
+    pub(super) fn into_statements(self, changes: &mut Vec<Change>) -> Vec<Statement<'static>> {
+        let mut statements = Vec::new();
+        for (table, rows) in self.tables {
+            let (mut puts, mut deletions) = (Vec::new(), Vec::new());
+            for (id, Pending { stored_scope, row }) in rows {
+                let new_scope = row.as_ref().map(|it| it.scope.clone());
+                let former_scope = stored_scope.filter(|it| Some(it) != new_scope.as_ref());
+                match row {
+                    Some(row) => puts.extend([row.id, row.scope, row.body]),
+                    None => deletions.extend(former_scope.is_some().then(|| id.clone())),
+                }
+
+                let change = |scope| Change { table: table.clone(), id: id.clone(), scope };
+                changes.extend(former_scope.into_iter().chain(new_scope).map(change));
+            }
+
+            statements.extend(batches(deletions, 1, |rows| delete(&table, rows)));
+            statements.extend(batches(puts, 3, |rows| upsert(&table, rows)));
+        }
+        statements
+    }
+}
+
+fn delete(table: &str, rows: usize) -> String {
+    format!("DELETE FROM {table} WHERE id IN {}", placeholders(1, rows))
+}
+
+fn upsert(table: &str, rows: usize) -> String {
+    format!(
+        "INSERT INTO {table} (id, scope, body) VALUES {} \
+         ON CONFLICT (id) DO UPDATE SET scope = excluded.scope, body = excluded.body",
+        placeholders(rows, 3)
+    )
+}
+
+/// Statements that each bind the `columns` values of up to [`BATCH_ROWS`] rows.
+fn batches(
+    values: Vec<String>,
+    columns: usize,
+    sql: impl Fn(usize) -> String,
+) -> Vec<Statement<'static>> {
+    let (mut values, mut statements) = (values.into_iter(), Vec::new());
+    while values.len() > 0 {
+        let rows = BATCH_ROWS.min(values.len() / columns);
+        let recurs = rows == 1 || rows == BATCH_ROWS;
+        let empty = if recurs { Statement::new(sql(rows)) } else { Statement::uncached(sql(rows)) };
+        statements.push(values.by_ref().take(rows * columns).fold(empty, Statement::owned_text));
+    }
+    statements
+}
