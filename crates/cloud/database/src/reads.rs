@@ -1,20 +1,24 @@
 //! Reads that are named ahead, so that all of them take one round trip.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use crate::engine::{Connection, Row, Statement};
-use crate::records::{BATCH_ROWS, Stored, found_rows, rows_by_id};
+use crate::records::{BATCH_ROWS, Selection, Stored, found_rows, rows_by_id};
 use crate::writes::Write;
 use crate::{Database, EngineError, Record, Result, Writes};
 
-/// The records and counts that a caller is going to need.
-#[derive(Default)]
+/// The records, lists and counts that a caller is going to need.
+#[derive(Clone, Default)]
 #[must_use]
 pub struct Reads {
     /// By table.
     ids: BTreeMap<String, BTreeSet<String>>,
+    lists: BTreeSet<List>,
     counts: BTreeSet<Range>,
 }
+
+/// A table and a scope.
+type List = (&'static str, String);
 
 /// The rows of a table that a count includes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +78,16 @@ impl Reads {
         rows.fold(self, |reads, (table, id)| reads.rows(table, [id.clone()]))
     }
 
+    /// Adds the records of a scope.
+    pub fn list<R: Record>(self, scope: &str) -> Self {
+        self.list_of(R::TABLE, scope)
+    }
+
+    pub(crate) fn list_of(mut self, table: &'static str, scope: &str) -> Self {
+        self.lists.insert((table, scope.into()));
+        self
+    }
+
     /// Adds a count.
     pub fn count(mut self, range: Range) -> Self {
         self.counts.insert(range);
@@ -82,6 +96,7 @@ impl Reads {
 
     /// Adds all that `other` names.
     pub fn and(mut self, other: Self) -> Self {
+        self.lists.extend(other.lists);
         self.counts.extend(other.counts);
         other.ids.into_iter().fold(self, |reads, (table, ids)| reads.rows(&table, ids))
     }
@@ -96,7 +111,8 @@ impl Reads {
 #[derive(Default)]
 pub(crate) struct Fetched {
     /// By table and id. `None` for a row that does not exist.
-    rows: HashMap<String, HashMap<String, Option<Stored>>>,
+    rows: BTreeMap<String, BTreeMap<String, Option<Stored>>>,
+    lists: BTreeMap<List, Vec<Stored>>,
     counts: BTreeMap<Range, usize>,
     bytes: usize,
 }
@@ -116,6 +132,10 @@ impl Fetched {
         self.rows.get(table)?.get(id)?.as_ref()
     }
 
+    pub(crate) fn list(&self, table: &'static str, scope: &str) -> &[Stored] {
+        self.lists.get(&(table, scope.into())).map_or(&[], Vec::as_slice)
+    }
+
     pub(crate) fn count(&self, range: &Range) -> Option<usize> {
         self.counts.get(range).copied()
     }
@@ -125,6 +145,15 @@ impl Fetched {
         self.rows.entry(table.into()).or_default().insert(id, row);
     }
 
+    /// Notes rows that a selection has found, as far as they fit below `bytes_max`.
+    pub(crate) fn note_selected(&mut self, table: &str, rows: &[Stored], bytes_max: usize) {
+        for row in rows {
+            if self.bytes + row.body.len() <= bytes_max {
+                self.note(table, row.id.clone(), Some(row.clone()));
+            }
+        }
+    }
+
     /// Reads what it lacks of `reads`, together with the connection's deferred statements.
     pub(crate) async fn fill(&mut self, connection: &mut Connection, reads: &Reads) -> Result<()> {
         let mut batches = Vec::new();
@@ -132,17 +161,30 @@ impl Fetched {
             let unread = Vec::from_iter(ids.iter().filter(|id| !self.has_read(table, id)).cloned());
             batches.extend(unread.chunks(BATCH_ROWS).map(|ids| (table, ids.to_vec())));
         }
-        let ranges = Vec::from_iter(reads.counts.iter().filter(|it| self.count(it).is_none()));
+        let mut statements = Vec::from_iter(batches.iter().map(|it| rows_by_id(it.0, &it.1)));
 
-        let look_ups = batches.iter().map(|(table, ids)| rows_by_id(table, ids));
-        let statements = look_ups.chain(ranges.iter().map(|range| range.statement())).collect();
-        let mut answers = connection.fetch_all(statements).await?.into_iter();
-
-        for ((table, ids), rows) in batches.iter().zip(&mut answers) {
-            self.note_batch(table, ids, &rows)?;
+        let mut lists = Vec::new();
+        for list in reads.lists.iter().filter(|it| !self.lists.contains_key(it)) {
+            if let Some(statement) = Selection::Scope(&list.1).statement(list.0) {
+                lists.push(list);
+                statements.push(statement);
+            }
         }
-        for (range, rows) in ranges.into_iter().zip(answers) {
-            let count = rows.first().ok_or(EngineError::NoRow)?.integer(0)?;
+
+        let ranges = Vec::from_iter(reads.counts.iter().filter(|it| self.count(it).is_none()));
+        statements.extend(ranges.iter().map(|range| range.statement()));
+
+        let mut answers = connection.fetch_all(statements).await?.into_iter();
+        for ((table, ids), answer) in batches.iter().zip(&mut answers) {
+            self.note_batch(table, ids, &answer)?;
+        }
+        for (list, answer) in lists.into_iter().zip(&mut answers) {
+            let rows = Selection::Scope(&list.1).rows(&answer)?;
+            self.bytes += rows.iter().map(|row| row.body.len()).sum::<usize>();
+            self.lists.insert(list.clone(), rows);
+        }
+        for (range, answer) in ranges.into_iter().zip(answers) {
+            let count = answer.first().ok_or(EngineError::NoRow)?.integer(0)?;
             self.counts.insert(range.clone(), usize::try_from(count).unwrap_or(usize::MAX));
         }
         Ok(())

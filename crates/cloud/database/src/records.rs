@@ -56,7 +56,42 @@ pub(crate) enum Selection<'a> {
     All,
 }
 
-impl Selection<'_> {
+impl<'a> Selection<'a> {
+    /// `None` if it can select nothing.
+    pub(crate) fn statement(self, table: &str) -> Option<Statement<'a>> {
+        let (clause, keys) = match self {
+            Self::Id(id) => ("WHERE id = $1", vec![id]),
+            Self::Scope(scope) => ("WHERE scope = $1 ORDER BY id", vec![scope]),
+            Self::Page { scope, after, .. } => {
+                ("WHERE scope = $1 AND id > $2 ORDER BY id LIMIT $3", vec![scope, after])
+            }
+            Self::Scan { after, .. } => ("WHERE id > $1 ORDER BY id LIMIT $2", vec![after]),
+            Self::All => ("ORDER BY id", vec![]),
+        };
+        // PostgreSQL rejects NUL in text, so no record has such a key.
+        if keys.iter().any(|key| key.contains('\0')) {
+            return None;
+        }
+
+        let select = Statement::new(format!("SELECT id, scope, body FROM {table} {clause}"));
+        Some(self.limit().into_iter().fold(select.texts(keys), Statement::integer))
+    }
+
+    /// The rows have the id or scope that was asked for, whatever the server answers, so that their
+    /// MACs are checked against it.
+    pub(crate) fn rows(self, answer: &[Row]) -> Result<Vec<Stored>> {
+        let as_asked = |row: &Row| {
+            let mut row = Stored::of(row)?;
+            match self {
+                Self::Id(id) => id.clone_into(&mut row.id),
+                Self::Scope(scope) | Self::Page { scope, .. } => scope.clone_into(&mut row.scope),
+                Self::Scan { .. } | Self::All => {}
+            }
+            Ok(row)
+        };
+        answer.iter().map(as_asked).collect()
+    }
+
     pub(crate) const fn limit(self) -> Option<usize> {
         match self {
             Self::Page { limit, .. } | Self::Scan { limit, .. } => Some(limit),
@@ -83,43 +118,13 @@ impl Selection<'_> {
     }
 }
 
-/// The rows have the id or scope that was asked for, whatever the server answers, so that their
-/// MACs are checked against it.
 pub(crate) async fn select(
     connection: &mut Connection,
     table: &str,
     selection: Selection<'_>,
 ) -> Result<Vec<Stored>> {
-    let (clause, keys) = match selection {
-        Selection::Id(id) => ("WHERE id = $1", vec![id]),
-        Selection::Scope(scope) => ("WHERE scope = $1 ORDER BY id", vec![scope]),
-        Selection::Page { scope, after, .. } => {
-            ("WHERE scope = $1 AND id > $2 ORDER BY id LIMIT $3", vec![scope, after])
-        }
-        Selection::Scan { after, .. } => ("WHERE id > $1 ORDER BY id LIMIT $2", vec![after]),
-        Selection::All => ("ORDER BY id", vec![]),
-    };
-    // PostgreSQL rejects NUL in text, so no record has such a key.
-    if keys.iter().any(|key| key.contains('\0')) {
-        return Ok(Vec::new());
-    }
-    let mut select =
-        Statement::new(format!("SELECT id, scope, body FROM {table} {clause}")).texts(keys);
-    if let Some(limit) = selection.limit() {
-        select = select.integer(limit);
-    }
-    let as_asked = |row: &Row| {
-        let mut row = Stored::of(row)?;
-        match selection {
-            Selection::Id(id) => id.clone_into(&mut row.id),
-            Selection::Scope(scope) | Selection::Page { scope, .. } => {
-                scope.clone_into(&mut row.scope);
-            }
-            Selection::Scan { .. } | Selection::All => {}
-        }
-        Ok(row)
-    };
-    connection.fetch(select).await?.iter().map(as_asked).collect()
+    let Some(statement) = selection.statement(table) else { return Ok(Vec::new()) };
+    selection.rows(&connection.fetch(statement).await?)
 }
 
 /// `($1, $2), ($3, $4)` for two rows of two columns.

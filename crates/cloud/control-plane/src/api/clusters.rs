@@ -118,8 +118,9 @@ impl CloudHsm {
             return Err(invalid("NetworkType must be IPV4: subnets have no IPv6 addresses."));
         }
         let retention = request.backup_retention_policy.map(|policy| policy.days()).transpose()?;
-        let mut transaction =
-            call.begin(&self.database, &call.caller.account, Reads::default()).await?;
+        let subnet_ids = request.subnet_ids.iter().map(ToString::to_string);
+        let reads = Reads::default().records::<Subnet>(subnet_ids).list::<Cluster>(&scope(call));
+        let mut transaction = call.begin(&self.database, &call.caller.account, reads).await?;
         let (vpc, subnets) = placement(&mut transaction, call, &request.subnet_ids).await?;
         let id = ids::base32("cluster-", 11);
         let group = SecurityGroup::of_cluster(&vpc, &id);
@@ -157,8 +158,8 @@ impl CloudHsm {
         let used = existing.iter().filter(|other| other.deleted.is_none()).count();
         let quota = call.caller.quota(Quota::Clusters, self.settings.quotas.clusters);
         input::check_quota("clusters per account and region", used, quota)?;
-        transaction.put(&group).await?;
-        transaction.put(&cluster).await?;
+        transaction.put_new(&group)?;
+        transaction.put_new(&cluster)?;
         call.record_resource(&Cluster::arn(&cluster.region, &cluster.account, &cluster.id));
         call.record_response_for_owners(&json!({ "cluster": { "clusterId": cluster.id } }));
         commit(call, transaction, output::cluster(&cluster).named("Cluster")).await

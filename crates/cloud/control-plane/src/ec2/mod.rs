@@ -15,7 +15,7 @@ mod view;
 mod vpcs;
 
 use casemate_aws_wire::{Code, Protocol};
-use casemate_database::{Database, Reads, Views};
+use casemate_database::{Database, Views};
 use casemate_iam::{Call, Effect, Operation, Reply, Service, ServiceInfo};
 use serde_json::Value;
 
@@ -27,14 +27,17 @@ const SCOPES_CACHED: usize = 10_000;
 type Handler = for<'a> fn(&'a Ec2, &'a Call<'a>) -> Reply<'a>;
 
 /// A handler gets the request and its typed input. One that writes also gets a transaction, and runs
-/// twice: first without the lock, which refuses most bad requests.
+/// twice: first without the lock, which refuses most bad requests and shows what it reads.
 macro_rules! operations {
     (@Read $request:ident $input:ident $handler:path) => {
         $request.reply($handler(&$request, &$input).await?)
     };
     (@Write $request:ident $input:ident $handler:path) => {{
-        $handler(&$request, &mut $request.database.rehearse().await?, &$input).await?;
-        let mut transaction = $request.call.begin($request.database, &$request.call.caller.account, Reads::default()).await?;
+        let mut rehearsal = $request.database.rehearse().await?;
+        $handler(&$request, &mut rehearsal, &$input).await?;
+
+        let (account, reads) = (&$request.call.caller.account, rehearsal.into_reads());
+        let mut transaction = $request.call.begin($request.database, account, reads).await?;
         let result = Value::from($handler(&$request, &mut transaction, &$input).await?);
         $request.commit(transaction, result).await
     }};

@@ -57,7 +57,7 @@ pub async fn claim_address(
     owner: &str,
     wanted: Option<Ipv4Addr>,
 ) -> Result<Option<Ipv4Addr>> {
-    transaction.lock(pool).await?;
+    transaction.lock(pool);
     let allocations = transaction.list::<Allocation>(pool).await?;
     if let Some(own) = allocations.iter().find(|allocation| allocation.owner == owner) {
         return Ok(Some(own.address));
@@ -95,7 +95,7 @@ pub(crate) async fn lock_allocations(
     transaction: &mut Transaction,
     pool: &str,
 ) -> Result<BTreeMap<String, Ipv4Addr>> {
-    transaction.lock(pool).await?;
+    transaction.lock(pool);
     Ok(by_owner(transaction.list(pool).await?))
 }
 

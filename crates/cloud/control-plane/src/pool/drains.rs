@@ -19,7 +19,7 @@ pub(crate) async fn among(database: &Database, hosts: Vec<Ipv4Addr>) -> Result<B
 
 pub(crate) async fn set(database: &Database, host: Ipv4Addr, is_drained: bool) -> Result<()> {
     let mut transaction = database.begin().await?;
-    transaction.lock(PROVIDER_POOL).await?;
+    transaction.lock(PROVIDER_POOL);
     if is_drained {
         reserve_address(&mut transaction, PROVIDER_POOL, &owner(host), host).await?;
     } else {

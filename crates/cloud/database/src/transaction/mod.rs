@@ -24,7 +24,7 @@ use crate::engine::{Boxed, Connection, Engine, Statement};
 use crate::records::{BATCH_ROWS, Selection, Stored, placeholders};
 use crate::unknown::Type;
 use crate::writes::Write;
-use crate::{Database, Error, Range, Record, Result, Writes};
+use crate::{Database, Error, Range, Reads, Record, Result, Writes};
 
 /// PostgreSQL can refuse a row of an index from 2,704 bytes.
 const KEY_BYTES_MAX: usize = 2_600;
@@ -69,6 +69,11 @@ impl Transaction {
             Mode::Shared { outcome, follows_writes: true } => Some(outcome.clone()),
             _ => None,
         }
+    }
+
+    /// Ends a rehearsal, and returns what the same code is likely to need in a transaction.
+    pub fn into_reads(mut self) -> Reads {
+        self.session.rehearsed.take().unwrap_or_default()
     }
 
     /// The size of the records that were read and put so far.
@@ -142,13 +147,14 @@ impl Transaction {
         Box::pin(self.session.count(range))
     }
 
-    /// Also excludes the transactions that lock `name`, for records that accounts share. Locks
-    /// must always be taken in the same order, so a transaction that needs one is not shared.
-    pub async fn lock(&mut self, name: &str) -> Result<()> {
-        if self.is_rehearsal() {
-            return Ok(());
+    /// Also excludes the transactions that lock `name`, for records that accounts share, before its
+    /// next read or write. Locks must always be taken in the same order, so a transaction that needs
+    /// one is not shared.
+    pub fn lock(&mut self, name: &str) {
+        debug_assert!(!matches!(self.mode, Mode::Shared { .. }), "its order is not known");
+        if !self.is_rehearsal() {
+            self.session.lock(name);
         }
-        self.session.lock(name).await
     }
 
     /// See [`Database::now`].
@@ -196,8 +202,11 @@ impl Transaction {
     /// Makes each of the writes.
     pub fn apply(&mut self, writes: Writes) -> Boxed<'_, ()> {
         Box::pin(async move {
-            if !self.is_rehearsal() {
-                self.session.read_rows(Vec::from_iter(writes.0.iter().map(Write::row))).await?;
+            match &mut self.session.rehearsed {
+                Some(rehearsed) => *rehearsed = std::mem::take(rehearsed).written_by(&writes),
+                None => {
+                    self.session.read_rows(Vec::from_iter(writes.0.iter().map(Write::row))).await?;
+                }
             }
 
             for write in writes.0 {

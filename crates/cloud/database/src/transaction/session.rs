@@ -23,6 +23,8 @@ pub(super) struct Session {
     seals: bool,
     /// Whether writes since [`Self::keep`] are past undoing.
     has_flushed: bool,
+    /// In a rehearsal, all that it has needed.
+    pub(super) rehearsed: Option<Reads>,
 }
 
 impl Session {
@@ -38,7 +40,12 @@ impl Session {
         Ok(Self { fetched, seals, ..Self::new(database, writer) })
     }
 
-    pub(super) fn new(database: &Database, writer: Writer) -> Self {
+    /// `writer` is in no transaction.
+    pub(super) fn rehearse(database: &Database, writer: Writer) -> Self {
+        Self { rehearsed: Some(Reads::default()), ..Self::new(database, writer) }
+    }
+
+    fn new(database: &Database, writer: Writer) -> Self {
         Self {
             writer,
             database: database.clone(),
@@ -47,11 +54,15 @@ impl Session {
             changes: Vec::new(),
             seals: false,
             has_flushed: false,
+            rehearsed: None,
         }
     }
 
     /// Makes sure that [`Self::row`] knows the rows of `reads`.
     pub(super) async fn read(&mut self, reads: &Reads) -> Result<()> {
+        if let Some(rehearsed) = &mut self.rehearsed {
+            *rehearsed = std::mem::take(rehearsed).and(reads.clone());
+        }
         if self.fetched.bytes() > FETCHED_BYTES_MAX {
             self.fetched = Fetched::default();
         }
@@ -86,17 +97,18 @@ impl Session {
 
     pub(super) async fn select(
         &mut self,
-        table: &str,
+        table: &'static str,
         selection: Selection<'_>,
     ) -> Result<Vec<Stored>> {
-        let wider = selection.with_more_rows(self.staged.len(table));
-        let stored = select(&mut self.writer.connection, table, wider).await?;
+        let stored = if let Selection::Scope(scope) = selection {
+            self.read(&Reads::default().list_of(table, scope)).await?;
+            self.fetched.list(table, scope).to_vec()
+        } else {
+            let wider = selection.with_more_rows(self.staged.len(table));
+            select(&mut self.writer.connection, table, wider).await?
+        };
 
-        for row in &stored {
-            if self.fetched.bytes() + row.body.len() <= FETCHED_BYTES_MAX {
-                self.fetched.note(table, row.id.clone(), Some(row.clone()));
-            }
-        }
+        self.fetched.note_selected(table, &stored, FETCHED_BYTES_MAX);
         Ok(self.staged.select(table, selection, stored))
     }
 
@@ -106,13 +118,14 @@ impl Session {
         Ok(self.staged.count(&range, stored))
     }
 
-    pub(super) async fn lock(&mut self, name: &str) -> Result<()> {
-        if self.database.engine() == Engine::Sqlite {
-            return Ok(());
-        }
+    /// Takes the lock with the next round trip.
+    pub(super) fn lock(&mut self, name: &str) {
         // Its last holder may have changed what was read without it.
         self.fetched = Fetched::default();
-        self.writer.connection.execute(Statement::script(advisory_lock(name))).await
+
+        if self.database.engine() == Engine::Postgres {
+            self.writer.connection.defer(Statement::script(advisory_lock(name)));
+        }
     }
 
     /// For a statement that neither reads nor writes records.

@@ -52,7 +52,7 @@ impl Database {
     /// refuses a request that is unauthorized or invalid before it can delay any writer.
     pub async fn rehearse(&self) -> Result<Transaction> {
         let writer = Box::pin(self.mock_writer()).await?;
-        Ok(Box::pin(self.own(Session::new(self, writer), Mode::Rehearsal)).await)
+        Ok(Box::pin(self.own(Session::rehearse(self, writer), Mode::Rehearsal)).await)
     }
 
     /// Inserts or replaces one record, excluding every other writer.

@@ -51,7 +51,8 @@ impl Random {
     }
 
     fn reads(&mut self) -> Reads {
-        Reads::default().record::<Placed>(self.id()).count(Range::scope::<Placed>(&self.scope()))
+        let reads = Reads::default().record::<Placed>(self.id()).list::<Placed>(&self.scope());
+        reads.count(Range::scope::<Placed>(&self.scope()))
     }
 }
 
@@ -152,6 +153,29 @@ async fn a_write_takes_two_round_trips_and_one_for_each_unnamed_read() {
             assert_eq!(count_round_trips(write(named)).await.1, trips, "{url}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_rehearsal_names_what_the_transaction_needs() {
+    let directory = tempfile::tempdir().unwrap();
+    let database = open(&format!("sqlite:{}/db?mode=rwc", directory.path().display())).await;
+    let work = async |tx: &mut Transaction| {
+        let count = tx.list::<Item>("all").await.unwrap().len();
+        assert_eq!(tx.count::<Item>("all").await.unwrap(), count);
+        tx.get::<Item>("read").await.unwrap();
+        tx.put(&item("put", 1)).await.unwrap();
+        tx.delete::<Item>("deleted").await.unwrap();
+    };
+    let mut rehearsal = database.rehearse().await.unwrap();
+    work(&mut rehearsal).await;
+
+    let write = async {
+        let mut tx = database.begin_call(&account(), rehearsal.into_reads()).await.unwrap();
+        work(&mut tx).await;
+        tx.commit().await.unwrap();
+    };
+
+    assert_eq!(count_round_trips(write).await.1, 2);
 }
 
 async fn put_shared(database: &Database, id: impl ToString) -> Result<()> {

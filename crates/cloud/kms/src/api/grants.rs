@@ -1,6 +1,6 @@
 //! Creating, listing, retiring and revoking grants.
 
-use casemate_aws_wire::{AccountId, Arn, Code, Error, Output, Result, Timestamp, UnixMillis, ids};
+use casemate_aws_wire::{Arn, Code, Error, Output, Result, Timestamp, UnixMillis, ids};
 use casemate_crypto::digest::sha256;
 use casemate_database::{Range, Reads, Record, Transaction};
 use casemate_iam::policy::{Principal, PrincipalIds, PrincipalMatch};
@@ -284,12 +284,20 @@ fn grant_not_found(id: &str) -> Error {
     not_found(format!("Grant ID {id} not found"))
 }
 
-async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> Result<Output> {
+async fn remove(
+    request: &Request<'_>,
+    key: &Key,
+    grant: &Grant,
+    dry_run: Option<bool>,
+) -> Result<Output> {
     stop_dry_run(dry_run)?;
-    let owner = Arn::parse(&grant.key_arn).ok_or_else(|| Error::internal("a grant has no key"))?;
+
     let writes = writes::remove_grant(&grant.id);
-    let reads = Reads::default().written_by(&writes);
-    let mut tx = request.join(&AccountId::new(owner.account), reads).await?;
+    let reads = Reads::default().record::<Key>(key.id()).written_by(&writes);
+    let mut tx = request.join(&key.account, reads).await?;
+    storage::reload(&mut tx, key).await?;
+    tx.get::<Grant>(&grant.id).await?.ok_or_else(|| grant_not_found(&grant.id))?;
+
     tx.apply(writes).await?;
     request.commit_for(tx, &grant.key_arn).await?;
     request.reply_empty()
@@ -297,7 +305,8 @@ async fn remove(request: &Request<'_>, grant: &Grant, dry_run: Option<bool>) -> 
 
 pub(super) async fn revoke(request: &Request<'_>, input: Revoke) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
-    remove(request, &find(request, &key.id, &input.grant_id).await?, input.dry_run).await
+    let grant = find(request, &key.id, &input.grant_id).await?;
+    remove(request, &key, &grant, input.dry_run).await
 }
 
 /// The grant that `RetireGrant` names. Of another account's key, the error does not tell whether
@@ -345,5 +354,5 @@ pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Outpu
     }
     request.authorize_granted(&key, permission, closeness)?;
     request.call.record_additional("grantId", &grant.id);
-    remove(request, &grant, input.dry_run).await
+    remove(request, &key, &grant, input.dry_run).await
 }

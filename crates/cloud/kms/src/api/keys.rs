@@ -107,7 +107,10 @@ async fn store(
 ) -> Result<()> {
     let reads = storage::reads_to_insert(&key);
     let reads = match &outer {
-        Some(outer) => reads.record::<ExternalStore>(&outer.store).record::<OuterKey>(outer.id()),
+        Some(outer) => {
+            let reads = reads.list::<OuterKey>(&outer.scope()).record::<OuterKey>(outer.id());
+            reads.record::<ExternalStore>(&outer.store)
+        }
         None => reads.records::<Store>(key.store.clone()),
     };
     let mut tx = if is_id_given {
@@ -134,7 +137,7 @@ async fn store(
 /// Another account can ask for the same id.
 async fn begin_with_free_id(request: &Request<'_>, key: &Key, reads: Reads) -> Result<Transaction> {
     let mut tx = request.begin(&key.account, reads).await?;
-    tx.lock(&key.id()).await?;
+    tx.lock(&key.id());
     ensure(tx.get::<Key>(&key.id()).await?.is_none(), || {
         let message = format!("A key with the id {} already exists.", key.id);
         Error::new(Code::AlreadyExistsException, message)
