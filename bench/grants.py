@@ -65,7 +65,7 @@ def main() -> int:
         large = key_with_grants(cloud, owner, grantee, many)
         stop(cloud)
         cloud.front_end.start()
-        wait_for(lambda: not cloud.front_end.metrics()['cache_loading{cache="keys"}'], timeout=600)
+        wait_for(lambda: not cloud.front_end.metrics()['cache_loading{cache="grants"}'], timeout=600)
         # A caller's first call decrypts its secret.
         for caller in owner, user:
             encrypt(caller.kms, large, EncryptionContext=context(many - 1))

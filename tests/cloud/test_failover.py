@@ -15,7 +15,7 @@ from postgres import Postgres
 from processes import loopback_network, wait_for
 from records import postgres_insert
 from remedies import finding
-from tenant import policy, refused
+from tenant import REGION, policy, refused
 
 pytestmark = pytest.mark.slow
 
@@ -175,6 +175,71 @@ def test_a_change_that_cannot_be_read_stops_only_its_account():
         postgres.sql("ALTER TABLE hidden RENAME TO accounts")
 
 
+def allow(account, key, user):
+    return account.kms.create_grant(KeyId=key, GranteePrincipal=user.identity[0], Operations=["Encrypt"])["GrantId"]
+
+
+def test_the_write_of_a_grant_sends_only_the_calls_that_may_depend_on_it_to_the_database():
+    with Postgres() as postgres, Cloud(database=postgres.url, limits=LIMITS) as cloud:
+        owner = cloud.create_account()
+        key, fresh = create(owner.kms), create(owner.kms)
+        steady, changed = owner.create_user("steady"), owner.create_user("changed")
+        barred = owner.create_user("barred", USE | {"Effect": "Deny"})
+        allow(owner, key, steady)
+        written = {key: allow(owner, key, changed), fresh: "first"}
+        wait_until_loaded(cloud.front_end, postgres)
+
+        # The front end hears of the writes, and can read neither keys nor grants.
+        postgres.sql("ALTER TABLE kms_keys RENAME TO hidden_keys; ALTER TABLE kms_grants RENAME TO hidden_grants")
+        changes = [{"table": "kms_grants", "id": grant, "scope": f"{REGION}/{arn.split('/')[1]}"} for arn, grant in written.items()]
+        postgres.sql(f"INSERT INTO unsealed VALUES ('{json.dumps(changes)}')")
+        wait_until_polled(cloud.front_end, postgres)
+
+        assert encrypt(steady.kms, key)
+        for arn in written:
+            assert_decrypts(owner.kms, encrypt(owner.kms, arn))
+            for caller, code in (barred, "AccessDeniedException"), (changed, RETRYABLE):
+                with refused(code):
+                    encrypt(caller.kms, arn)
+        postgres.sql("ALTER TABLE hidden_keys RENAME TO kms_keys; ALTER TABLE hidden_grants RENAME TO kms_grants")
+
+
+def test_the_first_grant_of_a_key_and_the_revocation_of_its_last_hold_without_the_database():
+    with Postgres() as postgres, Cloud(database=postgres.url, limits=LIMITS) as cloud:
+        owner = cloud.create_account()
+        user = owner.create_user("app")
+        granted, revoked, untouched = (create(owner.kms) for _ in range(3))
+        last = allow(owner, revoked, user)
+        wait_until_loaded(cloud.front_end, postgres)
+        allow(owner, granted, user)
+        owner.kms.revoke_grant(KeyId=revoked, GrantId=last)
+        wait_until_loaded(cloud.front_end, postgres)
+
+        postgres.kill()
+        assert encrypt(user.kms, granted)
+        for key in revoked, untouched:
+            with refused("AccessDeniedException"):
+                encrypt(user.kms, key)
+        postgres.start()
+
+
+def test_where_the_grants_do_not_fit_a_call_that_a_policy_allows_reads_none():
+    with Postgres() as postgres, Cloud(database=postgres.url, limits=LIMITS | {"preload_mib": 1, "on_use_mib": 1}) as cloud:
+        owner = cloud.create_account()
+        user, keys = owner.create_user("app"), [create(owner.kms) for _ in range(8)]
+        grants = [allow(owner, key, user) for key in keys]
+        cloud.front_end.kill()
+        for grant in grants:
+            copy(cloud, postgres, "kms_grants", 300, (grant, f"repeat(md5('{grant}' || n), 2)"))
+        cloud.front_end.start()
+        wait_until_loaded(cloud.front_end, postgres)
+        assert all(encrypt(user.kms, key) for key in keys)
+
+        with postgres.frozen():
+            assert all(encrypt(owner.kms, key) for key in keys)
+        assert {name for name, overflows in by_cache(cloud.front_end, "overflows").items() if overflows} == {"grants"}
+
+
 def copy(cloud, postgres, table, count, *replacements):
     """Copies the record that has the first text. Each replacement is a text and an SQL expression of the copy's number `n`."""
     columns = ["id", "scope", "body"]
@@ -251,7 +316,7 @@ def test_100_000_keys_and_50_000_credentials_take_less_than_500_mib():
         start = time.monotonic()
         wait_until_loaded(front_end, postgres)
         seconds, entries = time.monotonic() - start, by_cache(front_end, "entries")
-        assert (entries["keys"], entries["aliases"], entries["credentials"]) == (100_000, 100_000, 50_000)
+        assert [entries[it] for it in ("keys", "aliases", "grants", "credentials")] == [100_000, 100_000, 10_000, 50_000]
         postgres.kill()
         for number in range(1, 100_000, 499):
             assert_decrypts(caller.kms, encrypt(caller.kms, f"alias/copy-{number}"))

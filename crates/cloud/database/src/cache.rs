@@ -1,13 +1,13 @@
 //! Bounded caches that the journal invalidates.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use crate::journal::Change;
 use crate::{Charge, Database, Loaded, OnUse, Record, Ticket};
 
 /// Which entry a write to a table invalidates.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Evict {
     /// The entry whose key is the record's id.
     Id,
@@ -40,8 +40,19 @@ impl Evict {
 /// A value that was loaded on use, and its charge.
 type Used<V> = (Arc<V>, Option<Ticket>);
 
-/// The result of a load. The caller that loads holds the write lock, and the others wait to read.
-type Shared<V> = tokio::sync::RwLock<Option<Arc<V>>>;
+/// A load that several callers wait for.
+struct Shared<V> {
+    /// The caller that loads holds the write lock, and the others wait to read.
+    result: tokio::sync::RwLock<Option<Arc<V>>>,
+    /// Set by a write that the load may have missed. See [`Cache::marking`].
+    mark: OnceLock<fn(&V)>,
+}
+
+impl<V> Default for Shared<V> {
+    fn default() -> Self {
+        Self { result: None.into(), mark: OnceLock::new() }
+    }
+}
 
 struct Entries<V> {
     /// What a preloader accounts for. Nothing else displaces these.
@@ -81,6 +92,15 @@ impl<V> Entries<V> {
         self.values.insert(key, value);
     }
 
+    fn mark(&self, key: &str, mark: fn(&V)) {
+        if let Some(value) = self.get(key) {
+            mark(&value);
+        }
+        if let Some(load) = self.loading.get(key) {
+            load.mark.get_or_init(|| mark);
+        }
+    }
+
     fn evict(&mut self, key: Option<&str>) {
         if let Some(key) = key {
             self.kept.remove(key);
@@ -110,6 +130,12 @@ impl<'a, V> Load<'a, V> {
 
     fn is_current(&self, entries: &Entries<V>) -> bool {
         entries.loading.get(self.key).is_some_and(|ticket| Arc::ptr_eq(ticket, &self.ticket))
+    }
+
+    fn mark_if_due(&self, value: &V) {
+        if let Some(mark) = self.ticket.mark.get() {
+            mark(value);
+        }
     }
 }
 
@@ -153,6 +179,22 @@ impl<V: Send + Sync + 'static> Cache<V> {
     #[must_use]
     pub fn charging(self, charge: fn(&V) -> Charge) -> Self {
         Self { charge: Some(charge), ..self }
+    }
+
+    /// A write to `table` then calls `mark` on the value whose key is the record's scope, which
+    /// stays cached. A value that is being loaded is marked before any caller gets it.
+    #[must_use]
+    pub fn marking(self, database: &Database, table: &'static str, mark: fn(&V)) -> Self {
+        let weak = Arc::downgrade(&self.entries);
+        database.shared.feed.subscribe(Box::new(move |changes| {
+            let Some(entries) = weak.upgrade() else { return false };
+            let entries = entries.read().unwrap_or_else(PoisonError::into_inner);
+            for change in changes.into_iter().flatten().filter(|it| it.table == table) {
+                entries.mark(&change.scope, mark);
+            }
+            true
+        }));
+        self
     }
 
     fn ticket(&self, key: &str, value: &V) -> Option<Ticket> {
@@ -211,13 +253,14 @@ impl<V: Send + Sync + 'static> Cache<V> {
         load: impl FnOnce() -> F,
     ) -> Result<Option<Arc<V>>, E> {
         let registered = Load::start(&self.entries, key);
-        let mut result = registered.ticket.try_write().ok();
+        let mut result = registered.ticket.result.try_write().ok();
         let shared = match &result {
             Some(earlier) => Option::clone(earlier),
-            None => registered.ticket.read().await.clone(),
+            None => registered.ticket.result.read().await.clone(),
         };
-        if shared.is_some() {
-            return Ok(shared);
+        if let Some(value) = shared {
+            registered.mark_if_due(&value);
+            return Ok(Some(value));
         }
 
         // If that load has failed or found nothing, its waiters all load at once, and not in turn.
@@ -231,6 +274,7 @@ impl<V: Send + Sync + 'static> Cache<V> {
 
     fn store_used(&self, load: &Load<'_, V>, value: &Arc<V>) {
         let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
+        load.mark_if_due(value);
         if load.is_current(&entries) && !entries.kept.contains_key(load.key) {
             let used = (Arc::clone(value), self.ticket(load.key, value));
             entries.insert(load.key.to_owned(), used, self.capacity);
@@ -287,6 +331,7 @@ impl<V> Reservation<'_, V> {
         let Some(load) = self.loads.get(key) else { return };
         let mut entries = load.entries.write().unwrap_or_else(PoisonError::into_inner);
         if load.is_current(&entries) && entries.get(key).is_none() {
+            load.mark_if_due(&value);
             entries.kept.insert(key.to_owned(), Arc::new(value));
         }
     }

@@ -73,7 +73,7 @@ pub use schema::{Migration, Schema};
 pub use secrets::{Encrypted, SecretCipher, Secrets};
 pub use transaction::{Outcome, Transaction};
 pub use transfer::{Entry, Export, Import, Since};
-pub use views::{Sorted, View, Views};
+pub use views::{LastView, Sorted, View, Views};
 pub use writes::Writes;
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

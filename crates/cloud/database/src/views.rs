@@ -95,6 +95,26 @@ fn sorted_footprint<R: Record>(id: &str, record: &R) -> usize {
     allocation(id.len() + 16) + footprint::<R>(record)
 }
 
+/// A view that has yet to be updated, unless no record was written since.
+pub struct LastView<V> {
+    /// It is current but for the records that were written.
+    pub view: Arc<V>,
+    changed: Arc<BTreeMap<String, u64>>,
+}
+
+impl<V> LastView<V> {
+    /// Whether the record with this id was written since.
+    #[must_use]
+    pub fn is_outdated(&self, id: &str) -> bool {
+        self.changed.contains_key(id)
+    }
+
+    /// The ids of the records that were written since.
+    pub fn outdated_ids(&self) -> impl Iterator<Item = &str> {
+        self.changed.keys().map(String::as_str)
+    }
+}
+
 struct Scope<V> {
     state: Mutex<State<V>>,
     /// Lets one update run at a time. It keeps a load that was cancelled, for the next caller.
@@ -111,7 +131,7 @@ struct State<V> {
     /// When the last update of `view` began. It has every write from before.
     updated: u64,
     /// Records that were written, and when that was notified.
-    changed: BTreeMap<String, u64>,
+    changed: Arc<BTreeMap<String, u64>>,
     /// When everything was last invalidated.
     invalidated: u64,
 }
@@ -153,10 +173,10 @@ impl<V> State<V> {
     fn note(&mut self, id: Option<&str>) {
         self.clock += 1;
         if let Some(id) = id.filter(|_| self.changed.len() < MAX_CHANGED) {
-            self.changed.insert(id.into(), self.clock);
+            Arc::make_mut(&mut self.changed).insert(id.into(), self.clock);
         } else {
             (self.view, self.ticket, self.invalidated) = (None, None, self.clock);
-            self.changed.clear();
+            self.changed = Arc::default();
         }
     }
 
@@ -242,14 +262,37 @@ impl<V: View> Views<V> {
 
     /// Drops a scope's view.
     pub fn release(&self, name: &str) {
-        let kept = lock(&self.kept).remove(name);
-        kept.into_iter().for_each(|scope| lock(&scope.state).is_kept = false);
+        self.stop_keeping(name);
         drop_view(&self.scopes, name);
     }
 
-    fn ticket(&self, name: &str, view: &V) -> Option<Ticket> {
+    fn stop_keeping(&self, name: &str) {
+        let kept = lock(&self.kept).remove(name);
+        kept.into_iter().for_each(|scope| lock(&scope.state).is_kept = false);
+    }
+
+    /// Loads and [keeps](Self::keep) a view for a [`crate::Preloader`], and returns its charge. One
+    /// that is empty or too large is not kept.
+    pub async fn preload(&self, name: &str) -> Result<Option<Charge>> {
+        // Before the load, which would otherwise displace what was cached on use.
+        self.keep(name);
+        let charge = match self.get(name).await {
+            Err(crate::Error::TooLarge(_)) => None,
+            view => Self::charge(name, &*view?),
+        };
+        if charge.is_none() {
+            self.stop_keeping(name);
+        }
+        Ok(charge)
+    }
+
+    fn charge(name: &str, view: &V) -> Option<Charge> {
         let bytes = Some(view.footprint()).filter(|bytes| *bytes > 0)?;
-        let charge = Charge::new(view.owner(name), bytes + SCOPE_BYTES).with_key(name);
+        Some(Charge::new(view.owner(name), bytes + SCOPE_BYTES))
+    }
+
+    fn ticket(&self, name: &str, view: &V) -> Option<Ticket> {
+        let charge = Self::charge(name, view)?.with_key(name);
         let (scopes, name) = (Arc::downgrade(&self.scopes), name.to_owned());
         let release = move || scopes.upgrade().iter().for_each(|it| drop_view(it, &name));
         Some(self.database.on_use().charge(charge, release))
@@ -275,12 +318,12 @@ impl<V: View> Views<V> {
             .current()
     }
 
-    /// The last view, and the ids of the records that were written since.
+    /// What is in memory. It reads nothing.
     #[must_use]
-    pub fn outdated(&self, scope: &str) -> Option<(Arc<V>, Vec<String>)> {
+    pub fn last(&self, scope: &str) -> Option<LastView<V>> {
         let scopes = self.scopes.read().unwrap_or_else(PoisonError::into_inner);
         let state = lock(&scopes.get(scope)?.state);
-        Some((state.view.clone()?, state.changed.keys().cloned().collect()))
+        Some(LastView { view: state.view.clone()?, changed: Arc::clone(&state.changed) })
     }
 
     /// The view with all writes of this process, and those of others up to a second ago. One that
@@ -392,7 +435,7 @@ impl<V: View> Views<V> {
         *load = None;
         let mut state = lock(&scope.state);
         if state.invalidated == invalidated {
-            state.changed.retain(|_, notified| *notified > clock);
+            Arc::make_mut(&mut state.changed).retain(|_, notified| *notified > clock);
             state.view = Some(Arc::clone(&view));
             state.updated = clock;
             state.ticket = if state.is_kept { None } else { self.ticket(name, &view) };

@@ -296,9 +296,9 @@ impl Iam {
         if let Some(view) = self.database.unless_silent(self.suspensions.get("")).await? {
             return Ok(view);
         }
-        let outdated = self.suspensions.outdated("");
+        let last = self.suspensions.last("");
         let session = key.session.as_ref();
-        match outdated.and_then(|(view, changed)| view.despite(&changed, &key.account, session)) {
+        match last.and_then(|it| it.view.despite(it.outdated_ids(), &key.account, session)) {
             Some(view) => Ok(Arc::new(view)),
             None => Ok(self.suspensions.get("").await?),
         }

@@ -160,12 +160,7 @@ impl<'a> Call<'a> {
 
     /// Like [`Self::decide`], but names the resource in the event and turns a denial into an error.
     pub fn authorize(&self, access: &Access<'_>) -> Result<()> {
-        self.authorize_as(access, access.resource)
-    }
-
-    /// Like [`Self::authorize`], but a denial calls the resource `name`.
-    pub fn authorize_as(&self, access: &Access<'_>, name: &str) -> Result<()> {
-        self.decide(access).map_err(|denial| self.deny(access.action, name, denial))?;
+        self.decide(access).map_err(|denial| self.deny(access.action, access.resource, denial))?;
         self.record_use(access);
         Ok(())
     }

@@ -221,7 +221,7 @@ impl Iam {
             return Ok(view);
         }
         let updated = Box::pin(self.database.unless_silent(self.quotas.get(""))).await?;
-        match updated.or_else(|| Some(self.quotas.outdated("")?.0)) {
+        match updated.or_else(|| Some(self.quotas.last("")?.view)) {
             Some(view) => Ok(view),
             None => Ok(self.quotas.get("").await?),
         }

@@ -56,14 +56,14 @@ impl Suspensions {
 
     /// A stand-in for a caller, while the `changed` accounts cannot be read: they count as shut out.
     /// `None` if the caller depends on one of them.
-    pub(crate) fn despite(
+    pub(crate) fn despite<'a>(
         &self,
-        changed: &[String],
+        changed: impl Iterator<Item = &'a str>,
         account: &AccountId,
         session: Option<&Session>,
     ) -> Option<Self> {
         let mut view = self.clone();
-        for id in changed.iter().map(|id| AccountId::new(id)) {
+        for id in changed.map(AccountId::new) {
             if id == account || session.is_some_and(|it| it.suspensions.contains_key(&id)) {
                 return None;
             }
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn an_account_that_cannot_be_read_stops_only_what_depends_on_it() {
         let despite = |account, session| {
-            Suspensions::default().despite(&["a".into()], &AccountId::new(account), session)
+            Suspensions::default().despite(["a"].into_iter(), &AccountId::new(account), session)
         };
         let chained =
             Session { suspensions: [(AccountId::new("a"), 0)].into(), ..Session::default() };

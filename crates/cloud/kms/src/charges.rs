@@ -51,7 +51,7 @@ fn a_key_is_charged_what_it_takes() {
             let record: Key = serde_json::from_str(&stored).unwrap();
             record.materials.iter().flat_map(|it| &it.object).for_each(|it| drop(it.at(1)));
             let policy = Arc::new(Policy::parse(&record.policy, PolicyKind::Resource).unwrap());
-            Arc::new(LoadedKey::new(record, policy, Some(Grants::default()), UnixMillis::EPOCH))
+            Arc::new(LoadedKey::new(record, policy, false, UnixMillis::EPOCH))
         };
         assert_charged(&format!("{count} of each"), load, |it| it.charge().total());
     }

@@ -13,15 +13,17 @@ use crate::state::Kms;
 
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
-impl Kms {
-    /// The current index of the key with this record id, unless it is too large.
-    pub(crate) async fn grant_index(&self, key: &str) -> database::Result<Option<Arc<Grants>>> {
-        match self.grants.latest(key).await {
-            Err(database::Error::TooLarge(_)) => Ok(None),
-            index => index.map(Some),
-        }
+/// A key's index, unless it is too large.
+pub(crate) fn unless_too_large(
+    index: database::Result<Arc<Grants>>,
+) -> database::Result<Option<Arc<Grants>>> {
+    match index {
+        Err(database::Error::TooLarge(_)) => Ok(None),
+        index => index.map(Some),
     }
+}
 
+impl Kms {
     /// Visits an index of each page of the grants whose ids sort after `after`. Scans take turns, so
     /// that together they hold one page and one connection.
     pub(crate) async fn scan_grants(
@@ -58,7 +60,7 @@ impl Kms {
             found.extend(index.to(name, after).take(wanted).cloned());
             if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        match self.grant_index(key).await? {
+        match unless_too_large(self.grants.latest(key).await)? {
             Some(index) => add(&index).break_value().unwrap_or_default(),
             None => self.scan_grants(key, after, add).await?,
         }

@@ -8,7 +8,7 @@ use crate::model::external::{ExternalStore, OuterKey};
 use crate::model::grant::Grant;
 use crate::model::key::Key;
 use crate::model::records::{Alias, Store};
-use crate::state::{Kms, LoadedKey};
+use crate::state::Kms;
 
 /// A key's record can take 100 KB.
 const KEYS_PER_READ: usize = 50;
@@ -30,11 +30,8 @@ const EXTERNAL_STORES: Source<Kms> = Source {
 pub(crate) const KEYS: Source<Kms> = Source {
     name: "keys",
     table: Key::TABLE,
-    rules: &[(Key::TABLE, Evict::Id), (Grant::TABLE, Evict::Scope)],
-    release: |kms, id| {
-        kms.keys.release(id);
-        kms.grants.release(id);
-    },
+    rules: &[(Key::TABLE, Evict::Id)],
+    release: |kms, id| kms.keys.release(id),
 };
 
 const OUTER_KEYS: Source<Kms> = Source {
@@ -51,6 +48,14 @@ pub(crate) const ALIASES: Source<Kms> = Source {
     release: |kms, id| kms.aliases.release(id),
 };
 
+/// Each entry has the grants of one key.
+const GRANTS: Source<Kms> = Source {
+    name: "grants",
+    table: Grant::TABLE,
+    rules: &[(Grant::TABLE, Evict::Scope)],
+    release: |kms, key| kms.grants.release(key),
+};
+
 impl Kms {
     /// Keeps all custom key stores, keys, grants and aliases in memory, as far as they fit.
     pub fn preload(self: &Arc<Self>, preloader: &Arc<Preloader>) {
@@ -65,6 +70,7 @@ impl Kms {
         preloader.fill(ALIASES, self, |kms, ids, _| async move {
             kms.aliases.preload::<Alias>(&kms.database, &ids).await
         });
+        preloader.fill(GRANTS, self, load_grants);
     }
 }
 
@@ -78,46 +84,44 @@ async fn load_stores(kms: Arc<Kms>, ids: Vec<String>, _room: usize) -> Result<Lo
     Ok(loaded)
 }
 
-/// It checks the room after each key, because one key can have 50,000 grants.
 async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, room: usize) -> Result<Loaded> {
     let (mut loaded, mut bytes) = (Loaded::new(), 0);
     for ids in ids.chunks(KEYS_PER_READ) {
         let reservation = kms.keys.reserve(ids);
         // Before the query, because a use leaves memory only once it is stored.
         let uses = Vec::from_iter(ids.iter().map(|id| Some(kms.unsaved_uses().get(id)?.time)));
-        let missing = reservation.keys();
-        let mut stored = match kms.key_reader.query(&missing).await {
+        let mut stored = match kms.key_reader.query(&reservation.keys()).await {
             // What is kept must be charged. The rest is asked for again.
             Err(_) if !loaded.is_empty() => break,
             stored => stored?,
         };
-        missing
-            .iter()
-            .filter(|id| !stored.contains_key(*id))
-            .for_each(|id| kms.grants.release(id));
+
         for (id, unsaved_use) in ids.iter().zip(uses) {
-            if let Some(stored) = stored.remove(id) {
-                // Otherwise its grants would displace what was cached on use.
-                if stored.has_grants {
-                    kms.grants.keep(id);
-                }
-                match kms.assemble(stored, unsaved_use).await {
-                    Err(_) if !loaded.is_empty() => return Ok(loaded),
-                    key => key?.into_iter().for_each(|key| reservation.store(id, key)),
-                }
+            if let Some(key) = stored.remove(id).and_then(|it| kms.assemble(it, unsaved_use)) {
+                reservation.store(id, key);
             }
-            let key = kms.keys.keep(id);
-            match &key {
-                Some(key) if key.grants.is_empty() => kms.grants.release(id),
-                Some(_) => kms.grants.keep(id),
-                None => {}
-            }
-            let charge = key.as_deref().map(LoadedKey::charge);
+            let charge = kms.keys.keep_charged(id);
             bytes += charge.as_ref().map_or(0, Charge::total);
             loaded.push(charge);
             if bytes > room {
                 return Ok(loaded);
             }
+        }
+    }
+    Ok(loaded)
+}
+
+async fn load_grants(kms: Arc<Kms>, keys: Vec<String>, room: usize) -> Result<Loaded> {
+    let (mut loaded, mut bytes) = (Loaded::new(), 0);
+    for key in &keys {
+        let charge = match kms.grants.preload(key).await {
+            Err(_) if !loaded.is_empty() => break,
+            charge => charge?,
+        };
+        bytes += charge.as_ref().map_or(0, Charge::total);
+        loaded.push(charge);
+        if bytes > room {
+            break;
         }
     }
     Ok(loaded)

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Region, Result, SmallString, UnixMillis};
-use casemate_database::{Cache, Charge, Database, Record, Secrets, View as _, Views, footprint};
+use casemate_database::{Cache, Charge, Database, Record, Secrets, Views, footprint};
 use casemate_iam::policy::Policy;
 use casemate_iam::{AccountLimiter, Quota};
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use crate::key_reader::{KeyReader, StoredKey};
 use crate::limits::KEYS_CACHED;
 use crate::model::deadline::RefusedCall;
 use crate::model::disposal_queue::DisposalQueue;
+use crate::model::grant::Grant;
 use crate::model::grant_index::Grants;
 use crate::model::key::{Key, KeyState, Origin};
 use crate::model::records::{Alias, LastUse};
@@ -80,7 +81,7 @@ pub struct Kms {
     pub(crate) search_rate: AccountLimiter,
     pub(crate) keys: Cache<LoadedKey>,
     pub(crate) key_reader: Arc<KeyReader>,
-    /// Of the keys that have any. They outlast the entries of `keys`.
+    /// By the record ids of their keys.
     pub(crate) grants: Views<Grants>,
     /// Held while the grants of a key that has no index are read.
     pub(crate) grant_scan: tokio::sync::Mutex<()>,
@@ -95,24 +96,22 @@ pub struct Kms {
     unsaved_refusals: Mutex<BTreeMap<String, RefusedCall>>,
 }
 
-/// A key with everything needed to authorize its use.
+/// A key with its parsed policy.
 pub(crate) struct LoadedKey {
     pub(crate) record: Key,
     pub(crate) arn: String,
     pub(crate) parsed_policy: Arc<Policy>,
-    pub(crate) grants: Grants,
-    /// Whether its grants are too large for the memory. `grants` is then empty.
-    pub(crate) lacks_index: bool,
+    /// Unset if it has none, which spares most keys an entry in [`Kms::grants`].
+    may_have_grants: AtomicBool,
     pub(crate) use_recorded_at: AtomicI64,
     pub(crate) refusal_recorded_at: AtomicI64,
 }
 
 impl LoadedKey {
-    /// `grants` is unset if their index is too large.
     pub(crate) fn new(
         mut record: Key,
         parsed_policy: Arc<Policy>,
-        grants: Option<Grants>,
+        has_grants: bool,
         used_at: UnixMillis,
     ) -> Self {
         record.materials.shrink_to_fit();
@@ -121,11 +120,18 @@ impl LoadedKey {
             arn: record.arn(),
             record,
             parsed_policy,
-            lacks_index: grants.is_none(),
-            grants: grants.unwrap_or_default(),
+            may_have_grants: has_grants.into(),
             use_recorded_at: used_at.0.into(),
             refusal_recorded_at: 0.into(),
         }
+    }
+
+    pub(crate) fn may_have_grants(&self) -> bool {
+        self.may_have_grants.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_grant(&self) {
+        self.may_have_grants.store(true, Ordering::Release);
     }
 
     pub(crate) fn charge(&self) -> Charge {
@@ -134,8 +140,7 @@ impl LoadedKey {
         let handles = HANDLE_BYTES * (self.materials.len() + self.imports.len());
         let bytes = footprint::<Self>(&(&self.record, &self.arn)) + self.arn.len() + handles;
         let policy = &self.parsed_policy;
-        Charge::new(&self.account, bytes + self.grants.footprint())
-            .sharing(policy, policy.footprint())
+        Charge::new(&self.account, bytes).sharing(policy, policy.footprint())
     }
 }
 
@@ -175,7 +180,8 @@ impl Kms {
             hsms: Pool::new(clusters, database.clone(), secrets.clone()),
             external: External::new(endpoints, database.clone(), secrets.clone()),
             keys: Cache::new(&database, KEYS_CACHED, preload::KEYS.rules)
-                .charging(LoadedKey::charge),
+                .charging(LoadedKey::charge)
+                .marking(&database, Grant::TABLE, LoadedKey::note_grant),
             key_reader: KeyReader::new(database.clone()),
             grants: Views::new(&database, KEYS_CACHED),
             grant_scan: ().into(),
@@ -217,26 +223,20 @@ impl Kms {
         // In this order, because a use leaves memory only once it is stored.
         let unsaved = self.unsaved_uses().get(record_id).map(|used| used.time);
         let Some(stored) = self.key_reader.read(record_id).await? else { return Ok(None) };
-        let key = self.assemble(stored, unsaved).await?;
+        let key = self.assemble(stored, unsaved);
         key.map(Some).ok_or_else(|| Error::internal("a stored key policy is malformed"))
     }
 
-    /// Adds a key's grants. `None` if its policy is malformed.
-    pub(crate) async fn assemble(
+    /// `None` if its policy is malformed.
+    pub(crate) fn assemble(
         &self,
         stored: StoredKey,
         unsaved_use: Option<UnixMillis>,
-    ) -> casemate_database::Result<Option<LoadedKey>> {
+    ) -> Option<LoadedKey> {
         let StoredKey { record, has_grants, used_at } = stored;
-        let Some(parsed_policy) = self.policies.get(&record.policy) else {
-            return Ok(None);
-        };
-        let mut grants = Some(Grants::default());
-        if has_grants {
-            grants = self.grant_index(&record.id()).await?.as_deref().cloned();
-        }
+        let parsed_policy = self.policies.get(&record.policy)?;
         let used_at = unsaved_use.max(used_at).unwrap_or(UnixMillis::EPOCH);
-        Ok(Some(LoadedKey::new(record, parsed_policy, grants, used_at)))
+        Some(LoadedKey::new(record, parsed_policy, has_grants, used_at))
     }
 
     pub(crate) async fn alias(&self, arn: &str) -> Result<Option<Arc<Alias>>> {

@@ -78,7 +78,7 @@ pub type Loaded = Vec<Option<Charge>>;
 pub struct Source<T> {
     /// Its name in the status and the metrics.
     pub name: &'static str,
-    /// The table whose ids are the cache's keys.
+    /// The table whose ids are the cache's keys, or whose scopes are if its rule says so.
     pub table: &'static str,
     /// The writes that invalidate an entry.
     pub rules: &'static [(&'static str, Evict)],
@@ -281,8 +281,18 @@ impl Task {
     }
 
     async fn ids_after(&self, after: &str) -> Result<Vec<String>> {
-        let table = self.cache.table;
-        let select = format!("SELECT id FROM {table} WHERE id > $1 ORDER BY id LIMIT {BATCH_ROWS}");
+        let Preload { table, rules, .. } = *self.cache;
+        let select = if rules.contains(&(table, Evict::Scope)) {
+            // It skips from scope to scope, where DISTINCT would visit every record.
+            format!(
+                "WITH RECURSIVE scopes (name) AS (SELECT MIN(scope) FROM {table} WHERE scope > $1 \
+                   UNION ALL SELECT (SELECT MIN(scope) FROM {table} WHERE scope > name) \
+                   FROM scopes WHERE name IS NOT NULL) \
+                 SELECT name FROM scopes WHERE name IS NOT NULL LIMIT {BATCH_ROWS}"
+            )
+        } else {
+            format!("SELECT id FROM {table} WHERE id > $1 ORDER BY id LIMIT {BATCH_ROWS}")
+        };
         let rows = self.all.database.read(Statement::new(select).text(after)).await?;
         rows.iter().map(|row| row.text(0).map(String::from)).collect()
     }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use casemate_aws_wire::AccountId;
 use casemate_database::{Cache, Database, Evict, Record as _, Sorted, Views};
@@ -77,6 +78,33 @@ async fn a_load_that_fails_finds_nothing_or_is_cancelled_decides_nothing_for_its
         }
         assert_eq!(second.await, Ok(Some(Arc::new(7))));
     }
+}
+
+#[tokio::test]
+async fn a_write_marks_the_value_of_its_scope_whether_that_is_cached_or_being_loaded() {
+    let (_directory, database) = sqlite().await;
+    let mark = |it: &AtomicBool| it.store(true, Ordering::Relaxed);
+    let [cached, loading, reserved] =
+        [(); 3].map(|()| Cache::new(&database, 8, &[]).marking(&database, Item::TABLE, mark));
+    let gate = Semaphore::new(1);
+    let load = || async { gate.acquire().await.map(|_open| Some(AtomicBool::new(false))) };
+    for key in ["all", "other"] {
+        cached.get_or_load(key, load).await.unwrap();
+    }
+
+    let closed = gate.acquire().await.unwrap();
+    let caller = arrive(loading.get_or_load("all", load));
+    let keys = ["all".to_owned()];
+    let reservation = reserved.reserve(&keys);
+    write(&database, 1).await;
+    drop(closed);
+    caller.await.unwrap();
+    reservation.store("all", AtomicBool::new(false));
+
+    for cache in [&cached, &loading, &reserved] {
+        assert!(cache.get("all").unwrap().load(Ordering::Relaxed));
+    }
+    assert!(!cached.get("other").unwrap().load(Ordering::Relaxed));
 }
 
 #[tokio::test]

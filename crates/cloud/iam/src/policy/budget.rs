@@ -44,7 +44,14 @@ impl Budget {
         self.remaining().min(STEPS_PER_TURN)
     }
 
-    pub(super) fn remaining(&self) -> usize {
+    /// The steps that remain.
+    #[must_use]
+    pub fn remaining(&self) -> usize {
         self.0.load(Ordering::Relaxed)
+    }
+
+    /// Returns to an earlier value of [`Self::remaining`], so that a decision can be repeated.
+    pub fn rewind(&self, remaining: usize) {
+        self.0.store(remaining, Ordering::Relaxed);
     }
 }

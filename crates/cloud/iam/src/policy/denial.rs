@@ -57,6 +57,15 @@ impl Denial {
     /// All that a caller learns about a resource that is not shared with them, or does not exist.
     pub const NOT_SHARED: Self = Self::ImplicitDeny { policy_type: PolicyType::Resource };
 
+    /// Whether a KMS grant could change the decision.
+    #[must_use]
+    pub const fn yields_to_grant(&self) -> bool {
+        matches!(
+            self,
+            Self::ImplicitDeny { policy_type: PolicyType::Resource | PolicyType::Identity }
+        )
+    }
+
     /// The reason, as it ends an access-denied message.
     #[must_use]
     pub fn reason(&self, action: &str) -> String {

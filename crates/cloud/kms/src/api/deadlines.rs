@@ -31,18 +31,19 @@ async fn next(request: &Request<'_>, loss: Loss, horizon: UnixMillis) -> Result<
     let calls = database.get_many::<RefusedCall>(&ids).await?;
     // A key that is still called comes before those that are due earlier.
     candidates.sort_by_cached_key(|it| calls.iter().all(|call| call.key != *it.key()));
-    let may_list_aliases = request.permits("kms:ListAliases", None);
+    let may_list_aliases = request.permits_operation("kms:ListAliases");
     let mut keys = Vec::new();
     for deadline in &candidates {
         let Some(key) = request.kms.key(deadline.key()).await? else { continue };
-        if !deadline.holds_for(&key) || !request.permits("kms:DescribeKey", Some(&key)) {
+        if !deadline.holds_for(&key) || !request.permits("kms:DescribeKey", &key).await? {
             continue;
         }
         if keys.len() == LISTED_MAX {
             return Ok(json!({ "Keys": keys, "Truncated": true }));
         }
         let call = calls.iter().find(|it| it.key == *deadline.key() && it.holds_for(&key));
-        let call = call.filter(|_| request.permits("kms:GetKeyLastUsage", Some(&key)));
+        let is_shown = call.is_some() && request.permits("kms:GetKeyLastUsage", &key).await?;
+        let call = call.filter(|_| is_shown);
         keys.push(json!({
             "KeyId": key.id,
             "Alias": key.aliases.first().filter(|_| may_list_aliases),

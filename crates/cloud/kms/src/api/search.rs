@@ -43,7 +43,7 @@ pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output>
     let after = input.marker.as_deref().unwrap_or_default();
     let ids = database.search::<SearchEntry>(&scope, after, &wanted, CANDIDATES_MAX + 1).await?;
 
-    let aliases = request.permits("kms:ListAliases", None);
+    let aliases = request.permits_operation("kms:ListAliases");
     let (mut keys, mut examined, mut more) = (Vec::new(), None, ids.len() > CANDIDATES_MAX);
     for id in ids.iter().take(CANDIDATES_MAX) {
         let entry = entry(request, id, &input, &words, aliases).await?;
@@ -70,7 +70,7 @@ async fn entry(
     aliases: bool,
 ) -> Result<Option<Value>> {
     let Some(key) = request.kms.key(SearchEntry::key_record(id)).await? else { return Ok(None) };
-    let readable = request.permits("kms:DescribeKey", Some(&key));
+    let readable = request.permits("kms:DescribeKey", &key).await?;
     let text = searchable_text(&key, aliases, readable);
     if !words.iter().all(|word| text.contains(word)) || (input.state.is_some() && !readable) {
         return Ok(None);

@@ -5,19 +5,29 @@ use std::ops::ControlFlow;
 use casemate_aws_wire::{Arn, Code, Error, Result, Tags};
 use casemate_database::Record as _;
 use casemate_iam::policy::{
-    Access, Policy, PolicyKind, Principal, PrincipalIds, PrincipalMatch, ResourcePolicy,
+    Access, Denial, Policy, PolicyKind, Principal, PrincipalIds, PrincipalMatch, ResourcePolicy,
     tag_context, tag_values,
 };
 use casemate_iam::principals;
 
 use super::Request;
 use crate::errors::{ensure, limit_exceeded};
+use crate::grant_scan::unless_too_large;
 use crate::limits::POLICY_BYTES_MAX;
 use crate::model::grant::{Grant, Terms, is_service};
 use crate::model::grant_index::{Grants, Wanted};
 use crate::model::key::Key;
 use crate::model::root_arn;
 use crate::state::LoadedKey;
+
+type Decision = std::result::Result<(), Denial>;
+
+/// What to do with the grants of a key whose index is too large for the memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Oversized {
+    Scan,
+    Ignore,
+}
 
 /// What the caller asks to do.
 #[derive(Clone, Copy, Default)]
@@ -60,29 +70,62 @@ impl Request<'_> {
         self.authorize_account("*", None, Permission::default())
     }
 
-    pub(crate) fn authorize(&self, key: &LoadedKey, permission: Permission<'_>) -> Result<()> {
-        self.authorize_granted(key, permission, self.best_grant(key, &key.grants, &permission))
-    }
-
-    /// Like [`Self::authorize`], but reads the grants of a key that lacks their index.
-    pub(super) async fn authorize_by_scan(
+    /// Decides on `key` by the policies and its grants, and records nothing. The database is read
+    /// only if nothing in memory allows the request, and a grant could.
+    pub(super) async fn decide(
         &self,
         key: &LoadedKey,
         permission: Permission<'_>,
-    ) -> Result<()> {
-        let mut best = self.best_grant(key, &key.grants, &permission);
-        let visit = |page: &Grants| {
-            best = best.max(self.best_grant(key, page, &permission));
-            if best < PrincipalMatch::Exact {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        };
-        if key.lacks_index {
-            self.kms.scan_grants(&key.id(), "", visit).await?;
+        oversized: Oversized,
+    ) -> Result<Decision> {
+        let steps = self.call.budget().remaining();
+        let cached = self.best_cached_grant(key, &permission);
+        let decision = self.decide_granted(key, permission, cached);
+        if !(decision.as_ref().is_err_and(Denial::yields_to_grant) && key.may_have_grants()) {
+            return Ok(decision);
         }
-        self.authorize_granted(key, permission, best)
+
+        let stored = Box::pin(self.best_stored_grant(key, &permission, oversized)).await?;
+        if stored <= cached {
+            return Ok(decision);
+        }
+
+        // What the cache held must not decide whether the policies are too complex.
+        self.call.budget().rewind(steps);
+        Ok(self.decide_granted(key, permission, stored))
+    }
+
+    fn decide_granted(
+        &self,
+        key: &LoadedKey,
+        permission: Permission<'_>,
+        grant: PrincipalMatch,
+    ) -> Decision {
+        let context = |name: &str| self.condition(name, Some(key), &permission);
+        self.call.decide(&Access { grant, context: &context, ..self.access(key, &permission) })
+    }
+
+    /// Without grants and condition keys.
+    fn access<'a>(&self, key: &'a LoadedKey, permission: &Permission<'a>) -> Access<'a> {
+        Access {
+            owner: Some(&key.account),
+            policy: ResourcePolicy::Required(&key.parsed_policy, &key.principal_ids),
+            ..Access::new(permission.action.unwrap_or(self.action), &key.arn)
+        }
+    }
+
+    /// Adds a decision to the event, and turns a denial into an error.
+    pub(super) fn enforce(
+        &self,
+        key: &LoadedKey,
+        permission: Permission<'_>,
+        decision: Decision,
+    ) -> Result<()> {
+        let access = self.access(key, &permission);
+        let name = permission.shown_as.unwrap_or(&key.arn);
+        decision.map_err(|denial| self.call.deny(access.action, name, denial))?;
+        self.call.record_use(&access);
+        Ok(())
     }
 
     pub(crate) fn authorize_granted(
@@ -91,15 +134,7 @@ impl Request<'_> {
         permission: Permission<'_>,
         grant: PrincipalMatch,
     ) -> Result<()> {
-        let access = Access {
-            action: permission.action.unwrap_or(self.action),
-            resource: &key.arn,
-            owner: Some(&key.account),
-            policy: ResourcePolicy::Required(&key.parsed_policy, &key.principal_ids),
-            grant,
-            context: &|name| self.condition(name, Some(key), &permission),
-        };
-        self.call.authorize_as(&access, permission.shown_as.unwrap_or(&key.arn))
+        self.enforce(key, permission, self.decide_granted(key, permission, grant))
     }
 
     /// Authorizes the use of a key that does not exist yet, so the event must not have its ARN.
@@ -118,19 +153,16 @@ impl Request<'_> {
         decision.map_err(|denial| self.call.deny(action, name, denial))
     }
 
-    /// Whether the caller may perform `action` on `key`, or without one on `*`. Records nothing.
-    pub(crate) fn permits(&self, action: &str, key: Option<&LoadedKey>) -> bool {
+    /// Whether the caller may perform an action that has no resource. Records nothing.
+    pub(crate) fn permits_operation(&self, action: &str) -> bool {
+        let context = |name: &str| self.condition(name, None, &Permission::default());
+        self.call.decide(&Access { context: &context, ..Access::new(action, "*") }).is_ok()
+    }
+
+    /// Whether the caller may perform `action` on a key in a list. Records nothing.
+    pub(crate) async fn permits(&self, action: &str, key: &LoadedKey) -> Result<bool> {
         let permission = Permission { action: Some(action), ..Permission::default() };
-        let context = |name: &str| self.condition(name, key.map(|it| &it.record), &permission);
-        let access = Access { context: &context, ..Access::new(action, "*") };
-        let access = key.map_or(access, |key| Access {
-            resource: &key.arn,
-            owner: Some(&key.account),
-            policy: ResourcePolicy::Required(&key.parsed_policy, &key.principal_ids),
-            grant: self.best_grant(key, &key.grants, &permission),
-            ..access
-        });
-        self.call.decide(&access).is_ok()
+        Ok(self.decide(key, permission, Oversized::Ignore).await?.is_ok())
     }
 
     pub(crate) fn denied(&self, resource: &str, reason: &str) -> Error {
@@ -160,11 +192,47 @@ impl Request<'_> {
         Principal::parse(principal).map(matches).unwrap_or_default()
     }
 
+    /// A grant in memory counts until it is written itself, so the key's other grants can change
+    /// without holding up its callers.
+    fn best_cached_grant(&self, key: &LoadedKey, permission: &Permission<'_>) -> PrincipalMatch {
+        let last = key.may_have_grants().then(|| self.kms.grants.last(&key.id())).flatten();
+        let Some(last) = last else { return PrincipalMatch::None };
+        self.best_grant(key, &last.view, permission, |grant| !last.is_outdated(&grant.id))
+    }
+
+    async fn best_stored_grant(
+        &self,
+        key: &Key,
+        permission: &Permission<'_>,
+        oversized: Oversized,
+    ) -> Result<PrincipalMatch> {
+        let best_of = |grants: &Grants| self.best_grant(key, grants, permission, |_| true);
+        let id = key.id();
+        if let Some(index) = unless_too_large(self.kms.grants.get(&id).await)? {
+            return Ok(best_of(&index));
+        }
+
+        let mut best = PrincipalMatch::None;
+        let visit = |page: &Grants| {
+            best = best.max(best_of(page));
+            if best < PrincipalMatch::Exact {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        };
+        if oversized == Oversized::Scan {
+            self.kms.scan_grants(&id, "", visit).await?;
+        }
+        Ok(best)
+    }
+
     fn best_grant(
         &self,
         key: &Key,
         grants: &Grants,
         permission: &Permission<'_>,
+        counts: impl Fn(&Grant) -> bool,
     ) -> PrincipalMatch {
         if grants.is_empty() {
             return PrincipalMatch::None;
@@ -185,6 +253,7 @@ impl Request<'_> {
             .chain(&self.service_names(&key.account))
             .chain([&root_arn(&caller.account)])
             .flat_map(|name| grants.permitting(name, &wanted).map(move |grant| (name, grant)))
+            .filter(|(_, grant)| counts(grant))
             .map(|(name, grant)| self.matches_caller(name, grant))
             .find(|closeness| *closeness != PrincipalMatch::None)
             .unwrap_or_default()

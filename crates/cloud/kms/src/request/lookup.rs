@@ -7,8 +7,10 @@ use casemate_aws_wire::{AccountId, Arn, Code, Error, Result, SmallString};
 use casemate_database::Record;
 use casemate_iam::policy::Denial;
 
+use super::authorization::Oversized;
 use super::{Permission, Request};
 use crate::errors::{ensure, incorrect_key, key_not_found, not_found};
+use crate::grant_scan::unless_too_large;
 use crate::model::algorithms::{Algorithm, Spec, Usage};
 use crate::model::grant::{Grant, GrantToken, GrantTokens};
 use crate::model::key::{KeyState, is_key_id};
@@ -152,34 +154,38 @@ impl Request<'_> {
             found = Box::pin(self.find_for(action, found.name)).await?;
             ensure(found.stored, || Error::unavailable("The key is being created. Try again."))?;
         }
-        let Found { key, name, alias, .. } = found;
+
+        let Found { mut key, name, alias, .. } = found;
         let shown_as = (key.account != self.account()).then_some(name);
         let permission = Permission { alias, shown_as, ..permission };
-        match self.authorize(&key, permission) {
-            Err(_) if key.lacks_index => {
-                Box::pin(self.authorize_by_scan(&key, permission)).await.map(|()| key)
-            }
-            Err(denial) if !tokens.0.is_empty() => {
-                if !Box::pin(self.names_new_grant(&key, tokens)).await? {
-                    return Err(denial);
-                }
-                let key = Box::pin(self.kms.load_key(&key.id())).await?.ok_or(denial)?;
-                Box::pin(self.authorize_by_scan(&key, permission)).await.map(|()| Arc::new(key))
-            }
-            decision => decision.map(|()| key),
+        let mut decision = self.decide(&key, permission, Oversized::Scan).await?;
+        if decision.is_err()
+            && !tokens.0.is_empty()
+            && let Some(reloaded) = Box::pin(self.reload_for(&key, tokens)).await?
+        {
+            key = Arc::new(reloaded);
+            decision = self.decide(&key, permission, Oversized::Scan).await?;
         }
+
+        self.enforce(&key, permission, decision)?;
+        Ok(key)
     }
 
-    /// Whether a token names a grant of `key` that is stored but not cached.
-    async fn names_new_grant(&self, key: &LoadedKey, tokens: &GrantTokens) -> Result<bool> {
+    /// If a token names a stored grant of `key`, updates its grants and reads it again.
+    async fn reload_for(&self, key: &LoadedKey, tokens: &GrantTokens) -> Result<Option<LoadedKey>> {
         let named =
             tokens.0.iter().flat_map(GrantToken::ids).filter(|(key_id, _)| *key_id == key.id);
         let ids = BTreeSet::from_iter(named.map(|(_, id)| id.to_owned()));
         let stored = self.kms.database.get_many::<Grant>(&Vec::from_iter(ids)).await?;
-        let is_cached = |grant: &Grant| {
-            key.grants.get(&grant.id).is_some_and(|it| it.principal_ids == grant.principal_ids)
-        };
-        Ok(stored.iter().any(|grant| grant.key_arn == key.arn && !is_cached(grant)))
+        if stored.iter().all(|grant| grant.key_arn != key.arn) {
+            return Ok(None);
+        }
+
+        let id = key.id();
+        let (reloaded, index) = tokio::join!(self.kms.load_key(&id), self.kms.grants.latest(&id));
+        unless_too_large(index)?;
+        key.note_grant();
+        reloaded
     }
 
     pub(crate) async fn usable_key(

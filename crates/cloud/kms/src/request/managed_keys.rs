@@ -6,7 +6,6 @@ use casemate_iam::policy::{Policy, PolicyKind};
 use serde_json::json;
 
 use super::Request;
-use crate::model::grant_index::Grants;
 use crate::model::key::{Key, Rotation};
 use crate::model::records::Alias;
 use crate::model::{arn, root_arn};
@@ -63,7 +62,7 @@ impl Request<'_> {
         };
         let parsed =
             Policy::parse(&record.policy, PolicyKind::Resource).map_err(Error::internal)?;
-        Ok(Some(LoadedKey::new(record, parsed.into(), Some(Grants::default()), UnixMillis::EPOCH)))
+        Ok(Some(LoadedKey::new(record, parsed.into(), false, UnixMillis::EPOCH)))
     }
 
     /// Stores a key from [`Self::future_managed_key`], unless another request was first.
