@@ -27,6 +27,8 @@ pub(crate) mod report;
 mod simulation;
 mod step;
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use casemate_aws_wire::{UnixMillis, ids};
@@ -41,8 +43,30 @@ use record::{Deployment, Phase};
 use report::{Problem, Report};
 
 use self::executor::Executor;
+use crate::pool::drains;
 use crate::site::Site;
 use crate::site::error::{HostingError, Result};
+
+/// What the database has about one cluster's daemons.
+pub(crate) struct Stored {
+    record: Deployment,
+    /// Those of their hosts that are drained.
+    drained: BTreeSet<Ipv4Addr>,
+}
+
+impl Stored {
+    pub(crate) fn read(site: &Site, id: &str) -> Result<Self> {
+        let found = site.run(site.database.get::<Deployment>(id))?;
+        let record = Deployment { id: id.to_owned(), ..found.unwrap_or_default() };
+
+        let hosts = record.instances.iter().map(|it| it.provider_ip);
+        let drained = match site.driver.inventory() {
+            Some(_) => site.run(drains::among(&site.database, hosts.collect()))?,
+            None => BTreeSet::new(),
+        };
+        Ok(Self { record, drained })
+    }
+}
 
 /// Runs one pass. A step that fails is reported and does not hold up the later ones.
 pub(crate) fn reconcile(
@@ -51,14 +75,10 @@ pub(crate) fn reconcile(
     custodian: &dyn Custodian,
     monitor: &mut Monitor,
 ) -> Result<Report> {
-    let stored = site.run(site.database.get::<Deployment>(&plan.id))?;
-    let record = Deployment { id: plan.id.clone(), ..stored.unwrap_or_default() };
-    let seen = monitor.poll(site, &record)?;
-    monitor.log_failures(&record, &seen);
-    let mut setting = setting(site, custodian, &record, &seen)?;
-    if setting.on_hosts && Situation::new(plan, &record, &seen, &setting).needs_vacancies() {
-        placement::add_vacancies(site, &mut setting.pool, seen.terms().or(plan.attested.as_ref()))?;
-    }
+    let stored = Stored::read(site, &plan.id)?;
+    let (seen, setting) = observe(site, plan, custodian, &stored, monitor)?;
+    let record = stored.record;
+
     let mut problem = protect(site, plan, &record, &seen).err().map(Problem::in_step("protect"));
     let mut executor = Executor { site, plan, custodian, monitor, seen: &seen, record };
     let (mut acted, mut blocked) = (false, Vec::new());
@@ -87,13 +107,56 @@ pub(crate) fn reconcile(
     Ok(Report::of(&situation, acted, blocked, problem))
 }
 
+/// The report of a pass that has no step to take, or else `None`. It takes none, so `stored` may
+/// be outdated.
+pub(crate) fn inspect(
+    site: &Site,
+    plan: &Plan,
+    custodian: &dyn Custodian,
+    stored: &Stored,
+    monitor: &mut Monitor,
+) -> Result<Option<Report>> {
+    let (seen, setting) = observe(site, plan, custodian, stored, monitor)?;
+    let situation = Situation::new(plan, &stored.record, &seen, &setting);
+
+    let mut blocked = Vec::new();
+    for (_, rule) in RULES {
+        match rule(&situation) {
+            Decision::Step(_) => return Ok(None),
+            Decision::Idle => {}
+            Decision::Blocked(reason) => blocked.push(reason),
+        }
+    }
+
+    let problem = protect(site, plan, &stored.record, &seen).err().map(Problem::in_step("protect"));
+    Ok(Some(Report::of(&situation, false, blocked, problem)))
+}
+
+fn observe(
+    site: &Site,
+    plan: &Plan,
+    custodian: &dyn Custodian,
+    stored: &Stored,
+    monitor: &mut Monitor,
+) -> Result<(Observation, Setting)> {
+    let record = &stored.record;
+    let seen = monitor.poll(site, record)?;
+    monitor.log_failures(record, &seen);
+
+    let mut setting = setting(site, custodian, stored, &seen)?;
+    if setting.on_hosts && Situation::new(plan, record, &seen, &setting).needs_vacancies() {
+        placement::add_vacancies(site, &mut setting.pool, seen.terms().or(plan.attested.as_ref()))?;
+    }
+    Ok((seen, setting))
+}
+
 fn setting(
     site: &Site,
     custodian: &dyn Custodian,
-    record: &Deployment,
+    stored: &Stored,
     seen: &Observation,
 ) -> Result<Setting> {
-    let pool = site.driver.inventory().map(|it| placement::read_pool(site, it, record));
+    let pool = site.driver.inventory().map(|it| placement::describe_pool(it, stored));
     let view = seen.view.as_ref();
     let may_raise =
         view.is_some_and(|it| it.status.possible_feature_level > it.status.feature_level);
@@ -103,7 +166,7 @@ fn setting(
         authority: site.credentials.newest_authority()?.public_key().to_vec(),
         network: site.config.network,
         on_hosts: pool.is_some(),
-        pool: pool.transpose()?.unwrap_or_default(),
+        pool: pool.unwrap_or_default(),
         grace: Duration::from_secs(site.config.grace_seconds),
         now: UnixMillis::now(),
         agreed_time: may_raise.then(|| custodian.agreed_time()).flatten(),

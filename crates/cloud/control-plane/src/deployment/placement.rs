@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use casemate_database::Transaction;
 use casemate_sdk::provider::Custody;
 
+use super::Stored;
 use super::planner::Pool;
 use super::record::{Deployment, Instance, Slot};
 use crate::driver::{Inventory, Vacancy};
@@ -12,23 +13,18 @@ use crate::network::{
     PROVIDER_POOL, allocate_address, allocations, lock_allocations, release_address,
     reserve_address,
 };
-use crate::pool::drains;
 use crate::site::Site;
 use crate::site::error::{HostingError, Result, invalid};
 
 /// The zones of a cluster's hosts, and which of them are drained. It asks no host.
-pub(super) fn read_pool(
-    site: &Site,
-    inventory: &dyn Inventory,
-    record: &Deployment,
-) -> Result<Pool> {
-    let hosts = || record.instances.iter().map(|it| it.provider_ip);
-    Ok(Pool {
-        zones: hosts().filter_map(|host| Some((host, inventory.zone(host)?))).collect(),
+pub(super) fn describe_pool(inventory: &dyn Inventory, stored: &Stored) -> Pool {
+    let hosts = stored.record.instances.iter().map(|it| it.provider_ip);
+    Pool {
+        zones: hosts.filter_map(|host| Some((host, inventory.zone(host)?))).collect(),
         machines: inventory.machines(),
-        drained: site.run(drains::among(&site.database, hosts().collect()))?,
+        drained: stored.drained.clone(),
         ..Pool::default()
-    })
+    }
 }
 
 /// Adds the hosts that a cluster with these terms could take.

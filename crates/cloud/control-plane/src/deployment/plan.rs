@@ -30,6 +30,7 @@ pub enum ClusterKind {
 }
 
 /// The provider's key among the recipients of backups.
+#[derive(Clone)]
 pub(crate) enum Recipient {
     /// Not known at the moment.
     Unchanged,

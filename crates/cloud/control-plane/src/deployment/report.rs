@@ -84,6 +84,14 @@ impl Report {
         self.blocked.iter().any(|it| matches!(it, Reason::NoCapacity { .. }))
     }
 
+    /// Whether all daemons serve, and the pass has neither acted nor failed.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        !self.pause.is_zero()
+            && self.problem.is_none()
+            && self.slots.values().all(|it| *it == Condition::Ready)
+            && self.view.as_ref().is_none_or(|view| view.health.has_majority)
+    }
+
     pub(super) fn of(
         situation: &Situation<'_>,
         acted: bool,

@@ -2,6 +2,7 @@
 //! slow cluster delays no other.
 
 pub(crate) mod passes;
+mod resting;
 mod retention;
 pub(crate) mod service;
 pub(crate) mod tenant;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use casemate_database::Record as _;
 
 use self::passes::Passes;
+use self::resting::RestingClusters;
 use self::retention::Retention;
 use self::worker::{Job, Shared, Worker};
 use crate::clusters::census::Census;
@@ -58,6 +60,7 @@ impl Reconciler {
             deletions,
         };
         let shared = Arc::new(Shared {
+            resting: RestingClusters::new(&passes),
             passes,
             census,
             hosts,
@@ -166,6 +169,8 @@ impl Supervisor {
             self.seen.get(&it.id).is_some_and(|seen| std::ptr::eq(seen, it) || seen == it)
         };
         for changed in clusters.into_iter().filter(|it| !is_seen(it)) {
+            // The mirror can be ahead of the journal's notifications.
+            self.shared.resting.end_rest(&changed.id);
             self.workers.get(&Job::Tenant(changed.id.clone())).inspect(|worker| worker.wake());
         }
         self.seen = table;

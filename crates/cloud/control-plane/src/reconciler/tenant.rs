@@ -15,6 +15,7 @@ use super::tenant_status::{self, custody};
 use crate::backups::copies::RestoreHistory;
 use crate::backups::tenant as tenant_backups;
 use crate::clusters::adoption;
+use crate::deployment::Stored;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Unknown, View};
 use crate::deployment::plan::{ClusterKind, Custodian, Plan, Recipient, with_witness};
@@ -70,34 +71,53 @@ pub(crate) fn reconcile(
     {
         report.problem = Some(Problem { step: "resume-writes", error });
     }
-    let mut next = tenant.cluster.clone();
-    // The CSR appears together with the HSM's `ACTIVE`, because scripts wait for either.
-    let ready = |view: &&View| report.slots.get(&view.from.slot.id) == Some(&Condition::Ready);
-    if let Some(view) = report.view.as_ref().filter(ready) {
-        if tenant.certify(&mut next, view, monitor)? {
-            report.pause = Duration::ZERO;
-        } else if view.lifecycle() == Some(Lifecycle::Initialized) {
-            report.pause = report.pause.min(ACTIVATION_POLL);
-        }
-    }
-    // The record is older than the cluster's initialization.
-    if let Some(backup) =
-        report.backup.as_ref().filter(|_| next.certificates.cluster_certificate.is_none())
-    {
-        let link = Link::read(tenant.open_backup(&backup.content)?).map_err(ProviderError::from)?;
-        let certificate = casemate_keyfile::certificates_to_pem(&[link.certificate().to_vec()]);
-        next.certificates.cluster_certificate = Some(certificate);
-    }
-    tenant_status::apply(&mut next, &report);
-    let machines = site.driver.inventory().map(Inventory::machines);
-    tenant_status::note_hosts(&mut next, &report, machines.as_ref());
-    if next.state == ClusterState::Active && next.state_message.is_empty() {
-        next.state_message = notice.unwrap_or_default();
-    }
+
+    let next = tenant.conclude(&mut report, notice, monitor)?;
     if next != tenant.cluster {
         site.run(publish(site, &tenant.cluster, &next))?;
     }
     Ok(Some(report))
+}
+
+/// What a pass reads, as far as a cluster at rest needs it.
+pub(super) struct Records {
+    cluster: Cluster,
+    stored: Stored,
+    history: RestoreHistory,
+}
+
+impl Records {
+    pub(super) fn read(passes: &Passes, id: &str) -> Result<Option<Self>> {
+        let site = &passes.site;
+        let Some(cluster) = site.run(site.database.get(id))? else { return Ok(None) };
+        let stored = Stored::read(site, id)?;
+        let history = site.run(site.database.get(id))?.unwrap_or_default();
+        Ok(Some(Self { cluster, stored, history }))
+    }
+}
+
+/// The report of a pass that has nothing to do, or else `None`. It changes neither the HSMs nor the
+/// database, so `records` may be outdated.
+pub(super) fn inspect(
+    passes: &Passes,
+    records: &Records,
+    may_upgrade: bool,
+    recipient: Recipient,
+    monitor: &mut Monitor,
+) -> Result<Option<Report>> {
+    let tenant = Tenant { passes, cluster: records.cluster.clone() };
+    let plan = tenant.plan(may_upgrade, recipient);
+    let report = deployment::inspect(&passes.site, &plan, &tenant, &records.stored, monitor)?;
+    let Some(mut report) = report else { return Ok(None) };
+
+    let lifecycle = report.view.as_ref().and_then(View::lifecycle);
+    if lifecycle == Some(Lifecycle::Uninitialized) && tenant.cluster.trust_anchor.is_some() {
+        // The customer's certificate is yet to be installed.
+        return Ok(None);
+    }
+
+    let next = tenant.conclude(&mut report, records.history.notice(), monitor)?;
+    Ok((next == tenant.cluster).then_some(report))
 }
 
 /// From here on the deployment keeps the backup's content alive, even if its owner deletes it.
@@ -181,6 +201,43 @@ impl Tenant<'_> {
         let attestation = source.custody.as_ref().map(Into::into);
         let record = Backup { custody: custody(source), attestation, ..Backup::of(&self.cluster) };
         self.passes.backups.as_newest(record)
+    }
+
+    /// The API's record after a pass.
+    fn conclude(
+        &self,
+        report: &mut Report,
+        notice: Option<String>,
+        monitor: &mut Monitor,
+    ) -> Result<Cluster> {
+        let mut next = self.cluster.clone();
+        // The CSR appears together with the HSM's `ACTIVE`, because scripts wait for either.
+        let ready = |view: &&View| report.slots.get(&view.from.slot.id) == Some(&Condition::Ready);
+        if let Some(view) = report.view.as_ref().filter(ready) {
+            if self.certify(&mut next, view, monitor)? {
+                report.pause = Duration::ZERO;
+            } else if view.lifecycle() == Some(Lifecycle::Initialized) {
+                report.pause = report.pause.min(ACTIVATION_POLL);
+            }
+        }
+
+        // The record is older than the cluster's initialization.
+        if let Some(backup) =
+            report.backup.as_ref().filter(|_| next.certificates.cluster_certificate.is_none())
+        {
+            let link =
+                Link::read(self.open_backup(&backup.content)?).map_err(ProviderError::from)?;
+            let certificate = casemate_keyfile::certificates_to_pem(&[link.certificate().to_vec()]);
+            next.certificates.cluster_certificate = Some(certificate);
+        }
+
+        tenant_status::apply(&mut next, report);
+        let machines = self.passes.site.driver.inventory().map(Inventory::machines);
+        tenant_status::note_hosts(&mut next, report, machines.as_ref());
+        if next.state == ClusterState::Active && next.state_message.is_empty() {
+            next.state_message = notice.unwrap_or_default();
+        }
+        Ok(next)
     }
 
     /// Publishes the CSR, and later installs the customer's certificate. Returns whether it acted.

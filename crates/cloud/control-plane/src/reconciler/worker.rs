@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::passes::Passes;
+use super::resting::RestingClusters;
 use super::retention::Retention;
-use super::tenant;
 use crate::clusters::FIRST_SERVICE_CLUSTER;
 use crate::clusters::census::Census;
 use crate::deployment::monitor::Monitor;
@@ -43,6 +43,7 @@ pub(super) struct Shared {
     pub(super) hosts: Arc<PoolHosts>,
     pub(super) maintenance: Arc<Maintenance>,
     pub(super) retention: Retention,
+    pub(super) resting: RestingClusters,
     pub(super) stopping: AtomicBool,
     pub(super) findings: Mutex<Findings>,
 }
@@ -108,7 +109,7 @@ impl Job {
             (Self::Tenant(id), Some(unknown)) => {
                 monitor.unknown = unknown;
                 let recipient = escrow_key.map_or(Recipient::Unchanged, Recipient::Escrow);
-                tenant::reconcile(&shared.passes, id, proven, recipient, monitor)?
+                shared.resting.reconcile(id, proven, recipient, monitor)?
             }
             (Self::Service(name), Some(unknown)) => {
                 monitor.unknown = unknown;
