@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::AccountId;
 use casemate_crypto::digest;
-use casemate_database::{Database, Record as _};
+use casemate_database::{Cache, Database, Evict, Record as _, Sorted, Views};
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -34,12 +34,16 @@ use crate::network::{Rule, SecurityGroup};
 /// Twice a pod's termination grace period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_POLL: Duration = Duration::from_millis(250);
+const CLUSTERS_CACHED: usize = 10_000;
 
 /// The driver for many machines.
 pub(super) struct KubernetesDriver {
     api: Api,
     config: KubernetesConfig,
     database: Database,
+    /// With `groups`, what each pass derives a cluster's NetworkPolicy from.
+    clusters: Cache<Cluster>,
+    groups: Views<Sorted<SecurityGroup>>,
     runtime: Handle,
     updates: Throttle,
     /// A digest of the pod's settings, so that changing one restarts the HSMs in turn.
@@ -58,7 +62,11 @@ impl KubernetesDriver {
         let settings = json!([container, config.image_pull_secrets, placement, security]);
         let release = hex::encode(&digest::sha256(&[settings.to_string().as_bytes()])[..8]);
         let api = Api::new(&config, runtime.clone())?;
-        Ok(Self { api, config, database, runtime, updates: Throttle::default(), release })
+
+        let clusters = Cache::new(&database, CLUSTERS_CACHED, &[(Cluster::TABLE, Evict::Id)]);
+        let groups = Views::new(&database, CLUSTERS_CACHED);
+        let updates = Throttle::default();
+        Ok(Self { api, config, database, clusters, groups, runtime, updates, release })
     }
 
     /// A cluster's NetworkPolicy, and the stored rules that are left out of it.
@@ -66,13 +74,15 @@ impl KubernetesDriver {
         if !self.config.security_groups || shared.account.is_none() {
             return Ok((shared.network_policy(Some(json!({}))), Vec::new()));
         }
-        let cluster = self.runtime.block_on(self.database.get::<Cluster>(shared.cluster));
+        let read = || self.database.get::<Cluster>(shared.cluster);
+        let cluster = self.runtime.block_on(self.clusters.get_or_load(shared.cluster, read));
         let Some(cluster) = cluster.map_err(io::Error::other)? else {
             return Ok((shared.network_policy(None), Vec::new()));
         };
-        let groups = self.runtime.block_on(self.database.list::<SecurityGroup>(&cluster.scope()));
-        let mut groups = groups.map_err(io::Error::other)?;
-        groups.retain(|group| group.vpc_id == cluster.vpc_id);
+        let all = self.runtime.block_on(self.groups.get(&cluster.scope()));
+        let all = all.map_err(io::Error::other)?;
+        let groups =
+            Vec::from_iter(all.records().filter(|it| it.vpc_id == cluster.vpc_id).cloned());
         let clients = security_groups::client_selector(&cluster.security_group, &groups);
         let ignored = groups.iter().flat_map(|group| {
             let name = |rule: &Rule| {
