@@ -9,6 +9,7 @@ use casemate_aws_wire::{Error, Region, Result, SmallString, UnixMillis};
 use casemate_database::{Cache, Charge, Database, Record, Secrets, Views, footprint};
 use casemate_iam::policy::Policy;
 use casemate_iam::{AccountLimiter, Quota};
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::external::{Endpoints, External};
@@ -211,6 +212,11 @@ impl Kms {
 
     pub(crate) async fn key(&self, record_id: &str) -> Result<Option<Arc<LoadedKey>>> {
         self.keys.get_or_load(record_id, || self.load_key(record_id)).await
+    }
+
+    /// In the order of the ids. Those that are not cached share their queries.
+    pub(crate) async fn keys(&self, record_ids: &[&str]) -> Vec<Result<Option<Arc<LoadedKey>>>> {
+        join_all(record_ids.iter().map(|id| self.key(id))).await
     }
 
     pub(crate) async fn key_in(&self, region: &Region, id: &str) -> Result<Option<Arc<LoadedKey>>> {

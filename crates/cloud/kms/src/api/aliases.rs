@@ -134,15 +134,13 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let (page, database) = (page(&input.marker, input.limit, 50, 100)?, &request.kms.database);
     request.authorize_operation()?;
-    let mut aliases = Vec::<Alias>::new();
-    if let Some(name) = &input.key_id {
+    let aliases: Vec<Alias> = if let Some(name) = &input.key_id {
         let key = request.find(name).await?.key;
-        for name in &key.aliases {
-            aliases.extend(database.get(&arn(&key.region, &key.account, name)).await?);
-        }
+        let arns = key.aliases.iter().map(|name| arn(&key.region, &key.account, name));
+        database.get_many(&Vec::from_iter(arns)).await?
     } else {
-        aliases = database.page(&request.scope(), &page.after, page.limit + 1).await?;
-    }
+        database.page(&request.scope(), &page.after, page.limit + 1).await?
+    };
     let entry = |alias: &Alias| {
         json!({
             "AliasName": alias.name,

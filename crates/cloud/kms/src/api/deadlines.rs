@@ -33,23 +33,26 @@ async fn next(request: &Request<'_>, loss: Loss, horizon: UnixMillis) -> Result<
     candidates.sort_by_cached_key(|it| calls.iter().all(|call| call.key != *it.key()));
     let may_list_aliases = request.permits_operation("kms:ListAliases");
     let mut keys = Vec::new();
-    for deadline in &candidates {
-        let Some(key) = request.kms.key(deadline.key()).await? else { continue };
-        if !deadline.holds_for(&key) || !request.permits("kms:DescribeKey", &key).await? {
-            continue;
+    for deadlines in candidates.chunks(LISTED_MAX + 1) {
+        let records = Vec::from_iter(deadlines.iter().map(|it| it.key().as_str()));
+        for (deadline, key) in deadlines.iter().zip(request.kms.keys(&records).await) {
+            let Some(key) = key? else { continue };
+            if !deadline.holds_for(&key) || !request.permits("kms:DescribeKey", &key).await? {
+                continue;
+            }
+            if keys.len() == LISTED_MAX {
+                return Ok(json!({ "Keys": keys, "Truncated": true }));
+            }
+            let call = calls.iter().find(|it| it.key == *deadline.key() && it.holds_for(&key));
+            let is_shown = call.is_some() && request.permits("kms:GetKeyLastUsage", &key).await?;
+            let call = call.filter(|_| is_shown);
+            keys.push(json!({
+                "KeyId": key.id,
+                "Alias": key.aliases.first().filter(|_| may_list_aliases),
+                "Date": Timestamp(key.deletion.and_then(|it| it.at).unwrap_or(deadline.due)),
+                "LastRefusedCall": call.map(|it| Timestamp(it.time)),
+            }));
         }
-        if keys.len() == LISTED_MAX {
-            return Ok(json!({ "Keys": keys, "Truncated": true }));
-        }
-        let call = calls.iter().find(|it| it.key == *deadline.key() && it.holds_for(&key));
-        let is_shown = call.is_some() && request.permits("kms:GetKeyLastUsage", &key).await?;
-        let call = call.filter(|_| is_shown);
-        keys.push(json!({
-            "KeyId": key.id,
-            "Alias": key.aliases.first().filter(|_| may_list_aliases),
-            "Date": Timestamp(key.deletion.and_then(|it| it.at).unwrap_or(deadline.due)),
-            "LastRefusedCall": call.map(|it| Timestamp(it.time)),
-        }));
     }
     Ok(json!({ "Keys": keys, "Truncated": candidates.len() == CANDIDATES_MAX }))
 }

@@ -9,6 +9,7 @@ use crate::model::key::KeyState;
 use crate::model::records::KeyCount;
 use crate::model::search::{SearchEntry, searchable_text, state_word};
 use crate::request::Request;
+use crate::state::LoadedKey;
 use crate::wire::{Marker, Text, input};
 
 const PAGE_KEYS: usize = 25;
@@ -45,18 +46,25 @@ pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output>
 
     let aliases = request.permits_operation("kms:ListAliases");
     let (mut keys, mut examined, mut more) = (Vec::new(), None, ids.len() > CANDIDATES_MAX);
-    for id in ids.iter().take(CANDIDATES_MAX) {
-        let entry = entry(request, id, &input, &words, aliases).await?;
-        // Only a visible key makes another page, or that page would reveal a hidden match.
-        if entry.is_some() && keys.len() == PAGE_KEYS {
-            more = true;
-            break;
+    'candidates: for ids in ids[..ids.len().min(CANDIDATES_MAX)].chunks(PAGE_KEYS + 1) {
+        let records = Vec::from_iter(ids.iter().map(|id| SearchEntry::key_record(id)));
+        for (id, key) in ids.iter().zip(request.kms.keys(&records).await) {
+            let entry = match key? {
+                Some(key) => entry(request, &key, &input, &words, aliases).await?,
+                None => None,
+            };
+            // Only a visible key makes another page, or that page would reveal a hidden match.
+            if entry.is_some() && keys.len() == PAGE_KEYS {
+                more = true;
+                break 'candidates;
+            }
+            if keys.len() < PAGE_KEYS {
+                examined = Some(id);
+            }
+            keys.extend(entry);
         }
-        if keys.len() < PAGE_KEYS {
-            examined = Some(id);
-        }
-        keys.extend(entry);
     }
+
     let marker = examined.filter(|_| more);
     let total = database.get::<KeyCount>(&scope).await?.map_or(0, |count| count.keys);
     request.reply(json!({ "Keys": keys, "NextMarker": marker, "TotalKeys": total }))
@@ -64,19 +72,17 @@ pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output>
 
 async fn entry(
     request: &Request<'_>,
-    id: &str,
+    key: &LoadedKey,
     input: &Search,
     words: &[String],
     aliases: bool,
 ) -> Result<Option<Value>> {
-    let Some(key) = request.kms.key(SearchEntry::key_record(id)).await? else { return Ok(None) };
-    let readable = request.permits("kms:DescribeKey", &key).await?;
-    let text = searchable_text(&key, aliases, readable);
+    let readable = request.permits("kms:DescribeKey", key).await?;
+    let text = searchable_text(key, aliases, readable);
     if !words.iter().all(|word| text.contains(word)) || (input.state.is_some() && !readable) {
         return Ok(None);
     }
-    let metadata =
-        if readable { metadata::describe(request.kms, &key).await? } else { Value::Null };
+    let metadata = if readable { metadata::describe(request.kms, key).await? } else { Value::Null };
     let aliases: Vec<_> = key.aliases.iter().filter(|_| aliases).collect();
     Ok(Some(json!({ "KeyId": key.id, "Aliases": aliases, "KeyMetadata": metadata })))
 }
