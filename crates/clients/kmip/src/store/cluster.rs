@@ -51,6 +51,8 @@ pub(crate) trait Cluster {
         selector: Selector<'_>,
         visit: impl FnMut(Stored<'_>) -> Result<()>,
     ) -> Result<()>;
+    /// It reads none of them, and may count those that other users have shared.
+    fn has_more_records_than(&self, count: usize) -> Result<bool>;
     fn exists(&self, number: u64) -> Result<bool>;
     fn create(&self, role: Role, label: &str, value: &[u8]) -> Result<u64>;
     /// Writes a key again, with a new role if one is given. Returns whether the key exists.
@@ -165,6 +167,15 @@ impl Cluster for Hsms<'_> {
         }
         // Without a login, a search succeeds and finds nothing.
         self.user().map(drop)
+    }
+
+    fn has_more_records_than(&self, count: usize) -> Result<bool> {
+        let mut search = Search::new(Role::Record.on_data().class(ObjectClass::Data));
+        let mut seen = 0;
+        while !search.is_done() && seen <= count {
+            seen += search.next_page(self.0, count + 1 - seen)?.len();
+        }
+        Ok(seen > count)
     }
 
     fn exists(&self, number: u64) -> Result<bool> {

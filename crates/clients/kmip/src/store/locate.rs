@@ -13,8 +13,12 @@ use crate::limits::ATTEMPTS_MAX;
 use crate::ttlv::Date;
 use crate::version::Version;
 
+/// This many objects take no more requests one by one than a scan does.
+const SINGLE_READS_MIN: usize = 4;
 /// Beyond this many objects, reading all records in pages is faster than a request for each.
 const SINGLE_READS_MAX: usize = 2_000;
+/// A scan reads about this many records in the time of a round trip between zones.
+const RECORDS_PER_ROUND_TRIP: usize = 100;
 
 pub(crate) struct Located {
     /// Newest first.
@@ -50,9 +54,9 @@ impl<C: Cluster> Store<C> {
         };
         let (mut candidates, mut earlier) = (self.candidates(filter)?, None);
         for _ in 0..ATTEMPTS_MAX {
-            let Some(all) = candidates.filter(|all| all.len().min(enough) <= SINGLE_READS_MAX)
-            else {
-                return Ok(Located { uids: self.locate_by_scan(matches)?, is_complete: true });
+            let all = match candidates {
+                Some(all) if !self.should_scan(filter, all.len().min(enough))? => all,
+                _ => return Ok(Located { uids: self.locate_by_scan(matches)?, is_complete: true }),
             };
             let found = self.locate_among(&all, enough, matches)?;
             if !found.uids.is_empty() || all.is_empty() || !filter.has(rules::NAME) {
@@ -67,6 +71,16 @@ impl<C: Cluster> Store<C> {
             earlier = Some(all);
         }
         Err(Failure::new(Reason::GeneralFailure, "this name keeps moving: try again"))
+    }
+
+    /// Whether a scan should replace this many reads of single objects.
+    fn should_scan(&self, filter: &AttributeList, reads: usize) -> Result<bool> {
+        // A scan could miss a name that a Re-key is moving.
+        if reads <= SINGLE_READS_MIN || filter.has(rules::NAME) {
+            return Ok(false);
+        }
+        Ok(reads > SINGLE_READS_MAX
+            || !self.cluster.has_more_records_than(reads * RECORDS_PER_ROUND_TRIP)?)
     }
 
     fn locate_among(

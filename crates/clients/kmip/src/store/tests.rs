@@ -65,6 +65,11 @@ impl Cluster for Link<'_> {
         Ok(())
     }
 
+    fn has_more_records_than(&self, count: usize) -> Result<bool> {
+        self.call()?;
+        Ok(self.model.objects.borrow().values().filter(|it| it.0 == Role::Record).count() > count)
+    }
+
     fn exists(&self, number: u64) -> Result<bool> {
         self.call().map(|()| self.model.objects.borrow().contains_key(&number))
     }
@@ -394,6 +399,21 @@ fn a_sweep_keeps_the_record_of_a_relabelled_key_and_stops_at_an_unknown_form() {
     let before = model.objects.borrow().clone();
     assert!(model.gateway().sweep().unwrap_err().message.contains("a newer gateway"));
     assert_eq!(*model.objects.borrow(), before);
+}
+
+#[test]
+fn the_calls_that_locate_a_group_do_not_grow_with_it() {
+    let model = Model::default();
+    let calls = [10, 40].map(|members| {
+        for number in model.visible().len()..members {
+            create(&model.gateway(), &[&number.to_string()]).unwrap();
+        }
+        let gateway = model.gateway();
+        let found = gateway.locate(&AttributeList(vec![group()]), usize::MAX, NOW).unwrap();
+        assert_eq!(found.uids.len(), members);
+        gateway.cluster.calls.get()
+    });
+    assert_eq!(calls[0], calls[1]);
 }
 
 /// Clusters hold these bytes and labels, so they must not change.
