@@ -15,21 +15,36 @@ static CLIENTS: RwLock<BTreeMap<u64, Arc<Client>>> = RwLock::new(BTreeMap::new()
 static NEXT_HANDLE: AtomicU64 = AtomicU64::new(1);
 
 /// The settings of `casemate.toml` that Java applies.
-#[derive(Default)]
 pub(crate) struct Options {
     pub(crate) clear_key_extraction: bool,
     pub(crate) unstored_session_keys: bool,
+    pub(crate) prefetch_attributes: bool,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            clear_key_extraction: false,
+            unstored_session_keys: false,
+            prefetch_attributes: true,
+        }
+    }
 }
 
 /// Opens a client for what `Configuration.java` wrote.
 pub(crate) fn open(request: &mut Request<'_>) -> Result<(u64, Options)> {
     let from_file = |file: ConfigFile| {
         let ConfigFile {
-            config, clear_key_extraction, unstored_session_keys, public_objects, ..
+            config,
+            clear_key_extraction,
+            unstored_session_keys,
+            public_objects,
+            prefetch_attributes,
+            ..
         } = file;
         (
             Client::new(config).with_public_objects(public_objects),
-            Options { clear_key_extraction, unstored_session_keys },
+            Options { clear_key_extraction, unstored_session_keys, prefetch_attributes },
         )
     };
     let (client, options) = match request.number()? {

@@ -41,7 +41,8 @@ pub(crate) fn execute(bytes: &[u8]) -> Result<Reply> {
         (OPEN, _) => {
             let (handle, options) = clients::open(request)?;
             let reply = Reply::success().number(handle).number(options.clear_key_extraction.into());
-            Ok(reply.number(options.unstored_session_keys.into()))
+            let reply = reply.number(options.unstored_session_keys.into());
+            Ok(reply.number(options.prefetch_attributes.into()))
         }
         (CLOSE, handle) => {
             clients::close(handle);

@@ -8,6 +8,7 @@ import casemate.jce.hsm.Template;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.math.BigInteger;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.Key;
@@ -30,6 +31,8 @@ import java.util.Date;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Random;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import javax.crypto.Cipher;
 import javax.crypto.SecretKey;
 import javax.crypto.SecretKeyFactory;
@@ -149,6 +152,19 @@ final class Fixtures {
             .inheritIO()
             .start();
     assertEquals(0, process.waitFor());
+  }
+
+  /** Counts the requests that the HSMs have served, including the few that this takes. */
+  static long requests() throws Exception {
+    ProcessBuilder command = new ProcessBuilder("casemate", "cluster", "status", "--json");
+    command.environment().put("CASEMATE_ROLE", "admin");
+    command.environment().put("CASEMATE_PIN", "admin:letmein-admin");
+    Process process = command.start();
+    String status = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+    assertEquals(0, process.waitFor());
+
+    Matcher counts = Pattern.compile("\"requests\": *(\\d+)").matcher(status);
+    return counts.results().map(it -> Long.valueOf(it.group(1))).reduce(Long::sum).orElseThrow();
   }
 
   private static KeyPair generate(String kind, Provider provider) throws Exception {

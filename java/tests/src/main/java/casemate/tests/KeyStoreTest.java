@@ -28,6 +28,8 @@ import java.security.KeyStoreException;
 import java.security.UnrecoverableKeyException;
 import java.security.cert.Certificate;
 import java.util.Collections;
+import java.util.List;
+import java.util.stream.IntStream;
 import javax.crypto.KeyGenerator;
 import javax.crypto.SecretKey;
 import javax.crypto.spec.SecretKeySpec;
@@ -122,6 +124,35 @@ class KeyStoreTest {
     KeyStore later = open(Fixtures.PIN);
     assertArrayEquals(chain, later.getCertificateChain("provisioned"));
     later.deleteEntry("provisioned");
+  }
+
+  @Test
+  void readingEveryListedEntryTakesFewerRequestsThanThereAreEntries() throws Exception {
+    KeyStore store = open(Fixtures.OTHER_PIN);
+    KeyPair pair = softwarePair("secp256r1");
+    Certificate[] chain = selfSigned(pair, BC);
+    List<String> aliases = IntStream.range(10, 30).mapToObj(it -> "listed-" + it).toList();
+    for (String alias : aliases) {
+      store.setKeyEntry(alias, pair.getPrivate(), null, chain);
+    }
+
+    long before = Fixtures.requests();
+    assertEquals(aliases, Collections.list(store.aliases()));
+    for (String alias : aliases) {
+      assertTrue(store.isKeyEntry(alias) && !store.isCertificateEntry(alias));
+      assertArrayEquals(chain, store.getCertificateChain(alias));
+      assertEquals("EC", store.getKey(alias, null).getAlgorithm());
+      assertEquals(aliases.get(0), store.getCertificateAlias(chain[0]));
+    }
+    long requests = Fixtures.requests() - before;
+
+    // The provider's own writes show at once.
+    assertEquals(aliases, Collections.list(store.aliases()));
+    for (String alias : aliases) {
+      store.deleteEntry(alias);
+      assertFalse(store.containsAlias(alias));
+    }
+    assertTrue(requests < aliases.size(), requests + " requests");
   }
 
   private static KeyStore open(String pin) throws Exception {

@@ -31,7 +31,15 @@ final class Request {
     UNWRAP,
     DERIVE,
     ENCAPSULATE,
-    DECAPSULATE
+    DECAPSULATE;
+
+    /** Whether a search could have another result afterwards. */
+    boolean mayWrite() {
+      return switch (this) {
+        case RANDOM, FIND, GET, VALUE, SIGN, VERIFY, ENCRYPT, DECRYPT, WRAP -> false;
+        default -> true;
+      };
+    }
   }
 
   private ByteBuffer buffer = ByteBuffer.allocate(256);

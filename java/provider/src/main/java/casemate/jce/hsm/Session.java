@@ -9,6 +9,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.UnaryOperator;
 import java.util.stream.IntStream;
 
@@ -19,10 +20,12 @@ public final class Session {
   private final Configuration configuration;
   private final UnaryOperator<HsmException> exceptions;
   private final SessionKeys keys = new SessionKeys();
+  private final AtomicLong writes = new AtomicLong();
   private volatile long handle;
   private volatile String user;
   private volatile boolean clearKeyExtraction;
   private volatile boolean unstoredSessionKeys;
+  private volatile boolean prefetchAttributes;
   private Cleaner.Cleanable cleanable;
   private boolean closed;
   private boolean implicit = true;
@@ -48,6 +51,7 @@ public final class Session {
       long opened = reply.number();
       clearKeyExtraction = reply.number() == 1;
       unstoredSessionKeys = reply.hasMore() && reply.number() == 1;
+      prefetchAttributes = reply.hasMore() && reply.number() == 1;
       cleanable = CLEANER.register(this, () -> new Request(Function.CLOSE, opened).send());
       handle = opened;
     }
@@ -70,6 +74,18 @@ public final class Session {
   /** Whether the open configuration sets {@code client.unstored_keys} to {@code session}. */
   public boolean unstoredSessionKeys() {
     return unstoredSessionKeys;
+  }
+
+  /** Whether the open configuration leaves {@code client.prefetch_attributes} on. */
+  public boolean prefetchAttributes() {
+    return prefetchAttributes;
+  }
+
+  /** Differs after each of this session's writes, logins and logouts. */
+  public record Version(long login, long writes) {}
+
+  public Version version() {
+    return new Version(user == null ? 0 : loginGeneration(), writes.get());
   }
 
   public boolean isLoggedIn() {
@@ -138,6 +154,10 @@ public final class Session {
         forgetLostLogin();
       }
       throw e;
+    } finally {
+      if (function.mayWrite()) {
+        writes.incrementAndGet();
+      }
     }
   }
 

@@ -38,8 +38,12 @@ public record Token(Connection connection, Profile profile) {
 
   /** Finds the token keys and the labeled session keys that have these attributes. */
   public List<HsmKey> findKeys(Template query) {
-    return Stream.concat(
-            connection.find(query).stream(), connection.findSessionKeys(query).stream())
+    return withSessionKeys(connection.find(query), query);
+  }
+
+  /** Like {@link #findKeys}, if the token objects are known. */
+  public List<HsmKey> withSessionKeys(List<HsmObject> found, Template query) {
+    return Stream.concat(found.stream(), connection.findSessionKeys(query).stream())
         .filter(object -> KeyAlgorithm.of(object).isPresent())
         .map(this::key)
         .toList();

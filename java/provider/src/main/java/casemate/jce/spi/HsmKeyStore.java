@@ -6,8 +6,8 @@ import casemate.jce.hsm.HsmException;
 import casemate.jce.hsm.HsmObject;
 import casemate.jce.hsm.ObjectClass;
 import casemate.jce.hsm.Template;
-import casemate.jce.key.KeyAlgorithm;
 import casemate.jce.key.Labels;
+import casemate.jce.key.Listing;
 import casemate.jce.key.Token;
 import java.io.IOException;
 import java.io.InputStream;
@@ -38,17 +38,22 @@ import javax.crypto.SecretKey;
  * a label. Changes take effect at once, and entry passwords are ignored.
  */
 final class HsmKeyStore extends KeyStoreSpi {
+  private static final Template CERTIFICATES = ObjectClass.CERTIFICATE.template();
+
   private final Token token;
   private final Connection connection;
+  private final Listing listing;
   private final StoredCertificates chains;
   private final StoredCertificates trusted;
   private final Labels labels = new Labels();
+  private List<String> listed = List.of();
 
   HsmKeyStore(Token token) {
     this.token = token;
     connection = token.connection();
-    chains = new StoredCertificates(connection, "JCE certificate chain");
-    trusted = new StoredCertificates(connection, "JCE trusted certificate");
+    listing = new Listing(connection);
+    chains = new StoredCertificates(connection, listing, "JCE certificate chain");
+    trusted = new StoredCertificates(connection, listing, "JCE trusted certificate");
   }
 
   /** A password without a colon is taken for a placeholder, which many servers insist on. */
@@ -182,7 +187,7 @@ final class HsmKeyStore extends KeyStoreSpi {
   public synchronized void engineSetCertificateEntry(String alias, Certificate certificate)
       throws KeyStoreException {
     try {
-      if (alias.isEmpty() || engineIsKeyEntry(alias)) {
+      if (alias.isEmpty() || !entries(listing.currentKeys(alias)).isEmpty()) {
         throw new KeyStoreException("the alias \"" + alias + "\" is empty or names a key");
       }
       trusted.put(alias, certificate);
@@ -241,40 +246,39 @@ final class HsmKeyStore extends KeyStoreSpi {
                         : KeyStore.PrivateKeyEntry.class));
   }
 
+  /** keytool calls this for each entry that it lists. */
   @Override
-  public String engineGetCertificateAlias(Certificate certificate) {
-    return aliases().stream()
+  public synchronized String engineGetCertificateAlias(Certificate certificate) {
+    return (listing.isCurrent() ? listed : aliases()).stream()
         .filter(alias -> certificate.equals(engineGetCertificate(alias)))
         .findFirst()
         .orElse(null);
   }
 
-  private List<String> aliases() {
-    List<String> keys = keys(Template.EMPTY).stream().map(HsmObject::label).toList();
+  private synchronized List<String> aliases() {
+    List<String> keys = entries(listing.begin()).stream().map(HsmObject::label).toList();
     Set<String> ambiguous = labels.ambiguous(keys);
-    return Stream.concat(keys.stream(), trusted.aliases())
-        .filter(alias -> !ambiguous.contains(alias))
-        .distinct()
-        .sorted()
-        .toList();
+    listed =
+        Stream.concat(keys.stream(), trusted.aliases())
+            .filter(alias -> !ambiguous.contains(alias))
+            .distinct()
+            .sorted()
+            .toList();
+    return listed;
   }
 
   private List<HsmObject> keys(String alias) {
-    return keys(Template.EMPTY.with(Attribute.LABEL, alias));
+    return entries(listing.keys(alias));
   }
 
-  private List<HsmObject> keys(Template query) {
-    return connection.find(query).stream()
-        .filter(
-            key ->
-                KeyAlgorithm.of(key).isPresent()
-                    && key.objectClass() != ObjectClass.PUBLIC_KEY
-                    && !key.label().isEmpty())
+  private static List<HsmObject> entries(List<HsmObject> keys) {
+    return keys.stream()
+        .filter(key -> key.objectClass() != ObjectClass.PUBLIC_KEY && !key.label().isEmpty())
         .toList();
   }
 
   private Optional<HsmObject> onlyKey(String alias) throws KeyStoreException {
-    List<HsmObject> keys = keys(alias);
+    List<HsmObject> keys = entries(listing.currentKeys(alias));
     if (keys.size() > 1) {
       throw new KeyStoreException(Labels.explain(alias));
     }
@@ -302,7 +306,6 @@ final class HsmKeyStore extends KeyStoreSpi {
     Attribute link =
         key.attributes().bytes(Attribute.ID).length > 0 ? Attribute.ID : Attribute.LABEL;
     return StoredCertificates.newest(
-        connection.findOwned(
-            ObjectClass.CERTIFICATE.template().with(link, key.attributes().bytes(link))));
+        listing.findOwned(key.label(), CERTIFICATES, link, key.attributes().bytes(link)));
   }
 }

@@ -5,8 +5,10 @@ import casemate.jce.hsm.Connection;
 import casemate.jce.hsm.HsmObject;
 import casemate.jce.hsm.ObjectClass;
 import casemate.jce.hsm.Template;
+import casemate.jce.key.Listing;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
+import java.nio.charset.StandardCharsets;
 import java.security.ProviderException;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateEncodingException;
@@ -23,10 +25,12 @@ import java.util.stream.Stream;
  */
 final class StoredCertificates {
   private final Connection connection;
+  private final Listing listing;
   private final Template kind;
 
-  StoredCertificates(Connection connection, String application) {
+  StoredCertificates(Connection connection, Listing listing, String application) {
     this.connection = connection;
+    this.listing = listing;
     this.kind =
         ObjectClass.DATA
             .template()
@@ -39,7 +43,8 @@ final class StoredCertificates {
   }
 
   Optional<Certificate[]> get(String alias) {
-    return newest(find(alias));
+    byte[] label = alias.getBytes(StandardCharsets.UTF_8);
+    return newest(listing.findOwned(alias, kind, Attribute.LABEL, label));
   }
 
   void put(String alias, Certificate... certificates) throws CertificateEncodingException {

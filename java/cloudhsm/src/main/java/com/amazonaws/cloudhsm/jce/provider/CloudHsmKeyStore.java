@@ -6,6 +6,7 @@ import casemate.jce.hsm.Template;
 import casemate.jce.key.HsmKey;
 import casemate.jce.key.KeyAlgorithm;
 import casemate.jce.key.Labels;
+import casemate.jce.key.Listing;
 import casemate.jce.key.Token;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyAttribute;
 import com.amazonaws.cloudhsm.jce.provider.attributes.KeyAttributesMap;
@@ -45,6 +46,7 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
   private static final String UNSTORED_KEYS = "casemate.unstoredKeys";
 
   private final Token token;
+  private final Listing listing;
   private final Labels labels = new Labels();
 
   /** The session keys that were set, which {@code store} makes token keys. */
@@ -54,6 +56,7 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
 
   CloudHsmKeyStore(Token token) {
     this.token = token;
+    listing = new Listing(token.connection());
   }
 
   @Override
@@ -82,7 +85,7 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
     }
     try {
       // A second token key with the label would make the first one unreachable through getKey.
-      if (keys(alias).stream().anyMatch(other -> other.object().isToken())) {
+      if (currentKeys(alias).stream().anyMatch(other -> other.object().isToken())) {
         throw new IOException("cannot store \"" + alias + "\": a token key has this label");
       }
       key.makePermanent();
@@ -138,7 +141,7 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
   @Override
   public synchronized void engineSetKeyEntry(
       String alias, Key key, char[] password, Certificate[] chain) throws KeyStoreException {
-    List<HsmKey> existing = keys(alias);
+    List<HsmKey> existing = currentKeys(alias);
     boolean isNew = !existing.contains(key);
     if (alias.isEmpty() || file.isTrusted(alias)) {
       throw new KeyStoreException("the alias \"" + alias + "\" is empty or names a certificate");
@@ -198,7 +201,7 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
   @Override
   public void engineSetCertificateEntry(String alias, Certificate certificate)
       throws KeyStoreException {
-    if (engineContainsAlias(alias)) {
+    if (file.isTrusted(alias) || file.chain(alias) != null || !currentKeys(alias).isEmpty()) {
       throw new KeyStoreException("the alias \"" + alias + "\" names a key or certificate already");
     }
     file.putTrusted(alias, certificate);
@@ -275,11 +278,16 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
     return keys.isEmpty() ? null : keys.get(0);
   }
 
-  /** If both halves of a pair have the label, it means the private key. */
   private List<HsmKey> keys(String alias) {
+    Template label = Template.EMPTY.with(Attribute.LABEL, alias);
+    return entries(token.withSessionKeys(listing.keys(alias), label));
+  }
+
+  private List<HsmKey> currentKeys(String alias) {
     return entries(token.findKeys(Template.EMPTY.with(Attribute.LABEL, alias)));
   }
 
+  /** If both halves of a pair have the label, it means the private key. */
   private static List<HsmKey> entries(List<HsmKey> all) {
     List<HsmKey> secret = all.stream().filter(key -> !(key instanceof PublicKey)).toList();
     return secret.isEmpty() ? all : secret;
@@ -288,7 +296,7 @@ public final class CloudHsmKeyStore extends KeyStoreSpi {
   /** Aliases in the file come first, because servers take the first key when none is configured. */
   private List<String> aliases() {
     Map<String, List<HsmKey>> byLabel =
-        token.findKeys(Template.EMPTY).stream()
+        token.withSessionKeys(listing.begin(), Template.EMPTY).stream()
             .collect(
                 Collectors.groupingBy(
                     key -> key.object().label(), LinkedHashMap::new, Collectors.toList()));
