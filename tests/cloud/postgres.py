@@ -1,6 +1,9 @@
 """Private PostgreSQL and PgBouncer servers from Debian's packages, and a proxy that loses packets."""
 
+import base64
 import contextlib
+import hashlib
+import hmac
 import os
 import shutil
 import signal
@@ -27,6 +30,25 @@ def private_directory(prefix):
 
 def program(name):
     return max(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"))
+
+
+def create_certificates(directory):
+    new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+    for name in ("ca", "wrong"):
+        run(*new, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt", cwd=directory)
+    extensions = ["-addext", "subjectAltName=DNS:db1.example", "-addext", "basicConstraints=CA:FALSE"]
+    run(*new, *extensions, "-subj", "/CN=db", "-CA", "ca.crt", "-CAkey", "ca.key", "-keyout", "server.key", "-out", "server.crt", cwd=directory)
+    if USER:
+        shutil.chown(directory / "server.key", USER)
+
+
+def scram_verifier(password):
+    """PostgreSQL's stored form, with few iterations: on a busy machine, a debug build cannot compute the usual 4096 within its deadline."""
+    iterations, salt = 16, b"sixteen bytes..."
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, iterations)
+    client_key, server_key = (hmac.digest(salted, label, "sha256") for label in (b"Client Key", b"Server Key"))
+    encoded = (base64.b64encode(it).decode() for it in (salt, hashlib.sha256(client_key).digest(), server_key))
+    return "SCRAM-SHA-256${}:{}${}:{}".format(iterations, *encoded)
 
 
 class Postgres:

@@ -1,12 +1,8 @@
 """docs/operate/postgresql.md: TLS, PgBouncer, failover under load, and a front end of the previous release."""
 
-import base64
 import contextlib
-import hashlib
-import hmac
 import itertools
 import re
-import shutil
 import threading
 import time
 from pathlib import Path
@@ -16,7 +12,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 from installation import Cloud
 from kms_keys import assert_decrypts, create, encrypt
-from postgres import USER, LossyProxy, PgBouncer, Postgres
+from postgres import LossyProxy, PgBouncer, Postgres, create_certificates, scram_verifier
 from previous_release import previous_programs
 from processes import ROOT, loopback_network, run, wait_for
 
@@ -74,16 +70,6 @@ class Load(contextlib.ExitStack):
         self.close()
         for kms, key, ciphertext in self.keys:
             assert_decrypts(kms, ciphertext or encrypt(kms, key))
-
-
-def create_certificates(directory):
-    new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-    for name in ("ca", "wrong"):
-        run(*new, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt", cwd=directory)
-    extensions = ["-addext", "subjectAltName=DNS:db1.example", "-addext", "basicConstraints=CA:FALSE"]
-    run(*new, *extensions, "-subj", "/CN=db", "-CA", "ca.crt", "-CAkey", "ca.key", "-keyout", "server.key", "-out", "server.crt", cwd=directory)
-    if USER:
-        shutil.chown(directory / "server.key", USER)
 
 
 @pytest.mark.slow
@@ -159,15 +145,6 @@ def test_the_error_for_a_certificate_that_only_psql_accepts_names_the_requiremen
             assert expected in done.stderr and done.returncode if expected else not done.returncode, (query, done.stderr)
         cloud.settings.pop("database")
         cloud.front_end.configure()
-
-
-def scram_verifier(password):
-    """PostgreSQL's stored form, with few iterations: on a busy machine, a debug build cannot compute the usual 4096 within its deadline."""
-    iterations, salt = 16, b"sixteen bytes..."
-    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, iterations)
-    client_key, server_key = (hmac.digest(salted, label, "sha256") for label in (b"Client Key", b"Server Key"))
-    encoded = (base64.b64encode(it).decode() for it in (salt, hashlib.sha256(client_key).digest(), server_key))
-    return "SCRAM-SHA-256${}:{}${}:{}".format(iterations, *encoded)
 
 
 @pytest.mark.slow
