@@ -1,14 +1,26 @@
 """Calls of every operation that changes something."""
 
+import json
 import os
+import re
 
 from issuer import AUDIENCE
 from kms_keys import connect, create, create_store, import_material
-from processes import wait_for
+from processes import ROOT, wait_for
 from tenant import Account, policy
 
 EVERYTHING = {"Action": "*", "Resource": "*"}
 OTHER_REGION = "eu-west-1"
+# No user has a login profile, so this always fails.
+NEVER_SUCCEEDS = "DeleteLoginProfile"
+
+
+def writes(page: str, section: str | None = None) -> dict[str, bool]:
+    """The operations that write, from the reference, each with its `readOnly`."""
+    text = (ROOT / f"docs/reference/{page}.md").read_text()
+    if section:
+        text = text.split(section)[1].split("\n## ")[0]
+    return {name: json.loads(read_only) for name, read_only in re.findall(r"`(\w+)` \| yes \| `(\w+)`", text) if name != NEVER_SUCCEEDS}
 
 
 def change_identities(account: Account) -> None:
@@ -144,3 +156,9 @@ def change_clusters(account: Account) -> None:
     hsm.delete_backup(**named)
     hsm.restore_backup(**named)
     cluster.delete()
+
+
+def change_tags(account: Account) -> None:
+    tagging, resources = account.client("resourcegroupstaggingapi"), {"ResourceARNList": [create(account.kms)]}
+    assert not tagging.tag_resources(**resources, Tags={"team": "web"})["FailedResourcesMap"]
+    assert not tagging.untag_resources(**resources, TagKeys=["team"])["FailedResourcesMap"]

@@ -1,17 +1,14 @@
 """Events have the members that AWS's published CloudTrail records have, and that detection rules match."""
 
 import functools
-import json
-import re
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from changes import change_clusters, change_identities, change_keys, change_networks, change_providers
+from changes import change_clusters, change_identities, change_keys, change_networks, change_providers, writes
 from event_history import records
 from installation import Cloud
 from issuer import Server
-from processes import ROOT
 from tenant import Account
 from visitor import Visitor
 
@@ -57,8 +54,6 @@ CLUSTER_MEMBERS = {
     "DisconnectCustomKeyStore": ">customKeyStoreId additionalEventData.customKeyStoreName additionalEventData.clusterId",
     "UpdateCustomKeyStore": ">customKeyStoreId additionalEventData.customKeyStoreName additionalEventData.clusterId",
 }
-# No user has a login profile, so this always fails.
-NEVER_SUCCEEDS = "DeleteLoginProfile"
 
 
 def member(event: dict, path: str) -> Any:
@@ -68,14 +63,6 @@ def member(event: dict, path: str) -> Any:
 
 def has_members(event: dict, paths: str) -> bool:
     return None not in [member(event, path) for path in paths.split()]
-
-
-def writes(page: str, section: str | None = None) -> dict[str, bool]:
-    """The operations that write, from the reference, each with its `readOnly`."""
-    text = (ROOT / f"docs/reference/{page}.md").read_text()
-    if section:
-        text = text.split(section)[1].split("\n## ")[0]
-    return {name: json.loads(read_only) for name, read_only in re.findall(r"`(\w+)` \| yes \| `(\w+)`", text) if name != NEVER_SUCCEEDS}
 
 
 def newest_events(account: Account) -> dict[str, dict]:

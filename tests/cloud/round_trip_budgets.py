@@ -1,0 +1,76 @@
+"""The round trips to the database that a call may wait for."""
+
+# These services' budgets apply when the caches have the caller and the key. The other services bring their caches up to date
+# in every call, which takes longest directly after a write. Their budgets allow for that.
+WARM_SERVICES = ("kms", "sts", "tagging")
+
+# By the service's signing name, and then by budget.
+TABLE = {
+    "kms": {
+        0: "Decrypt DescribeKey Encrypt GenerateDataKey Sign",
+        2: """
+            CancelKeyDeletion CreateAlias DisableKeyRotation EnableKey ReplicateKey TagResource UntagResource UpdateKeyDescription
+            UpdatePrimaryRegion
+        """,
+        3: """
+            ConnectCustomKeyStore CreateGrant DeleteAlias DeleteCustomKeyStore DeleteImportedKeyMaterial DisableKey DisconnectCustomKeyStore
+            EnableKeyRotation PutKeyPolicy RetireGrant RevokeGrant UpdateAlias
+        """,
+        4: "GetParametersForImport RotateKeyOnDemand ScheduleKeyDeletion",
+        5: "CreateKey ImportKeyMaterial",
+        6: "CreateCustomKeyStore UpdateCustomKeyStore",
+    },
+    "sts": {
+        0: "GetCallerIdentity",
+        2: "AssumeRole AssumeRoleWithWebIdentity GetFederationToken GetSessionToken",
+    },
+    "iam": {
+        6: "CreateAccessKey CreateOpenIDConnectProvider UpdateAccessKey",
+        7: """
+            AddClientIDToOpenIDConnectProvider DeleteOpenIDConnectProvider RemoveClientIDFromOpenIDConnectProvider TagOpenIDConnectProvider
+            UntagOpenIDConnectProvider UpdateOpenIDConnectProviderThumbprint
+        """,
+        9: "DeleteAccessKey",
+        10: """
+            AddUserToGroup AttachGroupPolicy AttachRolePolicy AttachUserPolicy CreateGroup CreatePolicy CreatePolicyVersion
+            CreateServiceLinkedRole CreateUser DeleteGroupPolicy DeletePolicyVersion DeleteRolePermissionsBoundary DeleteRolePolicy
+            DeleteServiceLinkedRole DeleteUserPermissionsBoundary DeleteUserPolicy DetachGroupPolicy DetachRolePolicy DetachUserPolicy
+            PutGroupPolicy PutRolePermissionsBoundary PutRolePolicy PutUserPermissionsBoundary PutUserPolicy RemoveUserFromGroup
+            SetDefaultPolicyVersion TagPolicy TagRole TagUser UntagPolicy UntagRole UntagUser UpdateGroup UpdateRole UpdateRoleDescription
+            UpdateUser
+        """,
+        12: "CreateRole DeleteGroup DeletePolicy DeleteUser UpdateAssumeRolePolicy",
+        14: "CreateInstanceProfile",
+        17: "AddRoleToInstanceProfile DeleteInstanceProfile RemoveRoleFromInstanceProfile TagInstanceProfile UntagInstanceProfile",
+        19: "DeleteRole",
+    },
+    "tagging": {
+        4: "TagResources UntagResources",
+    },
+    "cloudhsm": {
+        3: """
+            DeleteBackup DeleteCluster DeleteHsm DeleteResourcePolicy ModifyBackupAttributes ModifyCluster RestoreBackup TagResource
+            UntagResource
+        """,
+        4: "InitializeCluster",
+        5: "PutResourcePolicy",
+        7: "CopyBackupToRegion",
+        9: "CreateCluster",
+        10: "CreateHsm",
+    },
+    "ec2": {
+        4: "CreateTags DeleteTags ModifyNetworkInterfaceAttribute ModifySubnetAttribute ModifyVpcAttribute",
+        6: "CreateVpc DeleteNetworkInterface",
+        9: "DeleteSubnet",
+        11: """
+            AuthorizeSecurityGroupEgress AuthorizeSecurityGroupIngress CreateDefaultVpc ModifySecurityGroupRules RevokeSecurityGroupEgress
+            RevokeSecurityGroupIngress UpdateSecurityGroupRuleDescriptionsEgress UpdateSecurityGroupRuleDescriptionsIngress
+        """,
+        12: "CreateSubnet",
+        13: "CreateSecurityGroup",
+        15: "DeleteSecurityGroup",
+        19: "DeleteVpc",
+        28: "CreateNetworkInterface",
+    },
+}
+BUDGETS = {f"{service}:{name}": budget for service, rows in TABLE.items() for budget, names in rows.items() for name in names.split()}
