@@ -14,15 +14,18 @@ from serial_model import GRANTEE, INVALID, OK, READ, Call, Quotas, State, change
 LAG_SECONDS = 30
 
 
-def violations(calls: list[Call], events: dict[str, list[str]], initial: State, quotas: Quotas) -> list[str]:
-    """`events` has the outcomes of each call's events, by the call's id. Every call without an outcome must have ended before the reads."""
+def violations(calls: list[Call], events: dict[str, list[str]], initial: State, quotas: Quotas, older: int | None = None) -> list[str]:
+    """`events` has the outcomes of each call's events, by the call's id. `older` is the front end that runs the previous release.
+
+    Every call without an outcome must have ended before the reads.
+    """
     found = [f"{call} has the events {events.get(call.id, [])}" for call in calls if not has_its_event(call, events.get(call.id, []))]
     before_reads = math.nextafter(min((it.start for it in calls if it.operation == READ), default=math.inf), 0)
     committed = [replace(it, outcome=OK, end=before_reads) for it in calls if it.outcome is None and OK in events.get(it.id, [])]
     history = [it for it in calls if it.outcome is not None] + committed
     found += [f"{call} was accepted" for call in history if call.operation == INVALID and call.outcome == OK]
     history = [it for it in history if it.operation != INVALID and not has_lost_a_race(it, history)]
-    return found + Search(history, quotas).run(initial)
+    return found + Search(history, quotas, older).run(initial)
 
 
 def has_its_event(call: Call, outcomes: list[str]) -> bool:
@@ -61,8 +64,8 @@ def has_lost_a_race(call: Call, history: list[Call]) -> bool:
 
 
 class Search:
-    def __init__(self, history: list[Call], quotas: Quotas):
-        self.calls, self.quotas = sorted(history, key=lambda it: it.end), quotas
+    def __init__(self, history: list[Call], quotas: Quotas, older: int | None):
+        self.calls, self.quotas, self.older = sorted(history, key=lambda it: it.end), quotas, older
         self.permissions = [permissions(it) for it in self.calls]
         self.tables = [{call.table, *(it.table for it in needed)} for call, needed in zip(self.calls, self.permissions, strict=True)]
         self.started = [{index for index, it in enumerate(self.calls) if it.start <= call.end} for call in self.calls]
@@ -71,9 +74,9 @@ class Search:
         self.waived = [self.waived_errors(it) for it in self.calls]
 
     def waived_errors(self, call: Call) -> set[str]:
-        """Grants are not read again under the lock, so a success can rest on one that has just been revoked."""
+        """A grantee's permission comes from a cache. Release 0.8.0 also looks for the grant that it revokes before it takes the lock."""
         revocations = [it for it in self.calls if it.operation == "RevokeGrant" and it.table == call.table]
-        if call.operation == "RevokeGrant" and rivals(call, revocations):
+        if call.operation == "RevokeGrant" and call.front_end == self.older and rivals(call, revocations):
             return {"NotFound"}
         if call.caller == GRANTEE and any(it.name == permissions(call)[-1].name and may_miss(call, it) for it in revocations):
             return {"AccessDenied"}

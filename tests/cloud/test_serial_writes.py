@@ -26,22 +26,23 @@ def two_front_ends(url):
     return Cloud(database=url, front_ends=2, limits={"requests_per_second": 0, "cpu_percent": 0, "kib_per_second": 0})
 
 
-def restart(cloud, second_release=contextlib.nullcontext):
+def restart(cloud, older=None):
     """Ends the abandoned calls, and leaves no cache outdated."""
     for front_end in cloud.front_ends:
         front_end.process.terminate()
     assert [it.process.wait(60) for it in cloud.front_ends] == [0, 0]
-    first, second = cloud.front_ends
-    first.start(wait=False)
-    with second_release():
-        second.start()
-    wait_for(first.is_healthy, first.log.read_text)
+    for index, front_end in enumerate(cloud.front_ends):
+        with previous_front_end(cloud) if index == older else contextlib.nullcontext():
+            front_end.start(wait=False)
+    for front_end in cloud.front_ends:
+        wait_for(front_end.is_healthy, front_end.log.read_text)
 
 
-def assert_serial(cloud, seeds, second_release=contextlib.nullcontext, faults=None):
+def assert_serial(cloud, seeds, older=None, faults=None):
+    """The front end with the index `older` runs the previous release during the calls."""
     first = int(os.environ.get("SEED", random.getrandbits(31)))
     workloads = [Workload(cloud, first + it) for it in range(seeds)]
-    restart(cloud, second_release)
+    restart(cloud, older)
     with faults or contextlib.nullcontext():
         for workload in workloads:
             workload.run()
@@ -52,7 +53,7 @@ def assert_serial(cloud, seeds, second_release=contextlib.nullcontext, faults=No
         workload.read_final_state()
         calls, events = workload.history()
         print(f"SEED={workload.seed} SEEDS=1: {Counter(it.outcome for it in calls)}")
-        found = violations(calls, events, workload.initial, QUOTAS)
+        found = violations(calls, events, workload.initial, QUOTAS, older)
         assert not found, "\n".join(found)
 
 
@@ -96,7 +97,7 @@ def test_writes_through_pgbouncer_have_a_serial_order():
 @pytest.mark.slow
 def test_writes_beside_the_previous_release_have_a_serial_order():
     with Postgres() as server, two_front_ends(server.url) as cloud:
-        assert_serial(cloud, SEEDS, second_release=lambda: previous_front_end(cloud))
+        assert_serial(cloud, SEEDS, older=1)
 
 
 @pytest.mark.slow
