@@ -13,12 +13,11 @@ TABLE = {
             UpdatePrimaryRegion
         """,
         3: """
-            ConnectCustomKeyStore CreateGrant DeleteAlias DeleteCustomKeyStore DeleteImportedKeyMaterial DisableKey DisconnectCustomKeyStore
-            EnableKeyRotation PutKeyPolicy RetireGrant RevokeGrant UpdateAlias
+            ConnectCustomKeyStore CreateCustomKeyStore CreateGrant DeleteAlias DeleteCustomKeyStore DeleteImportedKeyMaterial DisableKey
+            DisconnectCustomKeyStore EnableKeyRotation PutKeyPolicy RetireGrant RevokeGrant UpdateAlias UpdateCustomKeyStore
         """,
         4: "GetParametersForImport RotateKeyOnDemand ScheduleKeyDeletion",
         5: "CreateKey ImportKeyMaterial",
-        6: "CreateCustomKeyStore UpdateCustomKeyStore",
     },
     "sts": {
         0: "GetCallerIdentity",
@@ -49,28 +48,26 @@ TABLE = {
     },
     "cloudhsm": {
         3: """
-            DeleteBackup DeleteCluster DeleteHsm DeleteResourcePolicy ModifyBackupAttributes ModifyCluster RestoreBackup TagResource
-            UntagResource
+            CreateCluster DeleteBackup DeleteCluster DeleteHsm DeleteResourcePolicy ModifyBackupAttributes ModifyCluster RestoreBackup
+            TagResource UntagResource
         """,
         4: "InitializeCluster",
         5: "PutResourcePolicy",
         7: "CopyBackupToRegion",
-        9: "CreateCluster",
-        10: "CreateHsm",
+        9: "CreateHsm",
     },
     "ec2": {
-        4: "CreateTags DeleteTags ModifyNetworkInterfaceAttribute ModifySubnetAttribute ModifyVpcAttribute",
-        6: "CreateVpc DeleteNetworkInterface",
-        9: "DeleteSubnet",
-        11: """
-            AuthorizeSecurityGroupEgress AuthorizeSecurityGroupIngress CreateDefaultVpc ModifySecurityGroupRules RevokeSecurityGroupEgress
+        3: "CreateTags DeleteNetworkInterface DeleteTags ModifyNetworkInterfaceAttribute ModifySubnetAttribute ModifyVpcAttribute",
+        5: "CreateVpc DeleteSubnet",
+        9: "CreateDefaultVpc",
+        10: """
+            AuthorizeSecurityGroupEgress AuthorizeSecurityGroupIngress ModifySecurityGroupRules RevokeSecurityGroupEgress
             RevokeSecurityGroupIngress UpdateSecurityGroupRuleDescriptionsEgress UpdateSecurityGroupRuleDescriptionsIngress
         """,
-        12: "CreateSubnet",
-        13: "CreateSecurityGroup",
-        15: "DeleteSecurityGroup",
-        19: "DeleteVpc",
-        28: "CreateNetworkInterface",
+        11: "CreateSubnet",
+        12: "CreateSecurityGroup DeleteSecurityGroup",
+        17: "DeleteVpc",
+        25: "CreateNetworkInterface",
     },
 }
 BUDGETS = {f"{service}:{name}": budget for service, rows in TABLE.items() for budget, names in rows.items() for name in names.split()}
