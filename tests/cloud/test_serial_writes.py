@@ -77,10 +77,10 @@ def ending_transactions(server):
         assert ended.result()
 
 
-@pytest.mark.parametrize("seeds", [1, pytest.param(SEEDS, marks=pytest.mark.slow)], ids=["quick", "long"])
-def test_concurrent_writes_have_a_serial_order(seeds):
+@pytest.mark.slow
+def test_concurrent_writes_have_a_serial_order():
     with Postgres() as server, two_front_ends(server.url) as cloud:
-        assert_serial(cloud, seeds)
+        assert_serial(cloud, SEEDS)
 
 
 @pytest.mark.slow
