@@ -403,7 +403,7 @@ impl<V: View> Views<V> {
                 return Ok(Arc::clone(view));
             }
         }
-        snapshot.begin(Purpose::Snapshot, "").await?;
+        snapshot.defer_begin(Purpose::Snapshot, "");
         let mut unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
         load.take_if(|load| load.invalidated != invalidated || unseen.is_none());
         let mut view = if let Some(view) = view.filter(|_| unseen.is_some()) {

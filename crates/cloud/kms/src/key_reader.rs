@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result, UnixMillis};
-use casemate_database::{Database, Record as _};
+use casemate_database::{Database, Record as _, note_round_trips};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::model::grant::Grant;
@@ -54,6 +54,9 @@ impl KeyReader {
             }
             queue.entry(record_id.into()).or_default().push(sender);
         }
+
+        // Another task makes the queries, all at once.
+        note_round_trips(1);
         outcome.await.map_err(Error::internal)?
     }
 
