@@ -24,24 +24,23 @@ TABLE = {
         2: "AssumeRole AssumeRoleWithWebIdentity GetFederationToken GetSessionToken",
     },
     "iam": {
-        6: "CreateAccessKey CreateOpenIDConnectProvider UpdateAccessKey",
-        7: """
+        5: "CreateAccessKey CreateOpenIDConnectProvider UpdateAccessKey",
+        6: """
             AddClientIDToOpenIDConnectProvider DeleteOpenIDConnectProvider RemoveClientIDFromOpenIDConnectProvider TagOpenIDConnectProvider
             UntagOpenIDConnectProvider UpdateOpenIDConnectProviderThumbprint
         """,
-        9: "DeleteAccessKey",
-        10: """
-            AddUserToGroup AttachGroupPolicy AttachRolePolicy AttachUserPolicy CreateGroup CreatePolicy CreatePolicyVersion
+        8: """
+            AddUserToGroup AttachGroupPolicy AttachRolePolicy AttachUserPolicy CreateGroup CreatePolicy CreatePolicyVersion DeleteAccessKey
             CreateServiceLinkedRole CreateUser DeleteGroupPolicy DeletePolicyVersion DeleteRolePermissionsBoundary DeleteRolePolicy
             DeleteServiceLinkedRole DeleteUserPermissionsBoundary DeleteUserPolicy DetachGroupPolicy DetachRolePolicy DetachUserPolicy
             PutGroupPolicy PutRolePermissionsBoundary PutRolePolicy PutUserPermissionsBoundary PutUserPolicy RemoveUserFromGroup
             SetDefaultPolicyVersion TagPolicy TagRole TagUser UntagPolicy UntagRole UntagUser UpdateGroup UpdateRole UpdateRoleDescription
             UpdateUser
         """,
-        12: "CreateRole DeleteGroup DeletePolicy DeleteUser UpdateAssumeRolePolicy",
-        14: "CreateInstanceProfile",
-        17: "AddRoleToInstanceProfile DeleteInstanceProfile RemoveRoleFromInstanceProfile TagInstanceProfile UntagInstanceProfile",
-        19: "DeleteRole",
+        10: "CreateRole DeleteGroup DeletePolicy DeleteUser UpdateAssumeRolePolicy",
+        12: "CreateInstanceProfile",
+        15: "AddRoleToInstanceProfile DeleteInstanceProfile RemoveRoleFromInstanceProfile TagInstanceProfile UntagInstanceProfile",
+        17: "DeleteRole",
     },
     "tagging": {
         4: "TagResources UntagResources",
