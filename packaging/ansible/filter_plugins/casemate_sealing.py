@@ -2,12 +2,26 @@
 
 from collections.abc import Callable, Mapping
 from typing import Any
-
-from ansible.errors import AnsibleFilterError
-from ansible.module_utils.parsing.convert_bool import BOOLEANS_FALSE, BOOLEANS_TRUE
+from urllib.parse import urlsplit
 
 PEERS = "peers"
+TRUE_WORDS = ("true", "yes", "on", "1", "y", "t")
+FALSE_WORDS = ("false", "no", "off", "0", "n", "f")
 Machine = Mapping[str, Any]
+
+
+def is_bound_to_peers(found: Machine, machines: Mapping[str, Machine]) -> bool:
+    """All of its peers may have left the inventory since the last run."""
+    peers = [*found["former_front_ends"], *(it["casemate_own_address"] for it in machines.values())]
+    return any(urlsplit(it.rpartition("=")[0]).hostname in peers for it in found["bindings"])
+
+
+def usual_choice(machines: Mapping[str, Machine]) -> list[str]:
+    """For a machine without a binding: the operator's Tang servers if all bound machines have the same ones, or else the peers."""
+    bound = [it["casemate_found"] for it in machines.values() if it["casemate_found"]["bindings"]]
+    if len({frozenset(it["bindings"]) for it in bound}) != 1 or is_bound_to_peers(bound[0], machines):
+        return [PEERS]
+    return list(bound[0]["bindings"]) if all("=" in it for it in bound[0]["bindings"]) else [PEERS]
 
 
 def choice(name: str, machines: Mapping[str, Machine]) -> list[str]:
@@ -18,17 +32,21 @@ def choice(name: str, machines: Mapping[str, Machine]) -> list[str]:
     word = str(wanted).lower()
     if word in (PEERS, "tpm"):
         return [word]
-    if word in BOOLEANS_TRUE:
+    if word in TRUE_WORDS:
         return [] if found["has_credentials_key"] and not found["has_seal"] else ["tpm"]
-    if word and word not in BOOLEANS_FALSE:
-        raise AnsibleFilterError(f"{name}: casemate_seal must be peers, tpm, false, or a list of Tang servers as URL=THUMBPRINT")
+    if word and word not in FALSE_WORDS:
+        raise ValueError(f"{name}: casemate_seal must be peers, tpm, false, or a list of Tang servers as URL=THUMBPRINT")
+
     # A binding to the peers must follow their keys.
+    if found["bindings"]:
+        return [PEERS] if is_bound_to_peers(found, machines) else []
     if found["has_seal"]:
-        return [] if found["bindings"] in (["tpm"], ["passphrase"]) else [PEERS]
+        return usual_choice(machines)
+
     others = [it["casemate_found"] for it in machines.values()]
     is_new = not found["credentials"] and not found["hosts"]
     is_sealed_installation = any(it["has_seal"] for it in others) or not any(it["credentials"] for it in others)
-    return [PEERS] if not word and is_new and is_sealed_installation else []
+    return usual_choice(machines) if not word and is_new and is_sealed_installation else []
 
 
 def choices(names: list[str], hostvars: Mapping[str, Machine]) -> dict[str, list[str]]:

@@ -10,6 +10,7 @@ from typing import Any
 
 from ansible.module_utils import casemate_secrets as seal
 from ansible.module_utils.casemate_cloud import CONFIG, SEALING_KEY, credentials
+from ansible.module_utils.casemate_machines import SETTINGS
 from ansible.module_utils.casemate_system import run, serve
 
 STATE = Path("/var/lib/casemate-cloud")
@@ -31,6 +32,14 @@ def stays_locked() -> bool:
     return seal.is_locked()
 
 
+def former_front_ends() -> list[str]:
+    """Their addresses at the last run."""
+    try:
+        return list(json.loads(SETTINGS.read_text())["machines"])
+    except (FileNotFoundError, ValueError, KeyError):
+        return []
+
+
 def survey(pool: list[str]) -> dict[str, Any]:
     is_locked = stays_locked()
     rows = map(str.split, run("dpkg-query", "--show", "--showformat=${db:Status-Status} ${Package} ${Version}\n").splitlines())
@@ -46,6 +55,7 @@ def survey(pool: list[str]) -> dict[str, Any]:
         "has_credentials_key": SEALING_KEY.exists(),
         "has_seal": seal.SEAL.exists(),
         "bindings": seal.bindings(),
+        "former_front_ends": former_front_ends(),
         "is_locked": is_locked,
         "awaited": "; ".join(f"{name}: {cause}" for name, cause in seal.failures().items()) or "see `systemctl status casemate-unseal`",
         "tang": seal.tang_thumbprint(),
