@@ -19,6 +19,9 @@
     quiet: true
   when: casemate_is_first and not casemate_found.credentials
 
+- name: Check the ports before anything changes
+  ansible.builtin.import_tasks: check_ports.yml
+
 - name: Issue the certificates
   casemate_certificates:
     directory: "{{ casemate_secrets }}"
@@ -43,6 +46,9 @@
 
 - name: Keep the machine's addresses
   ansible.builtin.import_tasks: addresses.yml
+
+- name: Check the HSM addresses, which the machines now have
+  ansible.builtin.import_tasks: check_hosts.yml
 
 - name: Configure the front end
   ansible.builtin.import_tasks: configuration.yml

@@ -1,3 +1,10 @@
+# A second survey in one run would take the facts of the first for the inventory's variables.
+- name: Check the variables
+  ansible.builtin.import_tasks: faults.yml
+  vars:
+    casemate_new_faults: "{{ hostvars[inventory_hostname] | casemate_variable_faults }}"
+  when: casemate_found is not defined
+
 - name: Check the inventory
   ansible.builtin.assert:
     that:
@@ -26,6 +33,18 @@
     casemate_own_address: "{{ hostvars[inventory_hostname] | casemate_address }}"
     casemate_wanted_seal: "{{ casemate_seal }}"
     casemate_key_form: "{{ casemate_recovery_key | casemate_checked }}"
+
+- name: Look at the machine's system and networks
+  casemate_platform:
+    address: "{{ casemate_own_address }}"
+  register: casemate_platform
+
+- name: Check the system and the clients' address
+  ansible.builtin.import_tasks: faults.yml
+  vars:
+    casemate_new_faults: >-
+      {{ casemate_platform | casemate_system_faults(inventory_hostname)
+         + inventory_hostname | casemate_virtual_address_faults(casemate_front_ends, hostvars, casemate_pool) }}
 
 - name: Unlock the machine if it is locked
   when: casemate_unseal | bool or casemate_unseals

@@ -26,6 +26,7 @@ casemate_recovers: false
 casemate_unseals: false
 casemate_rebuilt: ""
 casemate_revoked: ""
+casemate_faults: []
 casemate_configured: []
 casemate_renewed_distant: false
 casemate_rotation: {}
