@@ -271,7 +271,7 @@ def test_status_says_what_does_not_fit():
         caller = populate(cloud, postgres, keys=1000, credentials=10)
         status = cloud.command("status", check=False).stdout
         assert "WARNING: Not all keys fit in the cache" in status and "Raise `limits.preload_mib`" in status
-        assert {name for name, overflows in by_cache(cloud.front_end, "overflows").items() if overflows} == {"keys", "aliases"}
+        assert {name for name, overflows in by_cache(cloud.front_end, "overflows").items() if overflows} == {"keys", "aliases", "grants"}
         assert sum(by_cache(cloud.front_end, "bytes").values()) <= 2**20
         assert_decrypts(caller.kms, encrypt(caller.kms, "alias/copy-999"))
         # Keys leave room for new credentials.
