@@ -17,7 +17,7 @@ from backup_store import (
 )
 from daemons import running
 from installation import Cloud
-from kms import PLAINTEXT, Load, idle_ms_per_second, signed
+from kms import PLAINTEXT, Load, cpu_micros, server_pids, signed
 from kms_keys import assert_decrypts, create, encrypt
 from processes import wait_for
 from tenant import Account
@@ -69,11 +69,17 @@ def full_backup(cloud: Cloud) -> tuple[float, float]:
     return memory_mebibytes(cloud, "VmHWM") - before, time.monotonic() - start
 
 
+def cpu_ms_per_second(cloud: Cloud) -> float:
+    before = sum(map(cpu_micros, server_pids(cloud)))
+    time.sleep(1)
+    return (sum(map(cpu_micros, server_pids(cloud))) - before) / 1000
+
+
 def settle(cloud: Cloud, seconds_max: int) -> None:
     """A front end that has just started fills its caches and checks its keys, which would slow down whichever side starts sooner."""
     wait_for(lambda: not cloud.front_end.metrics()['cache_loading{cache="keys"}'], timeout=600)
     deadline = time.monotonic() + seconds_max
-    while idle_ms_per_second(cloud, 1) > SETTLED_MS_PER_SECOND and time.monotonic() < deadline:
+    while cpu_ms_per_second(cloud) > SETTLED_MS_PER_SECOND and time.monotonic() < deadline:
         pass
 
 

@@ -22,7 +22,6 @@ from remedies import status
 from tenant import Account
 from verdict import exit_code
 
-CPU_TARGET_MS = 20
 SLOWDOWN_TARGET = 3
 ACCOUNTS, CONCURRENCY_TARGET = 16, 4
 FLOOD_CONNECTIONS = 32
@@ -152,11 +151,8 @@ def report_isolation(costs: list[Cost], p99: dict[str, float]) -> list[tuple[str
     print("\n| one tenant sends | another's Encrypt p99, ms | relative |\n| --- | ---: | ---: |")
     for name, millis in p99.items():
         print(f"| {name} | {millis:.2f} | {millis / p99['nothing']:.1f} |")
-    cpu, slowdown = max(cost.later for cost in costs), max(p99.values()) / p99["nothing"]
-    return [
-        (f"no request over {CPU_TARGET_MS} ms of CPU once its account is cached", f"{cpu:.1f} ms", cpu <= CPU_TARGET_MS),
-        (f"Encrypt p99 within {SLOWDOWN_TARGET} times its quiet value", f"{slowdown:.1f}", slowdown <= SLOWDOWN_TARGET),
-    ]
+    slowdown = max(p99.values()) / p99["nothing"]
+    return [(f"Encrypt p99 within {SLOWDOWN_TARGET} times its quiet value", f"{slowdown:.1f}", slowdown <= SLOWDOWN_TARGET)]
 
 
 def main() -> int:

@@ -136,16 +136,13 @@ def kms(output: str) -> str:
         output,
         ("`Encrypt` rate with [the trail](security/trail.md) against without", ratio_cell(output, "the trail against without", limit=1)),
         ("the front end's peak memory with 100,000 keys", "peak memory…| # MiB", "{:.0f} MiB"),
-        ("CPU time of an idle front end and three HSMs", "idle CPU…| # ms", "{:.0f} ms per second"),
     )
     return table([["operation", "rate, relative to `Encrypt`", "CPU per request, relative to `Encrypt`"], *rows]) + "\n\n" + further
 
 
 def fairness(output: str) -> str:
     floods = [[name.replace("all of the above", "all costly requests"), p99] for name, p99, _ in read_table(output, "one tenant sends")[1:]]
-    name, cost, _ = max(read_table(output, "request")[1:], key=lambda row: float(row[1]))
-    latencies = table([["that account floods with", "p99 of another account's `Encrypt`, ms"], *floods], "fairness 1")
-    return f"That account's costliest request ({name}) takes {cost} ms of the front end's CPU time.\n\n{latencies}"
+    return table([["that account floods with", "p99 of another account's `Encrypt`, ms"], *floods], "fairness 1")
 
 
 def backup(output: str) -> str:

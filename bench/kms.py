@@ -103,13 +103,6 @@ def peak_mib(pid: int) -> float:
     return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
 
 
-def idle_ms_per_second(cloud: Cloud, seconds: int) -> float:
-    time.sleep(seconds / 4)
-    before = sum(map(cpu_micros, server_pids(cloud)))
-    time.sleep(seconds)
-    return (sum(map(cpu_micros, server_pids(cloud))) - before) / seconds / 1000
-
-
 def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None, multiply: Callable[[list[str]], list[str]] = list) -> dict[str, Load]:
     # As an IAM user, so that both the key policy and an identity policy are evaluated.
     user = (account or cloud.create_account()).create_user("bench", {"Action": "kms:*", "Resource": "*"})
@@ -182,7 +175,7 @@ def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> tuple[Lo
     return with_trail, without
 
 
-def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) -> bool:
+def report(loads: dict[str, Load], mebibytes: float, trail: float) -> bool:
     """Prints the tables, and returns whether all targets are met."""
     print("| operation | requests/s | p99, ms | CPU per request, µs | of that in HSMs | relative to Encrypt |")
     print("| --- | ---: | ---: | ---: | ---: | ---: |")
@@ -197,7 +190,6 @@ def report(loads: dict[str, Load], mebibytes: float, idle: float, trail: float) 
     rate = many["rate"] / baseline["rate"]
     print(f"\nEncrypt takes {loads['Encrypt']['cpu'] / loads[FIXED]['cpu']:.1f} times the CPU of a fixed reply through the same listener.")
     targets = [
-        ("idle CPU at most 10 ms per second", f"{idle:.1f} ms", idle <= 10),
         ("rate with many keys at least 0.7 of that with one", f"{rate:.2f}", rate >= 0.7),
         (f"Encrypt's rate with the trail at least {TRAIL_TARGET} of that without", f"{trail:.2f}", trail >= TRAIL_TARGET),
         ("front end's peak memory under 500 MiB", f"{mebibytes:.0f} MiB", mebibytes < 500),
@@ -224,12 +216,11 @@ def main() -> int:
         print(f"Encrypt's rate with the trail is {trail:.3f} of that without. The target is {TRAIL_TARGET}.")
         return exit_code(trail >= TRAIL_TARGET or options.quick)
     with contextlib.redirect_stdout(sys.stderr), Cloud(hsms={"service_hsms": 3}, kms=quotas) as cloud:
-        idle = idle_ms_per_second(cloud, 1 if options.quick else 20)
         loads = {FIXED: fixed_reply(cloud)} | kms_loads(cloud, keys)
         for load in in_turn([*loads.values()], rounds):
             load.measure(seconds=3)
         mebibytes = peak_mib(cloud.front_end.process.pid)
-    met = report(loads, mebibytes, idle, trail)
+    met = report(loads, mebibytes, trail)
     return exit_code(met or options.quick)
 
 

@@ -50,7 +50,6 @@ PARTS = {
     "tenants": "python bench/tenants.py",
     "grants": "python bench/grants.py",
     "writers": "python bench/writers.py",
-    "costs": "python bench/costs.py",
 }
 # The lists of Debian packages that a part needs beyond those of the tests.
 PACKAGES = {"console": "tests/cloud/packages.txt", "regression": "bench/packages.txt"}

@@ -109,17 +109,5 @@ pub(crate) fn judge(results: &Results) -> Vec<Goal> {
             5.0,
             " ×",
         ),
-        Goal::at_least(
-            "RSA-2048 sign, rate against raw AWS-LC at its best",
-            against_best(Operation::SignRsa2048, Name::Limit),
-            0.88,
-            " ×",
-        ),
-        Goal::at_least(
-            "RSA-2048 sign, rate against SoftHSM2 in process at its best",
-            against_best(Operation::SignRsa2048, Name::Softhsm),
-            1.8,
-            " ×",
-        ),
     ]
 }

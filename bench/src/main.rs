@@ -10,7 +10,6 @@
 #[expect(unsafe_code, reason = "calls AWS-LC directly, as an application would")]
 mod aws_lc;
 mod changes;
-mod echo;
 mod error;
 mod goals;
 mod limit;

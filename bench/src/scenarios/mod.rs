@@ -8,7 +8,6 @@ mod beside;
 mod catching_up;
 mod connections;
 pub(crate) mod durable;
-mod echo;
 mod log_in;
 mod lone;
 mod loss;
@@ -65,8 +64,6 @@ pub(crate) enum Scenario {
     Beside,
     /// With an audit of key use.
     Audited,
-    /// AES-GCM of 16 KiB beside a TLS echo.
-    Echo,
     /// Log-in by ticket.
     LogIn,
     /// Many connections at once.
@@ -89,12 +86,11 @@ pub(crate) enum Scenario {
 
 impl Scenario {
     /// All, in the order of the goals.
-    pub(crate) const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::StartUp,
         Self::Lone,
         Self::Beside,
         Self::Audited,
-        Self::Echo,
         Self::LogIn,
         Self::Connections,
         Self::ManyKeys,
@@ -116,7 +112,6 @@ impl Scenario {
             Self::Lone => lone::run(size),
             Self::Beside => beside::run(size),
             Self::Audited => audited::run(size),
-            Self::Echo => echo::run(size),
             Self::LogIn => log_in::run(size),
             Self::Connections => connections::run(size),
             Self::ManyKeys => many_keys::run(size),
