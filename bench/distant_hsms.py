@@ -113,7 +113,7 @@ def measure(rounds: int, seconds: int) -> bool:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser("bench/run zones", description=__doc__)
+    parser = argparse.ArgumentParser("bench/run distant-hsms", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="run once, without judging")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()

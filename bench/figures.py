@@ -87,6 +87,12 @@ def best_rate(output: str, operation: str, system: str) -> float:
     return max((float(row[3]) for row in read_table(output, "operation") if (row[0], row[2]) == (operation, system)), default=0)
 
 
+def zones(output: str) -> str:
+    latencies, rates = (read_table(output, it) for it in ("median latency", "calls per second"))
+    shares = [ratio_cell(output, f"{it}, Encrypt with new grants against without", limit=1) for it in rates[0][1:]]
+    return table(latencies) + "\n\n" + table([*rates, ["the last row, relative to the one before", *shares]])
+
+
 def pkcs11(output: str) -> str:
     if f"{CASEMATE}:" in output or not all(best_rate(output, "P-256 sign", it) for it in SYSTEMS):
         raise Missing("a measurement failed")
@@ -189,6 +195,7 @@ def footprint(output: str) -> str:
 
 
 TABLES: dict[str, Callable[[str], str]] = {
+    "zones": zones,
     "pkcs11": pkcs11,
     "hsms": hsms,
     "cluster": cluster,

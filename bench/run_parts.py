@@ -22,6 +22,7 @@ ROOT = Path(__file__).resolve().parents[1]
 PAGE = "docs/performance.md"
 # The parts in figures.TABLES are published. The others only check their targets.
 PARTS = {
+    "zones": "python bench/three_zones.py",
     "pkcs11": f"casemate-bench --threads 1,2,32 --seconds 0.5 --rounds {ROUNDS} --no-scenarios",
     "hsms": "casemate-bench --no-cells --scenarios quotas",
     "cluster": "casemate-bench --no-cells --scenarios log-in,connections,many-keys,durable",
@@ -39,7 +40,7 @@ PARTS = {
     "nginx": "bench/nginx",
     "cloud": "python bench/cloud.py",
     "dev-run": "python bench/dev_run.py",
-    "zones": "python bench/distant_hsms.py",
+    "distant-hsms": "python bench/distant_hsms.py",
     "million": "python bench/million.py",
     "xks": "python bench/xks.py",
     "external-keys": "python bench/external_keys.py",
@@ -80,7 +81,7 @@ def prepare(parts: list[str], quick: bool) -> Path:
 
 def environment(part: str) -> dict[str, str]:
     path = [os.environ["CASEMATE_BIN"], os.environ["PATH"], "/usr/sbin"]
-    if part == "vault":
+    if part in ("zones", "vault"):
         path.append(subprocess.check_output(["tests/support/setup/conda", "vault", "vault=2.0.1"], text=True).strip() + "/bin")
     return os.environ | {"PATH": ":".join(path)} | (PYTHON_ENVIRONMENT if PARTS[part].startswith("python ") else {})
 

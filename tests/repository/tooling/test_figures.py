@@ -117,6 +117,10 @@ def test_a_ratio_is_read_from_the_printed_rounds():
     assert "| inconclusive |" in published(2500) and "| inconclusive |" in published(1900, baseline=0)
 
 
+def test_each_system_in_three_zones_has_its_own_ratio():
+    assert figures.zones(OUTPUTS["zones"]).endswith("| 0.80 ± 0.01 | 0.20 ± 0.01 |")
+
+
 def test_a_headline_drops_a_comparison_that_is_inconclusive():
     assert "SoftHSM2" in figures.headlines(OUTPUTS, "") and "Vault" in figures.headlines(OUTPUTS, "")
     one_round = {part: re.sub(r"(rounds: \S+).*", r"\1", output) for part, output in OUTPUTS.items()}
