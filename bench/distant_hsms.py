@@ -4,78 +4,35 @@ import argparse
 import contextlib
 import io
 import os
-import socket
 import sys
-import threading
-import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 
 from cgroups import cpu_quota
-from installation import Cloud
-from kms import QUOTAS, server_pids, signing
-from processes import run
+from daemons import running
+from distant_zones import HOME, NETWORK, ZONES, DistantZones
+from kms import QUOTAS, signing
+from pool import Pool
+from remedies import wait_for_text
 from signing_worker import signer
 from verdict import exit_code
 from zones import ISOLATED
 
-ROUND_TRIP_SECONDS = 0.002
-HSM_PORT, PROXY_PORT, PROXY_SOURCE = 2223, 12223, "127.255.255.1"
+ROUND_TRIP_MS = 2
 CLIENTS, QUOTA_PERCENT = 12, 24
 LONE, CROWD = "one caller", f"{CLIENTS} processes that saturate the near HSM"
 TARGETS = {f"PKCS#11, P-256, {LONE}": 0.9, f"KMS, P-256, {LONE}": 0.9, f"PKCS#11, RSA-2048, {CROWD}": 2}
 
 
-def in_background(work: Callable[..., None], *arguments: object) -> None:
-    threading.Thread(target=work, args=arguments, daemon=True).start()
-
-
-def copy(source: socket.socket, sink: socket.socket, delay: float) -> None:
-    sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    with contextlib.suppress(OSError):
-        while data := source.recv(1 << 16):
-            if delay:
-                time.sleep(delay)
-            sink.sendall(data)
-        sink.shutdown(socket.SHUT_WR)
-
-
-def move_away(address: str) -> None:
-    """Delays new connections to an HSM through a proxy, because not every kernel has netem."""
-    listener = socket.create_server((address, PROXY_PORT))
-
-    def serve() -> None:
-        while True:
-            client = listener.accept()[0]
-            with contextlib.suppress(ConnectionRefusedError):
-                hsm = socket.create_connection((address, HSM_PORT), source_address=(PROXY_SOURCE, 0))
-                in_background(copy, client, hsm, ROUND_TRIP_SECONDS)
-                in_background(copy, hsm, client, 0)
-
-    in_background(serve)
-    rule = f"ip daddr {address} tcp dport {HSM_PORT} ip saddr != {PROXY_SOURCE} dnat to {address}:{PROXY_PORT}"
-    run("nft", "-f", "-", input=f"table ip bench {{\nchain out {{\ntype nat hook output priority -100;\n{rule}\n}}\n}}\n")
-
-
-def hsm_addresses() -> list[str]:
-    lines = run("ss", "-Hltn", f"sport = {HSM_PORT}").stdout.splitlines()
-    return [line.split()[3].rpartition(":")[0] for line in lines]
-
-
 class Site:
     """An installation whose service cluster and customer's cluster each have one near HSM."""
 
-    def __init__(self, stack: contextlib.ExitStack, zones: str) -> None:
-        before = set(hsm_addresses())
-        self.cloud = stack.enter_context(Cloud(hsms={"service_hsms": len(zones)}, kms=QUOTAS))
-        service = sorted(set(hsm_addresses()) - before)
-        cluster = self.cloud.create_account().create_cluster().bring_up(zones)
-        assert len(service) == len(zones), service
-        for address in service[1:] + cluster.addresses()[1:]:
-            move_away(address)
-        self.cloud.front_end.kill()
-        self.cloud.front_end.start()
+    def __init__(self, stack: contextlib.ExitStack, zones: DistantZones, letters: str, numbers: range) -> None:
+        hosts = [zones.host(zone, number) for zone in letters for number in numbers]
+        self.cloud = stack.enter_context(Pool(hosts, hsms={"network": NETWORK, "service_hsms": len(letters)}, kms=QUOTAS))
+        cluster = self.cloud.create_account().create_cluster().bring_up(letters)
+        wait_for_text(self.cloud, f"{len(letters)} of {len(letters)} HSM")
+
         self.lone, self.load = signer(stack, cluster), signing(self.cloud)
         self.crowd = [signer(stack, cluster, "sign-rsa2048") for _ in range(CLIENTS)]
         self.load.connections = 1
@@ -91,14 +48,16 @@ class Site:
 
     def saturated(self, seconds: int) -> float:
         with contextlib.ExitStack() as quotas, ThreadPoolExecutor(CLIENTS) as pool:
-            for pid in server_pids(self.cloud)[1:]:
+            for pid in running(self.cloud):
                 quotas.enter_context(cpu_quota(pid, QUOTA_PERCENT))
             return sum(pool.map(lambda worker: worker(1, seconds * 1000)["rate"], self.crowd))
 
 
 def measure(rounds: int, seconds: int) -> bool:
     with contextlib.redirect_stdout(io.StringIO()), contextlib.ExitStack() as stack:
-        sites, rates = [Site(stack, "a"), Site(stack, "abc")], []
+        zones = stack.enter_context(DistantZones())
+        zones.set_round_trip(ROUND_TRIP_MS)
+        sites, rates = [Site(stack, zones, HOME, range(3, 5)), Site(stack, zones, ZONES, range(5, 7))], []
         for rate in Site.through_pkcs11, Site.through_kms, Site.saturated:
             # In the first round, the clients connect to all HSMs and measure them.
             rates.append([[rate(site, seconds) for site in sites] for _ in range(1 + rounds)][1:])

@@ -11,10 +11,11 @@ from callers import NextRequest, Request, Server, unique
 from distant_zones import HOME, NETWORK, ZONES, DistantZones, address
 from kms import CONTEXT, PLAINTEXT, QUOTAS
 from pki import Pki
-from pool import Host, Pool
+from pool import Pool
 from postgres import Postgres
-from processes import BIN, run, wait_for
+from processes import wait_for
 from remedies import wait_for_text
+from service_cluster import ServiceCluster
 from tenant import policy
 from tenant_load import Call
 
@@ -42,12 +43,6 @@ def start_database(stack: contextlib.ExitStack, zones: DistantZones, pki: Pki) -
     return f"postgres://casemate@{primary.address}/postgres?sslmode=verify-full&sslrootcert={pki.ca}"
 
 
-def host(zones: DistantZones, zone: str, number: int) -> Host:
-    created = Host(zone)
-    created.address, created.wrapper = address(zone, number), zones.wrapper(zone)
-    return created
-
-
 class ProductionPool(Pool):
     is_disposable = False
 
@@ -59,7 +54,7 @@ class ZonedCloud:
 
     def __init__(self, stack: contextlib.ExitStack, zones: DistantZones, pki: Pki) -> None:
         cloud = ProductionPool(
-            [host(zones, zone, HSM_NUMBER) for zone in ZONES],
+            [zones.host(zone, HSM_NUMBER) for zone in ZONES],
             hsms={"network": NETWORK, "service_hsms": len(ZONES)},
             database=start_database(stack, zones, pki),
             backup=stack.enter_context(directory_store()),
@@ -70,8 +65,7 @@ class ZonedCloud:
         stack.enter_context(cloud)
         wait_for_text(cloud, "3 of 3 HSMs healthy")
         self.server = Server(cloud.front_end.address, cloud.ca)
-        self.casemate = ["env", f"CASEMATE_CONFIG={cloud.directory}/casemate.toml", BIN / "casemate"]
-        run(*self.casemate, "configure", "--hsm-ca-cert", cloud.directory / "service-root.crt", "-a", address(HOME, HSM_NUMBER))
+        self.service_cluster = ServiceCluster(cloud, address(HOME, HSM_NUMBER))
 
         account = cloud.create_account()
         self.root = f"arn:aws:iam::{account.id}:root"
@@ -81,8 +75,7 @@ class ZonedCloud:
         self.credentials = Credentials(user.credentials["AccessKeyId"], user.credentials["SecretAccessKey"])
 
     def leader_zone(self) -> str:
-        hsms = json.loads(run(*self.casemate, "cluster", "status", "--json").stdout)["data"]["hsms"]
-        return next(it["zone"] for it in hsms if it["leader"])
+        return next(it["zone"] for it in self.service_cluster.hsms() if it["leader"])
 
     def remeasure_hsms(self) -> None:
         """Lets the front end notice a new round trip."""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from statistics import median
 from typing import Self, TypeVar
 
+from pool import Host
 from processes import ROOT, run
 from zones import Machine
 
@@ -68,6 +69,11 @@ class DistantZones(contextlib.ExitStack):
     def within(self, zone: str, create: Callable[[], Created]) -> Created:
         """The sockets and processes that `create` makes are in the zone."""
         return self.machines[zone].within(create) if zone != HOME else create()
+
+    def host(self, zone: str, number: int) -> Host:
+        host = Host(zone)
+        host.address, host.wrapper = address(zone, number), self.wrapper(zone)
+        return host
 
     def set_round_trip(self, milliseconds: float) -> None:
         print(round(milliseconds * 1000 / 2), file=self.delay_line.stdin)
