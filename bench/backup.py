@@ -17,7 +17,7 @@ from backup_store import (
 )
 from daemons import running
 from installation import Cloud
-from kms import PLAINTEXT, Load, cpu_micros, server_pids, signed
+from kms import PLAINTEXT, Load, cpu_micros, memory_mib, peak_mib, server_pids, signed
 from kms_keys import assert_decrypts, create, encrypt
 from processes import wait_for
 from tenant import Account
@@ -47,11 +47,6 @@ def restart(cloud: Cloud, backup: dict[str, str] | None) -> None:
         wait_until_shipped(cloud, timeout=3600)
 
 
-def memory_mebibytes(cloud: Cloud, figure: str) -> float:
-    status = Path(f"/proc/{cloud.front_end.process.pid}/status").read_text()
-    return int(status.split(f"{figure}:")[1].split()[0]) / 1024
-
-
 def store_bytes(cloud: Cloud) -> int:
     return sum(path.stat().st_size for path in store_directory(cloud).glob("backups/*/*/*/*"))
 
@@ -61,12 +56,12 @@ def full_backup(cloud: Cloud) -> tuple[float, float]:
     claims = logs(cloud).count("claimed a generation")
     # Resets the peak.
     Path(f"/proc/{cloud.front_end.process.pid}/clear_refs").write_text("5")
-    before = memory_mebibytes(cloud, "VmRSS")
+    before = memory_mib(cloud.front_end.process.pid, "VmRSS")
     cloud.command("backup-store", "claim")
     wait_for(lambda: logs(cloud).count("claimed a generation") > claims)
     start = time.monotonic()
     wait_until_shipped(cloud, timeout=3600)
-    return memory_mebibytes(cloud, "VmHWM") - before, time.monotonic() - start
+    return peak_mib(cloud.front_end.process.pid) - before, time.monotonic() - start
 
 
 def cpu_ms_per_second(cloud: Cloud) -> float:

@@ -8,22 +8,13 @@ import time
 from backup_store import directory_store, wait_until_shipped
 from disasters import stop
 from installation import Cloud
-from kms import Load, cpu_micros, server_pids, signed
+from kms import cpu_micros, create_keys, server_pids
 from processes import wait_for
 from remedies import status
 from verdict import exit_code
 
 SHARE_TARGET = 0.02
 READ_BACK_SECONDS = 45 * 60
-# A signature expires.
-KEYS_PER_SIGNATURE = 10_000
-
-
-def create_keys(cloud: Cloud, count: int) -> None:
-    address, credentials, file = cloud.front_end.address, cloud.create_account().credentials, cloud.directory / "requests"
-    while count > 0:
-        file.write_text("\0".join(signed(address, credentials, "CreateKey", [{}])))
-        count -= len(Load(address, file, []).send(min(count, KEYS_PER_SIGNATURE)))
 
 
 def next_key_check(cloud: Cloud, completed: int, pause: float) -> float:
@@ -48,7 +39,7 @@ def main() -> int:
     keys = 100 if is_quick else 100_000
     quotas = {"keys": keys + 1000, "requests_per_second": 10_000_000, "writes_per_second": 0}
     with contextlib.redirect_stdout(sys.stderr), directory_store() as store, Cloud(backup=store, kms=quotas) as cloud:
-        create_keys(cloud, keys)
+        create_keys(cloud.create_account(), keys)
         wait_until_shipped(cloud, timeout=600)
         hsms = server_pids(cloud)[1:]
         stop(cloud)

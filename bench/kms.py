@@ -26,6 +26,8 @@ CONTEXT = {"EncryptionContext": {"purpose": "benchmark"}}
 PLAINTEXT = base64.b64encode(bytes(32)).decode()
 # The rate limiters run, but are never reached.
 QUOTAS = {"requests_per_second": 10_000_000, "asymmetric_per_second": 10_000_000, "writes_per_second": 0}
+# A signature expires.
+KEYS_PER_SIGNATURE = 10_000
 TRAIL_TARGET, FIXED = 0.95, "a fixed reply"
 
 
@@ -99,8 +101,19 @@ def server_pids(cloud: Cloud) -> list[int]:
     return [cloud.front_end.process.pid, *(int(pid.read_text()) for pid in cloud.directory.glob("instances/*/pid"))]
 
 
+def memory_mib(pid: int, figure: str) -> float:
+    return int(Path(f"/proc/{pid}/status").read_text().split(f"{figure}:")[1].split()[0]) / 1024
+
+
 def peak_mib(pid: int) -> float:
-    return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+    return memory_mib(pid, "VmHWM")
+
+
+def create_keys(account: Account, count: int, connections: int = CONNECTIONS) -> None:
+    address, file = account.cloud.front_end.address, account.cloud.directory / "requests"
+    while count > 0:
+        file.write_text(next(signed(address, account.credentials, "CreateKey", [{}])))
+        count -= len(Load(address, file, [], connections=connections).send(min(count, KEYS_PER_SIGNATURE)))
 
 
 def kms_loads(cloud: Cloud, key_count: int, account: Account | None = None, multiply: Callable[[list[str]], list[str]] = list) -> dict[str, Load]:

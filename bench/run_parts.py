@@ -42,6 +42,7 @@ PARTS = {
     "dev-run": "python bench/dev_run.py",
     "distant-hsms": "python bench/distant_hsms.py",
     "million": "python bench/million.py",
+    "catch-up-memory": "python bench/catch_up_memory.py",
     "xks": "python bench/xks.py",
     "external-keys": "python bench/external_keys.py",
     "concurrent-writes": "python bench/fairness.py --only writes",
