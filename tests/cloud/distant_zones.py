@@ -45,8 +45,7 @@ class DistantZones(contextlib.ExitStack):
         # A packet returns from the device with a source that is routed elsewhere.
         run(*self.router.exec, "sysctl", "net.ipv4.ip_forward=1", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf.default.rp_filter=0")
         self.router.ip("tuntap add delay mode tun", "link set delay up txqueuelen 10000", "route add default dev delay table 100")
-        # On busy cores, waiting for its turn would add to the delay.
-        command = [*self.router.exec, "nice", "-n", "-20", program, "delay"]
+        command = [*self.router.exec, program, "delay"]
         self.delay_line = self.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, text=True, bufsize=1))
 
     def connect(self, zone: str) -> None:

@@ -8,6 +8,7 @@
 #include <linux/if.h>
 #include <linux/if_tun.h>
 #include <poll.h>
+#include <sched.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -66,6 +67,7 @@ static int64_t send_due(int tun) {
 int main(int count, char **arguments) {
     if (count != 2) errx(2, "usage: delay_line DEVICE");
     int tun = open_tun(arguments[1]);
+    if (sched_setscheduler(0, SCHED_FIFO, &(struct sched_param){.sched_priority = 1})) warn("busy cores will add to the delay");
     /* A buffer would hide a second line from ppoll. */
     setvbuf(stdin, NULL, _IONBF, 0);
 
