@@ -1,8 +1,9 @@
-"""Callers with one HTTPS connection each, for loads in which no two requests may be alike."""
+"""Callers with one HTTPS connection each, and the latencies and rates that they see."""
 
 import contextlib
 import http.client
 import ssl
+import tempfile
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -11,6 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 from threading import Event
+
+from kms import post
+from processes import run
 
 
 @dataclass
@@ -59,6 +63,16 @@ class Server:
             start = time.perf_counter()
             calls = sum(pool.map(lambda connection: len(repeat(connection, next_request, seconds)), connections))
             return calls / (time.perf_counter() - start)
+
+    def steady_rate(self, request: Request, callers: int, seconds: int) -> float:
+        """Calls per second with wrk, for a request that may be repeated and is answered faster than Python can send it."""
+        with tempfile.NamedTemporaryFile("w") as file:
+            print(post(request.path, request.headers, request.body), end="", file=file, flush=True)
+            options = ["-t1", f"-c{callers}", "-d2m", "--timeout=60", "-s", Path(__file__).with_name("steady_rate.lua")]
+            output = run("wrk", *options, f"https://{self.address}", "--", file.name, 2 * callers, seconds).stdout
+
+        assert "rate " in output, output
+        return float(output.partition("rate ")[2])
 
     @contextlib.contextmanager
     def calling(self, next_request: NextRequest, per_second: int) -> Iterator[None]:

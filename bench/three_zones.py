@@ -10,9 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
 
-from callers import NextRequest, Server
 from distant_zones import HOME, DistantZones
-from kms import CONNECTIONS, Load, post
+from kms import CONNECTIONS
 from pki import Pki
 from turns import ROUNDS, in_turn, rounds_line
 from verdict import exit_code
@@ -40,16 +39,6 @@ System = ZonedCloud | ZonedVault
 Samples = dict[tuple[int, str], dict[str, list[float]]]
 
 
-def encrypt_rate(server: Server, encrypt: NextRequest) -> float:
-    request = encrypt()
-    server.call(request)
-    with tempfile.NamedTemporaryFile("w") as file:
-        print(post(request.path, request.headers, request.body), end="", file=file, flush=True)
-        load = Load(server.address, Path(file.name), pids=[])
-        load.measure(seconds=3)
-    return load["rate"]
-
-
 def one_round(system: System, seconds: int, is_reversed: bool) -> Iterator[tuple[str, float]]:
     """Each kind of load has a key of its own, so that none pays for the grants of another."""
     server = system.server
@@ -62,7 +51,7 @@ def one_round(system: System, seconds: int, is_reversed: bool) -> Iterator[tuple
     calls = system.calls_on_new_key()
     for row in (DISTURBED, UNDISTURBED) if is_reversed else (UNDISTURBED, DISTURBED):
         with server.calling(calls["CreateGrant"], GRANTS_PER_SECOND) if row == DISTURBED else contextlib.nullcontext():
-            rate = encrypt_rate(server, calls["Encrypt"])
+            rate = server.steady_rate(calls["Encrypt"](), CONNECTIONS, seconds)
         yield row, rate
 
 
