@@ -37,7 +37,8 @@ impl Database {
     pub async fn open(url: &str) -> Result<Self> {
         let database = Self::open_unfinished(url).await?;
         let mut connection = database.shared.pool.acquire().await?;
-        match properties::get(&mut connection, Property::ImportSource).await? {
+        let import_source = properties::get(&mut connection, Property::ImportSource).await?;
+        match import_source {
             Some(source) => Err(Error::ImportUnfinished(source)),
             None => Ok(database),
         }

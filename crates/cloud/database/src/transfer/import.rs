@@ -29,7 +29,8 @@ impl Import {
         let database = Database::open_unfinished(url).await?;
         let mut writer = database.writer(Purpose::Bulk, Exclude::Everyone).await?;
         let connection = &mut writer.connection;
-        match properties::get(connection, Property::ImportSource).await? {
+        let unfinished = properties::get(connection, Property::ImportSource).await?;
+        match unfinished {
             Some(begun) if begun == source => {}
             Some(begun) if !is_empty(connection).await? => return Err(Error::OtherImport(begun)),
             None if !is_empty(connection).await? => return Err(Error::NotEmpty),

@@ -59,7 +59,8 @@ async fn no_change_of_the_catalog_hides_a_table_or_stops_the_journal() {
         assert_eq!(increment(&running, &start).await, ["items after"], "{change}");
         let hidden = running.tables_hidden_from_earlier_releases().await.unwrap();
         assert_eq!(hidden.contains(&"items".into()), is_hidden, "{change}");
-        for database in [running, Database::open(&url).await.unwrap(), open(&url).await] {
+        let opened = [running, Database::open(&url).await.unwrap(), open(&url).await];
+        for database in opened {
             let found = records(contents(&database).await);
             assert_eq!(found, ["items after", "items before"], "{change}");
         }
