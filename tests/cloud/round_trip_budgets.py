@@ -13,21 +13,21 @@ TABLE = {
             UpdatePrimaryRegion
         """,
         3: """
-            ConnectCustomKeyStore CreateCustomKeyStore CreateGrant DeleteAlias DeleteCustomKeyStore DeleteImportedKeyMaterial DisableKey
-            DisconnectCustomKeyStore EnableKeyRotation PutKeyPolicy RetireGrant RevokeGrant UpdateAlias UpdateCustomKeyStore
+            CreateGrant DeleteAlias DeleteCustomKeyStore DeleteImportedKeyMaterial DisableKey DisconnectCustomKeyStore
+            EnableKeyRotation PutKeyPolicy RetireGrant RevokeGrant UpdateAlias
         """,
-        4: "GetParametersForImport RotateKeyOnDemand ScheduleKeyDeletion",
+        4: "ConnectCustomKeyStore CreateCustomKeyStore GetParametersForImport RotateKeyOnDemand ScheduleKeyDeletion UpdateCustomKeyStore",
         5: "CreateKey ImportKeyMaterial",
     },
     "sts": {
         0: "GetCallerIdentity",
-        2: "AssumeRole AssumeRoleWithWebIdentity GetFederationToken GetSessionToken",
+        3: "AssumeRole AssumeRoleWithWebIdentity GetFederationToken GetSessionToken",
     },
     "iam": {
-        5: "CreateAccessKey CreateOpenIDConnectProvider UpdateAccessKey",
+        5: "CreateOpenIDConnectProvider UpdateAccessKey",
         6: """
             AddClientIDToOpenIDConnectProvider DeleteOpenIDConnectProvider RemoveClientIDFromOpenIDConnectProvider TagOpenIDConnectProvider
-            UntagOpenIDConnectProvider UpdateOpenIDConnectProviderThumbprint
+            CreateAccessKey UntagOpenIDConnectProvider UpdateOpenIDConnectProviderThumbprint
         """,
         8: """
             AddUserToGroup AttachGroupPolicy AttachRolePolicy AttachUserPolicy CreateGroup CreatePolicy CreatePolicyVersion DeleteAccessKey

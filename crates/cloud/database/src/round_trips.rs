@@ -3,6 +3,8 @@
 
 use std::cell::Cell;
 
+use tokio::task::{JoinError, spawn_blocking};
+
 tokio::task_local! {
     static COUNT: Cell<u32>;
 }
@@ -10,6 +12,16 @@ tokio::task_local! {
 /// Runs `work`, and counts its round trips. Those of tasks that it spawns are not included.
 pub async fn count_round_trips<T>(work: impl Future<Output = T>) -> (T, u32) {
     COUNT.scope(Cell::new(0), async { (work.await, counted()) }).await
+}
+
+/// Like `spawn_blocking`, but the round trips that `work` blocks on count for this task.
+pub(crate) async fn spawn_counted<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let counting = || COUNT.sync_scope(Cell::new(0), || (work(), counted()));
+    let (result, trips) = spawn_blocking(counting).await?;
+    note_round_trips(trips);
+    Ok(result)
 }
 
 /// The count so far, or zero if nobody counts.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use casemate_crypto::Secret;
-use tokio::task::spawn_blocking;
 
+use crate::round_trips::spawn_counted;
 use crate::{Error, Result};
 
 /// Authenticated encryption. `context` names the record, so that a ciphertext cannot be moved to
@@ -41,7 +41,7 @@ impl Secrets {
     pub async fn encrypt(&self, context: &str, secret: &Secret) -> Result<Encrypted> {
         let (cipher, context) = (Arc::clone(&self.0), context.to_owned());
         let secret = Secret::from_slice(secret.expose());
-        let task = spawn_blocking(move || cipher.encrypt(&context, secret.expose()));
+        let task = spawn_counted(move || cipher.encrypt(&context, secret.expose()));
         Ok(Encrypted(BASE64_STANDARD.encode(task.await.map_err(failed)??)))
     }
 
@@ -54,6 +54,6 @@ impl Secrets {
     pub async fn decrypt(&self, context: &str, encrypted: &Encrypted) -> Result<Secret> {
         let (cipher, context) = (Arc::clone(&self.0), context.to_owned());
         let ciphertext = BASE64_STANDARD.decode(&encrypted.0).map_err(failed)?;
-        spawn_blocking(move || cipher.decrypt(&context, &ciphertext)).await.map_err(failed)?
+        spawn_counted(move || cipher.decrypt(&context, &ciphertext)).await.map_err(failed)?
     }
 }

@@ -281,7 +281,9 @@ impl Request<'_> {
                  aws:RequestTag/KEY also matches every request without that key. Remove ForAllValues.",
             )
         })?;
-        let named = Vec::from_iter(policy.principals());
+        // The caller's own account exists, so the usual policy needs no look-up.
+        let is_own = |it: &Principal| matches!(it, Principal::Account(id) if id == self.account());
+        let named = Vec::from_iter(policy.principals().filter(|it| !is_own(it)));
         let principals::Binding { ids, first_missing } =
             principals::bind(&self.kms.database, &named).await?;
         ensure(first_missing.is_none(), || {
