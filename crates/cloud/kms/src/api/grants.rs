@@ -293,9 +293,7 @@ async fn remove(
     stop_dry_run(dry_run)?;
 
     let writes = writes::remove_grant(&grant.id);
-    let reads = Reads::default().record::<Key>(key.id()).written_by(&writes);
-    let mut tx = request.join(&key.account, reads).await?;
-    storage::reload(&mut tx, key).await?;
+    let mut tx = request.join(&key.account, Reads::default().written_by(&writes)).await?;
     tx.get::<Grant>(&grant.id).await?.ok_or_else(|| grant_not_found(&grant.id))?;
 
     tx.apply(writes).await?;
