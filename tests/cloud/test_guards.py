@@ -177,11 +177,8 @@ def test_for_all_values_on_a_single_value_is_refused_but_still_loads(owner, name
     ]:
         with refused("MalformedPolicyDocumentException", "OverlyPermissiveCondition"):
             call(**request, Policy=document)
-    grant = owner.kms.create_grant(KeyId=key, GranteePrincipal=owner.id, Operations=["Decrypt"])["GrantId"]
     assert edit(owner.cloud, "kms_keys", f"{REGION}/{key.split('/')[1]}", "$.policy", document)
-    # This makes the front end read the key again.
-    owner.kms.revoke_grant(KeyId=key, GrantId=grant)
-    assert owner.kms.get_key_policy(KeyId=key)["Policy"] == document
+    wait_for(lambda: owner.kms.get_key_policy(KeyId=key)["Policy"] == document)
     encrypt(owner.kms, key)
 
 
