@@ -24,7 +24,7 @@ def violations(calls: list[Call], events: dict[str, list[str]], initial: State, 
     committed = [replace(it, outcome=OK, end=before_reads) for it in calls if it.outcome is None and OK in events.get(it.id, [])]
     history = [it for it in calls if it.outcome is not None] + committed
     found += [f"{call} was accepted" for call in history if call.operation == INVALID and call.outcome == OK]
-    history = [it for it in history if it.operation != INVALID and not has_lost_a_race(it, history)]
+    history = [it for it in history if it.operation != INVALID and not has_lost_a_race(it, history, older)]
     return found + Search(history, quotas, older).run(initial)
 
 
@@ -49,10 +49,11 @@ def rivals(call: Call, history: list[Call]) -> list[Call]:
     return [it for it in history if it is not call and is_change(it) and (it.table, it.name) == (call.table, call.name) and overlap(call, it)]
 
 
-def has_lost_a_race(call: Call, history: list[Call]) -> bool:
-    """Whether a concurrent change explains an error that no serial order has."""
-    if call.outcome == "KMSInvalidState":
-        return call.operation in ("UpdateAlias", "DeleteAlias") and bool(rivals(call, history))
+def has_lost_a_race(call: Call, history: list[Call], older: int | None) -> bool:
+    """Whether a concurrent change explains an error that no serial order has. Clients retry it, except one of release 0.8.0."""
+    conflict = "KMSInvalidState" if call.front_end == older else "ServiceUnavailable"
+    if call.outcome == conflict and call.operation in ("UpdateAlias", "DeleteAlias") and rivals(call, history):
+        return True
     if call.outcome != "ServiceUnavailable":
         return False
     keys = {call.table[1]}

@@ -91,7 +91,7 @@ CASES = {
     "a cache stays outdated": (
         [key_policy(1, 2, front_end=1)], tag(3, 4, "ServiceUnavailable"), tag(3 + LAG_SECONDS, 4 + LAG_SECONDS, "ServiceUnavailable"),
     ),
-    "a conflict has no race": ([alias(1, 2), alias(3, 5, verb="Delete")], alias(4, 6, "KMSInvalidState", "Delete"), alias(6, 7, "KMSInvalidState", "Delete")),
+    "a conflict has no race": ([alias(1, 2), alias(3, 5, verb="Delete")], alias(4, 6, "ServiceUnavailable", "Delete"), alias(6, 7, "ServiceUnavailable", "Delete")),
     "a grant is revoked twice": ([PARENT_REVOCATION], replace(PARENT_REVOCATION, id="", front_end=OLDER), replace(PARENT_REVOCATION, id="")),
     "a grant is revoked again later": (
         [PARENT_REVOCATION], grant(3, 6, OK, "Revoke", PARENT_GRANT, front_end=OLDER), grant(5, 6, OK, "Revoke", PARENT_GRANT, front_end=OLDER),

@@ -7,7 +7,7 @@ use casemate_database::{Reads, Record, Transaction};
 use casemate_iam::Quota;
 use serde_json::json;
 
-use crate::errors::{ensure, invalid_state, limit_exceeded, not_found};
+use crate::errors::{ensure, limit_exceeded, not_found};
 use crate::model::arn;
 use crate::model::key::Key;
 use crate::model::records::Alias;
@@ -72,15 +72,20 @@ async fn detach(
     arn: &str,
     reads: Reads,
 ) -> Result<(Transaction, Alias, Key)> {
-    let alias = request.kms.database.get::<Alias>(arn).await?;
-    let alias = alias.ok_or_else(|| not_found(format!("Alias {arn} is not found.")))?;
-    let key = request.key(&alias.key_id).await?;
+    let missing = || not_found(format!("Alias {arn} is not found."));
+    let seen = request.kms.database.get::<Alias>(arn).await?.ok_or_else(missing)?;
+    let key = request.key(&seen.key_id).await?;
+
     let reads = reads.and(storage::reads(&key)).record::<Alias>(arn);
     let mut tx = request.join(request.account(), reads).await?;
-    let mut key = storage::reload(&mut tx, &key).await?;
-    ensure(key.aliases.remove(&alias.name), || {
-        invalid_state(format!("{arn} was changed by another request."))
+    let alias = tx.get::<Alias>(arn).await?.ok_or_else(missing)?;
+    // The caller is not yet authorized for another key.
+    ensure(alias.key_id == seen.key_id, || {
+        Error::unavailable("The alias changed while the call was in progress. Try again.")
     })?;
+
+    let mut key = storage::reload(&mut tx, &key).await?;
+    key.aliases.remove(&alias.name);
     storage::save(&mut tx, &mut key).await?;
     tx.delete::<Alias>(arn).await?;
     Ok((tx, alias, key))
