@@ -61,6 +61,8 @@ def test_policies_and_events_get_the_address_in_the_header(user, flags):
         (version_2("::ffff:192.0.2.7", extensions=struct.pack("!BH", 4, 600) + bytes(600)), "192.0.2.7"),
         (b"PROXY UNKNOWN\r\n", BALANCER),
         (SIGNATURE + b"\x20\0\0\0", BALANCER),
+        (SIGNATURE + b"\x20\x11\0\0", BALANCER),
+        (version_2(ALLOWED[0]).replace(b"\x21\x11", b"\x20\xff"), BALANCER),
     ]:
         assert list_keys(user, BALANCER, header, flags) == (client in ALLOWED, client)
 

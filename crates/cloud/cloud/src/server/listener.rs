@@ -9,8 +9,6 @@ use casemate_backend::config::Config;
 use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_service::{http, socket};
 use ipnet::IpNet;
-use proxy_header::ParseConfig;
-use proxy_header::io::ProxiedStream;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
@@ -18,6 +16,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use super::proxy_protocol;
 use super::router::Router;
 use super::tls::Certificate;
 
@@ -105,25 +104,15 @@ struct Connection {
 }
 
 impl Connection {
-    /// Takes the client's address from a balancer's PROXY header. The header is required: if a
-    /// balancer could omit it, a client behind that balancer could send its own.
-    async fn read_proxy_header(&mut self, stream: TcpStream) -> Result<ProxiedStream<TcpStream>> {
-        if !self.is_proxied {
-            return Ok(ProxiedStream::unproxied(stream));
-        }
-        let config = ParseConfig { include_tlvs: false, ..ParseConfig::default() };
-        let stream =
-            timeout(HANDSHAKE_TIMEOUT, ProxiedStream::create_from_tokio(stream, config)).await??;
-        // A balancer's health check names no client.
-        if let Some(addresses) = stream.proxy_header().proxied_address() {
-            self.peer = addresses.source.ip().to_canonical();
-        }
-        Ok(stream)
-    }
-
-    async fn run(mut self, stream: TcpStream, tls: Option<TlsAcceptor>) -> Result<()> {
+    async fn run(mut self, mut stream: TcpStream, tls: Option<TlsAcceptor>) -> Result<()> {
         stream.set_nodelay(true)?;
-        let mut stream = self.read_proxy_header(stream).await?;
+        // If a balancer could omit the header, a client behind that balancer could send its own.
+        if self.is_proxied {
+            let client =
+                timeout(HANDSHAKE_TIMEOUT, proxy_protocol::read_client(&mut stream)).await??;
+            self.peer = client.unwrap_or(self.peer);
+        }
+
         let served = match tls {
             Some(tls) => {
                 let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(&mut stream)).await??;
@@ -131,7 +120,7 @@ impl Connection {
             }
             None => self.serve(&mut stream, false).await,
         };
-        socket::close(stream.into_inner()).await?;
+        socket::close(stream).await?;
         served
     }
 

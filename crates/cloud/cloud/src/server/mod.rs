@@ -5,6 +5,7 @@ mod console;
 pub(crate) mod listener;
 mod metrics;
 mod probes;
+mod proxy_protocol;
 pub(crate) mod router;
 pub(crate) mod tls;
 mod trust_anchor;
