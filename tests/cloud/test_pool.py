@@ -293,7 +293,8 @@ def test_hosts_follow_a_new_installation_ca():
 
 @pytest.mark.slow
 def test_an_installation_is_restored_onto_its_emptied_hosts(tmp_path):
-    with pool("ab", backup={"url": f"file://{tmp_path}"}) as cloud:
+    # The playbook chooses this block for sites such as 10.0.0.0/24 and 192.168.0.0/24.
+    with Pool([Host(zone) for zone in "ab"], hsms={"grace_seconds": 2, "network": "0.0.0.0/0"}, backup={"url": f"file://{tmp_path}"}) as cloud:
         account = cloud.create_account()
         key = account.kms.create_key()["KeyMetadata"]["KeyId"]
         sealed = account.kms.encrypt(KeyId=key, Plaintext=b"pebble")["CiphertextBlob"]

@@ -56,8 +56,12 @@ fn check_network(network: Ipv4Net, production: Option<&Config>) -> Result<()> {
     if !network.addr().is_loopback() || !(16..=26).contains(&network.prefix_len()) {
         return Err("--network must be a /16 to a /26 inside 127.0.0.0/8".into());
     }
-    let overlaps = |other: Ipv4Net| other.contains(&network) || network.contains(&other);
-    if production.is_some_and(|it| overlaps(it.hsms.network)) {
+    let is_in_use = |config: &Config| match config.pool() {
+        // A block that has the hosts of distant sites can be as large as 0.0.0.0/0.
+        Ok(pool) => pool.hosts.iter().any(|it| network.contains(&it.address)),
+        Err(_) => config.hsms.network.contains(&network) || network.contains(&config.hsms.network),
+    };
+    if production.is_some_and(is_in_use) {
         return Err("--network overlaps `hsms.network`: choose another".into());
     }
     Ok(())
