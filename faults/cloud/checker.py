@@ -225,8 +225,8 @@ def the_run_ends_in_order(history: History) -> Iterator[Finding]:
         yield Finding(math.inf, "incomplete", "there are no writes, or some were never verified")
     if all(it.findings for it in history.of(Sample)):
         yield Finding(math.inf, "incomplete", "status was never clean")
-    # No fault steals a disk, and the run's installation is not sealed.
-    for claim in sorted({claim for it in history.of(Sample) for claim in it.claims} - {"survives_theft"}):
+    # No fault steals a disk, and the run's installation is not sealed. The zones of its database are not visible.
+    for claim in sorted({claim for it in history.of(Sample) for claim in it.claims} - {"survives_theft", "survives_zone"}):
         if not claim_rules.saying(history, claim, "yes"):
             yield Finding(math.inf, "incomplete", f"status never said yes to the claim {claim}")
 

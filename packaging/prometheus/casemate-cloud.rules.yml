@@ -132,6 +132,11 @@ groups:
         for: 5m
         labels: {severity: ticket, id: standby_missing}
         annotations: {summary: "Not all of the database's known standbys replicate.", description: "Start or rebuild the missing standby. If you have removed it for good, run `casemate-cloud installation forget-standbys`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudStandbyMissing
+        expr: casemate_cloud_finding{id="replication_asynchronous"} > 0
+        for: 5m
+        labels: {severity: ticket, id: replication_asynchronous}
+        annotations: {summary: "Commits wait for no standby, so a failover can lose new keys and revocations.", description: "Set `synchronous_standby_names = 'ANY 1 (*)'` and `synchronous_commit = on` in PostgreSQL, or let its failover manager do so. See \"PostgreSQL\" in the manual. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDatabaseUnverified
         expr: casemate_cloud_finding{id="database_unverified"} > 0
         for: 1h

@@ -343,7 +343,13 @@ def test_the_third_claim_follows_the_standbys_the_hsms_and_the_front_ends():
             survives("unknown, the database shows its standbys' state only to pg_read_all_stats.")
             assert not finding(cloud, "standbys")
             primary.sql("GRANT pg_read_all_stats TO plain")
-            survives("yes.")
+            survives("yes.\nSurvives the loss of any one zone: unknown, the zones of the database's servers are not visible.")
+            for name, weak, sound in [("synchronous_commit", "local", "on"), ("synchronous_standby_names", "", "ANY 1 (*)")]:
+                primary.set(name, weak)
+                survives("no, commits wait for no standby.")
+                assert finding(cloud, "Commits wait for no standby")["cause"].startswith(name)
+                primary.set(name, sound)
+                survives("yes.")
             with standby.frozen():
                 survives("no, commits need every standby")
                 assert finding(cloud, "1 of the database's 2 standbys replicate.")["severity"] == "warning"
@@ -433,10 +439,13 @@ def test_a_failed_disk_is_named_first_while_the_database_is_unreachable(tmp_path
         machines[1]["disk_fault"] = "a write fails: Input/output error"
 
         def shown():
-            report.write_text(json.dumps({"time": int(time.time()), "is_paused": False, "machines": machines}))
+            report.with_suffix(".new").write_text(json.dumps({"time": int(time.time()), "is_paused": False, "machines": machines}))
+            report.with_suffix(".new").replace(report)
             return text(cloud)
 
         cloud.front_end.kill()
+        # A front end that starts before the report exists finds it only a second later, while the command reads it at once.
+        shown()
         cloud.callback(cloud.front_end.configure)
         with mock.patch.dict(cloud.settings, database=f"postgres://casemate@127.{cloud.network}.1.1:1/none", database_machines_file=str(report)):
             cloud.front_end.start(wait=False)

@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 
 import pytest
 from botocore.exceptions import ClientError
@@ -121,3 +122,31 @@ def test_a_front_end_that_reaches_no_hsm_is_ready_only_while_no_peer_does():
             assert healthy.health()[0] == 503
         wait_for(lambda: ask("/readyz").endswith("503"))
         assert healthy.health("/readyz")[0] == 200
+
+
+@pytest.mark.slow
+def test_the_strict_probe_fails_only_without_both_the_database_and_the_hsms_majority():
+    with Postgres() as postgres, Cloud(database=postgres.url, hsms={"service_hsms": 3}, limits={"cache_staleness_seconds": 600}) as cloud:
+        front_end, most_hsms = cloud.front_end, instances(cloud, "service-1")[:2]
+
+        def passes_throughout(seconds):
+            deadline = time.monotonic() + seconds
+            while time.monotonic() < deadline:
+                assert front_end.health("/readyz?strict")[0] == 200
+                time.sleep(0.2)
+
+        # Each front end needs its service cluster in its first 30 seconds.
+        passes_throughout(20)
+        with postgres.frozen():
+            wait_for(lambda: "cannot write" in front_end.health()[1])
+            passes_throughout(10)
+            with frozen(most_hsms):
+                wait_for(lambda: front_end.health("/readyz?strict")[0] == 503)
+                assert front_end.health("/readyz")[0] == 200 and front_end.metrics()['service_cluster_majority{cluster="service-1"}'] == 0
+            wait_for(lambda: front_end.metrics()['service_cluster_majority{cluster="service-1"}'] == 1)
+            assert front_end.health("/readyz?strict")[0] == 503, "its caches are still outdated"
+        wait_for(lambda: front_end.health() == (200, "ok") and front_end.health("/readyz?strict")[0] == 200)
+
+        with frozen(most_hsms):
+            wait_for(lambda: front_end.health()[1] != "ok")
+            passes_throughout(6)

@@ -22,6 +22,9 @@ pub struct SealReport {
     pub provider: String,
     /// Whether the disk held plaintext secrets before it was sealed.
     pub had_plaintext: bool,
+    /// The names of the bindings. Release 0.8 reports none.
+    #[serde(default)]
+    pub bindings: Vec<String>,
     /// Why each binding does not release the key, by its name.
     pub failures: BTreeMap<String, String>,
 }

@@ -4,11 +4,11 @@ use crate::engine::{Engine, Statement};
 use crate::{Database, Result};
 
 const PRIMARY: &str = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint, \
-    current_setting('synchronous_standby_names')";
+    current_setting('synchronous_standby_names'), current_setting('synchronous_commit')";
 /// A role without `pg_read_all_stats` sees only `pid` and `application_name`. Backups, WAL archivers
 /// and logical subscribers cannot take over.
 const STANDBYS: &str = "SELECT pid::bigint, application_name, \
-    COALESCE((flush_lsn - '0/0')::bigint, -1) FROM pg_stat_replication \
+    COALESCE((flush_lsn - '0/0')::bigint, -1), COALESCE(sync_state, '') FROM pg_stat_replication \
     WHERE (state IS NULL OR state = 'streaming' AND replay_lsn IS NOT NULL) \
     AND application_name NOT IN ('pg_basebackup', 'pg_receivewal') \
     AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = pid AND slot_type = 'logical') \
@@ -18,14 +18,18 @@ struct Standby {
     process: i64,
     name: String,
     flushed: Option<i64>,
+    is_asynchronous: bool,
 }
 
 /// The state of replication at one moment.
+#[derive(Default)]
 pub struct Replication {
     position: i64,
     standbys: Vec<Standby>,
     /// For how many standbys a commit waits.
     pub synchronous: usize,
+    /// Whether `synchronous_commit` lets a commit wait for none, whatever their number.
+    pub commits_locally: bool,
 }
 
 impl Replication {
@@ -37,6 +41,12 @@ impl Replication {
                 && standby.flushed.is_none_or(|flushed| flushed >= earlier.position)
         };
         self.standbys.iter().filter(keeps_up).map(|it| it.name.clone()).collect()
+    }
+
+    /// Names the standbys that `synchronous_standby_names` leaves out.
+    #[must_use]
+    pub fn asynchronous(&self) -> Vec<String> {
+        self.standbys.iter().filter(|it| it.is_asynchronous).map(|it| it.name.clone()).collect()
     }
 
     /// Whether the role can see only that a standby is connected.
@@ -60,7 +70,7 @@ impl Database {
         if self.engine() != Engine::Postgres {
             return Ok(None);
         }
-        let mut replication = Replication { position: 0, standbys: Vec::new(), synchronous: 0 };
+        let mut replication = Replication::default();
         let query = async {
             let mut connection = self.shared.pool.acquire().await?;
             let primary = connection.one(Statement::new(PRIMARY)).await?;
@@ -73,10 +83,15 @@ impl Database {
         };
         replication.position = primary.integer(0)?;
         replication.synchronous = synchronous_count(primary.text(1)?);
+        // Each transaction turns `off` into `on`.
+        replication.commits_locally = primary.text(2)? == "local";
         for row in rows {
-            let (name, flushed) =
-                (row.text(1)?.into(), Some(row.integer(2)?).filter(|it| *it >= 0));
-            replication.standbys.push(Standby { process: row.integer(0)?, name, flushed });
+            replication.standbys.push(Standby {
+                process: row.integer(0)?,
+                name: row.text(1)?.into(),
+                flushed: Some(row.integer(2)?).filter(|it| *it >= 0),
+                is_asynchronous: row.text(3)? == "async",
+            });
         }
         Ok(Some(replication))
     }

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::finding::Finding;
 use crate::observation::{Observation, Phase};
 use crate::row::{Answer, Claim};
-use crate::{evidence, redundancy, secrets};
+use crate::{evidence, redundancy, secrets, zones};
 
 /// The answer to a claim.
 #[derive(Debug, Serialize)]
@@ -29,18 +29,22 @@ fn by_design(seen: &Observation, claim: Claim) -> Option<(Answer, String)> {
     match claim {
         Claim::Safe if seen.is_copy => Some((Answer::No, "a staging copy has no backup".into())),
         Claim::Survives => redundancy::objection(seen),
+        Claim::SurvivesZone => {
+            let objections = redundancy::objection(seen).into_iter().chain(zones::objection(seen));
+            objections.min_by_key(|(answer, _)| *answer)
+        }
         Claim::SurvivesTheft => secrets::objection(seen),
         Claim::Served | Claim::Safe => None,
     }
 }
 
 pub(crate) fn verdict(seen: &Observation, findings: &[Finding], claim: Claim) -> Verdict {
-    let denials = findings.iter().flat_map(|it| &it.denies).filter(|it| it.0 == claim);
+    let denials = findings.iter().flat_map(|it| &it.denies).filter(|it| it.0 == claim.basis());
     let denials = denials.map(|(_, answer, reason)| (*answer, reason.clone()));
     // These two only prove that writes work.
     let is_read_only = denials.clone().any(|(answer, _)| answer == Answer::ReadOnly);
     let excused: &[_] = if is_read_only { &[evidence::COMMIT, evidence::MEMBERS] } else { &[] };
-    let doubt = evidence::lacking(seen, claim, excused)
+    let doubt = evidence::lacking(seen, claim.basis(), excused)
         .map(|what| (Answer::Unknown, format!("there is no recent {what}")));
     let objections = by_design(seen, claim).into_iter().chain(denials).chain(doubt);
     let Some((mut answer, reason)) = objections.min_by_key(|(answer, _)| *answer) else {

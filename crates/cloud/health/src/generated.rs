@@ -34,7 +34,7 @@ An id is stable. It is the `id` in `status --json`, and a label of `casemate_clo
 
 ## Evidence
 
-A claim is unknown once any of its evidence is older than this.
+A claim is unknown once any of its evidence is older than this. Whatever this page says of `survives` also holds for `survives_zone`.
 
 | id | the latest | claims | age |
 | --- | --- | --- | --- |

@@ -46,6 +46,8 @@ pub struct Observation {
     pub started: UnixSeconds,
     pub isolation: String,
     pub database: Database,
+    /// Whether a service cluster's majority was out of reach too, since the database last worked.
+    pub is_cut_off: bool,
     /// What is loaded ahead of use, by cache.
     pub caches: BTreeMap<String, CacheState>,
     /// Set if the database is empty although the backup store is not.
@@ -190,6 +192,10 @@ pub struct Standbys {
     pub expected: Vec<String>,
     /// For how many of them a commit waits.
     pub synchronous: usize,
+    /// Those for which no commit can wait.
+    pub asynchronous: Vec<String>,
+    /// Whether `synchronous_commit` is `local`.
+    pub commits_locally: bool,
     /// Whether the database's role can see only that they are connected.
     pub is_progress_hidden: bool,
 }
@@ -243,6 +249,8 @@ pub struct Announcement {
     pub settings: BTreeMap<String, String>,
     /// On how many service clusters it can use keys for its clients.
     pub served_clusters: usize,
+    /// Absent unless its machine runs a host of the pool.
+    pub zone: Option<char>,
     pub secrets: Option<Secrets>,
 }
 

@@ -10,11 +10,11 @@ use crate::machines::{Etcd, Server};
 use crate::observation::{Layout, Observation};
 use crate::row::Answer;
 
-type Objection = Option<(Answer, String)>;
-type Part = fn(&Observation) -> Objection;
-
+pub(crate) type Objection = Option<(Answer, String)>;
 /// A part is judged only while its evidence is recent.
-const PARTS: &[(Evidence, Part)] = &[
+pub(crate) type Part = (Evidence, fn(&Observation) -> Objection);
+
+const PARTS: &[Part] = &[
     (evidence::MEMBERS, service_clusters),
     (evidence::STANDBYS, database),
     (evidence::MACHINES, failover),
@@ -29,9 +29,13 @@ pub(crate) fn objection(seen: &Observation) -> Objection {
         }
         Some(Layout::Pool) | None => None,
     };
-    let parts = PARTS.iter().filter(|(evidence, _)| evidence.is_recent(seen));
-    let parts = parts.filter_map(|(_, part)| part(seen));
-    layout.into_iter().chain(parts).min_by_key(|(answer, _)| *answer)
+    layout.into_iter().chain(first_objection(seen, PARTS)).min_by_key(|(answer, _)| *answer)
+}
+
+/// The first of the strongest.
+pub(crate) fn first_objection(seen: &Observation, parts: &[Part]) -> Objection {
+    let judged = parts.iter().filter(|(evidence, _)| evidence.is_recent(seen));
+    judged.filter_map(|(_, part)| part(seen)).min_by_key(|(answer, _)| *answer)
 }
 
 /// A host that names no machine is one of its own.
@@ -63,14 +67,22 @@ fn database(seen: &Observation) -> Objection {
     let Some(standbys) = &seen.standbys else {
         return Some((Answer::No, "the database is a file on this machine".into()));
     };
+    // Patroni names other synchronous standbys when one fails, and fewer if it must.
+    let has_patroni = seen.database_machines.is_some();
+    let needed = if has_patroni { standbys.synchronous.min(1) } else { standbys.synchronous };
+    let named = standbys.streaming.len().saturating_sub(standbys.asynchronous.len());
+
     let (answer, reason) = match standbys.streaming.len() {
         0 if standbys.expected.is_empty() => (Answer::Unknown, "the database shows no standby"),
         0 => (Answer::No, "no standby of the database replicates"),
-        count if count <= standbys.synchronous => {
+        count if count <= needed => {
             (Answer::No, "commits need every standby that the database has")
         }
         _ if standbys.is_progress_hidden => {
             (Answer::Unknown, "the database shows its standbys' state only to pg_read_all_stats")
+        }
+        _ if named <= needed && !has_patroni => {
+            (Answer::Unknown, "commits need every standby that synchronous_standby_names has now")
         }
         _ => return None,
     };

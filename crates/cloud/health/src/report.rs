@@ -30,7 +30,13 @@ impl Report {
         findings.sort_by_key(|finding| (!finding.row.is_first, finding.severity));
         acknowledgements::withhold_until_repaired(&mut findings);
         folding::fold(seen, &mut findings);
-        let claims = [Claim::Served, Claim::Safe, Claim::Survives, Claim::SurvivesTheft];
+        let claims = [
+            Claim::Served,
+            Claim::Safe,
+            Claim::Survives,
+            Claim::SurvivesZone,
+            Claim::SurvivesTheft,
+        ];
         Self {
             claims: claims.map(|it| (it, claims::verdict(seen, &findings, it))).into(),
             findings,

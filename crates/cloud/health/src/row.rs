@@ -48,6 +48,8 @@ named! {
         Safe = "safe",
         /// Key use and writes would continue after the loss of any one machine.
         Survives = "survives",
+        /// They would also continue after the loss of any one zone.
+        SurvivesZone = "survives_zone",
         /// No front end's disk gives its thief a key or another secret.
         SurvivesTheft = "survives_theft",
     }
@@ -68,6 +70,17 @@ named! {
         ReadOnly = "read_only",
         /// All evidence is recent, and no finding denies the claim.
         Yes = "yes",
+    }
+}
+
+impl Claim {
+    /// The claim whose findings and evidence count for this one. The loss of a zone includes that
+    /// of a machine.
+    pub(crate) const fn basis(self) -> Self {
+        match self {
+            Self::SurvivesZone => Self::Survives,
+            other => other,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the thief of a front end's disk would find, and whether its seal still opens.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use casemate_aws_wire::UnixSeconds;
@@ -51,6 +52,8 @@ pub struct Seal {
     pub provider: Option<String>,
     /// Whether the disk held plaintext secrets before it was sealed. Absent without a report.
     pub had_plaintext: Option<bool>,
+    /// The names of the bindings. That of a Tang server is its URL.
+    pub bindings: Vec<String>,
     /// Why each failing binding does not release the machine key.
     pub failures: BTreeMap<String, String>,
     /// Set if the report is missing or too old.
@@ -66,10 +69,17 @@ impl Seal {
         Self {
             provider: Some(report.provider),
             had_plaintext: Some(report.had_plaintext),
+            bindings: report.bindings,
             failures: report.failures,
             report_failure: is_old.then(old),
         }
     }
+}
+
+/// `None` unless the binding is a URL with an address and a port.
+pub(crate) fn tang_address(binding: &str) -> Option<IpAddr> {
+    let (host, _port) = binding.split_once("://")?.1.rsplit_once(':')?;
+    host.trim_matches(['[', ']']).parse().ok()
 }
 
 /// The seals of the pool's machines that have no front end, by host name, or else by address.

@@ -102,6 +102,7 @@ fn examples() -> impl Iterator<Item = (&'static Row, Value)> {
 fn a_healthy_installation_has_every_claim_and_nothing_to_do() {
     let start = "Keys served: yes. Keys safe: yes. Nothing to do.\n\
                  Survives the loss of any one machine: yes.\n\
+                 Survives the loss of any one zone: yes.\n\
                  Survives a stolen disk: yes.\n\n";
     assert!(text(&json!({})).starts_with(start), "{}", text(&json!({})));
 }
@@ -161,7 +162,7 @@ fn old_or_missing_evidence_makes_exactly_its_claims_unknown() {
         for (age, is_stale) in [(Some(limit), false), (Some(limit + 1), true), (None, true)] {
             let report = report(&json!({ "evidence": { evidence.id: { "age_seconds": age } } }));
             for (claim, verdict) in &report.claims {
-                let is_unknown = is_stale && evidence.claims.contains(claim);
+                let is_unknown = is_stale && evidence.claims.contains(&claim.basis());
                 assert_eq!(verdict.answer, if is_unknown { Answer::Unknown } else { Answer::Yes });
             }
             assert!(report.is_healthy() && report.findings.len() == usize::from(is_stale));
@@ -213,7 +214,7 @@ fn a_lack_of_redundancy_denies_the_third_claim_without_a_finding() {
         (json!({ "standbys": { "is_progress_hidden": true } }), Answer::Unknown),
         (standbys(&[], 0), Answer::Unknown),
         (standbys(&["b"], 1), Answer::No),
-        (standbys(&["b"], 0), Answer::Yes),
+        (standbys(&["b", "c"], 2), Answer::Yes),
     ] {
         let report = report(&patch);
         assert_eq!(
@@ -225,6 +226,121 @@ fn a_lack_of_redundancy_denies_the_third_claim_without_a_finding() {
     let one_host =
         [&json!({ "front_ends": null }), &json!({ "front_ends": { "a/1": {}, "a/2": {} } })];
     assert_eq!(Report::of(&observation(&one_host)).claims[&Claim::Survives].answer, Answer::No);
+}
+
+#[test]
+fn a_database_whose_commits_wait_for_no_standby_has_a_finding_that_names_the_setting() {
+    let own = |standbys: Value| json!({ "database_machines": null, "standbys": standbys });
+    for (patch, answer, cause) in [
+        (own(json!({})), Answer::Yes, None),
+        (own(json!({ "synchronous": 2 })), Answer::No, None),
+        (own(json!({ "asynchronous": ["c"] })), Answer::Unknown, None),
+        (own(json!({ "commits_locally": true })), Answer::No, Some("synchronous_commit")),
+        (own(json!({ "synchronous": 0 })), Answer::No, Some("synchronous_standby_names")),
+        (own(json!({ "asynchronous": ["b", "c"] })), Answer::No, Some("synchronous_standby_names")),
+        (own(json!({ "synchronous": 0, "streaming": [], "expected": [] })), Answer::Unknown, None),
+        (json!({ "standbys": { "asynchronous": ["b", "c"] } }), Answer::Yes, None),
+    ] {
+        let report = report(&patch);
+        let named = report.findings.first().and_then(|it| it.cause.as_ref()?.split(' ').next());
+        assert_eq!((report.claims[&Claim::Survives].answer, named), (answer, cause), "{patch}");
+    }
+}
+
+/// Each letter is the zone of one of the playbook's machines. Capitals have a voter of the service
+/// cluster, and each machine is bound to all others.
+fn zoned(zones: &str) -> Value {
+    let numbered = Vec::from_iter((1..).zip(zones.chars()));
+    let address = |number: u8| format!("10.0.1.{number}");
+    let (mut hosts, mut voters, mut servers) = (Vec::new(), Vec::new(), Vec::new());
+    let mut front_ends = json!({ "a/1": { "zone": null }, "b/1": { "zone": null } });
+    for &(number, letter) in &numbered {
+        let zone = letter.to_ascii_lowercase();
+        hosts.push(
+            json!({ "address": address(number), "zone": zone, "attested": false, "state": "free" }),
+        );
+        if letter != zone {
+            voters.push(json!({ "address": address(number), "is_healthy": true }));
+        }
+        servers.push(
+            json!({ "name": format!("m{number}"), "address": address(number), "etcd": "healthy",
+            "server": if number == 1 { "primary" } else { "replicating" },
+            "is_candidate": number < 3, "is_held": false }),
+        );
+
+        let peers = numbered.iter().filter(|it| it.0 != number);
+        let bindings = Vec::from_iter(peers.map(|it| format!("http://{}:7500", address(it.0))));
+        let seal = json!({ "provider": "tang", "had_plaintext": false, "bindings": bindings });
+        front_ends[["a/1", "b/1", "d/1", "e/1", "f/1"][usize::from(number) - 1]] =
+            json!({ "zone": zone, "secrets": { "seal": seal } });
+    }
+    json!({ "hosts": hosts, "secrets": front_ends["a/1"]["secrets"], "front_ends": front_ends,
+        "database_machines": { "machines": servers },
+        "service_clusters": { "service-1": { "members": { "voters": voters } } } })
+}
+
+#[test]
+fn the_claim_on_zones_names_the_part_and_the_zone_that_it_needs() {
+    let zones_of = |zones: [Value; 3]| {
+        let [a, b, d] = zones.map(|it| json!({ "zone": it }));
+        json!({ "front_ends": { "a/1": a, "b/1": b, "d/1": d } })
+    };
+    let bound = |bindings: &[&str]| json!({ "secrets": { "seal": { "bindings": bindings } } });
+    let (own, other, outside) = ("http://10.0.1.1:80", "http://10.0.1.2:80", "http://tang:80");
+    let mut lagging = zoned("ABCab")["database_machines"].take();
+    lagging["machines"][2]["server"] = "detached".into();
+    lagging["machines"][4]["server"] = "detached".into();
+    let unchanged = || json!({});
+    for (zones, patch, expected) in [
+        ("ABC", unchanged(), "yes"),
+        ("ABCab", unchanged(), "yes"),
+        ("AAB", unchanged(), "no, service-1 would have no majority without zone a"),
+        ("ABCaa", unchanged(), "no, etcd would have no majority without zone a"),
+        ("AaBbC", unchanged(), "no, Patroni would have no server to promote without zone a"),
+        (
+            "ABCab",
+            json!({ "database_machines": lagging }),
+            "no, commits would have no standby without zone a",
+        ),
+        (
+            "ABC",
+            json!({ "database_machines": null }),
+            "unknown, the zones of the database's servers",
+        ),
+        ("ABC", zones_of(["b"; 3].map(Value::from)), "no, no front end would run without zone b"),
+        (
+            "ABC",
+            zones_of(["a".into(), Value::Null, Value::Null]),
+            "unknown, the zones of the front ends",
+        ),
+        ("ABC", zones_of(["a".into(), "b".into(), Value::Null]), "yes"),
+        ("ABC", bound(&[other]), "no, a/1 would stay locked after a reboot without zone b"),
+        ("ABC", bound(&[own]), "yes"),
+        ("ABC", bound(&[other, outside]), "unknown, the zones of the Tang servers of a/1"),
+        ("ABC", bound(&[]), "unknown, the zones of the Tang servers of a/1"),
+        (
+            "ABC",
+            json!({ "secrets": { "seal": { "provider": "tpm", "bindings": ["the TPM"] } } }),
+            "yes",
+        ),
+    ] {
+        let report = Report::of(&observation(&[&zoned(zones), &patch]));
+        let verdict = report.claims[&Claim::SurvivesZone].to_string();
+        assert!(verdict.starts_with(expected), "{zones} {patch}: {verdict}");
+        assert_eq!(report.claims[&Claim::Survives].answer, Answer::Yes, "{zones} {patch}");
+    }
+}
+
+#[test]
+fn no_fault_leaves_a_better_answer_for_a_zone_than_for_a_machine() {
+    for (row, example) in examples() {
+        let claims = Report::of(&observation(&[&zoned("ABC"), &example])).claims;
+        assert!(
+            claims[&Claim::SurvivesZone].answer <= claims[&Claim::Survives].answer,
+            "{}",
+            row.id
+        );
+    }
 }
 
 #[test]

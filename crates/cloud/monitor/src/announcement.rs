@@ -12,6 +12,7 @@ use casemate_health::observation::Announcement;
 use serde_json::json;
 
 use crate::monitor::Monitor;
+use crate::zone;
 
 const LOG_TARGET: &str = "casemate_cloud::announcement";
 const PREFIX: &str = "front-end-settings/";
@@ -48,6 +49,7 @@ pub fn start(
             }
 
             own.authority = Some(authority());
+            own.zone = pool.as_ref().and_then(zone::own);
             own.secrets = secrets;
             own.served_clusters = served;
             let announce = async {

@@ -18,6 +18,7 @@ pub mod listener;
 pub mod machines;
 mod monitor;
 pub mod offline;
+mod partition;
 pub mod peers;
 pub mod polls;
 pub mod restorable;
@@ -28,5 +29,6 @@ mod sources;
 pub mod standbys;
 mod stores;
 mod usage;
+mod zone;
 
 pub use self::monitor::Monitor;

@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 
 use crate::monitor::{Monitor, lock};
 use crate::sources::Sources;
-use crate::{certificates, peers, restorable, secrets, standbys, stores, usage};
+use crate::{certificates, partition, peers, restorable, secrets, standbys, stores, usage};
 
 const LOG_TARGET: &str = "casemate_cloud::health::polls";
 const RECONCILER_LEASE: &str = "reconciler";
@@ -38,6 +38,7 @@ type Poll = fn(&Monitor, &Sources) -> Result<()>;
 /// Each poll, the seconds between its runs, and the evidence that its success renews.
 const POLLS: &[(Poll, u64, Option<Evidence>)] = &[
     (service_clusters, 3, Some(evidence::MEMBERS)),
+    (partition::poll, 1, None),
     (reconciler, 3, Some(evidence::HISTORIES)),
     (records, 3, None),
     (checks, 3, Some(evidence::CHECKS)),

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use casemate_backend::Backend;
 use casemate_backend::config::{Config, DriverKind};
@@ -11,6 +12,7 @@ use casemate_backup::StoreConfig;
 use casemate_control_plane::Installation;
 use casemate_control_plane::model::Cluster;
 use casemate_database::{Database, Record as _, Replication};
+use casemate_health::PartitionWatch;
 use casemate_iam::Iam;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,6 +38,8 @@ pub(crate) struct Sources {
     /// Held while the service clusters are polled, so that an older result never replaces a newer one.
     pub(crate) polling_clusters: Mutex<()>,
     pub(crate) last_replication: Mutex<Option<Replication>>,
+    /// Since when the database has failed, and what the HSMs have answered since.
+    pub(crate) database_outage: Mutex<Option<(Instant, PartitionWatch)>>,
 }
 
 impl Sources {
@@ -61,6 +65,7 @@ impl Sources {
             cluster_changes: cluster_changes.into(),
             polling_clusters: Mutex::default(),
             last_replication: Mutex::default(),
+            database_outage: Mutex::default(),
         }
     }
 

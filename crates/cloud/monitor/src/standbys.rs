@@ -18,8 +18,13 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let Some(now) = sources.runtime.block_on(sources.database.replication())? else {
         return Ok(());
     };
-    let synchronous = now.synchronous;
-    let is_progress_hidden = now.is_progress_hidden();
+    let settings = Standbys {
+        synchronous: now.synchronous,
+        asynchronous: now.asynchronous(),
+        commits_locally: now.commits_locally,
+        is_progress_hidden: now.is_progress_hidden(),
+        ..Standbys::default()
+    };
 
     let mut last = lock(&sources.last_replication);
     let streaming = last.as_ref().map(|earlier| now.streaming_since(earlier));
@@ -32,7 +37,7 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
         expected.clone_from(&streaming);
     }
 
-    let standbys = Standbys { streaming, expected, synchronous, is_progress_hidden };
+    let standbys = Standbys { streaming, expected, ..settings };
     monitor.update(|seen| seen.standbys = Some(standbys));
     Ok(())
 }

@@ -18,6 +18,7 @@ pub(crate) fn new(stored: Option<&Stored>, mut failures: BTreeMap<String, String
         time: Timestamp::now().seconds(),
         provider: first.map_or("", Binding::provider).into(),
         had_plaintext: stored.is_some_and(|it| it.had_plaintext),
+        bindings: stored.iter().flat_map(|it| &it.bindings).map(|it| it.name().into()).collect(),
         failures,
     }
 }

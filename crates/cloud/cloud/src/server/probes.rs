@@ -30,6 +30,10 @@ pub(super) fn answer(request: &Request, monitor: &Monitor, metrics: &Metrics) ->
                 public.map(|it| it.summary.clone()).reduce(|all, it| format!("{all} {it}"));
             let passed = match path {
                 "/healthz" => report.is_healthy(),
+                // A front end of release 0.8 ignores the query, so one balancer serves both releases.
+                _ if request.uri().query() == Some("strict") => {
+                    report.is_ready(&seen) && !seen.is_cut_off
+                }
                 _ => report.is_ready(&seen),
             };
             let status = status.as_deref().unwrap_or("ok");

@@ -1,6 +1,8 @@
 //! The state of the service clusters, for the operator.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::sync::PoisonError;
 
 use casemate_aws_wire::UnixMillis;
 use casemate_sdk::admin::MemberHealth;
@@ -8,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Clusters;
 use crate::deployment::observation::{Observation, member_health, member_id, own_status};
-use crate::deployment::record::{Deployment, Phase};
+use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::site::error::Result;
 use crate::site::pki::DAEMON_VALIDITY;
 
@@ -60,10 +62,40 @@ impl Clusters {
         let ready = self.service_clusters()?;
         let health = |name: String| {
             let (record, seen) = self.survey(&name)?;
+            if ready.contains(&name) {
+                let hsms = record.instances.iter().filter(|it| !it.slot.witness).cloned();
+                let mut known = self.service_hsms.lock().unwrap_or_else(PoisonError::into_inner);
+                known.insert(name.clone(), hsms.collect());
+            }
             let wanted = self.site.config.service_hsms.into();
             Ok(summarize(ready.contains(&name), wanted, &Deployment { id: name, ..record }, &seen))
         };
         self.wanted_service_clusters()?.into_iter().map(health).collect()
+    }
+
+    /// By service cluster, how many of the HSMs that [`Self::health`] last knew are in contact with
+    /// their majority. It needs no database, and silent HSMs take two seconds together.
+    pub fn count_in_majority(&self) -> BTreeMap<String, usize> {
+        let known = self.service_hsms.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_in_majority = |hsm: &Instance| {
+            let health = hsm.connect(&self.site).ok().and_then(|mut it| it.health().ok());
+            health.is_some_and(|it| it.has_majority)
+        };
+
+        std::thread::scope(|scope| {
+            let ask = |hsm| {
+                let thread = std::thread::Builder::new().name("survey".into());
+                thread.spawn_scoped(scope, move || is_in_majority(hsm)).ok()
+            };
+            let asked = known
+                .iter()
+                .map(|(name, hsms)| (name, Vec::from_iter(hsms.iter().filter_map(ask))));
+            let counts = Vec::from_iter(asked).into_iter().map(|(name, threads)| {
+                let answers = threads.into_iter().filter_map(|it| it.join().ok());
+                (name.clone(), answers.filter(|it| *it).count())
+            });
+            counts.collect()
+        })
     }
 }
 

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Observation, View};
 use crate::deployment::plan::ClusterKind;
-use crate::deployment::record::{Deployment, Phase};
+use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::mirror::Mirror;
 use crate::model::{Cluster, Custody};
 use crate::site::Site;
@@ -97,6 +97,8 @@ pub struct Clusters {
     pub(crate) deployment_table: Mirror<Deployment>,
     /// By service cluster, the connections of [`Self::survey`].
     surveys: Mutex<BTreeMap<String, Monitor>>,
+    /// The HSMs of each service cluster, as [`Self::health`] last read them from the database.
+    service_hsms: Mutex<BTreeMap<String, Vec<Instance>>>,
 }
 
 impl Clusters {
@@ -106,6 +108,7 @@ impl Clusters {
             cluster_table: Mirror::new(&site.database),
             deployment_table: Mirror::new(&site.database),
             surveys: Mutex::default(),
+            service_hsms: Mutex::default(),
         }
     }
 

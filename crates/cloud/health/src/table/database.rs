@@ -3,7 +3,7 @@
 use super::{FAILED_CALLS, STALLED_BACKUP, STALLED_WORK};
 use crate::evidence;
 use crate::finding::Findings;
-use crate::observation::Observation;
+use crate::observation::{Observation, Standbys};
 use crate::row::Alert::{Page, Ticket};
 use crate::row::Answer::{No, NotAll, ReadOnly, Unknown};
 use crate::row::Claim::{Safe, Served, Survives};
@@ -43,6 +43,12 @@ section! {
             `casemate-cloud installation forget-standbys`.",
         choices: &[Run("installation forget-standbys")],
     } example { "standbys": { "streaming": ["b"] } }
+    REPLICATION_ASYNCHRONOUS("replication_asynchronous", Warning, Ticket("StandbyMissing", "5m")) {
+        summary: "Commits wait for no standby, so a failover can lose new keys and revocations.",
+        action: "Set `synchronous_standby_names = 'ANY 1 (*)'` and `synchronous_commit = on` in \
+            PostgreSQL, or let its failover manager do so. See \"PostgreSQL\" in the manual.",
+        denies: &[(Survives, No, "commits wait for no standby")],
+    } example { "standbys": { "commits_locally": true } }
     DATABASE_UNVERIFIED("database_unverified", Warning, Ticket("DatabaseUnverified", "1h")) {
         summary: "The database connection is weak.",
         action: "Add sslmode=verify-full and sslrootcert to the database URL.",
@@ -71,13 +77,8 @@ fn judge(seen: &Observation, found: &mut Findings) {
     } else {
         found.add_failure(&DATABASE_READ_ONLY, failure);
     }
-    if let Some(standbys) = seen.standbys.as_ref().filter(|_| evidence::STANDBYS.is_recent(seen))
-        && standbys.streaming.len() < standbys.expected.len()
-    {
-        let [now, before] = [&standbys.streaming, &standbys.expected];
-        let names = if now.is_empty() { "none".into() } else { now.join(", ") };
-        let cause = format!("the primary had {}, and now has {names}", before.join(", "));
-        found.add(&STANDBY_MISSING, &[&now.len(), &before.len()]).because(Some(cause));
+    if let Some(standbys) = seen.standbys.as_ref().filter(|_| evidence::STANDBYS.is_recent(seen)) {
+        judge_standbys(seen, standbys, found);
     }
     for warning in &database.warnings {
         found.add_failure(&DATABASE_UNVERIFIED, Some(warning));
@@ -91,4 +92,29 @@ fn judge(seen: &Observation, found: &mut Findings) {
     if records.unverified {
         found.add(&RECORDS_UNVERIFIED, &[]);
     }
+}
+
+fn judge_standbys(seen: &Observation, standbys: &Standbys, found: &mut Findings) {
+    let [now, before] = [&standbys.streaming, &standbys.expected];
+    if now.len() < before.len() {
+        let names = if now.is_empty() { "none".into() } else { now.join(", ") };
+        let cause = format!("the primary had {}, and now has {names}", before.join(", "));
+        found.add(&STANDBY_MISSING, &[&now.len(), &before.len()]).because(Some(cause));
+    }
+
+    // Patroni names only standbys that have failed until it has chosen others.
+    let is_none_named =
+        standbys.asynchronous.len() >= now.len() && seen.database_machines.is_none();
+    let cause = if now.is_empty() {
+        return;
+    } else if standbys.commits_locally {
+        "synchronous_commit is local"
+    } else if standbys.synchronous == 0 {
+        "synchronous_standby_names is empty"
+    } else if is_none_named && now.len() == before.len() {
+        "synchronous_standby_names has none of the standbys"
+    } else {
+        return;
+    };
+    found.add(&REPLICATION_ASYNCHRONOUS, &[]).because(Some(cause));
 }

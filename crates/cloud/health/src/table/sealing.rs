@@ -1,7 +1,5 @@
 //! Secrets in plaintext on any front end's disk, and seals that would not open after a boot.
 
-use std::net::IpAddr;
-
 use casemate_control_plane::sealed_credentials::Sealing;
 
 use crate::finding::{Finding, Findings, Subject};
@@ -144,8 +142,7 @@ fn judge_remnants(seen: &Observation, found: &mut Findings) {
 
 /// The machine whose Tang server has this URL.
 fn peer<'a>(seen: &'a Observation, binding: &str) -> Option<&'a Machine> {
-    let (host, _port) = binding.split_once("://")?.1.rsplit_once(':')?;
-    let address: IpAddr = host.trim_matches(['[', ']']).parse().ok()?;
+    let address = secrets::tang_address(binding)?;
     seen.database_machines.as_ref()?.machines.iter().find(|it| it.address == Some(address))
 }
 

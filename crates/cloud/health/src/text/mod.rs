@@ -90,8 +90,8 @@ fn faults(findings: &[Finding]) -> Vec<Fault<'_>> {
 }
 
 fn headline(report: &Report, first: Option<&Finding>) -> String {
-    let [served, safe, survives, theft] =
-        [Claim::Served, Claim::Safe, Claim::Survives, Claim::SurvivesTheft]
+    let [served, safe, survives, zone, theft] =
+        [Claim::Served, Claim::Safe, Claim::Survives, Claim::SurvivesZone, Claim::SurvivesTheft]
             .map(|claim| &report.claims[&claim]);
     let advice = match first {
         Some(Finding { summary, action, .. }) => {
@@ -106,6 +106,7 @@ fn headline(report: &Report, first: Option<&Finding>) -> String {
     format!(
         "Keys served: {served}. Keys safe: {safe}. {advice}\n\
          Survives the loss of any one machine: {survives}.\n\
+         Survives the loss of any one zone: {zone}.\n\
          Survives a stolen disk: {theft}.\n\n"
     )
 }

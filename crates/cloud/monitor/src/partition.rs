@@ -1,0 +1,39 @@
+//! Asks the HSMs for their majority while the database fails, which stops the regular survey.
+
+use std::time::Instant;
+
+use casemate_backend::error::Result;
+use casemate_health::PartitionWatch;
+
+use crate::monitor::{Monitor, lock};
+use crate::sources::Sources;
+
+const LOG_TARGET: &str = "casemate_cloud::health::partition";
+
+#[expect(clippy::unnecessary_wraps, reason = "all polls have this type")]
+pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
+    let mut outage = lock(&sources.database_outage);
+    if sources.database.state().failure.is_none() {
+        *outage = None;
+        monitor.update(|seen| seen.is_cut_off = false);
+        return Ok(());
+    }
+
+    let (began, watch) = outage.get_or_insert_with(|| (Instant::now(), PartitionWatch::default()));
+    let counts = sources.installation.clusters.count_in_majority();
+    let is_cut_off = watch.advance(began.elapsed(), counts.values().all(|it| *it > 0));
+
+    let seen = &mut *lock(&monitor.polled);
+    if is_cut_off && !seen.is_cut_off {
+        tracing::warn!(target: LOG_TARGET, "this front end has neither its database nor a majority of HSMs");
+    }
+    seen.is_cut_off = is_cut_off;
+    for (name, count) in counts {
+        if let Some(members) =
+            seen.service_clusters.get_mut(&name).and_then(|it| it.members.as_mut())
+        {
+            (members.has_majority, members.healthy) = (count > 0, count);
+        }
+    }
+    Ok(())
+}
