@@ -1,4 +1,4 @@
-"""A tenant of the installation, on the operator's system: tenant.py set-up | take-machine | replace-hsms | create-keys | load | verify | encrypt | decrypt."""
+"""A tenant of the installation, on the operator's system: tenant.py COMMAND, which is one of `COMMANDS` with hyphens."""
 
 import itertools
 import json
@@ -19,7 +19,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 # The name resolves to a relay on the loopback interface.
 ENDPOINT = "https://kms.example.org:8443"
-KEYS, WRITES, STOP = Path("keys"), Path("writes"), Path("stop")
+KEYS, WRITES, STOP, CACHED = Path("keys"), Path("writes"), Path("stop"), Path("cached")
+CONNECTIONS = 9
 # Enough for a minute of load.
 KEYS_OF_EACH_KIND, PAUSE = 60, 1
 SIGNED = {"Message": b"message", "SigningAlgorithm": "ECDSA_SHA_256"}
@@ -56,17 +57,29 @@ def await_store() -> str:
     return found["CustomKeyStores"][0]["CustomKeyStoreId"]
 
 
-def set_up() -> None:
-    """Creates a cluster of two HSMs behind relays and a witness, and a custom key store in it."""
-    api, kms = client("cloudhsmv2"), client("kms")
+def create_subnets() -> list[str]:
     ec2 = client("ec2")
     ec2.create_default_vpc()
-    subnets = [it["SubnetId"] for it in ec2.describe_subnets()["Subnets"]]
+    return [it["SubnetId"] for it in ec2.describe_subnets()["Subnets"]]
+
+
+def set_up() -> None:
+    subnets = create_subnets()
     for subnet in subnets:
         run(f"ssh 192.0.2.13 casemate-cloud pool bind {subnet} --link tenant")
+    create_store(subnets, "172.31.0.100/32")
+
+
+def set_up_without_relays() -> None:
+    create_store(create_subnets(), "192.0.2.1/32")
+
+
+def create_store(subnets: list[str], own_address: str) -> None:
+    """Creates a cluster of two HSMs and a witness, and a custom key store in it."""
+    api, kms, ec2 = client("cloudhsmv2"), client("kms"), client("ec2")
     cluster = api.create_cluster(HsmType="hsm2m.medium", Mode="NON_FIPS", SubnetIds=subnets)["Cluster"]
     name = cluster["ClusterId"]
-    ec2.authorize_security_group_ingress(GroupId=cluster["SecurityGroup"], IpProtocol="-1", CidrIp="172.31.0.100/32")
+    ec2.authorize_security_group_ingress(GroupId=cluster["SecurityGroup"], IpProtocol="-1", CidrIp=own_address)
     await_cluster(0, "UNINITIALIZED")
     api.create_hsm(ClusterId=name, AvailabilityZone="us-east-1a")
     Path("cluster.csr").write_text(await_cluster(1, "UNINITIALIZED")["Certificates"]["ClusterCsr"])
@@ -89,9 +102,7 @@ def set_up() -> None:
 
 def take_machine() -> None:
     """Creates an HSM on the machine that runs no front end."""
-    api, ec2 = client("cloudhsmv2"), client("ec2")
-    ec2.create_default_vpc()
-    subnets = [it["SubnetId"] for it in ec2.describe_subnets()["Subnets"]]
+    api, subnets = client("cloudhsmv2"), create_subnets()
     name = api.create_cluster(HsmType="hsm2m.medium", Mode="FIPS", SubnetIds=subnets)["Cluster"]["ClusterId"]
     await_cluster(0, "UNINITIALIZED")
     api.create_hsm(ClusterId=name, AvailabilityZone="us-east-1a", IpAddress="192.0.2.15")
@@ -196,5 +207,31 @@ def decrypt() -> None:
     assert client("kms").decrypt(CiphertextBlob=Path("ciphertext").read_bytes())["Plaintext"] == b"kept"
 
 
+def encrypt_everywhere(key: str) -> set[str]:
+    """Returns the outcomes of new connections, which the balancer gives to each front end in turn."""
+    outcomes = set()
+    for _ in range(CONNECTIONS):
+        try:
+            client("kms").encrypt(KeyId=key, Plaintext=key)
+            outcomes.add("OK")
+        except ClientError as error:
+            outcomes.add(error.response["Error"]["Code"])
+    return outcomes
+
+
+def use_everywhere() -> None:
+    CACHED.write_text(client("kms").create_key()["KeyMetadata"]["KeyId"])
+    assert encrypt_everywhere(CACHED.read_text()) == {"OK"}
+
+
+def disable() -> None:
+    client("kms").disable_key(KeyId=CACHED.read_text())
+    # The manual promises a second.
+    time.sleep(1)
+    assert encrypt_everywhere(CACHED.read_text()) == {"DisabledException"}
+
+
+COMMANDS = (set_up, set_up_without_relays, take_machine, replace_hsms, create_keys, load, verify, encrypt, decrypt, use_everywhere, disable)
+
 if __name__ == "__main__":
-    {it.__name__.replace("_", "-"): it for it in (set_up, take_machine, replace_hsms, create_keys, load, verify, encrypt, decrypt)}[sys.argv[1]]()
+    {it.__name__.replace("_", "-"): it for it in COMMANDS}[sys.argv[1]]()

@@ -45,7 +45,8 @@ casemate_machine_settings:
   has_patroni: "{{ casemate_has_patroni }}"
 
 # Patroni keeps these in etcd, and every run applies them again.
-casemate_patroni_settings:
+casemate_patroni_settings: "{{ casemate_patroni_constants | combine(casemate_front_ends | casemate_synchronous_settings(hostvars)) }}"
+casemate_patroni_constants:
   ttl: 20
   loop_wait: 2
   retry_timeout: 9
