@@ -43,7 +43,7 @@ pub enum Path<'a> {
 /// `key_id` is `KeyId`, or else `keyId`.
 fn spelled(field: &str, capitalized: bool) -> impl Iterator<Item = char> {
     let mut upper = capitalized;
-    field.trim_start_matches("r#").chars().filter_map(move |symbol| {
+    field.strip_prefix("r#").unwrap_or(field).chars().filter_map(move |symbol| {
         let letter = if upper { symbol.to_ascii_uppercase() } else { symbol };
         upper = symbol == '_';
         (!upper).then_some(letter)
