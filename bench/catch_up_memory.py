@@ -1,52 +1,52 @@
-"""Measures the memory of the HSMs of a full service cluster, while one of them catches up."""
+"""Measures the memory of the HSMs of a cluster that is as full as a service cluster gets, while one of them catches up."""
 
 import argparse
 import contextlib
+import json
 import sys
-import tomllib
 from pathlib import Path
 
-from daemons import frozen, instances, pid
-from installation import Cloud
-from kms import QUOTAS, create_keys, memory_mib, peak_mib
-from processes import wait_for
-from remedies import wait_for_text
-from service_cluster import ServiceCluster
+from daemons import frozen, pid
+from gateways import Cluster
+from kms import CONNECTIONS, memory_mib, peak_mib
+from processes import BIN, run, wait_for
+from regression import PKCS11_OPTIONS, compile_c
 
-# Just below the default of `limits.service_cluster_objects`.
-FULL = 985_000
+# The default of `limits.service_cluster_objects`.
+FULL = 990_000
 # Enough for the leader to drop the missed entries from its log. One caller creates them, so that each key is an entry.
 MISSED_SHARE = 0.1
+WAIT_SECONDS = 1800
 
 
-def client_address(daemon: Path) -> str:
-    return tomllib.loads((daemon / "hsmd.toml").read_text())["listen"]
-
-
-def catch_up(cluster: ServiceCluster, daemon: Path) -> bool:
+def catch_up(cluster: Cluster, daemon: Path) -> bool:
     """Returns whether the daemon was seen to receive a snapshot."""
     sightings = []
 
     def is_level() -> bool:
         sightings.append((daemon / "data/snapshot-receiving").exists())
-        return all(it["healthy"] and it["lag"] == 0 for it in cluster.hsms())
+        status = run(BIN / "casemate", "cluster", "status", "--json", env=cluster.environment("admin"), check=False)
+        hsms = json.loads(status.stdout).get("data", {}).get("hsms")
+        return bool(hsms) and all(it["healthy"] and it["lag"] == 0 for it in hsms)
 
-    wait_for(is_level, cluster.hsms, timeout=1800)
+    wait_for(is_level, timeout=WAIT_SECONDS)
     return any(sightings)
 
 
 def measure(keys: int) -> dict[str, float]:
-    hsms, limits = {"service_hsms": 3, "grace_seconds": 86_400}, {"requests_per_second": 0, "objects_per_account": 0, "cpu_percent": 0}
-    with Cloud(hsms=hsms, kms=QUOTAS | {"keys": keys + 10_000}, limits=limits) as cloud:
-        wait_for_text(cloud, "3 of 3 HSMs healthy")
-        account, missed = cloud.create_account(), round(keys * MISSED_SHARE)
-        create_keys(account, keys - missed)
+    with Cluster() as cluster:
+        generator = compile_c("key_generator.c", cluster.directory / "key_generator", "-pthread", *PKCS11_OPTIONS)
 
-        daemons = {client_address(it): it for it in instances(cloud)}
-        cluster = ServiceCluster(cloud, *daemons)
-        absent, follower, leader = (daemons[it["address"]] for it in sorted(cluster.hsms(), key=lambda it: it["leader"]))
+        def create_keys(count: int, threads: int) -> None:
+            run(generator, BIN / "libcasemate_pkcs11.so", "app:app-password", count, threads, env=cluster.environment("app"), timeout=WAIT_SECONDS)
+
+        missed = round(keys * MISSED_SHARE)
+        create_keys(keys - missed, CONNECTIONS)
+
+        numbers = sorted([1, 2, 3], key=cluster.leader().__eq__)
+        absent, follower, leader = (cluster.config.parent / f"hsm-{it}" for it in numbers)
         with frozen([absent]):
-            create_keys(account, missed, connections=1)
+            create_keys(missed, 1)
 
         at_rest = memory_mib(pid(follower), "VmRSS")
         source = "a snapshot" if catch_up(cluster, absent) else "the log"

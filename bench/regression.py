@@ -31,6 +31,7 @@ WARM_UP, SAMPLES_MIN, SAMPLES_MAX = 20, 60, 600
 SETTLE_SECONDS = 0.003
 # Long enough for the timers that expired during a dump.
 PAUSE_SECONDS = 0.03
+PKCS11_OPTIONS = ("-I/usr/include/p11-kit-1", "-ldl")
 Counts = dict[str, int]
 
 
@@ -151,7 +152,7 @@ def counted_hsm(cluster: Cluster) -> Iterator[Callgrind]:
 
 
 def signature(cluster: Cluster, hsm: Callgrind) -> Counts:
-    signer = compile_c("signer.c", cluster.directory / "signer", "-I/usr/include/p11-kit-1", "-ldl")
+    signer = compile_c("signer.c", cluster.directory / "signer", *PKCS11_OPTIONS)
     command = signer, BIN / "libcasemate_pkcs11.so", "app:app-password"
     with callgrind(*command, env={"CASEMATE_CONFIG": str(cluster.config)}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as module:
 

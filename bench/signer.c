@@ -1,36 +1,12 @@
 /* An application for bench/regression.py: signer MODULE PIN. It generates a P-256 token key, and then signs one digest for each byte
  * of standard input, which it echoes. */
-#include <dlfcn.h>
-#include <p11-kit/pkcs11.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <unistd.h>
 
-#define CALL(function, ...) check(#function, module->function(__VA_ARGS__))
-
-static void check(const char *function, CK_RV code) {
-    if (code == CKR_OK) return;
-    fprintf(stderr, "%s returned 0x%lx\n", function, code);
-    exit(1);
-}
+#include "application.h"
 
 int main(int count, char **arguments) {
-    void *library = count == 3 ? dlopen(arguments[1], RTLD_NOW) : NULL;
-    if (!library) {
-        fprintf(stderr, "%s\n", count == 3 ? dlerror() : "usage: signer MODULE PIN");
-        return 2;
-    }
-    CK_FUNCTION_LIST_PTR module;
-    check("C_GetFunctionList", ((CK_C_GetFunctionList)dlsym(library, "C_GetFunctionList"))(&module));
-
-    CK_SLOT_ID slot;
-    CK_ULONG slots = 1;
-    CK_SESSION_HANDLE session;
-    CALL(C_Initialize, NULL);
-    CALL(C_GetSlotList, CK_TRUE, &slot, &slots);
-    CALL(C_OpenSession, slot, CKF_SERIAL_SESSION | CKF_RW_SESSION, NULL, NULL, &session);
-    CALL(C_Login, session, CKU_USER, (CK_UTF8CHAR_PTR)arguments[2], strlen(arguments[2]));
+    if (count != 3) errx(2, "usage: signer MODULE PIN");
+    CK_SESSION_HANDLE session = log_in(arguments[1], arguments[2]);
 
     CK_BYTE p256[] = {6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7};
     CK_BBOOL yes = CK_TRUE;
