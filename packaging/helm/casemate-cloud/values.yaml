@@ -110,7 +110,8 @@ hsms:
   graceSeconds: 300
   storageClass: ""
   volumeSize: 10Gi
-  # Allow about 1 KiB of memory per key, and twice that as a limit.
+  # An HSM of a full service cluster needs a memory request of 1Gi. Set no limit below 2Gi for it, or it is killed whenever it catches up.
+  # Fewer keys need less (docs/operate/capacity.md).
   resources:
     requests: {cpu: 100m, memory: 128Mi}
   nodeSelector: {}

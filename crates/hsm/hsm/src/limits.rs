@@ -2,7 +2,7 @@
 
 pub use casemate_protocol::limits::HSMS_MAX;
 
-/// Objects per cluster: at 1 KiB per idle key, they fit a machine with 2 GiB of memory.
+/// Objects per cluster: an HSM needs 1 KiB of memory per AES key, and 2 KiB while it catches up.
 pub const OBJECTS_MAX: usize = 1_000_000;
 /// Objects that a search examines (about 100 µs) before it moves to the thread pool.
 pub const SEARCHED_IN_PLACE: usize = 128;
