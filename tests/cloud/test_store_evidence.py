@@ -12,7 +12,7 @@ from kms_keys import assert_decrypts, create, encrypt, state
 from memory_s3 import MemoryS3
 from processes import wait_for
 from remedies import follow_status, status, text, wait_for_finding, wait_for_lines
-from snapshots import empty, start_later
+from snapshots import Snapshot, empty, start_later
 from test_stores import bucket, ship_key, use, wait_for_ids
 
 pytestmark = pytest.mark.slow
@@ -48,6 +48,40 @@ def test_a_mirror_under_another_endpoint_counts_as_a_move():
         restore(cloud)
         cloud.front_end.start()
         assert_decrypts(kms, blob)
+
+
+@pytest.mark.parametrize("old_server", ["same", "another"])
+def test_after_a_rollback_the_successors_url_on_another_server_is_not_taken_for_the_successor(old_server):
+    with MemoryS3(delay=0) as old, MemoryS3(delay=0) as new, MemoryS3(delay=0) as wrong:
+        former = (new if old_server == "same" else old).table("backup") | {"url": "s3://backup/old"}
+        right, mistaken = (it.table("backup") | {"url": "s3://backup/new"} for it in (new, wrong))
+        with Cloud(backup=former) as cloud:
+            kms = cloud.create_account().kms
+            wait_until_shipped(cloud)
+            snapshot = Snapshot(cloud, "machine")
+            cloud.front_end.start()
+            wait_until_shipped(cloud)
+            cloud.command("backup", "move", "--to", right["url"])
+            use(cloud, right)
+            if old_server == "another":
+                wait_for(lambda: "has its `[backup]` table" in text(cloud), lambda: text(cloud))
+                cloud.settings["backup"] = former
+                cloud.front_end.configure()
+                cloud.command("backup", "move", "--to", right["url"])
+            wait_for(lambda: sum("/old/claims/move-" in it for it in [*old.names, *new.names]) == 2)
+            wait_for_ids(cloud)
+            ship_key(cloud, kms)
+
+            snapshot.roll_back()
+            cloud.settings["backup"] = former
+            cloud.front_end.start()
+            wait_until_shipped(cloud)
+            assert f"later writes are in {right['url']} at {new.endpoint}" in restore(cloud, "--merge", check=False).stdout
+            assert new.endpoint in wait_for_ids(cloud, "store_moved")["store_moved"]["cause"]
+            assert new.endpoint in cloud.command("backup", "move", "--to", mistaken["url"]).stdout
+            use(cloud, mistaken)
+            wait_for_ids(cloud, "store_unmarked")
+            assert status(cloud)["claims"]["safe"]["answer"] != "yes"
 
 
 def test_a_new_name_for_the_same_server_needs_no_command():

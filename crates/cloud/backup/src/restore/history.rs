@@ -222,7 +222,7 @@ impl Archive {
         let known = runtime.block_on(stores::read(database))?;
         if let Marked::Moved(mark) = self.catalog.mark(&self.catalog.claims()?)?
             && known.must_heed(&mark, self.catalog.store.address())
-            && known.current().is_none_or(|it| !it.address().has_name(&mark.to))
+            && known.current().is_none_or(|it| !mark.to.may_be(it.address()))
         {
             let to = mark.to;
             lost.gaps.push(format!("any later writes are in {to}, to which the store has moved"));

@@ -301,8 +301,8 @@ impl Archive {
 
         let wants_newest = selection.generation.is_none() && selection.at.is_none();
         match wants_newest.then(|| self.catalog.mark(&claims)).transpose()? {
-            Some(Marked::Moved(mark)) if !self.catalog.store.address().has_name(&mark.to) => {
-                Err(RestoreError::Vacated(mark.to))
+            Some(Marked::Moved(mark)) if !mark.to.may_be(self.catalog.store.address()) => {
+                Err(RestoreError::Vacated(mark.to.to_string()))
             }
             _ => Err(RestoreError::Empty),
         }

@@ -32,7 +32,7 @@ impl Archive {
         };
         let Some(mark) = standing_mark(&self.catalog)?.filter(concerns) else { return Ok(None) };
 
-        if !self.catalog.store.address().has_name(&mark.to) {
+        if !mark.to.may_be(self.catalog.store.address()) {
             // Without this evidence, the mark refuses the restore.
             if !self.is_only_copied(&mark).unwrap_or(false) {
                 return Ok(None);
@@ -56,7 +56,12 @@ impl Archive {
 
     /// Whether the successor is a copy of this store that no front end has used.
     fn is_only_copied(&self, mark: &Move) -> crate::Result<bool> {
-        let successor = self.other_catalog(&mark.to)?;
+        // A mark names the server only after a front end has used that store.
+        if mark.to.server.is_some() {
+            return Ok(false);
+        }
+
+        let successor = self.other_catalog(&mark.to.url)?;
         Ok(standing_mark(&successor)?.as_ref() == Some(mark)
             && successor.newest_number()? <= self.catalog.newest_number()?)
     }
@@ -86,11 +91,11 @@ impl Archive {
     pub(super) fn check_not_moved(&self, generation: u64, at: Option<UnixMillis>) -> Result<()> {
         match self.catalog.mark(&self.catalog.claims()?)? {
             Marked::Moved(mark)
-                if !self.catalog.store.address().has_name(&mark.to)
+                if !mark.to.may_be(self.catalog.store.address())
                     && self.unfinished_move.as_ref() != Some(&mark)
                     && at.is_none_or(|at| at > mark.time) =>
             {
-                Err(RestoreError::Moved(generation, mark.to))
+                Err(RestoreError::Moved(generation, mark.to.to_string()))
             }
             Marked::Unverified(fault) => Err(RestoreError::UnverifiedMove(generation, fault)),
             Marked::Moved(_) | Marked::No => Ok(()),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_recovery::histories::{Claim, KnownStore};
+use casemate_recovery::histories::{Claim, KnownStore, Successor};
 
 use super::Settings;
 use super::term::{TICK, Term, WATCH_INTERVAL};
@@ -24,6 +24,10 @@ pub(super) struct Marking {
     obstacles: Mutex<BTreeMap<String, String>>,
 }
 
+fn name(store: &KnownStore) -> String {
+    Successor::from(store.address()).to_string()
+}
+
 impl Term {
     /// Remembers the store in the database, and reports where else the database's writes may be.
     pub(super) fn account_for_stores(self: &Arc<Self>, own: &Claim, claims: &Claims) -> Result<()> {
@@ -39,7 +43,7 @@ impl Term {
             Marked::No => {}
             Marked::Unverified(fault) => others.unverified_move = Some(fault),
             Marked::Moved(mark) if known.must_heed(&mark, address) => {
-                others.moved_to = Some(mark.to);
+                others.moved_to = Some(mark.to.to_string());
             }
             // The mark stays until this store has the writes to which it points.
             Marked::Moved(_) if self.board.is_restorable() => {
@@ -55,7 +59,7 @@ impl Term {
                 url: former.url.clone(),
                 server: has_same_url.then(|| former.address().server().into()),
                 is_replaced,
-                obstacle: obstacles.get(&former.address().name_beside(address.url)).cloned(),
+                obstacle: obstacles.get(&name(former)).cloned(),
             });
         }
         drop(obstacles);
@@ -82,7 +86,7 @@ impl Term {
                 if let Err(error) = self.mark_former(former) {
                     let obstacles = self.marking.obstacles.lock();
                     let mut obstacles = obstacles.unwrap_or_else(PoisonError::into_inner);
-                    obstacles.insert(former.address().name_beside(address.url), error.to_string());
+                    obstacles.insert(name(former), error.to_string());
                 }
             }
             (due, pause) = (Instant::now() + pause, RETRY_MAX.min(pause * 2));

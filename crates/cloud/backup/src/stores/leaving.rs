@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use casemate_database::Database;
-use casemate_recovery::histories::{Address, Fate, KnownStore, Stores};
+use casemate_recovery::histories::{Fate, KnownStore, Stores, Successor};
 
 use super::mark::{self, Marked};
 use super::{change, present_claims, read};
@@ -41,7 +41,7 @@ fn leave(
     store: &Store,
     own: &Writer,
     database: &Database,
-    successor: Address<'_>,
+    successor: Successor,
 ) -> Result<Departure> {
     if recognize(store, own, database)? {
         return Ok(Departure::SameStore);
@@ -49,7 +49,6 @@ fn leave(
 
     let (runtime, _context) = (&own.catalog.runtime, own.catalog.runtime.enter());
     let (url, stores) = (store.url(), runtime.block_on(read(database))?);
-    let to = successor.name_beside(url);
     let catalog = Catalog::new(store.clone(), runtime.clone(), own.identity.signer());
     let present = present_claims(&catalog, &stores)?;
     let (Some(known), Some(newest)) = (stores.find(store.address(), &present), present.last())
@@ -60,22 +59,24 @@ fn leave(
     let signer = catalog.signer_of(newest)?.unwrap_or(catalog.signer);
     let catalog = Catalog::new(store.clone(), runtime.clone(), signer);
     check_nothing_is_lost(&catalog, database)?;
+
     let claims = catalog.claims()?;
-    let is_marked = match catalog.mark(&claims)? {
-        Marked::Moved(mark) if mark.to == to => true,
-        Marked::Moved(mark) if stores.must_heed(&mark, store.address()) => {
-            return Err(Error::Other(format!("{url} has moved to {} already", mark.to)));
-        }
+    let standing = match catalog.mark(&claims)? {
+        Marked::No => None,
+        Marked::Moved(mark) => Some(mark),
         Marked::Unverified(fault) => return Err(Error::Other(format!("in {url}, {fault}"))),
-        Marked::Moved(_) | Marked::No => false,
     };
-    if !is_marked {
+    let now = runtime.block_on(database.now())?;
+    let mark = stores.mark_for(store.address(), successor, standing.as_ref(), now);
+    let mark = mark.map_err(|to| Error::Other(format!("{url} has moved to {to} already")))?;
+    if standing.as_ref() != Some(&mark) {
         let writer = Writer::for_command(catalog, Arc::clone(&own.identity), database);
-        mark::write(&writer, &claims, Some(&to))?;
+        mark::write(&writer, &claims, Some(&mark.to), mark.time)?;
     }
-    let fate = Fate { successor: Some(to.clone()), time: runtime.block_on(database.now())? };
+
+    let fate = Fate::moved(mark.to.clone(), runtime.block_on(database.now())?);
     runtime.block_on(change(database, |stores| stores.settle(known, &fate)))?;
-    Ok(Departure::Marked(to))
+    Ok(Departure::Marked(mark.to.to_string()))
 }
 
 fn check_nothing_is_lost(catalog: &Catalog, database: &Database) -> Result<()> {
@@ -118,13 +119,13 @@ pub(crate) fn leave_former(
     former: &KnownStore,
 ) -> Result<Departure> {
     let store = &own.catalog.store;
-    leave(&open_former(store, former)?, own, database, store.address())
+    leave(&open_former(store, former)?, own, database, store.address().into())
 }
 
 /// Makes the writer's store name no successor.
 pub(crate) fn withdraw_mark(writer: &Writer, database: &Database, claims: &Claims) -> Result<()> {
     writer.catalog.runtime.block_on(change(database, Stores::cancel_move))?;
-    mark::write(writer, claims, None)
+    mark::write(writer, claims, None, (writer.clock)()?)
 }
 
 impl Histories {
@@ -133,22 +134,12 @@ impl Histories {
         let Self { writer, database } = self;
         let (store, next) = (&writer.catalog.store, StoreConfig::new(url));
         next.check()?;
-        if next.plain_url() != store.url() {
-            return leave(
-                store,
-                writer,
-                database,
-                Address { url: next.plain_url(), endpoint: None },
-            );
-        }
 
-        // Only a server that the database already uses can have the same URL.
-        let stores = writer.catalog.runtime.block_on(read(database))?;
-        match stores
-            .current()
-            .filter(|it| it.url == store.url() && !stores.is_at(it, store.address()))
-        {
-            Some(current) => leave(store, writer, database, current.address()),
+        // The server is known once the database has used the next store.
+        let (url, stores) = (next.plain_url(), writer.catalog.runtime.block_on(read(database))?);
+        match stores.current().filter(|it| it.url == url && !stores.is_at(it, store.address())) {
+            Some(current) => leave(store, writer, database, current.address().into()),
+            None if url != store.url() => leave(store, writer, database, Successor::at(url)),
             None => Err(Error::other(
                 "the two stores need different URLs, such as another prefix. To keep the URL on \
                  another server, change `backup.endpoint` first",
@@ -184,7 +175,7 @@ impl Histories {
         }
         let now = (writer.clock)()?;
         catalog.runtime.block_on(change(database, |stores| {
-            let names = stores.unsettled().map(|it| it.address().name_beside(catalog.store.url()));
+            let names = stores.unsettled().map(|it| Successor::from(it.address()));
             given_up.extend(names.map(|it| format!("the former store {it}")));
             stores.give_up(now);
         }))?;

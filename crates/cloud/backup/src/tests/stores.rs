@@ -1,6 +1,6 @@
 //! A store that is replaced or has moved, and objects that it cannot return.
 
-use casemate_recovery::histories::Claim;
+use casemate_recovery::histories::{Claim, Successor};
 
 use super::*;
 use crate::layout;
@@ -12,7 +12,8 @@ impl Site {
     }
 
     fn mark_move(&self, to: Option<&str>) {
-        mark::write(&self.writer, &self.writer.catalog.claims().unwrap(), to).unwrap();
+        let (claims, now) = (self.writer.catalog.claims().unwrap(), (self.writer.clock)().unwrap());
+        mark::write(&self.writer, &claims, to.map(Successor::at).as_ref(), now).unwrap();
     }
 }
 
@@ -95,7 +96,7 @@ fn a_rotation_vouches_for_the_mark_of_a_move_but_not_for_a_later_one_by_the_reti
     let catalog = &site.writer.catalog;
     let read = || catalog.mark(&catalog.claims().unwrap()).unwrap();
     assert!(matches!(read(), Marked::Moved(_)));
-    mark::write(&retired, &catalog.claims().unwrap(), None).unwrap();
+    mark::write(&retired, &catalog.claims().unwrap(), None, (retired.clock)().unwrap()).unwrap();
     assert!(matches!(read(), Marked::Unverified(_)));
 }
 

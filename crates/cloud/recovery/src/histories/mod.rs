@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-pub use self::address::Address;
+pub use self::address::{Address, Successor};
 pub use self::ancestry::{Ancestry, Line};
 pub use self::stores::{Claim, Fate, KnownStore, Move, Stores};
 

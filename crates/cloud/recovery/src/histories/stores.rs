@@ -1,12 +1,13 @@
 //! Accounts for every store to which a database has shipped.
 //!
 //! A database that is rolled back knows only the store of that time. So each store that it leaves
-//! gets a [`Move`] that names the next one, and is reported until then.
+//! gets a [`Move`] that names the next one, and is reported until then. A mark that was written
+//! before the move knows only a URL, so the store is reported until the mark also names the server.
 
 use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use super::Address;
+use super::{Address, Successor};
 
 /// Besides its first claim, by which a store is still known after its own rollback.
 const NEWEST_CLAIMS_KEPT: usize = 3;
@@ -28,8 +29,11 @@ pub struct Claim {
 /// What has become of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fate {
-    /// The store that it names. `None` if the operator has given it up.
+    /// The URL of the store that it names. `None` if the operator has given it up.
     pub successor: Option<String>,
+    /// That store's server, if the mark names one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
     /// When that happened.
     pub time: UnixMillis,
 }
@@ -55,8 +59,8 @@ pub struct KnownStore {
 pub struct Move {
     /// The URL of the store that was marked. Its copies have the mark too.
     pub from: String,
-    /// The name of the next store.
-    pub to: String,
+    /// The next store.
+    pub to: Successor,
     /// When the backup moved.
     pub time: UnixMillis,
 }
@@ -69,6 +73,18 @@ pub struct Stores {
     /// The names that were last found to lead to one server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     server_names: Vec<String>,
+}
+
+impl Fate {
+    /// Of a store that names `successor`.
+    #[must_use]
+    pub fn moved(successor: Successor, time: UnixMillis) -> Self {
+        Self { successor: Some(successor.url), server: successor.server, time }
+    }
+
+    fn moved_to(&self) -> Option<Successor> {
+        Some(Successor { url: self.successor.clone()?, server: self.server.clone() })
+    }
 }
 
 impl KnownStore {
@@ -156,10 +172,9 @@ impl Stores {
         let index = self.position(store.address(), present);
         let has_stayed = index.is_some_and(|it| it + 1 == self.stores.len());
         if let Some(previous) = self.stores.last_mut().filter(|_| !has_stayed) {
-            // Its mark names a store that may hold other writes.
-            previous.fate.take_if(|it| {
-                it.successor.as_ref().is_some_and(|to| !store.address().has_name(to))
-            });
+            // Its mark names, or could be taken to name, a store that may hold other writes.
+            let here = Successor::from(store.address());
+            previous.fate.take_if(|it| it.moved_to().is_some_and(|to| to != here));
         }
         if let Some(mut known) = index.map(|it| self.stores.remove(it)) {
             known.claims.retain(|it| present.contains(it) && !store.claims.contains(it));
@@ -184,8 +199,30 @@ impl Stores {
         let is_same = |it| self.is_at(it, store.address()) && shares_claim(it);
         let same = Vec::from_iter(self.stores.iter().map(is_same));
         for (known, _) in self.stores.iter_mut().zip(same).filter(|(_, is_same)| *is_same) {
-            known.fate.take_if(|it| it.successor != fate.successor);
+            known.fate.take_if(|it| it.moved_to() != fate.moved_to());
             known.fate.get_or_insert_with(|| fate.clone());
+        }
+    }
+
+    /// The mark with which the store at `address` names `to`, in the place of its `standing` one.
+    /// Fails with the standing mark's successor, if that is another store that may have later writes.
+    pub fn mark_for(
+        &self,
+        address: Address<'_>,
+        to: Successor,
+        standing: Option<&Move>,
+        now: UnixMillis,
+    ) -> Result<Move, Successor> {
+        let from = address.url.into();
+        // A mark that was copied to its destination says nothing about this move.
+        let standing = standing.filter(|it| !it.to.may_be(address));
+        let Some(standing) = standing else { return Ok(Move { from, to, time: now }) };
+
+        match standing.to.join(&to) {
+            // The time decides which restores the store refuses, so it stays that of the move.
+            Some(to) => Ok(Move { to, ..standing.clone() }),
+            None if self.must_heed(standing, address) => Err(standing.to.clone()),
+            None => Ok(Move { from, to, time: now }),
         }
     }
 
@@ -199,7 +236,7 @@ impl Stores {
     /// Gives up the former stores.
     pub fn give_up(&mut self, time: UnixMillis) {
         for store in self.stores.iter_mut().rev().skip(1) {
-            store.fate.get_or_insert(Fate { successor: None, time });
+            store.fate.get_or_insert(Fate { time, ..Fate::default() });
         }
     }
 
@@ -210,9 +247,9 @@ impl Stores {
     pub fn must_heed(&self, mark: &Move, address: Address<'_>) -> bool {
         let has_left = |it: &KnownStore| it.fate.as_ref().is_some_and(|it| it.time > mark.time);
         let has_returned =
-            self.stores.iter().any(|it| it.address().has_name(&mark.to) && has_left(it))
+            self.stores.iter().any(|it| mark.to.may_be(it.address()) && has_left(it))
                 && self.unsettled().all(|it| self.is_at(it, address));
-        !address.has_name(&mark.to) && !has_returned
+        !mark.to.may_be(address) && !has_returned
     }
 }
 
@@ -255,7 +292,7 @@ mod tests {
         assert!(!stores.recognize(old.address(), &claims([1])));
         assert_eq!(Vec::from_iter(stores.unsettled()), [&old]);
 
-        let to = new.address().name_beside(&old.url);
+        let to = Successor::from(new.address());
         let mark = Move { from: old.url.clone(), to, time: UnixMillis(0) };
         assert!(stores.must_heed(&mark, old.address()) && !stores.must_heed(&mark, new.address()));
 

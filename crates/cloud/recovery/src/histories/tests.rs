@@ -3,13 +3,29 @@
 use casemate_aws_wire::UnixMillis;
 
 use super::{
-    Address, Ancestry, Claim, DatabaseHistory, Fate, KnownStore, Line, Move, Stores, Tree, Verdict,
+    Address, Ancestry, Claim, DatabaseHistory, Fate, KnownStore, Line, Move, Stores, Successor,
+    Tree, Verdict,
 };
 
 /// One bit for each write.
 type Writes = u128;
 
-const PLACES: [&str; 3] = ["a", "b", "c"];
+const PLACE_COUNT: usize = 3;
+
+const fn directory(url: &'static str) -> Address<'static> {
+    Address { url, endpoint: None }
+}
+
+const fn bucket(url: &'static str, endpoint: &'static str) -> Address<'static> {
+    Address { url, endpoint: Some(endpoint) }
+}
+
+const LAYOUTS: [[Address<'static>; PLACE_COUNT]; 4] = [
+    [directory("file:a"), directory("file:b"), directory("file:c")],
+    [bucket("s3://a", "x"), bucket("s3://a", "y"), bucket("s3://a", "z")],
+    [bucket("s3://a", "x"), bucket("s3://b", "x"), bucket("s3://b", "y")],
+    [bucket("s3://a", "x"), bucket("s3://b", "x"), bucket("s3://c", "y")],
+];
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -92,8 +108,8 @@ struct Store {
 
 #[derive(Clone, Default)]
 struct World {
-    /// Whether the places are servers with the same URL, and not URLs.
-    shares_url: bool,
+    /// An index into `LAYOUTS`.
+    layout: usize,
     database: Database,
     other_site: Option<Database>,
     snapshots: Vec<Database>,
@@ -135,21 +151,18 @@ impl Store {
 
 impl World {
     fn after(steps: &[Step]) -> Self {
-        Self::start(false, steps)
+        Self::start(0, steps)
     }
 
-    fn start(shares_url: bool, steps: &[Step]) -> Self {
-        let mut world = Self { shares_url, ..Self::default() };
+    fn start(layout: usize, steps: &[Step]) -> Self {
+        let mut world = Self { layout, ..Self::default() };
         world.database.ancestry.add_relative("");
         [Step::Ship, Step::Snapshot].iter().chain(steps).for_each(|it| world.take(*it));
         world
     }
 
     const fn address(&self, place: usize) -> Address<'static> {
-        match self.shares_url {
-            true => Address { url: "s3://a", endpoint: Some(PLACES[place]) },
-            false => Address { url: PLACES[place], endpoint: None },
-        }
+        LAYOUTS[self.layout][place]
     }
 
     const fn store(&self) -> &Store {
@@ -239,26 +252,29 @@ impl World {
     }
 
     /// Returns whether the store at `url` names `to` now.
-    fn leave(&mut self, url: usize, to: usize) -> bool {
-        self.was_named[to] = true;
-        let (store, to, time) =
-            (&self.mounted[url], self.address(to).name_beside(self.address(url).url), self.now());
-        let Some(known) = self.database.stores.find(self.address(url), &store.claims).cloned()
-        else {
-            return false;
-        };
-        if store.tree.judge(&self.database.ancestry).iter().any(|it| it.1.is_open())
-            || self.heeded_mark(url).is_some_and(|it| it.to != to)
-        {
+    fn leave(&mut self, url: usize, to: Successor) -> bool {
+        for place in 0..PLACE_COUNT {
+            self.was_named[place] |= to.may_be(self.address(place));
+        }
+
+        let (address, now) = (self.address(url), UnixMillis(self.now()));
+        let (store, Database { stores, ancestry, .. }) =
+            (&mut self.mounted[url], &mut self.database);
+        let Some(known) = stores.find(address, &store.claims).cloned() else { return false };
+        let Ok(mark) = stores.mark_for(address, to, store.mark.as_ref(), now) else { return false };
+        if store.tree.judge(ancestry).iter().any(|it| it.1.is_open()) {
             return false;
         }
-        self.database
-            .stores
-            .settle(&known, &Fate { successor: Some(to.clone()), time: UnixMillis(time) });
-        self.mounted[url].mark.take_if(|it| it.to != to);
-        let from = self.address(url).url.into();
-        self.mounted[url].mark.get_or_insert(Move { from, to, time: UnixMillis(time) });
+
+        stores.settle(&known, &Fate::moved(mark.to.clone(), now));
+        store.mark = Some(mark);
         true
+    }
+
+    /// `backup move --to`, which takes only a URL, and refuses the store's own.
+    fn announce_move(&mut self, to: usize) -> bool {
+        let (own, next) = (self.database.url, self.address(to).url);
+        next == self.address(own).url || self.leave(own, Successor::at(next))
     }
 
     /// What a front end does.
@@ -273,10 +289,10 @@ impl World {
         store.shipped |= database.writes;
         store.backups.push(database.clone());
         store.end_line_with(database);
-        for url in (0..PLACES.len()).filter(|it| *it != own) {
+        for url in (0..PLACE_COUNT).filter(|it| *it != own) {
             let stores = &self.database.stores;
             if stores.unsettled().any(|it| stores.is_at(it, self.address(url))) {
-                self.leave(url, own);
+                self.leave(url, self.address(own).into());
             }
         }
         if self.heeded_mark(own).is_none() && self.store_mut().mark.take().is_some() {
@@ -391,9 +407,9 @@ impl World {
                 store.discarded &= !store.backups.iter().fold(0, |all, it| all | it.writes);
                 self.banned = 0;
             }
-            Step::Move(ahead) if !self.leave(url, (url + ahead) % PLACES.len()) => {}
+            Step::Move(ahead) if !self.announce_move((url + ahead) % PLACE_COUNT) => {}
             Step::Move(ahead) | Step::EditUrl(ahead) => {
-                self.database.url = (url + ahead) % PLACES.len();
+                self.database.url = (url + ahead) % PLACE_COUNT;
             }
             Step::Swap => {
                 std::mem::swap(&mut self.mounted[url], &mut self.hidden[url]);
@@ -438,7 +454,7 @@ fn every_shipped_write_is_current_open_or_discarded_after_any_six_steps() {
 fn take_random_steps(steps: &[Step], sequences: usize) {
     let mut state = 1_u64;
     for number in 0..sequences {
-        let mut world = World::start(number % 2 == 1, &[]);
+        let mut world = World::start(number % LAYOUTS.len(), &[]);
         for _ in 0..60 {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             world.take(steps[usize::try_from(state >> 40).unwrap() % steps.len()]);
@@ -455,9 +471,9 @@ fn the_same_holds_after_long_random_sequences() {
 fn no_write_is_lost_in_silence_when_stores_are_moved_swapped_or_empty() {
     let often = [Step::Write, Step::Ship, Step::Ship, Step::Ship].repeat(3);
     // Giving up ends every promise, so most sequences go without it.
-    take_random_steps(&[&STEPS[..], &often, &STORE_STEPS[..4]].concat(), 400);
-    take_random_steps(&[&STEPS[..], &often, &STORE_STEPS[..5]].concat(), 400);
-    take_random_steps(&[&STEPS[..], &often, &STORE_STEPS].concat(), 400);
+    take_random_steps(&[&STEPS[..], &often, &STORE_STEPS[..4]].concat(), 800);
+    take_random_steps(&[&STEPS[..], &often, &STORE_STEPS[..5]].concat(), 800);
+    take_random_steps(&[&STEPS[..], &often, &STORE_STEPS].concat(), 800);
 }
 
 const LOSS: [Step; 4] = [Step::Write, Step::Ship, Step::RollBack(0), Step::Ship];
@@ -466,11 +482,20 @@ const LOSS: [Step; 4] = [Step::Write, Step::Ship, Step::RollBack(0), Step::Ship]
 fn a_move_is_reported_after_a_rollback_and_not_after_a_return() {
     let moved = [Step::Move(1), Step::Write, Step::Ship];
     let rolled_back = World::after(&[&moved[..], &[Step::RollBack(0), Step::Ship]].concat());
-    assert_eq!(rolled_back.heeded_mark(0).unwrap().to, PLACES[1]);
+    assert_eq!(rolled_back.heeded_mark(0).unwrap().to, rolled_back.address(1).into());
     for back in [Step::Move(2), Step::EditUrl(2)] {
         let returned = World::after(&[&moved[..], &[back, Step::Ship]].concat());
         assert!(returned.store().mark.is_none() && returned.open_writes() == 0);
         assert_eq!(returned.database.stores.unsettled().count(), 0);
+    }
+}
+
+#[test]
+fn after_a_rollback_another_server_with_the_successors_url_is_not_taken_for_it() {
+    let moved = [Step::Move(1), Step::Write, Step::Ship];
+    for wrong_server in [Step::Move(2), Step::EditUrl(2)] {
+        let steps = [&moved[..], &[Step::RollBack(0), wrong_server, Step::Ship]].concat();
+        assert_eq!(World::start(2, &steps).database.stores.unsettled().count(), 1);
     }
 }
 
