@@ -45,7 +45,7 @@ class World:
 
     def __init__(self, root, seed):
         self.root, self.random, iam = root, random.Random(seed), root.iam
-        self.partner, stranger = root.cloud.create_account(), root.cloud.create_account()
+        self.partner, unrelated = root.cloud.create_account(), root.cloud.create_account()
         self.auditor = root.create_user("auditor", EVERYTHING)
         self.prefix, self.sessions = f"arn:aws:iam::{root.id}", f"arn:aws:sts::{root.id}"
         self.callers = [(root, [("Root", f"{self.prefix}:root")])]
@@ -62,7 +62,7 @@ class World:
         self.add_federated_user()
         self.add_sessions()
 
-        for account in self.partner, stranger:
+        for account in self.partner, unrelated:
             rows = [("Account", account.id), ("Public", "any other account")]
             self.callers += [(account, rows), (account.create_user("guest", EVERYTHING), rows)]
 

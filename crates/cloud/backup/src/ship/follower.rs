@@ -268,7 +268,7 @@ impl Follower {
         self.renewal = std::thread::Builder::new().name("backup-full".into()).spawn(renew).ok();
     }
 
-    /// Says why the chain's full backup is well past `age_max`, if it is.
+    /// Says why the chain's full backup is older than `age_max` and the grace period, if it is.
     pub(crate) fn overdue(&self, now: UnixMillis, age_max: Duration) -> Option<String> {
         let age = Some(self.chain.age(now)).filter(|age| *age > age_max + RENEWAL_GRACE)?;
         let cause = match &self.renewal_failed {

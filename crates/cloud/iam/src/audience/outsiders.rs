@@ -14,7 +14,7 @@ use crate::{Caller, CallerKind};
 const ACCOUNT_KEYS: [&str; 2] = ["aws:principalaccount", "kms:calleraccount"];
 const ARN_KEY: &str = "aws:principalarn";
 /// No account has this id.
-const STRANGER: &str = "any other account";
+const ANY_OTHER_ACCOUNT: &str = "any other account";
 
 fn allow_all() -> Vec<Arc<Policy>> {
     static POLICY: LazyLock<Vec<Arc<Policy>>> = LazyLock::new(|| {
@@ -52,7 +52,7 @@ fn candidate(
     // A value that names another account decides a condition, whoever calls.
     let is_open = |(key, pattern): &&(&str, String)| match validate::is_account(pattern) {
         true => *key == ARN_KEY && *pattern == **account,
-        false => *key == ARN_KEY || **account == *STRANGER,
+        false => *key == ARN_KEY || **account == *ANY_OTHER_ACCOUNT,
     };
     let mut open =
         BTreeSet::from([PRINCIPAL_TAG, "aws:principaltype", "aws:userid", "aws:username"]);
@@ -65,12 +65,12 @@ pub(super) fn of(own: &AccountId, policy: &Policy, named: &[Named<'_>]) -> Vec<S
     let tested = tested_accounts(policy);
     let mentioned = tested.iter().map(|(_, it)| it.as_str()).filter(|it| validate::is_account(it));
     let mut accounts =
-        BTreeMap::from_iter(mentioned.chain([STRANGER]).map(|it| (it, BTreeSet::new())));
+        BTreeMap::from_iter(mentioned.chain([ANY_OTHER_ACCOUNT]).map(|it| (it, BTreeSet::new())));
     for (principal, ids) in named {
         match principal {
             Principal::Account(id) => drop(accounts.entry(id).or_default()),
             Principal::Arn(arn) => {
-                let account = Arn::parse(arn).map_or(STRANGER, |it| it.account);
+                let account = Arn::parse(arn).map_or(ANY_OTHER_ACCOUNT, |it| it.account);
                 accounts.entry(account).or_default().insert((arn, ids.0.get(arn)));
             }
             Principal::Everyone | Principal::External(_) => {}
@@ -86,7 +86,7 @@ pub(super) fn of(own: &AccountId, policy: &Policy, named: &[Named<'_>]) -> Vec<S
         let root = Candidate { caller: Caller::root(&account), ..one(String::new(), "") };
         let anybody = one(format!("arn:aws:iam::{id}:user/*"), "");
 
-        let kind = if id == STRANGER { SubjectKind::Public } else { SubjectKind::Account };
+        let kind = if id == ANY_OTHER_ACCOUNT { SubjectKind::Public } else { SubjectKind::Account };
         Subject::new(kind, id.into(), named.chain([root, anybody]).collect())
     };
     accounts.into_iter().map(subject).collect()

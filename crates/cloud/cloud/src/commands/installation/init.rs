@@ -18,7 +18,7 @@ use crate::shell::Shell;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const EVENTS_STAY: &str = "Every call's event stays in the backup store for ever, and no quota limits \
+const EVENTS_STAY: &str = "Every call's event stays in the backup store indefinitely, and no quota limits \
     them. To bound that, set `event_log.store_days`.";
 
 #[derive(clap::Args)]
