@@ -17,7 +17,7 @@ SPLIT = ["--shares", 3, "--threshold", 2]
 # Another test keeps this page equal to the program's help.
 HELP = dict(re.findall(r"^Usage: casemate-cloud ([a-z -]+?) [\[<-](.*?)```", (ROOT / "docs/reference/cloud-commands.md").read_text(), re.MULTILINE | re.DOTALL))
 WRITERS = sorted(name for name, text in HELP.items() if re.search(r"Where to write the (new )?recovery key", text))
-READERS = sorted(name for name, text in HELP.items() if "--recovery-key <FILE>" in text and name not in WRITERS)
+READERS = sorted(name for name, text in HELP.items() if "--recovery-key" in text.split() and name not in WRITERS)
 
 
 def keys(*files, passphrases=()):

@@ -13,7 +13,7 @@ pub(crate) struct CustomerArgs {
     /// Private key of the customer's CA, or of a certificate that chains to it (PEM, DER or PKCS#12)
     #[arg(long, value_name = "FILE")]
     customer_key: Option<PathBuf>,
-    /// That key's certificate with any intermediates, unless the key file contains them
+    /// The customer key's certificate with any intermediates, unless the key file contains them
     #[arg(long, value_name = "FILE", requires = "customer_key")]
     customer_cert: Option<PathBuf>,
     /// File with the passphrase of an encrypted key; prompted for if omitted

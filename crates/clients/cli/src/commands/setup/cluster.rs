@@ -48,7 +48,7 @@ pub(crate) struct Cluster {
     /// Private key of your own root CA (PEM, DER or PKCS#12) [default: generate a CA]
     #[arg(long, value_name = "FILE")]
     customer_key: Option<PathBuf>,
-    /// That key's certificate, unless the key file contains it
+    /// The customer key's certificate, unless the key file contains it
     #[arg(long, value_name = "FILE", requires = "customer_key")]
     customer_cert: Option<PathBuf>,
     /// File with the passphrase of an encrypted key; prompted for if omitted
