@@ -111,7 +111,7 @@ def test_the_written_file_can_be_edited_and_follows_its_configuration(machine, c
     assert b"no configuration" in machine.run("cloudhsm-cli key list", check=False).stdout
 
 
-@pytest.mark.parametrize("client", ["cli", "pkcs11"])
+@pytest.mark.parametrize("client", CLIENTS)
 def test_any_other_file_loses_with_a_warning_that_names_both_clusters(machine, clusters, client):
     former, latter = clusters.values()
     machine.run(f"casemate configure -a {former.host} --hsm-ca-cert {former.ca}")
@@ -122,6 +122,39 @@ def test_any_other_file_loses_with_a_warning_that_names_both_clusters(machine, c
 
     machine.write(client, "former")
     assert "is ignored" not in machine.reached(client)[1]
+
+
+def test_an_option_leaves_a_template_for_the_script_that_fills_it_in(machine, clusters):
+    machine.configure("cli", "former")
+    machine.write("pkcs11", "latter")
+    file = machine.etc / "cloudhsm-pkcs11.cfg"
+    address, placeholder = clusters["latter"].host.encode(), b"%%HSM_IP_ADDRESS%%"
+    file.write_bytes(file.read_bytes().replace(address, placeholder))
+
+    machine.run("configure-pkcs11 --disable-key-availability-check")
+    file.write_bytes(file.read_bytes().replace(placeholder, address))
+
+    assert machine.reached("pkcs11")[0] == "latter"
+
+
+def test_further_clusters_and_an_edited_file_do_not_displace_each_other(machine, clusters):
+    former = clusters["former"]
+    add = f"configure-cli add-cluster --cluster-id cluster-further -a {former.host} --hsm-ca-cert {former.ca}"
+    machine.write("cli", "latter")
+    assert b"names the first cluster" in machine.run(add, check=False).stderr
+
+    machine.configure("cli", "former")
+    machine.write("cli", "latter")
+    machine.run(add)
+    assert machine.reached("cli")[0] == "latter"
+    assert b"in-former" in machine.run("cloudhsm-cli key list --cluster-id cluster-further").stdout
+
+    machine.write("pkcs11", "latter")
+    slots = machine.run(f"pkcs11-tool --module {machine.module} --list-slots").stdout
+    assert b"cluster-further" in slots and machine.reached("pkcs11")[0] == "latter"
+
+    machine.run("configure-cli remove-cluster --cluster-id cluster-further")
+    assert machine.reached("cli")[0] == "latter"
 
 
 def test_configuring_another_file_does_not_redirect_the_default(machine, tmp_path):

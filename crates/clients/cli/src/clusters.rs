@@ -19,7 +19,7 @@ fn has_id(file: &ConfigFile, id: &str) -> bool {
 /// The values of `--cluster-id` that select each cluster, for messages.
 pub(crate) fn names(main: &ConfigFile) -> String {
     let own = main.config.trust.as_ref().and_then(Trust::cluster_id).map(|id| id.to_string());
-    let others = ConfigFile::further_paths(&main.path);
+    let others = ConfigFile::further_paths(&main.settings_path);
     let stems = others.iter().filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned()));
     Vec::from_iter(main.api_id.clone().or(own).into_iter().chain(stems)).join(", ")
 }
@@ -27,7 +27,7 @@ pub(crate) fn names(main: &ConfigFile) -> String {
 /// Finds a cluster by file name, API id or cluster id. Clones share only the last.
 pub(crate) fn choose(main: ConfigFile, id: &str) -> Result<ConfigFile> {
     let load = |path: &Path| ConfigFile::load(path).map_err(casemate_sdk::Error::from);
-    let others = ConfigFile::further_paths(&main.path);
+    let others = ConfigFile::further_paths(&main.settings_path);
     if let Some(path) = named(&others, id) {
         return Ok(load(path)?);
     }
@@ -40,5 +40,8 @@ pub(crate) fn choose(main: ConfigFile, id: &str) -> Result<ConfigFile> {
             return Ok(file);
         }
     }
-    Err(failed(format!("the configuration is for {}, not for {id}", names(&main))))
+
+    let names = Some(names(&main)).filter(|it| !it.is_empty());
+    let names = names.unwrap_or_else(|| format!("the cluster in {}", main.path.display()));
+    Err(failed(format!("the configuration is for {names}, not for {id}")))
 }

@@ -19,6 +19,8 @@ pub(crate) struct Options {
     pub(crate) clear_key_extraction: bool,
     pub(crate) unstored_session_keys: bool,
     pub(crate) prefetch_attributes: bool,
+    /// Java logs it, because this library has no log.
+    pub(crate) warning: Option<String>,
 }
 
 impl Default for Options {
@@ -27,6 +29,7 @@ impl Default for Options {
             clear_key_extraction: false,
             unstored_session_keys: false,
             prefetch_attributes: true,
+            warning: None,
         }
     }
 }
@@ -40,11 +43,12 @@ pub(crate) fn open(request: &mut Request<'_>) -> Result<(u64, Options)> {
             unstored_session_keys,
             public_objects,
             prefetch_attributes,
+            warning,
             ..
         } = file;
         (
             Client::new(config).with_public_objects(public_objects),
-            Options { clear_key_extraction, unstored_session_keys, prefetch_attributes },
+            Options { clear_key_extraction, unstored_session_keys, prefetch_attributes, warning },
         )
     };
     let (client, options) = match request.number()? {

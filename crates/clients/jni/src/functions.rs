@@ -42,7 +42,8 @@ pub(crate) fn execute(bytes: &[u8]) -> Result<Reply> {
             let (handle, options) = clients::open(request)?;
             let reply = Reply::success().number(handle).number(options.clear_key_extraction.into());
             let reply = reply.number(options.unstored_session_keys.into());
-            Ok(reply.number(options.prefetch_attributes.into()))
+            let reply = reply.number(options.prefetch_attributes.into());
+            Ok(reply.bytes(options.warning.unwrap_or_default().as_bytes()))
         }
         (CLOSE, handle) => {
             clients::close(handle);

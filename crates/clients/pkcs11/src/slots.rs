@@ -49,16 +49,16 @@ impl Slots {
     }
 
     fn starting_with(first: ConfigFile) -> Self {
-        let main = first.path.clone();
+        let (main, settings) = (first.path.clone(), first.settings_path.clone());
         let mut problems = Vec::new();
-        let directory = ConfigFile::further_directory(&main);
+        let directory = ConfigFile::further_directory(&settings);
         if let Err(error) = std::fs::read_dir(&directory)
             && error.kind() == ErrorKind::PermissionDenied
         {
             problems.push(format!("{} cannot be read: {error}", directory.display()));
         }
         let mut files = vec![Some(first)];
-        for path in ConfigFile::further_paths(&main) {
+        for path in ConfigFile::further_paths(&settings) {
             let file = ConfigFile::load(&path);
             files.push(file.map_err(|cause| problems.push(cause.to_string())).ok());
         }

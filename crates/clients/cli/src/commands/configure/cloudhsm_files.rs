@@ -8,7 +8,7 @@ use casemate_sdk::CloudHsmClient;
 
 use super::document::{Document, replace};
 use super::settings::AWS_CA;
-use crate::error::{Result, file_error};
+use crate::error::{Result, failed, file_error};
 use crate::invocation::{configures, is_configure_tool};
 use crate::output::Output;
 
@@ -58,16 +58,29 @@ impl CloudHsmFiles {
         Some(Self { config: main.path.clone(), notes, files })
     }
 
-    /// `has_set_cluster` says whether the command has named the cluster, and not only settings.
+    /// Fails if an added cluster would become the default one, which this tool's file hides.
+    pub(super) fn check_room_for_cluster(&self, main: &Document) -> Result {
+        match self.files.iter().find(|(client, _, decides)| configures(*client) && *decides) {
+            Some((_, file, _)) if !main.has_cluster() => Err(failed(format!(
+                "only {} names the first cluster: configure that one with -a, and then add this one",
+                file.path().display()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// `has_set_cluster` says whether the command has named the default cluster. Otherwise a file that
+    /// someone else has written stays as it is, even if it is only a template.
     pub(super) fn update(self, has_set_cluster: bool, output: Output) -> Result {
         let Self { config, mut notes, files } = self;
         let cluster = cluster_of(&Document::open(&config)?);
 
         for (client, file, decides) in files {
             let (is_own, path) = (configures(client), file.path().display());
+            let is_replaced = is_own && (has_set_cluster || !file.path().exists());
             if is_own && decides && !has_set_cluster {
                 output.warning(&format!("{path} still names the cluster and its certificates"));
-            } else if is_own || (file.is_copy_of(&config) && !decides) {
+            } else if is_replaced || (file.is_copy_of(&config) && !decides) {
                 let text = file.rewritten(&config, cluster.clone());
                 let written =
                     is_ours_to_write(client).then(|| replace(file.path(), text.as_bytes()));

@@ -120,7 +120,7 @@ impl Configure {
         let openssl = self.openssl_config.or(implied).map(OpensslConfig::prepare).transpose()?;
         let required = || id.ok_or_else(|| usage("pass --cluster-id"));
         let (main_path, cloudhsm_files) = (main.path.clone(), CloudHsmFiles::read(&main));
-        let has_set_cluster = id.is_some() || self.settings.has_addresses();
+        let mut has_set_cluster = false;
         let mut report = match &self.change {
             None if is_openssl_only
                 && openssl.is_some()
@@ -130,9 +130,15 @@ impl Configure {
             }
             None => {
                 let configured = id.map(|id| find(&main, id)).transpose()?.flatten();
-                save(configured.unwrap_or(main), &main_path, &self.settings, id, output)?
+                let document = configured.unwrap_or(main);
+                has_set_cluster =
+                    document.path == main_path && (id.is_some() || self.settings.has_addresses());
+                save(document, &main_path, &self.settings, id, output)?
             }
-            Some(Change::AddCluster(settings)) => add(main, settings, required()?, output)?,
+            Some(Change::AddCluster(settings)) => {
+                cloudhsm_files.iter().try_for_each(|it| it.check_room_for_cluster(&main))?;
+                add(main, settings, required()?, output)?
+            }
             Some(Change::RemoveCluster) => remove(main, required()?)?,
         };
         if let Some(files) = cloudhsm_files {

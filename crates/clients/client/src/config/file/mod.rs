@@ -68,8 +68,11 @@ impl File {
 
     /// Keeps the other settings. AWS's file has no cluster id, so any cluster under its CA is accepted.
     fn with_cluster(mut self, cluster: Cluster) -> Self {
-        let ClusterSection { token_label, slot, .. } = self.cluster;
+        let ClusterSection { id, api_id, addresses, token_label, slot, .. } = self.cluster;
+        // With an HSM in common, `--cluster-id` still selects the cluster by its former name.
+        let shares_hsm = addresses.iter().any(|it| cluster.addresses.contains(it));
         self.cluster = ClusterSection {
+            api_id: api_id.or(id).filter(|it| shares_hsm && it != Trust::ANY),
             id: Some(Trust::ANY.into()),
             addresses: cluster.addresses,
             ca: Some(cluster.ca),
@@ -131,6 +134,8 @@ impl Profile {
 pub struct ConfigFile {
     /// Where it was found.
     pub path: PathBuf,
+    /// The file beside which further clusters are configured. It differs from `path` if that is one of AWS's files.
+    pub settings_path: PathBuf,
     /// The connection settings.
     pub config: Config,
     /// `CASEMATE_PROFILE`, or else `client.profile`.
@@ -188,7 +193,8 @@ impl ConfigFile {
         {
             let directory = own.as_deref().and_then(Path::parent).unwrap_or_else(|| Path::new(""));
             let file = settings.with_cluster(cluster.clone());
-            return Config::build(file, aws.path(), directory)?.with_chosen_profile();
+            let file = Config::build(file, aws.path(), directory)?.with_chosen_profile()?;
+            return Ok(Self { settings_path: own.unwrap_or(file.settings_path), ..file });
         }
         Ok(Self::find()?.despite(&aws))
     }
@@ -362,6 +368,7 @@ impl Config {
         checked.map_err(|rule| wrong(format!("`cluster.token_label`: {rule}")))?;
         Ok(ConfigFile {
             path: path.to_owned(),
+            settings_path: path.to_owned(),
             config,
             profile: file.client.profile,
             api_id: file.cluster.api_id,

@@ -16,6 +16,7 @@ import java.util.stream.IntStream;
 /** The native client and its login. Both are established on first use. */
 public final class Session {
   private static final Cleaner CLEANER = Cleaner.create();
+  private static final System.Logger LOG = System.getLogger("casemate.jce");
 
   private final Configuration configuration;
   private final UnaryOperator<HsmException> exceptions;
@@ -54,6 +55,11 @@ public final class Session {
       prefetchAttributes = reply.hasMore() && reply.number() == 1;
       cleanable = CLEANER.register(this, () -> new Request(Function.CLOSE, opened).send());
       handle = opened;
+
+      String warning = reply.hasMore() ? new String(reply.bytes(), StandardCharsets.UTF_8) : "";
+      if (!warning.isEmpty()) {
+        LOG.log(System.Logger.Level.WARNING, warning);
+      }
     }
   }
 
