@@ -93,6 +93,7 @@ class World:
             {"IpAddress": {"aws:SourceIp": self.random.choice(["127.0.0.0/8", "192.0.2.0/24"])}},
             {"StringEquals": {"aws:PrincipalTag/team": "web"}},
             {"StringEquals": {"aws:ResourceTag/team": "${aws:PrincipalTag/team}"}},
+            {"StringEquals": {"aws:ResourceTag/partner": "${aws:PrincipalAccount}"}},
             {"StringNotEquals": {"aws:username": self.random.choice(USERS)}},
             {"StringLike": {"aws:userid": "*:build"}},
             {self.random.choice(["ArnEquals", "ArnNotEquals"]): {"aws:PrincipalArn": self.principal()}},
@@ -113,7 +114,7 @@ class World:
         statements = [self.statement() | {"Principal": {"AWS": self.random.choice(["*", self.principal(), self.principal()])}} for _ in range(3)]
         statements += [EVERYTHING | {"Principal": {"AWS": self.root.id}}] * self.random.randint(0, 1)
         document = policy(EVERYTHING | {"Principal": {"AWS": f"{self.prefix}:user/auditor"}}, *statements)
-        key = create(kms, Policy=document, Tags=[{"TagKey": "team", "TagValue": "web"}])
+        key = create(kms, Policy=document, Tags=[{"TagKey": "team", "TagValue": "web"}, {"TagKey": "partner", "TagValue": self.partner.id}])
         for _ in range(self.random.randint(0, 2)):
             constraints = self.random.choice([{}, {"Constraints": {"EncryptionContextSubset": {"team": "web"}}}])
             kms.create_grant(KeyId=key, GranteePrincipal=self.principal(), Operations=[self.random.choice(["Encrypt", "GenerateDataKey"])], **constraints)
@@ -186,6 +187,20 @@ def test_each_row_names_what_decides_it(root):
     assert re.search("statement .*Named.* of the key policy", rows["by-policy"][None])
     assert "#1" not in rows["by-policy"][None] + rows["by-grant"][None] and "#1 of the key policy" in rows["by-iam"][None]
     assert grant[:16] in rows["by-grant"][None] and set(rows[partner.id]) == {"Encrypt", None}
+
+
+def test_a_variable_can_admit_another_account_and_an_alias_needs_a_permission_of_its_own(root):
+    partner, admin = root.cloud.create_account(), root.create_user("admin")
+    tagged = {"StringEquals": {"aws:ResourceTag/partner": "${aws:PrincipalAccount}"}}
+    statements = [EVERYTHING | {"Principal": {"AWS": [root.id, f"arn:aws:iam::{root.id}:user/admin"]}}]
+    statements.append({"Action": "kms:Encrypt", "Resource": "*", "Principal": {"AWS": "*"}, "Condition": tagged})
+    key = create(root.kms, Policy=policy(*statements), Tags=[{"TagKey": "partner", "TagValue": partner.id}])
+
+    rows = by_name(listed(visit(root), key)[0])
+
+    assert succeeds(partner, key, "encrypt", {"Plaintext": b"x"}) and rows["any other account"]["Encrypt"] == "Conditional"
+    assert error_of(lambda: admin.kms.create_alias(AliasName="alias/a", TargetKeyId=key)) == "AccessDeniedException"
+    assert [rows["admin"][it] for it in ("CreateAlias", "EnableKey")] == ["Conditional", "Allowed"]
 
 
 def test_the_list_shows_only_what_its_viewer_may_read_and_says_so(root):

@@ -114,6 +114,8 @@ def test_a_full_account_can_still_use_restore_and_revoke(sqlite_cloud):
     role = iam.create_role(RoleName="job", AssumeRolePolicyDocument=policy(trust))["Role"]["Arn"]
     denial = iam.create_policy(PolicyName="deny", PolicyDocument=policy(DENY))["Policy"]["Arn"]
     grant = kms.create_grant(KeyId=key, GranteePrincipal=role, Operations=["Decrypt"])["GrantId"]
+    managed = iam.create_policy(PolicyName="allow", PolicyDocument=policy(EVERYTHING))["Policy"]["Arn"]
+    iam.put_user_policy(UserName="app", PolicyName="edited", PolicyDocument=policy(EVERYTHING))
     quotas(account, f"{QUOTA}=0")
 
     for code, growth in [
@@ -135,6 +137,8 @@ def test_a_full_account_can_still_use_restore_and_revoke(sqlite_cloud):
 
     iam.put_user_policy(UserName="app", PolicyName="revoked", PolicyDocument=policy(DENY))
     iam.put_role_policy(RoleName="job", PolicyName="revoked", PolicyDocument=policy(DENY))
+    iam.put_user_policy(UserName="app", PolicyName="edited", PolicyDocument=policy(EVERYTHING, DENY))
+    iam.create_policy_version(PolicyArn=managed, PolicyDocument=policy(EVERYTHING, DENY), SetAsDefault=True)
     iam.attach_role_policy(RoleName="job", PolicyArn=denial)
     iam.put_user_permissions_boundary(UserName="app", PermissionsBoundary=denial)
     iam.update_assume_role_policy(RoleName="job", PolicyDocument=policy(trust, trust | {"Effect": "Deny"}))
@@ -143,16 +147,27 @@ def test_a_full_account_can_still_use_restore_and_revoke(sqlite_cloud):
     iam.update_access_key(UserName="app", AccessKeyId=user.credentials["AccessKeyId"], Status="Inactive")
 
 
-def test_a_rate_of_bytes_refuses_no_inline_deny(sqlite_cloud):
+def test_a_rate_of_bytes_refuses_no_deny(sqlite_cloud):
     account = sqlite_cloud.create_account()
-    key, _ = create(account.kms), account.create_user("app")
+    kms, iam, root = account.kms, account.iam, {"Principal": {"AWS": account.id}}
+    resources = [{"Resource": f"arn:aws:kms:*:*:key/{number:036}"} for number in range(64)]
+    allows = [EVERYTHING | it for it in resources[:20]]
+    shared, trust = [EVERYTHING | root] * 20, [root | {"Action": "sts:AssumeRole"}] * 20
+    key = create(kms, Policy=policy(*shared))
+    iam.create_role(RoleName="job", AssumeRolePolicyDocument=policy(*trust))
+    iam.put_role_policy(RoleName="job", PolicyName="edited", PolicyDocument=policy(*allows))
+    account.create_user("app")
     quotas(account, "limits.kib_per_second=1")
     with refused("ThrottlingException"):
         for letter in "abcdefgh":
-            account.kms.update_key_description(KeyId=key, Description=letter * 8192)
+            kms.update_key_description(KeyId=key, Description=letter * 8192)
 
-    large = [DENY | {"Resource": f"arn:aws:kms:*:*:key/{number:036}"} for number in range(14)]
-    account.iam.put_user_policy(UserName="app", PolicyName="revoked", PolicyDocument=policy(*large))
+    iam.put_user_policy(UserName="app", PolicyName="revoked", PolicyDocument=policy(*(DENY | it for it in resources)))
+    iam.put_role_policy(RoleName="job", PolicyName="edited", PolicyDocument=policy(*allows, DENY))
+    iam.update_assume_role_policy(RoleName="job", PolicyDocument=policy(*trust, trust[0] | {"Effect": "Deny"}))
+    kms.put_key_policy(KeyId=key, Policy=policy(*shared, root | {"Effect": "Deny", "Action": "kms:Decrypt", "Resource": "*"}))
+    with refused("ThrottlingException"):
+        kms.put_key_policy(KeyId=key, Policy=policy(*shared, shared[0]))
 
 
 @pytest.mark.slow

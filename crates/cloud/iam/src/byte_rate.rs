@@ -2,7 +2,8 @@
 //!
 //! The limits on requests already bound ordinary calls, so only what exceeds an allowance counts.
 //! A call is charged before its work for its parameters, and at its commit for its records. Records
-//! mostly repeat the parameters, so the larger of the two counts.
+//! mostly repeat the parameters, so the larger of the two counts. A call that replaces a policy pays
+//! both at its commit, when it is known whether it is a revocation.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -67,10 +68,21 @@ impl Iam {
 }
 
 impl Call<'_> {
+    fn parameter_bytes(&self) -> usize {
+        self.details().parameter_bytes() + self.origin.user_agent.len()
+    }
+
     /// The event of a call that this throttles does not get the parameters.
     pub(crate) fn charge_parameters(&self) -> Result<()> {
-        let bytes = self.details().parameter_bytes() + self.origin.user_agent.len();
-        let is_exempt = || bytes <= REVOCATION_BYTES_MAX && self.is_revocation();
+        let bytes = self.parameter_bytes();
+        // The event of a Query request has each parameter in two spellings.
+        let copies = if self.input.params().is_ok() { 2 } else { 1 };
+        let is_short = bytes <= copies * REVOCATION_BYTES_MAX;
+        if is_short && self.may_replace_policy() {
+            return Ok(());
+        }
+
+        let is_exempt = || is_short && self.is_revocation();
         self.charge(bytes.saturating_sub(PARAMETER_ALLOWANCE_BYTES), is_exempt)
     }
 
@@ -78,7 +90,10 @@ impl Call<'_> {
     /// [`Self::commit`] does so for its transaction.
     pub fn charge_records(&self, bytes: usize) -> Result<()> {
         self.details().record_bytes = bytes;
-        self.charge(bytes.saturating_sub(RECORD_ALLOWANCE_BYTES), || self.is_revocation())
+        let deferred = if self.may_replace_policy() { self.parameter_bytes() } else { 0 };
+        let deferred = deferred.saturating_sub(PARAMETER_ALLOWANCE_BYTES);
+        let bytes = bytes.saturating_sub(RECORD_ALLOWANCE_BYTES).max(deferred);
+        self.charge(bytes, || self.is_revocation())
     }
 
     fn charge(&self, bytes: usize, is_exempt: impl FnOnce() -> bool) -> Result<()> {

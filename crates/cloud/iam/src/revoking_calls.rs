@@ -22,6 +22,15 @@ const NAMES: [&str; 15] = [
     "Untag",
     "UpdateAccessKey",
 ];
+/// Their handlers call [`Call::note_replaced_policy`].
+const REPLACEMENTS: [&str; 6] = [
+    "CreatePolicyVersion",
+    "PutGroupPolicy",
+    "PutKeyPolicy",
+    "PutRolePolicy",
+    "PutUserPolicy",
+    "UpdateAssumeRolePolicy",
+];
 /// Keys are many, so the Deny statements that each can gain for free need a bound.
 const DENY_BYTES_MAX: usize = 4096;
 
@@ -48,9 +57,13 @@ fn adds_only_denies(old: &str, new: &str) -> bool {
 }
 
 impl Call<'_> {
-    /// Notes that the call replaces a resource's policy, which is a revocation if it adds only denials.
+    /// Notes that the call replaces a policy, which is a revocation if it adds only denials.
     pub fn note_replaced_policy(&self, old: &str, new: &str) {
         self.mark_revocation(adds_only_denies(old, new));
+    }
+
+    pub(crate) fn may_replace_policy(&self) -> bool {
+        REPLACEMENTS.contains(&self.operation)
     }
 
     pub(crate) fn is_revocation(&self) -> bool {

@@ -26,6 +26,9 @@ pub(super) fn put_inline(request: &Request<'_>, kind: Kind, input: Put) -> Resul
     let mut entity = request.target(kind)?;
     let Put { policy_name, policy_document } = input;
     let document = check_document(&policy_document, PolicyKind::Identity, INLINE_SIZE)?;
+    if let Some(old) = entity.inline.get(&policy_name.0) {
+        request.call.note_replaced_policy(old, &document);
+    }
     entity.inline.insert(policy_name.0, document);
     let size = entity.inline.values().map(|document| document_size(document)).sum();
     check_quota("PolicySize", size, INLINE_SIZE)?;

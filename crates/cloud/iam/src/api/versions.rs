@@ -59,6 +59,9 @@ pub(super) fn create(request: &Request<'_>, input: Create) -> Result<Outcome> {
     let mut policy = request.target(Kind::Policy)?;
     let id = add(&mut policy, &input.policy_document)?;
     if input.set_as_default == Some(true) {
+        if let Some(old) = policy.versions.by_id.get(&policy.versions.default) {
+            request.call.note_replaced_policy(&old.document, &input.policy_document);
+        }
         policy.versions.default.clone_from(&id);
     }
     let result = json!({ "PolicyVersion": summary(&policy, &id) });

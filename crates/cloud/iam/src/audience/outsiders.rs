@@ -30,7 +30,9 @@ fn tested_accounts(policy: &Policy) -> Vec<(&'static str, String)> {
     let of_arn = |arn: String| arn.split(':').nth(4).unwrap_or("*").to_owned();
     let in_arns = policy.tested_values(ARN_KEY).map(|it| (ARN_KEY, of_arn(it)));
     let alone = ACCOUNT_KEYS.iter().flat_map(|key| policy.tested_values(key).map(|it| (*key, it)));
-    in_arns.chain(alone).collect()
+    // As a variable, the key can be compared with anything.
+    let variables = ACCOUNT_KEYS.into_iter().chain([ARN_KEY]).filter(|it| policy.has_variable(it));
+    in_arns.chain(alone).chain(variables.map(|it| (it, "*".into()))).collect()
 }
 
 /// `arn` is that of a user, role or session, and `id` the unique id that it is bound to.

@@ -228,8 +228,12 @@ impl Condition {
     }
 
     pub(super) fn patterns(&self) -> impl Iterator<Item = Vec<Token>> {
+        self.templates().map(Template::outline)
+    }
+
+    pub(super) fn templates(&self) -> impl Iterator<Item = &Template> {
         self.tests.iter().filter_map(|test| match test {
-            Test::Text(_, template) => Some(template.outline()),
+            Test::Text(_, template) => Some(template),
             _ => None,
         })
     }

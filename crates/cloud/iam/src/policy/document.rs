@@ -292,6 +292,15 @@ impl Policy {
         self.statements.iter().any(|it| !it.denies && it.has_action(&action))
     }
 
+    /// Whether a resource or a condition has `key`, in lowercase, as a variable.
+    pub(crate) fn has_variable(&self, key: &str) -> bool {
+        self.statements.iter().any(|statement| {
+            let resources = statement.resources.iter().flat_map(|it| &it.values);
+            let values = statement.conditions.iter().flat_map(Condition::templates);
+            resources.chain(values).any(|it| it.has_variable(key))
+        })
+    }
+
     /// The patterns with which its conditions compare `key`, with `*` in place of each variable.
     pub(crate) fn tested_values(&self, key: &str) -> impl Iterator<Item = String> {
         let conditions = self.statements.iter().flat_map(|it| &it.conditions);

@@ -175,6 +175,10 @@ impl Template {
             + texts.map(text_bytes).sum::<usize>()
     }
 
+    pub(super) fn has_variable(&self, key: &str) -> bool {
+        self.variables.iter().any(|it| it.key == key)
+    }
+
     /// The pattern with `*` in place of each variable that can have a value. A placeholder of
     /// CloudFormation, such as `${AWS::Region}`, cannot.
     pub(super) fn outline(&self) -> Vec<Token> {

@@ -33,6 +33,8 @@ struct Action {
     qualified: String,
     is_use: bool,
     is_for_other_accounts: bool,
+    /// Whether an IAM policy must also allow it on the alias that the request names.
+    needs_alias: bool,
 }
 
 #[derive(Serialize)]
@@ -62,12 +64,16 @@ fn actions(key: &LoadedKey) -> Vec<Action> {
         qualified: format!("kms:{name}"),
         is_use,
         is_for_other_accounts,
+        needs_alias: false,
     };
     let changes =
         OPERATIONS.iter().filter(|it| it.effect != Effect::Read && it.target != Target::Nothing);
     // The grant itself says who may retire it.
     let changes = changes.filter(|it| it.name != "RetireGrant");
-    let changes = changes.map(|it| action(it.name, false, it.reach != Reach::Own));
+    let changes = changes.map(|it| Action {
+        needs_alias: it.target == Target::Alias,
+        ..action(it.name, false, it.reach != Reach::Own)
+    });
     uses(key.spec, key.usage)
         .into_iter()
         .map(|it| action(it, true, true))
@@ -149,7 +155,8 @@ impl Review<'_> {
             }
             let is_conditional = match self.judge(subject, action, &mut reasons) {
                 Certainty::Denied => continue,
-                certainty => certainty == Certainty::Conditional,
+                Certainty::Conditional => true,
+                Certainty::Allowed => action.needs_alias && subject.kind != SubjectKind::Root,
             };
             actions.push(Permitted { action: action.name, is_use: action.is_use, is_conditional });
         }
