@@ -143,6 +143,27 @@ def test_an_empty_secret_replaces_nothing(host, memory):
     assert host.run("cat", "secret").stdout == "value"
 
 
+def test_the_recovery_key_unlocks_the_host_once_a_restored_installation_is_its_own(host, memory, tmp_path):
+    key = memory / "recovery.key"
+    init(host, key)
+    wait_until_shipped(host)
+    store = host.settings["backup"]
+    start_again(host)
+
+    host.settings["backup"] = store
+    host.settings["hsms"]["directory"] = str(tmp_path / "state")
+    (tmp_path / "cloud.toml").write_text(toml(host.settings | {"listen": host.front_end.address}))
+    host.run(BIN / "casemate-cloud", "restore", "all", "--config", tmp_path / "cloud.toml", "--recovery-key", key)
+    host.ca = tmp_path / "state" / host.ca.name
+    host.front_end.start()
+    host.front_end.kill()
+
+    host.run("mount", "-t", "tmpfs", "rebooted", "/run")
+    assert "locked" in host.command("backup", "signer", check=False).stderr
+    host.command("installation", "unseal", "--recovery-key", key)
+    assert not (host.directory / "seal.json.damaged").exists()
+
+
 def test_another_configuration_is_under_the_hosts_seal(host, memory, tmp_path):
     key = memory / "recovery.key"
     init(host, key)

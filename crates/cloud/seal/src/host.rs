@@ -9,8 +9,8 @@ use casemate_backend::service_user::{as_root, check_root};
 use casemate_control_plane::seal_report::SealReport;
 use casemate_crypto::Secret;
 use casemate_local::tpm;
-use casemate_secrets::keys::{SERVICE_GROUP, tpm_key_file};
-use casemate_secrets::{Kind, Sealing, disks};
+use casemate_secrets::keys::{Protection, SERVICE_GROUP, tpm_key_file};
+use casemate_secrets::{Form, Kind, Sealing, disks};
 
 use crate::binding::Binding;
 use crate::change::{self, Seal};
@@ -181,6 +181,18 @@ fn services_files(config: Option<&Config>) -> Result<Vec<(PathBuf, Kind, Secret)
 fn seal_services_files(config: Option<&Config>) -> Result<()> {
     for (path, kind, content) in services_files(config)? {
         casemate_secrets::write(&path, kind, content.expose())?;
+    }
+    Ok(())
+}
+
+/// Puts an installation that was restored beside another `cloud.toml`, and is the host's own now, under
+/// the machine key. Only then does its recovery key unlock the host.
+pub fn take_over(config: &Config) -> Result<()> {
+    let form = casemate_secrets::form(&config.hsms.credentials_file());
+    let is_own =
+        casemate_secrets::has_host_seal() && Protection::current() == Protection::MachineKey;
+    if is_own && matches!(form, Ok(Form::DerivedKey)) {
+        seal_services_files(Some(config))?;
     }
     Ok(())
 }

@@ -22,6 +22,7 @@ impl Serve {
         let remedy = "a front end already runs; stop it, or give this one another --pid-file";
         let _pid_file = self.pid_file.map(|it| files::hold_pid_file(&it, remedy)).transpose()?;
         let config = Backend::load_config(&self.config.path)?;
+        casemate_seal::host::take_over(&config)?;
         front_end::run(config, Transport::Tls, None, |_, _| Ok(None), |_| Ok(()))
     }
 }
