@@ -29,7 +29,7 @@ def first_versions(s3: Any, bucket: str, prefix: str) -> list[dict[str, Any]]:
     return sorted(first.values(), key=lambda it: it["LastModified"])
 
 
-def is_signed(s3: Any, bucket: str, version: dict[str, Any]) -> bool:
+def looks_like_backup(s3: Any, bucket: str, version: dict[str, Any]) -> bool:
     start = s3.get_object(Bucket=bucket, Key=version["Key"], VersionId=version["VersionId"], Range=f"bytes=0-{len(SIGNED) - 1}")
     return bool(start["Body"].read() == SIGNED)
 
@@ -47,7 +47,7 @@ def create_file(directory: Path, name: str) -> Path:
 def copy(url: str, directory: Path, before: datetime) -> int:
     bucket, _, prefix = (url.removeprefix("s3://").rstrip("/") + "/").partition("/")
     s3, count = boto3.client("s3"), 0
-    versions = [it for it in first_versions(s3, bucket, prefix) if it["LastModified"] < before or is_signed(s3, bucket, it)]
+    versions = [it for it in first_versions(s3, bucket, prefix) if it["LastModified"] < before or looks_like_backup(s3, bucket, it)]
     directory.mkdir(mode=0o700)
     for version in versions:
         try:
@@ -62,6 +62,8 @@ def copy(url: str, directory: Path, before: datetime) -> int:
         # `check trail` judges unsigned files by this time.
         os.utime(path, (version["LastModified"].timestamp(),) * 2)
         count += 1
+        if version["LastModified"] >= before:
+            print(f"Kept the later backup {version['Key']!r}", file=sys.stderr)
     return count
 
 
@@ -72,7 +74,7 @@ def parse_time(text: str) -> datetime:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--before", type=parse_time, default="9999-01-01", metavar="TIME", help="leave out what was written since, except signed backups")
+    parser.add_argument("--before", type=parse_time, default="9999-01-01", metavar="TIME", help="leave out what was written since, except what begins like a backup")
     parser.add_argument("url", help="s3://BUCKET/PREFIX")
     parser.add_argument("directory", type=Path)
     arguments = parser.parse_args()

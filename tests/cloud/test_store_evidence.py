@@ -122,11 +122,14 @@ def test_between_a_move_and_the_switch_a_restore_takes_the_later_store(cloud, as
         wait_for_ids(cloud)
 
 
-def test_hsms_prove_that_an_empty_database_is_not_new_while_the_store_is_down(cloud):
+@pytest.mark.parametrize("has_mount_point", [False, True])
+def test_hsms_prove_that_an_empty_database_is_not_new_while_the_store_is_down(cloud, has_mount_point):
     kms, store = cloud.create_account().kms, store_directory(cloud)
     blob = ship_key(cloud, kms)
     empty(cloud, "database")
     away = store.rename(store.with_name("away"))
+    if has_mount_point:
+        store.mkdir()
 
     assert [it["id"] for it in status(cloud)["findings"]] == ["database_empty"] and "restore database" in text(cloud)
     cloud.front_end.start(wait=False)
@@ -222,6 +225,28 @@ def test_a_key_whose_row_was_deleted_returns_by_the_command_that_status_names(cl
     assert [it["AliasName"] for it in kms.list_aliases(KeyId=key)["Aliases"]] == ["alias/orders"]
     for blob in blobs:
         assert_decrypts(kms, blob)
+
+
+def test_a_search_that_lacked_the_earlier_recovery_key_is_offered_again(cloud):
+    kms, new_key = cloud.create_account().kms, cloud.directory / "new.key"
+    blob = ship_key(cloud, kms)
+    stop(cloud)
+    query(cloud, "DELETE FROM kms_keys")
+    cloud.command("rotate", "recovery-key", "--new-key", new_key)
+    cloud.front_end.start()
+    cloud.command("backup", "claim")
+    wait_for(lambda: list(store_directory(cloud).glob(f"backups/{2:010}/metadata/*/*")))
+    wait_for_lines(cloud, "without a record")
+
+    merged = cloud.command("restore", "merge", "--recovery-key", new_key, check=False)
+    assert "Some backups were not searched" in merged.stdout + merged.stderr
+    cloud.front_end.kill()
+    cloud.front_end.start()
+    (line,) = wait_for_lines(cloud, "without a record")
+    assert "restore merge" in line and "No backup has" not in text(cloud)
+
+    cloud.command("restore", "merge", "--recovery-key", new_key, "--recovery-key", cloud.recovery_key)
+    assert_decrypts(kms, blob)
 
 
 def test_a_restore_into_a_new_directory_keeps_its_own_events(cloud):

@@ -52,8 +52,8 @@ impl LostRecord {
     }
 
     /// Stores the key as it was, with an event for its owner, and returns the ids of its materials.
-    /// It returns none if the key exists, was rightly deleted, or never had the material `unknown`.
-    pub async fn restore(self, database: &Database, unknown: &str) -> Result<Vec<String>> {
+    /// It returns none if the key exists, was rightly deleted, or never had any material in `unknown`.
+    pub async fn restore(self, database: &Database, unknown: &[String]) -> Result<Vec<String>> {
         let mut tx = database.begin().await?;
         let now = tx.now().await?.max(UnixMillis::now());
         let last = database.decode_entry::<Key>(self.entry)?;
@@ -64,7 +64,7 @@ impl LostRecord {
         let objects = key.all_materials().filter_map(|it| Some(it.object.as_ref()?.id.clone()));
         let materials = Vec::from_iter(objects);
         let owner = tx.get::<Account>(&key.account).await?.map(|it| it.state);
-        if !materials.iter().any(|it| it == unknown)
+        if !materials.iter().any(|it| unknown.contains(it))
             || !matches!(owner, Some(AccountState::Active | AccountState::Suspended))
             || tx.get::<Key>(&key.id()).await?.is_some()
         {

@@ -56,7 +56,7 @@ pub fn acknowledge(backend: &Backend, progress: &Progress) -> Result<Vec<Invento
     review(backend, progress, |found| {
         found
             .iter_mut()
-            .try_for_each(|it| Ok(runtime.block_on(it.remark(database, |_| remark, remark))?))
+            .try_for_each(|it| Ok(runtime.block_on(it.remark(database, |_| remark, |_| remark))?))
     })
 }
 

@@ -175,13 +175,16 @@ impl Source {
                 ": choose one with --generation".into()
             }
             RestoreError::Moved(generation, _) => format!(
-                ": set `[backup]` to that, and restore from there. If that store is lost, pass \
-                 --generation {generation}"
+                ": set `[backup]` to that, and restore from there. If that store is lost, or no \
+                 front end has used it yet, pass --generation {generation}"
             ),
             RestoreError::OnlyCopied { generation, from, .. } => {
                 let lost =
                     generation.map(|it| format!(". If that store is lost, pass --generation {it}"));
-                format!(": restore from {from}{}", lost.unwrap_or_default())
+                format!(
+                    ": restore from {from}, with the former `[backup]` table{}",
+                    lost.unwrap_or_default()
+                )
             }
             RestoreError::UnverifiedMove(generation, _) => {
                 format!(": if no other store has later backups, pass --generation {generation}")

@@ -6,9 +6,9 @@ use casemate_backup::{Archive, METADATA, Store};
 use casemate_control_plane::Remedy;
 use casemate_custody::recovery_key;
 
-/// The restore that such a database needs. If the store does not answer, HSMs or their local backups
-/// prove that the installation is not new. Without those it starts, and the shipper later reports
-/// any history in the store as lost writes.
+/// The restore that such a database needs. HSMs or their local backups prove that the installation
+/// is not new, also if the store is down or only an empty mount point. Without those it then starts,
+/// and the shipper later reports any history in the store as lost writes.
 pub fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
     let Backend { config, driver, installation, runtime, .. } = backend;
     let Some(store) = &config.backup else { return Ok(None) };
@@ -27,7 +27,7 @@ pub fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
     let daemons = driver.list();
     let has_run = daemons.as_ref().is_ok_and(|it| !it.is_empty())
         || config.hsms.directory.join("backups").exists();
-    if !archive.and_then(has_history).unwrap_or(has_run) {
+    if !has_run && !archive.and_then(has_history).unwrap_or(false) {
         return Ok(None);
     }
 

@@ -101,7 +101,8 @@ section! {
     } example { "hand_over": "begun" }
     DATABASE_EMPTY("database_empty", Unavailable, Down) {
         summary: "The database is empty, but this installation is not new.",
-        action: "Put the database back, or restore it.",
+        action: "Put the database back, or restore it. If both it and the store are lost, move \
+            the HSMs' data and `backups` out of `hsms.directory` to start without any key.",
         denies: &[(Served, No, "the database is empty"), (Safe, Unknown, UNPROVEN)],
         is_exclusive: true,
     } example { "needed_restore": { "do": "run", "command": ["casemate-cloud", "restore", "all"] } }

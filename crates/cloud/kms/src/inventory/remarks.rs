@@ -59,11 +59,12 @@ impl Inventory {
         &mut self,
         database: &Database,
         on_missing: impl Fn(&InventoryEntry) -> Option<Remark>,
-        on_unknown: Option<Remark>,
+        on_unknown: impl Fn(&InventoryEntry) -> Option<Remark>,
     ) -> Result<()> {
         let missing = self.missing.iter_mut().map(|it| (on_missing(it), it));
+        let unknown = self.unknown.iter_mut().map(|it| (on_unknown(it), it));
         let mut records = Vec::new();
-        for (remark, entry) in missing.chain(self.unknown.iter_mut().map(|it| (on_unknown, it))) {
+        for (remark, entry) in missing.chain(unknown) {
             if let Some(remark) = remark.filter(|it| Some(*it) > entry.remark) {
                 entry.remark = Some(remark);
                 let (location, material) = (self.location.clone(), entry.id.clone());

@@ -11,31 +11,39 @@ use casemate_recovery::Fact;
 
 use crate::report::Report;
 
-/// Removes the material of each key that returns from the differences in `found`.
+/// Removes the material of each key that returns from the differences in `found`. Returns the ids of
+/// the unknown materials whose record a backup may still have.
 pub(super) fn restore(
     backend: &Backend,
     archive: &Archive,
     found: &mut [Inventory],
     report: &Report,
-) -> Result<()> {
+) -> Result<BTreeSet<String>> {
     let Backend { database, runtime, .. } = backend;
-    let unknown = found.iter().flat_map(|it| &it.unknown);
-    let wanted = BTreeMap::from_iter(unknown.filter_map(|it| Some((LostRecord::id_for(it)?, it))));
+    let mut wanted = BTreeMap::<String, Vec<String>>::new();
+    for material in found.iter().flat_map(|it| &it.unknown) {
+        if let Some(id) = LostRecord::id_for(material) {
+            wanted.entry(id).or_default().push(material.id.clone());
+        }
+    }
     if wanted.is_empty() {
-        return Ok(());
+        return Ok(BTreeSet::new());
     }
 
     report.progress.step("Searching the backup store for the records of unknown material");
     let stored = archive.last_versions(database, LostRecord::TABLE, wanted.keys().cloned())?;
     if let Some(obstacle) = &stored.obstacle {
-        report.advise(format!("Some backups were not searched for unknown material: {obstacle}."));
+        report.advise(format!(
+            "Some backups were not searched for unknown material: {obstacle}. If you cannot repair \
+             that, keep the material with `casemate-cloud check keys --acknowledge`."
+        ));
     }
 
-    let mut returned = BTreeSet::new();
+    let (mut returned, mut unsettled) = (BTreeSet::new(), BTreeSet::new());
     for (id, (entry, may_be_outdated)) in stored.records {
-        let Some(material) = wanted.get(&id) else { continue };
+        let Some(materials) = wanted.remove(&id) else { continue };
         let record = LostRecord { entry, may_be_outdated };
-        let restored = runtime.block_on(Box::pin(record.restore(database, &material.id)));
+        let restored = runtime.block_on(Box::pin(record.restore(database, &materials)));
         let what = match &restored {
             Ok(materials) if materials.is_empty() => continue,
             Ok(_) if may_be_outdated => {
@@ -50,11 +58,17 @@ pub(super) fn restore(
             id: &id,
             what,
         });
-        returned.extend(restored.unwrap_or_default());
+        match restored {
+            Ok(restored) => returned.extend(restored),
+            Err(_) => unsettled.extend(materials),
+        }
+    }
+    if stored.obstacle.is_some() {
+        unsettled.extend(wanted.into_values().flatten());
     }
 
     for inventory in found {
         inventory.unknown.retain(|it| !returned.contains(&it.id));
     }
-    Ok(())
+    Ok(unsettled)
 }

@@ -279,10 +279,11 @@ impl Request<'_> {
     ) -> Result<()> {
         self.report.note("Checking that every KMS key has its material.");
         let found = keys::review(backend, &self.report.progress, |found| {
-            if let Some(archive) = own_store {
-                lost_keys::restore(backend, archive, found, self.report)?;
-            }
-            let on_unknown = own_store.map(|_| Remark::NotFound);
+            let search = |archive| lost_keys::restore(backend, archive, found, self.report);
+            let unsettled = own_store.map(search).transpose()?;
+            let on_unknown = |it: &InventoryEntry| {
+                unsettled.as_ref().filter(|ids| !ids.contains(&it.id)).map(|_| Remark::NotFound)
+            };
             for inventory in found {
                 let otherwise = searched.contains(&&inventory.location).then_some(Remark::NotFound);
                 let remark = |it: &InventoryEntry| {
