@@ -249,6 +249,24 @@ def test_a_search_that_lacked_the_earlier_recovery_key_is_offered_again(cloud):
     assert_decrypts(kms, blob)
 
 
+def test_a_row_that_was_deleted_before_a_rotation_of_the_credentials_returns_only_if_it_is_trusted(cloud):
+    kms, new_key = cloud.create_account().kms, cloud.directory / "new.key"
+    blob = ship_key(cloud, kms)
+    stop(cloud)
+    query(cloud, "DELETE FROM kms_keys")
+    cloud.front_end.start()
+    cloud.command("rotate", "credentials", "--new-key", new_key)
+    merge = ["restore", "merge", "--recovery-key", new_key, "--recovery-key", cloud.recovery_key]
+
+    refused = cloud.command(*merge, check=False)
+    assert refused.returncode == 1 and "if you trust the records from then, add --catch-up" in refused.stdout
+    assert kms.list_keys()["Keys"] == []
+
+    cloud.command(*merge, "--catch-up")
+    assert_decrypts(kms, blob)
+    cloud.command("check", "records")
+
+
 def test_a_restore_into_a_new_directory_keeps_its_own_events(cloud):
     wait_until_shipped(cloud)
     kill_everything(cloud)

@@ -27,6 +27,10 @@ fn revived(last: Key, may_be_outdated: bool, now: UnixMillis) -> Option<Key> {
     (!is_due && !last.is_replica()).then(|| Key { enabled, ..last })
 }
 
+fn material_ids(key: &mut Key) -> Vec<String> {
+    key.all_materials().filter_map(|it| Some(it.object.as_ref()?.id.clone())).collect()
+}
+
 /// Forgets the aliases and replicas that no longer belong to the key.
 async fn drop_absent_members(tx: &mut Transaction, key: &mut Key) -> Result<()> {
     let names = Vec::from_iter(key.aliases.iter().map(|it| arn(&key.region, &key.account, it)));
@@ -51,21 +55,35 @@ impl LostRecord {
         Some(path(arn.region, arn.resource.strip_prefix("key/")?))
     }
 
+    fn returning_key(
+        &self,
+        database: &Database,
+        unknown: &[String],
+        now: UnixMillis,
+    ) -> casemate_database::Result<Option<Key>> {
+        let last = database.decode_entry::<Key>(self.entry.clone())?;
+        let mut key = last.and_then(|it| revived(it, self.may_be_outdated, now));
+        Ok(key.take_if(|key| material_ids(key).iter().any(|it| unknown.contains(it))))
+    }
+
+    /// Whether the record itself lets a key with material in `unknown` return. `None` if the
+    /// database refuses the record.
+    #[must_use]
+    pub fn may_return(&self, database: &Database, unknown: &[String]) -> Option<bool> {
+        self.returning_key(database, unknown, UnixMillis::now()).ok().map(|key| key.is_some())
+    }
+
     /// Stores the key as it was, with an event for its owner, and returns the ids of its materials.
     /// It returns none if the key exists, was rightly deleted, or never had any material in `unknown`.
     pub async fn restore(self, database: &Database, unknown: &[String]) -> Result<Vec<String>> {
         let mut tx = database.begin().await?;
         let now = tx.now().await?.max(UnixMillis::now());
-        let last = database.decode_entry::<Key>(self.entry)?;
-        let Some(mut key) = last.and_then(|it| revived(it, self.may_be_outdated, now)) else {
+        let Some(mut key) = self.returning_key(database, unknown, now)? else {
             return Ok(Vec::new());
         };
 
-        let objects = key.all_materials().filter_map(|it| Some(it.object.as_ref()?.id.clone()));
-        let materials = Vec::from_iter(objects);
         let owner = tx.get::<Account>(&key.account).await?.map(|it| it.state);
-        if !materials.iter().any(|it| unknown.contains(it))
-            || !matches!(owner, Some(AccountState::Active | AccountState::Suspended))
+        if !matches!(owner, Some(AccountState::Active | AccountState::Suspended))
             || tx.get::<Key>(&key.id()).await?.is_some()
         {
             return Ok(Vec::new());
@@ -78,7 +96,7 @@ impl LostRecord {
             Activity::operator("RestoreDeletedKey").account(&key.account).region(&key.region);
         let details = json!({ "keyId": key.arn(), "enabled": key.enabled });
         event.resource(&key.arn()).details(details).commit(tx).await?;
-        Ok(materials)
+        Ok(material_ids(&mut key))
     }
 }
 

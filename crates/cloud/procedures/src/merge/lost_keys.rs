@@ -10,6 +10,10 @@ use casemate_kms::{Inventory, LostRecord};
 use casemate_recovery::Fact;
 
 use crate::report::Report;
+use crate::rotation::catch_up::with_retired_records;
+
+const RETIRED: &str = "its record is from before a rotation of the credentials: if you trust the \
+    records from then, add --catch-up";
 
 /// Removes the material of each key that returns from the differences in `found`. Returns the ids of
 /// the unknown materials whose record a backup may still have.
@@ -17,6 +21,7 @@ pub(super) fn restore(
     backend: &Backend,
     archive: &Archive,
     found: &mut [Inventory],
+    is_behind: bool,
     report: &Report,
 ) -> Result<BTreeSet<String>> {
     let Backend { database, runtime, .. } = backend;
@@ -43,14 +48,23 @@ pub(super) fn restore(
     for (id, (entry, may_be_outdated)) in stored.records {
         let Some(materials) = wanted.remove(&id) else { continue };
         let record = LostRecord { entry, may_be_outdated };
-        let restored = runtime.block_on(Box::pin(record.restore(database, &materials)));
+        let may_return = || record.may_return(database, &materials);
+        let is_refused = !is_behind && may_return().is_none();
+        let restored = match is_refused.then(|| with_retired_records(backend, may_return)) {
+            Some(Some(false)) => continue,
+            Some(Some(true)) => Err(RETIRED.into()),
+            _ => runtime
+                .block_on(Box::pin(record.restore(database, &materials)))
+                .map_err(|error| error.message),
+        };
+
         let what = match &restored {
             Ok(materials) if materials.is_empty() => continue,
             Ok(_) if may_be_outdated => {
                 "its record had vanished; it returns disabled, and may lack its last change"
             }
             Ok(_) => "its record had vanished",
-            Err(error) => &error.message,
+            Err(cause) => cause,
         };
         report.add(Fact::Change {
             is_left: restored.is_err(),

@@ -279,7 +279,8 @@ impl Request<'_> {
     ) -> Result<()> {
         self.report.note("Checking that every KMS key has its material.");
         let found = keys::review(backend, &self.report.progress, |found| {
-            let search = |archive| lost_keys::restore(backend, archive, found, self.report);
+            let search =
+                |archive| lost_keys::restore(backend, archive, found, self.is_behind, self.report);
             let unsettled = own_store.map(search).transpose()?;
             let on_unknown = |it: &InventoryEntry| {
                 unsettled.as_ref().filter(|ids| !ids.contains(&it.id)).map(|_| Remark::NotFound)

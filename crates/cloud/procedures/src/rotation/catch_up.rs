@@ -47,10 +47,15 @@ pub(crate) fn has_retired_records(backend: &Backend) -> Result<bool> {
     if refused == 0 {
         return Ok(false);
     }
-    installation.credentials.accept_retired_records(0, true);
-    let remaining = count_refused();
-    installation.credentials.accept_retired_records(usize::MAX, true);
-    Ok(remaining? < refused)
+    Ok(with_retired_records(backend, count_refused)? < refused)
+}
+
+/// Accepts the records of every generation during `read`, and only the current ones afterwards.
+pub(crate) fn with_retired_records<T>(backend: &Backend, read: impl FnOnce() -> T) -> T {
+    backend.installation.credentials.accept_retired_records(0, true);
+    let result = read();
+    backend.installation.credentials.accept_retired_records(usize::MAX, true);
+    result
 }
 
 /// Whether a service cluster was restored from before a rotation.

@@ -205,7 +205,9 @@ impl Stores {
     }
 
     /// The mark with which the store at `address` names `to`, in the place of its `standing` one.
-    /// Fails with the standing mark's successor, if that is another store that may have later writes.
+    ///
+    /// # Errors
+    /// The standing mark's successor, if that is another store that may have later writes.
     pub fn mark_for(
         &self,
         address: Address<'_>,
@@ -236,7 +238,7 @@ impl Stores {
     /// Gives up the former stores.
     pub fn give_up(&mut self, time: UnixMillis) {
         for store in self.stores.iter_mut().rev().skip(1) {
-            store.fate.get_or_insert(Fate { time, ..Fate::default() });
+            store.fate.get_or_insert_with(|| Fate { time, ..Fate::default() });
         }
     }
 
