@@ -139,7 +139,7 @@ fn describe(program: &str, page: &mut String) {
 
 /// Puts the description below the option, whichever column the help had it in.
 fn two_lines(entry: &str) -> String {
-    let (first, rest) = entry.trim().split_once('\n').unwrap_or((entry.trim(), ""));
+    let (first, rest) = entry.trim().split_once('\n').unwrap_or_else(|| (entry.trim(), ""));
     let (option, beside) = first.split_once("  ").unwrap_or((first, ""));
     let lines = [beside].into_iter().chain(rest.lines()).map(str::trim).filter(|it| !it.is_empty());
     lines.fold(option.into(), |text, line| format!("{text}\n    {line}"))
