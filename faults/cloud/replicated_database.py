@@ -1,4 +1,7 @@
-"""PostgreSQL with an asynchronous standby, and the ways in which it loses writes."""
+"""PostgreSQL with two standbys, and the ways in which it loses writes.
+
+A commit waits for either standby. Only one of them is ever promoted, and the other lets it lag.
+"""
 
 import contextlib
 import time
@@ -22,13 +25,15 @@ class ReplicatedDatabase(contextlib.ExitStack):
         # Counts the total losses. A lagging standby or a dump does not outlast one.
         self.epoch = 0
         self.standby: Postgres | None = None
+        self.other_standby = self.enter_context(contextlib.ExitStack())
 
     def __enter__(self) -> Self:
         self.primary = Postgres(self.addresses[0], **SETTINGS).__enter__()
         self.callback(lambda: self.primary.__exit__())
         self.callback(self.drop_standby)
         self.primary.sql(f"CREATE DATABASE {NAME}")
-        self.renew_standby()
+        self.primary.set("synchronous_standby_names", "ANY 1 (*)")
+        self.renew_both_standbys()
         return self
 
     def local_url(self, name: str) -> str:
@@ -43,6 +48,11 @@ class ReplicatedDatabase(contextlib.ExitStack):
         self.drop_standby()
         (address,) = set(self.addresses) - {self.primary.address}
         self.standby = Postgres(address, primary=self.primary, **SETTINGS).__enter__()
+
+    def renew_both_standbys(self) -> None:
+        self.other_standby.close()
+        self.other_standby.enter_context(Postgres(primary=self.primary, **SETTINGS))
+        self.renew_standby()
 
     def standby_frozen(self) -> contextlib.AbstractContextManager[None]:
         """Does nothing while replication is stopped for a failover."""
@@ -73,7 +83,7 @@ class ReplicatedDatabase(contextlib.ExitStack):
         lost.__exit__()
         self.primary.start()
         self.primary.promote()
-        self.renew_standby()
+        self.renew_both_standbys()
 
     def dump(self, file: Path) -> float:
         """Returns a time before which the dump has every write."""
