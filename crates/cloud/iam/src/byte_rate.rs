@@ -8,7 +8,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_aws_wire::{AccountId, Error, Result};
+use casemate_aws_wire::{AccountId, Error, Protocol, Result};
 
 use crate::limits::{PARAMETER_ALLOWANCE_BYTES, RECORD_ALLOWANCE_BYTES};
 use crate::rate::AccountLimiter;
@@ -76,7 +76,8 @@ impl Call<'_> {
     pub(crate) fn charge_parameters(&self) -> Result<()> {
         let bytes = self.parameter_bytes();
         // The event of a Query request has each parameter in two spellings.
-        let copies = if self.input.params().is_ok() { 2 } else { 1 };
+        let copies =
+            if matches!(self.input.protocol, Protocol::Json | Protocol::Cbor) { 1 } else { 2 };
         let is_short = bytes <= copies * REVOCATION_BYTES_MAX;
         if is_short && self.may_replace_policy() {
             return Ok(());
