@@ -9,6 +9,7 @@ import re
 import tempfile
 import threading
 import time
+import uuid
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote
 from xml.sax.saxutils import escape, unescape
@@ -29,7 +30,7 @@ class MemoryS3(contextlib.ExitStack):
     def __init__(self, delay):
         super().__init__()
         self.delay, self.is_down = delay, False
-        self.objects, self.names = {}, []
+        self.objects, self.names, self.uploads = {}, [], set()
         self.requests, self.uploaded, self.waiting, self.most_waiting = (collections.Counter() for _ in range(4))
 
     def __enter__(self):
@@ -59,7 +60,7 @@ class MemoryS3(contextlib.ExitStack):
                 (method, target, _), headers = first.split(), dict(line.lower().split(": ", 1) for line in lines)
                 body = await reader.readexactly(int(headers.get("content-length", 0)))
                 path, _, query = target.partition("?")
-                name, query = unquote(path).strip("/"), dict(parse_qsl(query))
+                name, query = unquote(path).strip("/"), dict(parse_qsl(query, keep_blank_values=True))
                 counted = area(f"{name}/{query.get('prefix', '')}")
                 self.requests[counted] += 1
                 self.waiting[counted] += 1
@@ -75,11 +76,24 @@ class MemoryS3(contextlib.ExitStack):
             return 503, "", b""
         if "list-type" in query:
             return 200, "", self.listing(f"{name}/", query).encode()
+        if "uploads" in query or "uploadId" in query:
+            return self.multipart(method, query.get("uploadId"))
         if method == "POST":
             return 200, "", self.delete(f"{name}/", body.decode()).encode()
         if method == "PUT":
             return self.put(name, headers, body), "", b""
         return self.get(name, headers) if name in self.objects else (404, "", b"")
+
+    def multipart(self, method, upload):
+        """Such an upload can be begun, continued and aborted, but it keeps no part."""
+        if upload is None:
+            self.uploads.add(upload := uuid.uuid4().hex)
+            return 200, "", f"<InitiateMultipartUploadResult><UploadId>{upload}</UploadId></InitiateMultipartUploadResult>".encode()
+        if upload not in self.uploads:
+            return 404, "", b""
+        if method == "DELETE":
+            self.uploads.remove(upload)
+        return 200, "", b""
 
     def put(self, name, headers, body):
         if name not in self.objects:

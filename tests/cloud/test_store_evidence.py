@@ -5,11 +5,14 @@ import shutil
 import time
 
 import pytest
-from backup_store import delete_state, directory_store, kill_everything, logs, restore, store_directory, wait_until_shipped
+from backup_store import delete_state, directory_store, kill_everything, logs, restore, s3_store, store_directory, wait_until_shipped
 from disasters import query, stop
+from faulty_s3 import FaultyS3
 from installation import Cloud, read_events
 from kms_keys import assert_decrypts, create, encrypt, state
 from memory_s3 import MemoryS3
+from minio import BUCKET, locked_bucket
+from previous_release import previous_front_end
 from processes import wait_for
 from remedies import follow_status, status, text, wait_for_finding, wait_for_lines
 from snapshots import Snapshot, empty, start_later
@@ -48,6 +51,67 @@ def test_a_mirror_under_another_endpoint_counts_as_a_move():
         restore(cloud)
         cloud.front_end.start()
         assert_decrypts(kms, blob)
+
+
+def moves(server):
+    return sum("/claims/move-" in it for it in server.names)
+
+
+def test_a_server_that_replicates_in_both_directions_stays_marked():
+    with MemoryS3(delay=0) as old, MemoryS3(delay=0) as new, Cloud(backup=old.table("backup")) as cloud:
+        kms = cloud.create_account().kms
+        ship_key(cloud, kms)
+        new.objects, new.names = old.objects, old.names
+        use(cloud, new.table("backup"))
+        # The mark, and its withdrawal by the front end, which finds it in its own store.
+        wait_for(lambda: moves(old) == 2, lambda: text(cloud) + logs(cloud))
+        wait_for_ids(cloud)
+        assert not new.uploads
+
+        old.objects, old.names = new.objects.copy(), new.names.copy()
+        blob = ship_key(cloud, kms)
+        empty(cloud, "machine")
+        cloud.settings["backup"] = old.table("backup")
+        assert f"has moved to s3://backup at {new.endpoint}" in restore(cloud, check=False).stderr
+
+        with MemoryS3(delay=0) as replica:
+            replica.objects, replica.names = new.objects, new.names
+            cloud.settings["backup"] = replica.table("backup")
+            restore(cloud)
+        cloud.settings["backup"] = new.table("backup")
+        cloud.front_end.start()
+        assert_decrypts(kms, blob)
+
+
+@pytest.mark.parametrize("old_server", ["same", "another"])
+def test_a_mark_of_the_previous_release_gets_its_server_or_is_reported(old_server):
+    with MemoryS3(delay=0) as old, MemoryS3(delay=0) as new:
+        former = (new if old_server == "same" else old).table("backup") | {"url": "s3://backup/old"}
+        present = new.table("backup") | {"url": "s3://backup/new"}
+        with Cloud(backup=former) as cloud:
+            wait_until_shipped(cloud)
+            with previous_front_end(cloud):
+                use(cloud, former)
+                cloud.command("backup", "move", "--to", present["url"])
+                use(cloud, present)
+                wait_for_ids(cloud)
+            assert moves(old) + moves(new) == 1
+
+            use(cloud, present)
+            if old_server == "another":
+                wait_for(lambda: "has its `[backup]` table" in text(cloud), lambda: text(cloud))
+                assert status(cloud)["claims"]["safe"]["answer"] != "yes"
+                cloud.settings["backup"] = former
+                cloud.front_end.configure()
+                cloud.command("backup", "move", "--to", present["url"])
+            wait_for(lambda: moves(old) + moves(new) == 2, lambda: text(cloud) + logs(cloud))
+            wait_for_ids(cloud)
+
+            empty(cloud, "machine")
+            cloud.settings["backup"] = former
+            assert f"has moved to {present['url']} at {new.endpoint}" in restore(cloud, check=False).stderr
+            cloud.settings["backup"] = present
+            restore(cloud)
 
 
 @pytest.mark.parametrize("old_server", ["same", "another"])
@@ -95,6 +159,18 @@ def test_a_new_name_for_the_same_server_needs_no_command():
         use(cloud, server.table("backup"))
         wait_for_ids(cloud)
         assert claims(server) == before and not any("move-" in it for it in before)
+
+
+@pytest.mark.parametrize("real_server", [locked_bucket, s3_store], ids=["MinIO", "SeaweedFS"])
+def test_a_real_server_is_recognized_under_a_new_name(real_server):
+    with real_server() as (table, s3, *others), FaultyS3(s3) as proxy, Cloud(backup=table) as cloud:
+        wait_until_shipped(cloud)
+        use(cloud, table | {"endpoint": proxy.endpoint})
+        wait_for(lambda: "another name of the same server" in logs(cloud), lambda: logs(cloud))
+        wait_for_ids(cloud)
+
+        administrator = others[0] if others else s3
+        assert not administrator.list_multipart_uploads(Bucket=BUCKET).get("Uploads")
 
 
 @pytest.mark.parametrize("asked", ["old", "new"])

@@ -6,6 +6,7 @@ mod directory;
 mod events;
 mod hedging;
 mod s3;
+mod same_server;
 mod trail;
 mod unreadable;
 
@@ -19,6 +20,7 @@ use casemate_recovery::histories::Address;
 use config::Location;
 pub use config::StoreConfig;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{Attributes, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions};
@@ -35,6 +37,8 @@ const DELETE_BATCH: usize = 1000;
 #[derive(Clone)]
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
+    /// Only a bucket has them.
+    uploads: Option<Arc<dyn MultipartStore>>,
     /// It must exist: creating it could put the backups under an absent mount.
     directory: Option<PathBuf>,
     config: Arc<StoreConfig>,
@@ -63,18 +67,21 @@ impl Store {
     /// Checks the settings and credentials. It does not contact the store.
     pub fn open(config: &StoreConfig) -> Result<Self> {
         config.check()?;
-        let (objects, directory): (Arc<dyn ObjectStore>, _) = match config.location()? {
+        let (mut uploads, mut directory) = (None, None);
+        let objects: Arc<dyn ObjectStore> = match config.location()? {
             Location::Bucket { name, prefix } => {
                 let prefix = Path::parse(prefix).map_err(failed)?;
-                let objects = PrefixStore::new(s3::client(config, &name)?, prefix);
-                (Arc::new(objects), None)
+                let bucket = Arc::new(PrefixStore::new(s3::client(config, &name)?, prefix));
+                uploads = Some(bucket.clone() as Arc<dyn MultipartStore>);
+                bucket
             }
-            Location::Directory(directory) => {
-                (Arc::new(directory::objects(&directory).map_err(failed)?), Some(directory))
+            Location::Directory(path) => {
+                Arc::new(directory::objects(directory.insert(path)).map_err(failed)?)
             }
         };
         Ok(Self {
             objects,
+            uploads,
             directory,
             config: Arc::new(config.clone()),
             readability: Arc::default(),

@@ -33,6 +33,16 @@ fn recognize(store: &Store, own: &Writer, database: &Database) -> Result<bool> {
 
     let catalog = Catalog::new(store.clone(), runtime.clone(), own.identity.signer());
     let present = present_claims(&catalog, &stores)?;
+    let Some(current) = stores.current().filter(|it| it.has_newest_claim_in(&present)) else {
+        return Ok(false);
+    };
+
+    // Without proof it gets a mark, which at worst refuses a name of the present store.
+    let current = open_known(&own.catalog.store, current)?;
+    if let Err(cause) = runtime.block_on(current.check_same_server(store)) {
+        tracing::info!(%cause, "the former `backup.endpoint` has our objects, but counts as another server");
+        return Ok(false);
+    }
     runtime.block_on(change(database, |stores| stores.recognize(store.address(), &present)))
 }
 
@@ -67,6 +77,7 @@ fn leave(
         Marked::Unverified(fault) => return Err(Error::Other(format!("in {url}, {fault}"))),
     };
     let now = runtime.block_on(database.now())?;
+    let successor = stores.unnamed_successor(known).unwrap_or(successor);
     let mark = stores.mark_for(store.address(), successor, standing.as_ref(), now);
     let mark = mark.map_err(|to| Error::Other(format!("{url} has moved to {to} already")))?;
     if standing.as_ref() != Some(&mark) {
@@ -91,7 +102,7 @@ fn check_nothing_is_lost(catalog: &Catalog, database: &Database) -> Result<()> {
     }
 }
 
-fn open_former(own: &Store, former: &KnownStore) -> Result<Store> {
+fn open_known(own: &Store, former: &KnownStore) -> Result<Store> {
     own.beside(&former.url, former.endpoint.as_deref())?.ok_or_else(|| {
         Error::Other(format!(
             "{} is on another server: run `casemate-cloud backup move --to {}` with a --config that \
@@ -109,7 +120,7 @@ pub(crate) fn recognize_former(
     former: &KnownStore,
 ) -> Result<bool> {
     let store = &own.catalog.store;
-    Ok(former.url == store.url() && recognize(&open_former(store, former)?, own, database)?)
+    Ok(former.url == store.url() && recognize(&open_known(store, former)?, own, database)?)
 }
 
 /// Makes a former store name the writer's.
@@ -119,7 +130,7 @@ pub(crate) fn leave_former(
     former: &KnownStore,
 ) -> Result<Departure> {
     let store = &own.catalog.store;
-    leave(&open_former(store, former)?, own, database, store.address().into())
+    leave(&open_known(store, former)?, own, database, store.address().into())
 }
 
 /// Makes the writer's store name no successor.

@@ -1,7 +1,7 @@
 //! The signed mark with which a store names its successor.
 
 use casemate_aws_wire::UnixMillis;
-use casemate_recovery::histories::{Move, Successor};
+use casemate_recovery::histories::{Address, Move, Successor};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, Claims};
@@ -9,27 +9,71 @@ use crate::object::Header;
 use crate::ship::chain::Writer;
 use crate::{Result, layout};
 
+const INHERITED_MARKS_KEPT: usize = 8;
+
 /// It names both stores, because a copy of the store has the mark too.
 #[derive(Serialize, Deserialize)]
-struct Cursor {
+struct Mark {
     from: String,
+    /// `None` for a directory, and in a mark of release 0.8.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    from_server: Option<String>,
     /// `None` withdraws the previous mark.
     to: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server: Option<String>,
 }
 
-impl Cursor {
+#[derive(Serialize, Deserialize)]
+struct Cursor {
+    #[serde(flatten)]
+    mark: Mark,
+    /// The superseded marks of other stores, with their times. Each still holds in its own store,
+    /// to which replication can copy this object.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    inherited: Vec<(Mark, UnixMillis)>,
+}
+
+impl Mark {
     /// Release 0.8.0 reads only `to`, and would withdraw a mark that has its own URL there.
-    fn new(from: &str, to: Option<&Successor>) -> Self {
-        let name = |to: &Successor| if to.url == from { to.to_string() } else { to.url.clone() };
-        Self { from: from.into(), to: to.map(name), server: to.and_then(|it| it.server.clone()) }
+    fn new(from: Address<'_>, to: Option<&Successor>) -> Self {
+        let same_url = to.filter(|it| it.url == from.url);
+        Self {
+            from: from.url.into(),
+            from_server: Successor::from(from).server,
+            to: same_url.map(Successor::to_string).or_else(|| Some(to?.url.clone())),
+            server: to.and_then(|it| it.server.clone()),
+        }
     }
 
-    fn successor(&self) -> Option<Successor> {
+    fn to_move(&self, time: UnixMillis) -> Option<Move> {
         let (to, server) = (self.to.clone()?, self.server.clone());
         let same_url = Successor { url: self.from.clone(), server: server.clone() };
-        Some(if same_url.to_string() == to { same_url } else { Successor { url: to, server } })
+        let to = if same_url.to_string() == to { same_url } else { Successor { url: to, server } };
+        Some(Move { from: self.from.clone(), to, time })
+    }
+
+    fn was_written_at(&self, address: Address<'_>) -> bool {
+        self.from == address.url
+            && self.from_server.as_ref().is_none_or(|it| it == address.server())
+    }
+}
+
+impl Cursor {
+    /// The move that holds for the store at `address`, if this cursor was written at `time`.
+    fn move_at(&self, address: Address<'_>, time: UnixMillis) -> Option<Move> {
+        self.mark.to_move(time).or_else(|| {
+            let (mark, time) = self.inherited.iter().rfind(|it| it.0.was_written_at(address))?;
+            mark.to_move(*time)
+        })
+    }
+
+    /// What the next cursor inherits, if the store at `address` writes it.
+    fn marks_of_others(self, address: Address<'_>, time: UnixMillis) -> Vec<(Mark, UnixMillis)> {
+        let mut marks = self.inherited;
+        marks.push((self.mark, time));
+        marks.retain(|(mark, _)| mark.to.is_some() && !mark.was_written_at(address));
+        marks.split_off(marks.len().saturating_sub(INHERITED_MARKS_KEPT))
     }
 }
 
@@ -42,19 +86,34 @@ pub(crate) enum Marked {
     Unverified(String),
 }
 
+enum Newest {
+    Absent,
+    Found(Cursor, UnixMillis),
+    Unverified(String),
+}
+
 impl Catalog {
-    pub(crate) fn mark(&self, claims: &Claims) -> Result<Marked> {
+    fn newest_mark(&self, claims: &Claims) -> Result<Newest> {
         if claims.last_move == 0 {
-            return Ok(Marked::No);
+            return Ok(Newest::Absent);
         }
+
         let name = layout::move_mark(claims.last_move);
         let header = match self.find(&name)? {
             Ok(mark) => mark.header,
-            Err(fault) => return Ok(Marked::Unverified(format!("{name} {fault}"))),
+            Err(fault) => return Ok(Newest::Unverified(format!("{name} {fault}"))),
         };
-        let cursor: Cursor = serde_json::from_str(&header.cursor.unwrap_or_default())?;
-        let (to, from) = (cursor.successor(), cursor.from);
-        Ok(to.map_or(Marked::No, |to| Marked::Moved(Move { from, to, time: header.time })))
+        Ok(Newest::Found(serde_json::from_str(&header.cursor.unwrap_or_default())?, header.time))
+    }
+
+    pub(crate) fn mark(&self, claims: &Claims) -> Result<Marked> {
+        Ok(match self.newest_mark(claims)? {
+            Newest::Absent => Marked::No,
+            Newest::Found(cursor, time) => {
+                cursor.move_at(self.store.address(), time).map_or(Marked::No, Marked::Moved)
+            }
+            Newest::Unverified(fault) => Marked::Unverified(fault),
+        })
     }
 }
 
@@ -65,8 +124,52 @@ pub(crate) fn write(
     to: Option<&Successor>,
     time: UnixMillis,
 ) -> Result<()> {
+    let address = writer.catalog.store.address();
+    let inherited = match writer.catalog.newest_mark(claims)? {
+        Newest::Found(previous, time) => previous.marks_of_others(address, time),
+        Newest::Absent | Newest::Unverified(_) => Vec::new(),
+    };
+
     let name = layout::move_mark(claims.last_move + 1);
-    let cursor = Some(serde_json::to_string(&Cursor::new(writer.catalog.store.url(), to))?);
+    let cursor = Some(serde_json::to_string(&Cursor { mark: Mark::new(address, to), inherited })?);
     let header = Header { name: name.clone(), time, cursor, ..Header::default() };
     writer.put(&name, writer.identity.seal(header, &[], false)?.bytes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLACES: [Address<'static>; 3] = [
+        Address { url: "s3://a", endpoint: Some("x") },
+        Address { url: "s3://a", endpoint: Some("y") },
+        Address { url: "file:b", endpoint: None },
+    ];
+    const TIME: UnixMillis = UnixMillis(1);
+
+    /// The next cursor of stores that all replicate to each other.
+    fn supersede(previous: Option<Cursor>, at: Address<'_>, to: Option<Address<'_>>) -> Cursor {
+        let inherited = previous.map(|it| it.marks_of_others(at, TIME)).unwrap_or_default();
+        let cursor = Cursor { mark: Mark::new(at, to.map(Successor::from).as_ref()), inherited };
+        serde_json::from_str(&serde_json::to_string(&cursor).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn replication_in_both_directions_leaves_each_former_store_marked_and_the_present_one_not() {
+        for route in 0..1 << 6 {
+            let (mut cursor, mut present, mut visited) = (None, 0, [false; PLACES.len()]);
+            for step in 0..6 {
+                let next = (present + 1 + (route >> step & 1)) % PLACES.len();
+                let marked = supersede(cursor, PLACES[present], Some(PLACES[next]));
+                let withdrawn = supersede(Some(marked), PLACES[next], None);
+                (visited[present], visited[next], present) = (true, false, next);
+
+                for (place, is_former) in PLACES.into_iter().zip(visited) {
+                    let is_marked = withdrawn.move_at(place, TIME).is_some();
+                    assert_eq!(is_marked, is_former, "route {route:b}, step {step}, {place:?}");
+                }
+                cursor = Some(withdrawn);
+            }
+        }
+    }
 }

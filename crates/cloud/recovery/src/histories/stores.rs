@@ -93,6 +93,12 @@ impl KnownStore {
     pub fn address(&self) -> Address<'_> {
         Address { url: &self.url, endpoint: self.endpoint.as_deref() }
     }
+
+    /// Whether `present` has the last claim that the database has made in this store.
+    #[must_use]
+    pub fn has_newest_claim_in(&self, present: &[Claim]) -> bool {
+        self.claims.last().is_some_and(|it| present.contains(it))
+    }
 }
 
 impl Stores {
@@ -126,16 +132,29 @@ impl Stores {
         self.stores.get(self.position(address, present)?)
     }
 
-    /// The former stores that are neither marked nor given up.
-    pub fn unsettled(&self) -> impl Iterator<Item = &KnownStore> {
-        self.stores.iter().rev().skip(1).filter(|it| it.fate.is_none())
+    /// The bucket that the database has used after `former`, if the mark there lacks its server.
+    /// Release 0.8.0 wrote only such marks.
+    #[must_use]
+    pub fn unnamed_successor(&self, former: &KnownStore) -> Option<Successor> {
+        let named = former.fate.as_ref()?.moved_to().filter(|it| it.server.is_none())?;
+        let mut later = self.stores.iter().skip_while(|it| *it != former).skip(1);
+        let next = later.find(|it| it.url == named.url)?;
+        Some(Successor::from(next.address())).filter(|it| it.server.is_some())
     }
 
-    /// Records that `address` is another name of the current store, if it has that store's newest
-    /// claim among `present`. The database has made that claim since it left `address`.
+    fn is_settled(&self, store: &KnownStore) -> bool {
+        store.fate.is_some() && self.unnamed_successor(store).is_none()
+    }
+
+    /// The former stores that are neither completely marked nor given up.
+    pub fn unsettled(&self) -> impl Iterator<Item = &KnownStore> {
+        self.stores.iter().rev().skip(1).filter(|it| !self.is_settled(it))
+    }
+
+    /// Records that `address` is another name of the current store's server, unless that store has
+    /// changed since `present` was read there.
     pub fn recognize(&mut self, address: Address<'_>, present: &[Claim]) -> bool {
-        let has_newest =
-            |store: &&KnownStore| store.claims.last().is_some_and(|it| present.contains(it));
+        let has_newest = |store: &&KnownStore| store.has_newest_claim_in(present);
         let Some(current) = self.current().filter(|it| it.url == address.url).filter(has_newest)
         else {
             return false;
@@ -237,8 +256,9 @@ impl Stores {
 
     /// Gives up the former stores.
     pub fn give_up(&mut self, time: UnixMillis) {
-        for store in self.stores.iter_mut().rev().skip(1) {
-            store.fate.get_or_insert_with(|| Fate { time, ..Fate::default() });
+        let unsettled = Vec::from_iter(self.unsettled().cloned());
+        for store in self.stores.iter_mut().filter(|it| unsettled.contains(it)) {
+            store.fate = Some(Fate { time, ..Fate::default() });
         }
     }
 
@@ -302,6 +322,28 @@ mod tests {
         assert_eq!(stores.current().unwrap().claims, claims([1, 500]));
         stores.enter(bucket("https://old", 500), &claims([1, 500]));
         assert_eq!(stores.stores.len(), 1);
+    }
+
+    #[test]
+    fn each_mark_of_an_earlier_release_awaits_its_own_successors_server() {
+        let marked = |url: &str, to: &str| KnownStore {
+            fate: Some(Fate::moved(Successor::at(to), UnixMillis(0))),
+            endpoint: Some(format!("https://{}", url.len())),
+            ..store(url, 1)
+        };
+        let (first, second) = (marked("file:a", "s3://bb"), marked("s3://bb", "s3://a"));
+        let (third, last) = (marked("s3://a", "file:c"), store("file:c", 9));
+        let all = vec![first.clone(), second.clone(), third.clone(), last];
+        let mut stores = Stores { stores: all, ..Stores::default() };
+        assert_eq!(Vec::from_iter(stores.unsettled()), [&second, &first]);
+        assert_eq!(stores.unnamed_successor(&second), Some(third.address().into()));
+
+        let next = stores.unnamed_successor(&first).unwrap();
+        assert_eq!(next, second.address().into());
+        stores.settle(&first, &Fate::moved(next, UnixMillis(1)));
+        assert_eq!(Vec::from_iter(stores.unsettled()), [&second]);
+        stores.give_up(UnixMillis(2));
+        assert_eq!(stores.unsettled().count(), 0);
     }
 
     #[test]
