@@ -5,6 +5,7 @@ import ctypes
 import itertools
 import json
 import os
+import re
 import socket
 import ssl
 import sys
@@ -12,13 +13,19 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from pool import Pool, Supervisor
-from processes import BIN, run, wait_for
+from processes import BIN, ROOT, run, wait_for
 from tenant import REGION
 
 UNSHARE = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
 # What follows these words runs in namespaces of its own.
 ISOLATED = [*UNSHARE, "sh", "-ec", 'mount -t tmpfs tmpfs /run; ip link set lo up; "$@"; exit', "sh"]
 NUMBERS = itertools.count(100)
+
+
+def with_capabilities_of(unit):
+    """What follows these words has no capability that the systemd unit lacks."""
+    names = re.search(r"^CapabilityBoundingSet=(.*)$", (ROOT / "packaging" / unit).read_text(), re.MULTILINE)[1].split()
+    return ["setpriv", "--bounding-set=" + ",+".join(["-all", *(it.removeprefix("CAP_").lower() for it in names)])]
 
 
 def isolate(scenario):
@@ -94,7 +101,8 @@ class Zone(Machine):
             self.ip(f"address add {host.address}/24 dev eth0")
 
     def start_relay(self):
-        self.relay = Supervisor([*self.exec, BIN / "casemate-cloud", "pool", "relay", self.directory / "relay.toml"], self.directory / "log")
+        program = [*self.exec, *with_capabilities_of("casemate-relay.service"), BIN / "casemate-cloud"]
+        self.relay = Supervisor([*program, "pool", "relay", self.directory / "relay.toml"], self.directory / "log")
 
     def kill_relay(self):
         if self.relay:

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, TcpListener};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use nix::net::if_::InterfaceFlags;
 use nix::sched::{CloneFlags, setns, unshare};
@@ -110,9 +110,19 @@ fn upper_device<'a>(name: &str, all: &'a [Stacking]) -> Option<&'a String> {
 
 /// Runs a program of iproute2, and returns its output. Only `last` may contain spaces.
 fn run(program: &str, arguments: &str, last: Option<&str>) -> io::Result<Vec<u8>> {
+    run_with_input(program, arguments, last, Stdio::null())
+}
+
+fn run_with_input(
+    program: &str,
+    arguments: &str,
+    last: Option<&str>,
+    input: Stdio,
+) -> io::Result<Vec<u8>> {
     let failed = |cause: &str| io::Error::other(format!("{program} {arguments}: {}", cause.trim()));
     let output = Command::new(program)
         .args(arguments.split(' ').chain(last))
+        .stdin(input)
         .output()
         .map_err(|error| failed(&error.to_string()))?;
     if output.status.success() {
@@ -158,12 +168,16 @@ impl Namespace {
             unshare(CloneFlags::CLONE_NEWNET)?;
             set("ipv6", "default", "disable_ipv6", "1")?;
             set("ipv4", "default", "arp_notify", "1")?;
-            let (name, mac, thread) = (&link.name, mac(attachment), nix::unistd::gettid());
+
+            // `ip` gets the namespace as its input: it may not look into a process that is not dumpable.
+            let (name, mac) = (&link.name, mac(attachment));
             let add = format!(
-                "link add link {name} name eni0 address {mac} netns {thread} type macvlan mode bridge"
+                "link add link {name} name eni0 address {mac} netns /proc/self/fd/0 type macvlan mode bridge"
             );
-            within(&machine, || ip(&add))?;
+            let input = File::open(OWN_NAMESPACE)?.into();
+            within(&machine, || run_with_input("ip", &add, None, input))?;
             let namespace = Self(File::open(OWN_NAMESPACE)?);
+
             ip(&format!("address add {address} dev eni0"))?;
             ip("link set dev eni0 up")?;
             let gateway = link.gateway.map(|it| format!(" via {it}")).unwrap_or_default();
