@@ -7,15 +7,27 @@ use std::path::{Path, PathBuf};
 
 pub(super) const FILE: &str = "casemate.toml";
 
-/// Whether the process has privileges that its caller lacks: setuid, setgid or file capabilities.
+/// Whether the process has privileges that its caller lacks, as a setuid or setgid program does.
 #[cfg(unix)]
 fn is_privileged() -> bool {
     use nix::unistd::{getegid, geteuid, getgid, getuid};
+    getuid() != geteuid() || getgid() != getegid() || started_privileged()
+}
+
+/// Unlike a comparison of the ids, this stays true after the program has made them equal.
+#[cfg(unix)]
+fn started_privileged() -> bool {
+    use std::os::unix::fs::MetadataExt;
     const AT_SECURE: usize = 23;
-    // Unlike the ids, this flag stays set after the program calls setuid(geteuid()).
-    let auxv = std::fs::read("/proc/self/auxv").unwrap_or_default();
+    const SETUID_OR_SETGID: u32 = 0o6000;
+
+    // Only root can read this file of a process that cannot be dumped, such as a setuid program.
+    let Ok(auxv) = std::fs::read("/proc/self/auxv") else {
+        let program = std::fs::metadata("/proc/self/exe");
+        return program.is_ok_and(|program| program.mode() & SETUID_OR_SETGID != 0);
+    };
     let words: Vec<usize> = auxv.as_chunks().0.iter().copied().map(usize::from_ne_bytes).collect();
-    words.as_chunks().0.contains(&[AT_SECURE, 1]) || getuid() != geteuid() || getgid() != getegid()
+    words.as_chunks().0.contains(&[AT_SECURE, 1])
 }
 
 #[cfg(not(unix))]
@@ -113,5 +125,44 @@ mod tests {
         std::fs::write(&system, "search_working_directory = false\nunknown = 1").unwrap();
         assert_eq!(chosen().path, user);
         assert!(chosen().warning.unwrap().contains("is ignored"));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_setuid_program_stays_privileged_after_it_makes_its_ids_equal() {
+        use nix::unistd::{geteuid, setresuid};
+        use std::fs::{Permissions, set_permissions};
+        use std::os::unix::fs::{PermissionsExt, chown};
+        use std::os::unix::process::CommandExt;
+        const CHILD: &str = "REPORT_PRIVILEGE";
+        let (user, owner, caller) = (geteuid(), 65533, 65534);
+        if std::env::var_os(CHILD).is_some() {
+            setresuid(user, user, user).unwrap();
+            nix::sys::prctl::set_dumpable(false).unwrap();
+            return println!("user {user} is privileged: {}", is_privileged());
+        }
+        if !user.is_root() {
+            return println!("not run: only root can give a program to another user");
+        }
+
+        let directory = tempfile::tempdir_in("/var/tmp").unwrap();
+        let program = directory.path().join("program");
+        // A descriptor that this process held for writing could reach another test's child, and make the program busy.
+        let mut copy = std::process::Command::new("cp");
+        assert!(
+            copy.arg(std::env::current_exe().unwrap()).arg(&program).status().unwrap().success()
+        );
+        chown(&program, Some(owner), None).unwrap();
+        set_permissions(directory.path(), Permissions::from_mode(0o755)).unwrap();
+
+        for (mode, runs_as, privileged) in [(0o755, caller, false), (0o4755, owner, true)] {
+            set_permissions(&program, Permissions::from_mode(mode)).unwrap();
+            let mut child = std::process::Command::new(&program);
+            child.args(["--nocapture", "a_setuid_program_stays_privileged"]);
+            let output = child.env(CHILD, "1").uid(caller).gid(caller).output().unwrap();
+            let report = String::from_utf8(output.stdout).unwrap();
+            let expected = format!("user {runs_as} is privileged: {privileged}");
+            assert!(report.contains(&expected), "{report}");
+        }
     }
 }
