@@ -17,17 +17,19 @@ from backup_store import (
 )
 from daemons import running
 from installation import Cloud
-from kms import PLAINTEXT, Load, cpu_micros, memory_mib, peak_mib, server_pids, signed
+from kms import QUOTAS, Comparison, Load, cpu_micros, encrypting, memory_mib, peak_mib, server_pids, signed
 from kms_keys import assert_decrypts, create, encrypt
 from processes import wait_for
 from tenant import Account
-from turns import ROUNDS, in_turn, rounds_line
+from turns import ROUNDS
 from verdict import exit_code
 
 # A signature is valid for a few minutes only.
 KEYS_PER_BATCH = 20_000
 # The CPU time of the front end and its HSMs below which their start is over.
 SETTLED_MS_PER_SECOND = 150
+# The highest CPU time of an Encrypt with backup, relative to one without.
+ENCRYPT_TARGET = 1 / 0.95
 
 
 def load(account: Account, operation: str, request: dict) -> Load:
@@ -71,28 +73,23 @@ def cpu_ms_per_second(cloud: Cloud) -> float:
 
 
 def settle(cloud: Cloud, seconds_max: int) -> None:
-    """A front end that has just started fills its caches and checks its keys, which would slow down whichever side starts sooner."""
+    """A front end that has just started fills its caches and checks its keys, which must not count as a cost of its requests."""
     wait_for(lambda: not cloud.front_end.metrics()['cache_loading{cache="keys"}'], timeout=600)
     deadline = time.monotonic() + seconds_max
     while cpu_ms_per_second(cloud) > SETTLED_MS_PER_SECOND and time.monotonic() < deadline:
         pass
 
 
-def encrypt_loads(account: Account, key: str, backup: dict[str, str], rounds: int) -> tuple[Load, Load]:
-    """Encrypt with backup on, and with it off. Backup is on afterwards."""
-    samples: dict[bool, list[dict[str, float]]] = {False: [], True: []}
-    # The last turn must be one with backup on.
-    for is_on in in_turn([False, True] if rounds % 2 else [True, False], rounds):
-        restart(account.cloud, backup if is_on else None)
-        settle(account.cloud, seconds_max=60 if rounds > 1 else 0)
-        requests = load(account, "Encrypt", {"KeyId": key, "Plaintext": PLAINTEXT})
-        requests.samples = samples[is_on]
-        requests.wrk(1)
-        requests.measure(seconds=4)
-    return Load("", Path(), [], samples[True]), Load("", Path(), [], samples[False])
+def compare_encrypt(cloud: Cloud, hsms: int, rounds: int) -> Comparison:
+    """Encrypt on `cloud`, against Encrypt on an installation without backup."""
+    with Cloud(hsms={"service_hsms": hsms}, kms=QUOTAS) as plain:
+        loads = encrypting(cloud), encrypting(plain)
+        wait_until_shipped(cloud)
+        settle(cloud, seconds_max=60 if rounds > 1 else 0)
+        return Comparison.measure(*loads, rounds, seconds=5, settle=1)
 
 
-def measure(cloud: Cloud, key_count: int, rounds: int) -> tuple[list[tuple[str, str, bool]], str]:
+def measure(cloud: Cloud, key_count: int, hsms: int, rounds: int) -> tuple[list[tuple[str, str, bool]], str]:
     """The targets, and the rounds of Encrypt."""
     account, backup = cloud.create_account(), cloud.settings["backup"]
     restart(cloud, None)
@@ -105,8 +102,7 @@ def measure(cloud: Cloud, key_count: int, rounds: int) -> tuple[list[tuple[str, 
     blob = encrypt(account.kms, key)
     wait_until_shipped(cloud)
     added = store_bytes(cloud) - before
-    on, off = encrypt_loads(account, key, backup, rounds)
-    rate, cpu = on["rate"] / off["rate"], on["cpu"] / off["cpu"]
+    comparison = compare_encrypt(cloud, hsms, rounds)
 
     kill_everything(cloud)
     delete_state(cloud)
@@ -117,10 +113,10 @@ def measure(cloud: Cloud, key_count: int, rounds: int) -> tuple[list[tuple[str, 
     assert_decrypts(account.kms, blob)
     return [
         ("one new key adds under 1 MB to the store", f"{added / 1000:.1f} kB", added < 1_000_000),
-        ("Encrypt keeps 0.95 of its rate", f"{rate:.2f}, at {cpu:.2f} of the CPU time per request", rate >= 0.95),
+        (f"Encrypt takes at most {ENCRYPT_TARGET:.2f} of its CPU time", f"{comparison.cost:.2f}", comparison.cost <= ENCRYPT_TARGET),
         ("restore takes under 60 s, up to 100,000 keys", f"{seconds:.0f} s", seconds < 60 or key_count > 100_000),
         ("a full backup adds under 100 MiB", f"{mebibytes:.0f} MiB, for {backup_seconds:.0f} s", mebibytes < 100),
-    ], rounds_line("backup on against off", on.rounds("rate"), off.rounds("rate"))
+    ], comparison.line("Encrypt with backup")
 
 
 def main() -> int:
@@ -136,7 +132,7 @@ def main() -> int:
         directory_store() as backup,
         Cloud(hsms={"service_hsms": options.hsms}, kms=quotas, backup=backup) as cloud,
     ):
-        targets, encrypt_rounds = measure(cloud, keys, rounds)
+        targets, encrypt_rounds = measure(cloud, keys, options.hsms, rounds)
     print(f"| target, with {keys:,} keys | measured | met |\n| --- | ---: | --- |")
     for target, measured, met in targets:
         print(f"| {target} | {measured} | {'yes' if met else 'no'} |")

@@ -137,13 +137,11 @@ def java(output: str) -> str:
 
 def kms(output: str) -> str:
     others = [name for name, *_ in read_table(output, "operation")[1:] if name not in ("Encrypt", "a fixed reply")]
-    rows = [[it, ratio_cell(output, f"rate of {it}")] for it in others]
-    further = results(
-        output,
-        ("`Encrypt` rate with [the trail](../security/trail.md) against without", ratio_cell(output, "the trail against without", limit=1)),
-        ("the front end's peak memory with 100,000 keys", "peak memory…| # MiB", "{:.0f} MiB"),
-    )
-    return table([["operation", "rate, relative to `Encrypt`"], *rows]) + "\n\n" + further
+    rows = [[it, ratio_cell(output, f"cpu of {it}")] for it in others]
+    rows.append(["Encrypt with [the trail](../security/trail.md)", ratio_cell(output, "cpu of Encrypt with the trail")])
+    (mebibytes,) = numbers(output, "peak memory…| # MiB")
+    costs = table([["operation", "CPU time, relative to `Encrypt`"], *rows])
+    return f"{costs}\n\nWith 100,000 keys, the front end's memory peaks at {mebibytes:.0f} MiB."
 
 
 def fairness(output: str) -> str:
@@ -155,7 +153,7 @@ def backup(output: str) -> str:
     return results(
         output,
         ("growth of the store by one new key", "one new key…| # kB", "{:.1f} kB"),
-        ("`Encrypt` rate with backup on against off", ratio_cell(output, "backup on against off", limit=1)),
+        ("CPU time of `Encrypt`, relative to that without backup", ratio_cell(output, "cpu of Encrypt with backup")),
         ("restore, including the check of all keys", "restore takes…| # s", "{:.0f} s"),
         ("a full backup: time, and added front-end memory", "a full backup…| # MiB, for # s", "{1:.0f} s, {0:.0f} MiB"),
     )

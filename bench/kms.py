@@ -11,7 +11,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from statistics import median
 
@@ -28,7 +29,9 @@ PLAINTEXT = base64.b64encode(bytes(32)).decode()
 QUOTAS = {"requests_per_second": 10_000_000, "asymmetric_per_second": 10_000_000, "writes_per_second": 0}
 # A signature expires.
 KEYS_PER_SIGNATURE = 10_000
-TRAIL_TARGET, FIXED = 0.95, "a fixed reply"
+FIXED, WITH_TRAIL = "a fixed reply", "Encrypt with the trail"
+# The highest CPU time of an Encrypt with the trail, relative to one without.
+TRAIL_TARGET = 1 / 0.95
 
 
 def post(path: str, headers: dict[str, str], body: str) -> str:
@@ -97,6 +100,30 @@ class Load:
         return median(self.rounds(figure))
 
 
+@dataclass
+class Comparison:
+    """Loads on two installations. They run at the same time, so that a change in the machine's speed affects both alike."""
+
+    load: Load
+    baseline: Load
+
+    @classmethod
+    def measure(cls, load: Load, baseline: Load, rounds: int, seconds: int, settle: int = 0) -> "Comparison":
+        sides = [replace(it, samples=[]) for it in (load, baseline)]
+        with ThreadPoolExecutor(len(sides)) as pool:
+            for _ in range(rounds):
+                list(pool.map(lambda it: it.measure(seconds, settle), sides))
+        return cls(*sides)
+
+    @property
+    def cost(self) -> float:
+        """The median ratio of the CPU times per request."""
+        return median(own / other for own, other in zip(self.load.rounds("cpu"), self.baseline.rounds("cpu"), strict=True))
+
+    def line(self, name: str) -> str:
+        return rounds_line(f"cpu of {name}", self.load.rounds("cpu"), self.baseline.rounds("cpu"))
+
+
 def server_pids(cloud: Cloud) -> list[int]:
     return [cloud.front_end.process.pid, *(int(pid.read_text()) for pid in cloud.directory.glob("instances/*/pid"))]
 
@@ -163,11 +190,13 @@ def fixed_reply(cloud: Cloud) -> Load:
     return Load(address, file, [cloud.front_end.process.pid])
 
 
-def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> tuple[Load, Load]:
-    """Encrypt with the trail, and without it."""
+def encrypting(cloud: Cloud) -> Load:
+    """Encrypts with one key, as an IAM user."""
+    return kms_loads(cloud, CONNECTIONS)["Encrypt"]
 
-    def encrypt(cloud: Cloud) -> Load:
-        return kms_loads(cloud, CONNECTIONS)["Encrypt"]
+
+def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> Comparison:
+    """Encrypt with the trail, against Encrypt without it."""
 
     def cloud(**trail: dict) -> Cloud:
         # Short segments and periods, so that each round pays for compressing, delivering and signing its events.
@@ -178,33 +207,34 @@ def measure_trail(quotas: dict[str, int], rounds: int, seconds: int) -> tuple[Lo
         cloud() as plain,
         cloud(trail={"url": f"file://{store}", "digest_seconds": seconds}) as signed,
     ):
-        without, with_trail = encrypt(plain), encrypt(signed)
-        for load in in_turn([without, with_trail], rounds):
-            # The last segment's work counts, and must not slow down the next round.
-            load.measure(seconds, settle=4)
+        # The last segment's work counts, and must not slow down the next round.
+        comparison = Comparison.measure(encrypting(signed), encrypting(plain), rounds, seconds, settle=4)
         wait_for(lambda: signed.command("verify-trail", check=False).returncode == 0, lambda: signed.command("verify-trail", check=False))
-    for name, load in [("without the trail", without), ("with the trail", with_trail)]:
-        print(f"{name}:", "; ".join(f"{it['rate']:,.0f} requests/s at {it['cpu']:.0f} µs of CPU" for it in load.samples), file=sys.stderr)
-    return with_trail, without
+    return comparison
 
 
-def report(loads: dict[str, Load], mebibytes: float, trail: float) -> bool:
+def compare_with_encrypt(further: dict[str, Load], rounds: int) -> dict[str, Comparison]:
+    """Decrypt and GenerateDataKey run on a twin of the baseline's installation, so that only the operation differs."""
+    with Cloud(hsms={"service_hsms": 3}, kms=QUOTAS) as plain, Cloud(hsms={"service_hsms": 3}, kms=QUOTAS) as twin:
+        baseline, on_twin = encrypting(plain), kms_loads(twin, CONNECTIONS)
+        loads = {name: on_twin[name] for name in ("Decrypt", "GenerateDataKey")} | further
+        return {name: Comparison.measure(it, baseline, rounds, seconds=4) for name, it in loads.items()}
+
+
+def report(loads: dict[str, Load], comparisons: dict[str, Comparison], mebibytes: float) -> bool:
     """Prints the tables, and returns whether all targets are met."""
-    print("| operation | requests/s | p99, ms | CPU per request, µs | of that in HSMs | relative to Encrypt |")
-    print("| --- | ---: | ---: | ---: | ---: | ---: |")
-    baseline, (*_, many) = loads["Encrypt"], loads.values()
+    print("| operation | requests/s | p99, ms | CPU per request, µs | of that in HSMs |")
+    print("| --- | ---: | ---: | ---: | ---: |")
     for name, it in loads.items():
-        share = it["cpu"] / baseline["cpu"]
-        print(f"| {name} | {it['rate']:,.0f} | {it['p99']:.1f} | {it['cpu']:.0f} | {it['hsms']:.0f} | {share:.2f} |")
-    print()
-    for name, it in loads.items():
-        if it is not baseline:
-            print(*(rounds_line(f"{figure} of {name}", it.rounds(figure), baseline.rounds(figure)) for figure in ("rate", "cpu")), sep="\n")
-    rate = many["rate"] / baseline["rate"]
+        print(f"| {name} | {it['rate']:,.0f} | {it['p99']:.1f} | {it['cpu']:.0f} | {it['hsms']:.0f} |")
+    print("", *(it.line(name) for name, it in comparisons.items()), sep="\n")
     print(f"\nEncrypt takes {loads['Encrypt']['cpu'] / loads[FIXED]['cpu']:.1f} times the CPU of a fixed reply through the same listener.")
+
+    *_, many = loads.values()
+    rate, trail = many["rate"] / loads["Encrypt"]["rate"], comparisons[WITH_TRAIL].cost
     targets = [
         ("rate with many keys at least 0.7 of that with one", f"{rate:.2f}", rate >= 0.7),
-        (f"Encrypt's rate with the trail at least {TRAIL_TARGET} of that without", f"{trail:.2f}", trail >= TRAIL_TARGET),
+        (f"CPU time with the trail at most {TRAIL_TARGET:.2f} of that without", f"{trail:.2f}", trail <= TRAIL_TARGET),
         ("front end's peak memory under 500 MiB", f"{mebibytes:.0f} MiB", mebibytes < 500),
     ]
     print("\n| target | measured | met |\n| --- | ---: | --- |")
@@ -222,18 +252,19 @@ def main() -> int:
     keys, rounds = (300, 1) if options.quick else (options.keys, ROUNDS)
     quotas = QUOTAS | {"keys": keys + 1000}
     with contextlib.redirect_stdout(sys.stderr):
-        with_trail, without = measure_trail(quotas, rounds, seconds=3 if options.quick else 10)
-    print(rounds_line("rate with the trail against without", with_trail.rounds("rate"), without.rounds("rate")), end="\n\n")
-    trail = with_trail["rate"] / without["rate"]
+        trail = measure_trail(quotas, rounds, seconds=3 if options.quick else 10)
     if options.trail:
-        print(f"Encrypt's rate with the trail is {trail:.3f} of that without. The target is {TRAIL_TARGET}.")
-        return exit_code(trail >= TRAIL_TARGET or options.quick)
+        print(trail.line(WITH_TRAIL))
+        print(f"Encrypt's CPU time with the trail is {trail.cost:.3f} of that without. The target is {TRAIL_TARGET:.3f}.")
+        return exit_code(trail.cost <= TRAIL_TARGET or options.quick)
     with contextlib.redirect_stdout(sys.stderr), Cloud(hsms={"service_hsms": 3}, kms=quotas) as cloud:
         loads = {FIXED: fixed_reply(cloud)} | kms_loads(cloud, keys)
         for load in in_turn([*loads.values()], rounds):
-            load.measure(seconds=3)
+            load.measure(seconds=2)
+        *_, many = loads
+        comparisons = compare_with_encrypt({many: loads[many]}, rounds) | {WITH_TRAIL: trail}
         mebibytes = peak_mib(cloud.front_end.process.pid)
-    met = report(loads, mebibytes, trail)
+    met = report(loads, comparisons, mebibytes)
     return exit_code(met or options.quick)
 
 

@@ -172,3 +172,12 @@ def test_a_page_with_a_missing_or_unknown_block_is_refused():
 def test_the_charts_show_the_pages_figures():
     for name, picture in charts.of_page((ROOT / run_parts.PAGE).read_text()).items():
         assert (ROOT / f"docs/charts/{name}.svg").read_text() == picture
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_no_published_table_is_mostly_inconclusive(page):
+    tables = re.findall(r"^\| ---.*\n((?:\|.*\n)+)", (ROOT / page).read_text(), re.MULTILINE)
+    assert tables
+    for body in tables:
+        results = [cell.strip() for row in body.splitlines() for cell in row.split("|")[2:-1]]
+        assert results.count(figures.INCONCLUSIVE) * 2 <= len(results), f"measure its part again with `make bench AGAIN=PART`:\n{body}"
