@@ -5,7 +5,7 @@ import re
 import pytest
 from browser import Browser
 from changes import OTHER_REGION
-from kms_keys import assert_decrypts, create, encrypt, state
+from kms_keys import assert_decrypts, connect, create, create_store, encrypt, state
 from visitor import BASE, visit
 
 FIELDS = {"description": "orders", "tag_key": "team", "tag_value": "web"}
@@ -47,22 +47,44 @@ def keys_in_every_state(root):
     return [maker(kind, change) for kind in ("single", "primary", "replica") for change in changes] + [maker("external", None)]
 
 
-def test_a_key_is_listed_under_its_state_and_every_button_that_is_offered_works(root):
-    visitor, seen = visit(root), set()
+def check_listing_and_buttons(root, visitor, make):
+    """Returns the state of the keys that `make` supplies. Each button gets a key of its own."""
+    key = make()
+    current = state(root.kms, key)
     filters = {it["value"] for it in visitor.get("keys").find("option")}
-    for make in keys_in_every_state(root):
-        key = make()
-        seen.add(current := state(root.kms, key))
-        assert current in filters and id_of(key) in visitor.get("keys", state=current).ids("keys")
+    assert current in filters and id_of(key) in visitor.get("keys", state=current).ids("keys")
 
-        for tab in "", "/rotation":
-            offered = {it.get("value") for it in visitor.get(f"keys/{id_of(key)}{tab}").find("button", name="action")}
-            for action in offered - {"move-alias"}:
-                fresh = id_of(make())
-                answers = FIELDS | {"alias": fresh, "days": 90 if tab else 7, "confirm": "delete" if action == "delete" else "yes"}
-                visitor.submit(f"keys/{fresh}{tab}", action=action, **answers)
+    for tab in "", "/rotation":
+        offered = {it.get("value") for it in visitor.get(f"keys/{id_of(key)}{tab}").find("button", name="action")}
+        for action in offered - {"move-alias"}:
+            fresh = id_of(make())
+            answers = FIELDS | {"alias": fresh, "days": 90 if tab else 7, "confirm": "delete" if action == "delete" else "yes"}
+            visitor.submit(f"keys/{fresh}{tab}", action=action, **answers)
+    return current
 
+
+def test_a_key_is_listed_under_its_state_and_every_button_that_is_offered_works(root):
+    visitor = visit(root)
+    seen = {check_listing_and_buttons(root, visitor, make) for make in keys_in_every_state(root)}
     assert seen == {"Enabled", "Disabled", "PendingDeletion", "PendingReplicaDeletion", "PendingImport"}
+
+
+@pytest.mark.slow
+def test_a_key_in_a_disconnected_store_is_listed_and_can_be_disabled_and_enabled(root):
+    kms, visitor, cluster = root.kms, visit(root), root.create_cluster().bring_up("ab")
+    store = create_store(cluster, "kmspassword")
+    assert connect(kms, store) == "CONNECTED"
+    enabled, disabled, *others = (create(kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store) for _ in range(12))
+    kms.disable_key(KeyId=disabled)
+    kms.disconnect_custom_key_store(CustomKeyStoreId=store)
+
+    assert check_listing_and_buttons(root, visitor, others.pop) == "Unavailable"
+    visitor.submit(f"keys/{id_of(enabled)}", action="disable", confirm="yes")
+    visitor.submit(f"keys/{id_of(disabled)}", action="enable", confirm="yes")
+
+    assert connect(kms, store) == "CONNECTED"
+    assert (state(kms, enabled), state(kms, disabled)) == ("Disabled", "Enabled")
+    cluster.delete()
 
 
 @pytest.mark.parametrize("kind", ["single", "primary", "replica"])
