@@ -2,8 +2,10 @@
 
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 
-from kms_keys import assert_decrypts, create, encrypt, import_material, make_due, state
+from cryptography.hazmat.primitives import serialization
+from kms_keys import OAEP, assert_decrypts, create, encrypt, import_material, make_due, state
 from processes import wait_for
 from tenant import refused
 
@@ -115,6 +117,24 @@ def test_imported_material(sqlite_cloud):
     with refused("KMSInvalidStateException", "pending import"):
         kms.decrypt(CiphertextBlob=blob)
     assert_decrypts(west, blob)
+
+
+def test_material_is_imported_again_while_it_is_deleted(account):
+    kms, material = account.kms, os.urandom(32)
+    key = create(kms, Origin="EXTERNAL")
+    parameters = kms.get_parameters_for_import(KeyId=key, WrappingAlgorithm="RSAES_OAEP_SHA_256", WrappingKeySpec="RSA_2048")
+    wrapped = serialization.load_der_public_key(parameters["PublicKey"]).encrypt(material, OAEP)
+    request = {"ImportToken": parameters["ImportToken"], "EncryptedKeyMaterial": wrapped, "ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
+    material_id = kms.import_key_material(KeyId=key, **request)["KeyMaterialId"]
+    blob = encrypt(kms, key)
+
+    with ThreadPoolExecutor() as pool:
+        for _ in range(10):
+            racing = pool.submit(kms.import_key_material, KeyId=key, **request)
+            kms.delete_imported_key_material(KeyId=key)
+            assert racing.result()["KeyMaterialId"] == material_id
+            kms.import_key_material(KeyId=key, **request)
+            assert_decrypts(kms, blob)
 
 
 def test_multi_region_rotation_and_deletion(sqlite_cloud):

@@ -94,18 +94,39 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     let key = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     require_importable(&key)?;
     let valid_to = expiry(model, input.valid_to)?;
-    let mut material = Material { valid_to, ..unwrap(request, &key, &input).await? };
-    material.description = input.key_material_description.as_deref().map(Into::into);
 
+    // The key's own HSM object can expire or be deleted between the two steps. The second attempt creates one.
+    for _ in 0..2 {
+        let mut material = Material { valid_to, ..unwrap(request, &key, &input).await? };
+        material.description = input.key_material_description.as_deref().map(Into::into);
+        if let Some(output) = store(request, &key, material, &input).await? {
+            return Ok(output);
+        }
+    }
+    Err(Error::unavailable(
+        "The key material was deleted while the call was in progress. Try again.",
+    ))
+}
+
+/// Returns `None`, and changes nothing, if neither the material nor the key has the HSM object.
+async fn store(
+    request: &Request<'_>,
+    key: &Key,
+    material: Material,
+    input: &Import,
+) -> Result<Option<Output>> {
     let object = material.object.clone();
-    let reads = storage::reads(&key).records::<Disposal>(object.iter().map(|it| it.id.clone()));
+    let reads = storage::reads(key).records::<Disposal>(object.iter().map(|it| it.id.clone()));
     let store = async {
         let mut tx = request.begin(request.account(), reads).await?;
-        let mut key = storage::reload(&mut tx, &key).await?;
-        check_import(&mut key, &material, &input)?;
+        let mut key = storage::reload(&mut tx, key).await?;
+        check_import(&mut key, &material, input)?;
+        if material.object.is_none() && !has_object(&mut key, &material.id) {
+            return Ok(None);
+        }
         let result = json!({ "KeyId": key.arn(), "KeyMaterialId": material.id });
         install(&mut tx, &mut key, material).await?;
-        request.commit(tx, result).await
+        request.commit(tx, result).await.map(Some)
     };
     request.kms.storing(&key.account, object, store).await
 }
@@ -197,9 +218,6 @@ fn check_import(key: &mut Key, material: &Material, input: &Import) -> Result<()
 async fn install(tx: &mut Transaction, key: &mut Key, material: Material) -> Result<()> {
     if material.object.is_some() {
         storage::adopt(tx, &material).await?;
-    } else if !has_object(key, &material.id) {
-        let message = "The key material was deleted while the call was in progress. Try again.";
-        return Err(Error::unavailable(message));
     }
     key.enabled |= key.state() == KeyState::PendingImport;
     let known = key.all_materials().find(|known| known.id == material.id);
