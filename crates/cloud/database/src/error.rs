@@ -63,7 +63,7 @@ pub enum Error {
     UnknownEngine,
     /// The URL is malformed. The text does not repeat it, because it can hold a password.
     #[error("the database URL is invalid: {0}")]
-    Url(&'static str),
+    Url(String),
     /// A certificate was refused for a known reason.
     #[error("database: {requirement} ({cause})")]
     Certificate {

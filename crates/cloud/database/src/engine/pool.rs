@@ -53,7 +53,7 @@ impl Pool {
                 (&SQLITE, SQLITE_POOL_SIZE, Vec::new(), Target::Sqlite(options.into()))
             }
             Some("postgres" | "postgresql") => {
-                let settings = url::parse(url, |name| std::env::var(name).ok())?;
+                let settings = url::parse(url, url::variable)?;
                 let (size, warnings) = (settings.pool_size, settings.warnings.clone());
                 (&POSTGRES, size, warnings, Target::Postgres(Servers::new(settings).into()))
             }

@@ -7,20 +7,17 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinHandle;
+use tokio_postgres::Config;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Config, NoTls};
 
+use super::demands::Stream;
 use super::tls::Negotiated;
 use super::url::Host;
 use crate::engine::statement::{Kind, Value};
 use crate::engine::{Row, Statement};
 use crate::{EngineError, Error, Result, lock};
-
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// Dropping it closes the socket, also in the middle of a statement.
 pub(in crate::engine) struct Client {
@@ -56,7 +53,7 @@ async fn open(host: &Host) -> Result<Box<dyn Stream>> {
 
 impl Client {
     pub(super) async fn connect(host: &Host, config: &Config) -> Result<Self> {
-        let (client, mut connection) = config.connect_raw(open(host).await?, NoTls).await?;
+        let (client, mut connection) = host.demands.log_in(open(host).await?, config).await?;
 
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);

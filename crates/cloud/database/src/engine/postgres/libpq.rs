@@ -1,9 +1,9 @@
 //! Finds the parts of a URL that libpq reads differently. Released URLs must keep their meaning, so
 //! a difference only gives a warning.
 
-use std::collections::BTreeMap;
-
 use percent_encoding::percent_decode_str;
+
+use super::parameters::Parameters;
 
 /// The parameters that libpq knows too. No other name is shown, because it may be part of a password.
 const COMPARED: [&str; 12] = [
@@ -20,8 +20,6 @@ const COMPARED: [&str; 12] = [
     "sslkey",
     "sslrootcert",
 ];
-
-pub(super) type Parameters = BTreeMap<String, String>;
 
 fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into()
@@ -51,10 +49,7 @@ fn read(url: &str) -> Parameters {
     let [hosts, ports] = hosts_and_ports(list);
 
     let parts = [user, password, &hosts, &ports, database];
-    let named = query.split('&').filter_map(|it| it.split_once('=')).map(|pair| match pair {
-        ("ssl", "true") => ("sslmode", "require"),
-        pair => pair,
-    });
+    let named = query.split('&').filter_map(|it| it.split_once('='));
     let all = COMPARED.into_iter().zip(parts).chain(named);
     let mut parameters = Parameters::from_iter(all.map(|(name, it)| (decode(name), decode(it))));
     parameters.retain(|_, value| !value.is_empty());
@@ -63,10 +58,11 @@ fn read(url: &str) -> Parameters {
 
 fn differing(ours: &Parameters, theirs: &Parameters) -> Vec<&'static str> {
     // libpq refuses the names that only Casemate has for a parameter.
-    let differs = |name: &&str| match (ours.get(*name), theirs.get(*name)) {
-        (Some(_), None) if name.starts_with("ssl") => false,
-        (ours, theirs) => ours != theirs,
-    };
+    let differs =
+        |name: &&str| match (ours.get(*name).filter(|it| !it.is_empty()), theirs.get(*name)) {
+            (Some(_), None) if name.starts_with("ssl") => false,
+            (ours, theirs) => ours != theirs,
+        };
     COMPARED.into_iter().filter(differs).collect()
 }
 
@@ -75,8 +71,7 @@ pub(super) fn warning(url: &str, ours: &Parameters) -> Option<String> {
     let names = Some(differing(ours, &read(url))).filter(|it| !it.is_empty())?.join(", ");
     Some(format!(
         "psql would read other values from the database URL for {names}: within a value, write @ as \
-         %40, ? as %3F, : as %3A, + as %2B and a space as %20; give each parameter once, and write \
-         sslmode=require for ssl=true"
+         %40, ? as %3F, : as %3A, + as %2B and a space as %20; give each parameter once"
     ))
 }
 
@@ -164,9 +159,12 @@ print(json.dumps([read(it) for it in sys.stdin.buffer.read().splitlines()]))
 
         let mut counts = [0, 0];
         for (url, theirs) in urls.iter().zip(answers) {
-            let (Ok(mut ours), Some(theirs)) = (parameters(url), theirs) else { continue };
+            let (Ok(mut ours), Some(mut theirs)) = (parameters(url), theirs) else { continue };
             let has_warning = warning(url, &ours).is_some();
-            ours.retain(|name, _| COMPARED.contains(&name.as_str()));
+            if ours.contains_key("requiressl") {
+                assert_eq!(theirs.remove("sslmode").unwrap(), "require", "{url}");
+            }
+            ours.retain(|name, value| COMPARED.contains(&name.as_str()) && !value.is_empty());
             assert_eq!(has_warning, ours != theirs, "{url}: {ours:?} and {theirs:?}");
             counts[usize::from(has_warning)] += 1;
         }

@@ -2,27 +2,30 @@
 
 use std::borrow::Cow;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::client::ResolvesClientCert;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateRevocationListDer, PrivateKeyDer, ServerName};
+use rustls::sign::CertifiedKey;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, RootCertStore, SignatureScheme, SupportedProtocolVersion};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::parameters::Parameters;
+use super::verifier::Verifier;
 use crate::{EngineError, Error, Result};
 
 /// The length of the message, and the code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
-/// What libpq accepts and rustls does not, by the name of rustls's error.
-const CERTIFICATE_REQUIREMENTS: [(&str, &str); 4] = [
+/// What a refused certificate lacks, by the name of rustls's error.
+const CERTIFICATE_REQUIREMENTS: [(&str, &str); 7] = [
     (
         "UnsupportedCertVersion",
         "each certificate must be X.509 version 3, in every sslmode: issue it again with a \
@@ -39,10 +42,16 @@ const CERTIFICATE_REQUIREMENTS: [(&str, &str); 4] = [
          because the CN does not count",
     ),
     ("UnknownIssuer", "sslrootcert must name the CA that has issued the server's certificate"),
+    ("Revoked", "sslcrl or sslcrldir must not list the server's certificate or its CA"),
+    (
+        "UnknownRevocationStatus",
+        "sslcrl or sslcrldir must have a revocation list from each CA of the server's chain",
+    ),
+    ("ExpiredRevocationList", "the revocation lists of sslcrl or sslcrldir must not have expired"),
 ];
 
 /// Each mode checks more than the one before.
-#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SslMode {
     Disable,
     /// It never uses TLS, unless a CA is given.
@@ -54,8 +63,8 @@ pub(super) enum SslMode {
 }
 
 impl SslMode {
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        Some(match text.to_ascii_lowercase().as_str() {
+    fn parse(text: &str) -> Option<Self> {
+        Some(match text {
             "disable" => Self::Disable,
             "allow" => Self::Allow,
             "prefer" => Self::Prefer,
@@ -67,15 +76,20 @@ impl SslMode {
     }
 }
 
-/// The certificates and the key are each a file's name, or PEM. Every connection reads the files,
-/// so that renewed ones need no restart.
+/// The certificates, the key and the revocation lists are each a file's name, or PEM. Every
+/// connection reads the files, so that renewed ones need no restart.
 #[derive(Clone)]
 pub(super) struct Tls {
     pub(super) mode: SslMode,
-    /// Trusted besides the public CAs.
-    pub(super) root_certificates: Option<String>,
-    pub(super) client_certificates: Option<String>,
-    pub(super) client_key: Option<String>,
+    /// The only CAs that are trusted. Without them, the public CAs are.
+    root_certificates: Option<String>,
+    revocation_lists: Option<String>,
+    revocation_directory: Option<String>,
+    client_certificates: Option<String>,
+    client_key: Option<String>,
+    must_send_certificate: bool,
+    sends_name: bool,
+    versions: Vec<&'static SupportedProtocolVersion>,
 }
 
 pub(super) enum Negotiated {
@@ -105,13 +119,103 @@ fn read_pem(source: &str) -> Result<Cow<'_, [u8]>> {
     Ok(std::fs::read(source).map_err(named).map_err(EngineError::io)?.into())
 }
 
-fn read_certificates(parameter: &str, source: &str) -> Result<Vec<CertificateDer<'static>>> {
+/// Reads at least one certificate or revocation list.
+fn read_all<T: PemObject>(parameter: &str, source: &str) -> Result<Vec<T>> {
     let pem = read_pem(source)?;
-    let certificates = CertificateDer::pem_slice_iter(&pem).collect::<std::result::Result<_, _>>();
-    certificates.map_err(|error| failure(format!("{parameter}: {error}")))
+    match T::pem_slice_iter(&pem).collect::<std::result::Result<Vec<_>, _>>() {
+        Ok(items) if !items.is_empty() => Ok(items),
+        Ok(_) => Err(failure(format!("{parameter} has no PEM section of the right kind"))),
+        Err(error) => Err(failure(format!("{parameter}: {error}"))),
+    }
+}
+
+/// The files that `openssl rehash` has named as revocation lists, the last one of each CA first.
+fn hashed_lists(directory: &str) -> io::Result<Vec<String>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory)? {
+        let file = entry?.path().display().to_string();
+        if let Some(Ok(number)) = file.rsplit_once(".r").map(|(_, it)| it.parse::<u32>()) {
+            files.push((number, file));
+        }
+    }
+    if files.is_empty() {
+        return Err(io::Error::other("it has no revocation list; run openssl rehash on it"));
+    }
+
+    files.sort();
+    Ok(files.into_iter().rev().map(|(_, file)| file).collect())
+}
+
+/// Notes whether the server has asked for the client's certificate, and has got it.
+#[derive(Debug)]
+struct ClientCertificate {
+    resolver: Arc<dyn ResolvesClientCert>,
+    is_sent: AtomicBool,
+}
+
+impl ResolvesClientCert for ClientCertificate {
+    fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let found = self.resolver.resolve(issuers, schemes);
+        let can_sign = found.as_ref().is_some_and(|it| it.key.choose_scheme(schemes).is_some());
+        self.is_sent.store(can_sign, Ordering::Relaxed);
+        found
+    }
+
+    fn has_certs(&self) -> bool {
+        self.resolver.has_certs()
+    }
 }
 
 impl Tls {
+    /// `parameters` are complete and checked. `home` holds libpq's default files.
+    pub(super) fn new(parameters: &Parameters, home: Option<&Path>) -> Self {
+        let value = |name: &str| parameters.get(name).map(String::as_str);
+        let default_file = |name: &str| {
+            let file = home?.join(".postgresql").join(name);
+            file.exists().then(|| file.display().to_string())
+        };
+
+        let mut mode = value("sslmode").and_then(SslMode::parse).unwrap_or(SslMode::Prefer);
+        // Direct negotiation only saves a round trip, but it rules out a connection without TLS.
+        if value("requiressl") == Some("1") || value("sslnegotiation") == Some("direct") {
+            mode = mode.max(SslMode::Require);
+        }
+        let given = value("sslrootcert").map(String::from);
+        let roots = given.or_else(|| default_file("root.crt").filter(|_| mode >= SslMode::Require));
+        let (mode, root_certificates) = match (mode, roots) {
+            (_, Some(roots)) if roots == "system" => (SslMode::VerifyFull, None),
+            // A public CA issues certificates to everybody, so only the name proves anything.
+            (SslMode::VerifyCa, None) => (SslMode::VerifyFull, None),
+            (SslMode::Allow | SslMode::Prefer | SslMode::Require, roots @ Some(_)) => {
+                (SslMode::VerifyCa, roots)
+            }
+            given => given,
+        };
+
+        let revocation_directory = value("sslcrldir").map(String::from);
+        let default_lists = || default_file("root.crl").filter(|_| revocation_directory.is_none());
+        let revocation_lists = value("sslcrl").map(String::from).or_else(default_lists);
+
+        // The names of the versions sort as the versions do.
+        let lowest = value("ssl_min_protocol_version").unwrap_or("TLSv1.2");
+        let highest = value("ssl_max_protocol_version").unwrap_or("TLSv1.3");
+        let versions = [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)].into_iter();
+        let versions = versions.filter(|(name, _)| (lowest..=highest).contains(name));
+
+        let of_client = |name| value(name).filter(|_| value("sslcertmode") != Some("disable"));
+        Self {
+            mode,
+            root_certificates,
+            revocation_lists,
+            revocation_directory,
+            client_certificates: of_client("sslcert").map(String::from),
+            client_key: of_client("sslkey").map(String::from),
+            must_send_certificate: value("sslcertmode") == Some("require"),
+            sends_name: value("sslsni").is_none_or(|it| it.starts_with('1')),
+            versions: versions.map(|(_, version)| version).collect(),
+        }
+    }
+
     pub(super) async fn negotiate(&self, mut socket: TcpStream, host: &str) -> Result<Negotiated> {
         if self.mode < SslMode::Prefer {
             return Ok(Negotiated::Plain(socket));
@@ -129,24 +233,44 @@ impl Tls {
 
     async fn handshake(&self, socket: TcpStream, host: &str) -> Result<Negotiated> {
         let name = ServerName::try_from(host.to_owned()).map_err(failure)?;
-        let connector = TlsConnector::from(Arc::new(self.client_config()?));
+        let mut config = self.client_config()?;
+        let resolver = config.client_auth_cert_resolver;
+        let certificate = Arc::new(ClientCertificate { resolver, is_sent: false.into() });
+        config.client_auth_cert_resolver = certificate.clone();
+        config.enable_sni = self.sends_name;
+
+        let connector = TlsConnector::from(Arc::new(config));
         let stream = connector.connect(name, socket).await.map_err(EngineError::io)?;
+        if self.must_send_certificate && !certificate.is_sent.load(Ordering::Relaxed) {
+            return Err(failure(
+                "sslcertmode=require needs sslcert, and a server that asks for it",
+            ));
+        }
         Ok(Negotiated::Encrypted(Box::new(stream)))
     }
 
     fn client_config(&self) -> Result<ClientConfig> {
+        if self.versions.is_empty() {
+            return Err(failure(
+                "ssl_min_protocol_version and ssl_max_protocol_version must allow TLSv1.2 or TLSv1.3",
+            ));
+        }
+
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let algorithms = provider.signature_verification_algorithms;
-        let verifier = Verifier { mode: self.mode, roots: self.roots()?, algorithms };
+        let checks_name = self.mode == SslMode::VerifyFull;
+        let verifier = Verifier::new(self.roots()?, checks_name, &self.lists()?, &provider);
+        let verifier = verifier.map_err(|error| {
+            failure(format!("the lists of sslcrl or sslcrldir must have version 2: {error}"))
+        })?;
 
         let builder = ClientConfig::builder_with_provider(provider);
-        let builder = builder.with_safe_default_protocol_versions().map_err(failure)?;
+        let builder = builder.with_protocol_versions(&self.versions).map_err(failure)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
 
         match (&self.client_certificates, &self.client_key) {
             (None, None) => Ok(builder.with_no_client_auth()),
             (Some(certificates), Some(key)) => {
-                let chain = read_certificates("sslcert", certificates)?;
+                let chain = read_all("sslcert", certificates)?;
                 let key = PrivateKeyDer::from_pem_slice(&read_pem(key)?);
                 let key = key.map_err(|error| failure(format!("sslkey: {error}")))?;
                 builder.with_client_auth_cert(chain, key).map_err(failure)
@@ -155,73 +279,59 @@ impl Tls {
         }
     }
 
-    fn roots(&self) -> Result<RootCertStore> {
+    fn roots(&self) -> Result<Option<RootCertStore>> {
         if self.mode < SslMode::VerifyCa {
-            return Ok(RootCertStore::empty());
+            return Ok(None);
+        }
+        let Some(source) = &self.root_certificates else {
+            return Ok(Some(webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect()));
+        };
+
+        let mut roots = RootCertStore::empty();
+        for certificate in read_all("sslrootcert", source)? {
+            roots.add(certificate).map_err(failure)?;
+        }
+        Ok(Some(roots))
+    }
+
+    /// As in libpq, revocation lists count only where the server's CA is verified.
+    fn lists(&self) -> Result<Vec<CertificateRevocationListDer<'static>>> {
+        let mut lists = Vec::new();
+        if self.mode < SslMode::VerifyCa {
+            return Ok(lists);
         }
 
-        let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        if let Some(source) = &self.root_certificates {
-            for certificate in read_certificates("sslrootcert", source)? {
-                roots.add(certificate).map_err(failure)?;
+        if let Some(source) = &self.revocation_lists {
+            lists.extend(read_all("sslcrl", source)?);
+        }
+        if let Some(directory) = &self.revocation_directory {
+            let files = hashed_lists(directory);
+            for file in files.map_err(|error| failure(format!("sslcrldir: {error}")))? {
+                lists.extend(read_all("sslcrldir", &file)?);
             }
         }
-        Ok(roots)
+        Ok(lists)
     }
 }
 
-#[derive(Debug)]
-struct Verifier {
-    mode: SslMode,
-    roots: RootCertStore,
-    algorithms: WebPkiSupportedAlgorithms,
-}
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
 
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> std::result::Result<ServerCertVerified, rustls::Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        if self.mode >= SslMode::VerifyCa {
-            let (roots, algorithms) = (&self.roots, self.algorithms.all);
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                roots,
-                intermediates,
-                now,
-                algorithms,
-            )?;
-        }
-        if self.mode >= SslMode::VerifyFull {
-            verify_server_name(&parsed, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
+    use super::*;
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
+    #[test]
+    fn a_given_ca_replaces_the_public_ones() {
+        let directory = tempfile::tempdir().unwrap();
+        let request = "req -x509 -newkey ed25519 -nodes -subj /CN=ca -keyout key";
+        let mut openssl = Command::new("openssl");
+        let issued = openssl.args(request.split(' ')).current_dir(&directory).output().unwrap();
+        let count = |roots: String| {
+            let tls = Tls::new(&[("sslrootcert".into(), roots)].into(), None);
+            tls.roots().unwrap().unwrap().len()
+        };
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        assert_eq!(count(String::from_utf8(issued.stdout).unwrap()), 1);
+        assert_eq!(count("system".into()), webpki_roots::TLS_SERVER_ROOTS.len());
     }
 }

@@ -1,6 +1,5 @@
-//! Reads a PostgreSQL URL and the `PG*` variables as release 0.8.0 did, which is mostly as libpq does.
+//! Reads a PostgreSQL URL and the `PG*` variables into the hosts to try, each with its settings.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -8,31 +7,16 @@ use nix::unistd::{User, geteuid};
 use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
 
-use super::libpq::{self, Parameters};
-use super::password_file;
+use super::demands::Demands;
+use super::parameters::{Parameters, Variables, complete, has_effect, home, invalid, is_of_libpq};
 use super::tls::{SslMode, Tls};
+use super::{libpq, password_file};
 use crate::{Error, Result};
 
 const DEFAULT_POOL_SIZE: usize = 24;
 const DEFAULT_PORT: u16 = 5432;
 /// Where a URL without a host looks for a socket, before it takes `localhost`.
 const SOCKET_DIRECTORIES: [&str; 2] = ["/var/run/postgresql", "/tmp"];
-
-/// The parameters that all hosts share, each with the variable that supplies it if the URL does not.
-const SHARED: [(&str, &str); 8] = [
-    ("application_name", "PGAPPNAME"),
-    ("dbname", "PGDATABASE"),
-    ("password", "PGPASSWORD"),
-    ("sslcert", "PGSSLCERT"),
-    ("sslkey", "PGSSLKEY"),
-    ("sslmode", "PGSSLMODE"),
-    ("sslrootcert", "PGSSLROOTCERT"),
-    ("user", "PGUSER"),
-];
-/// Accepted without a warning: only a primary is ever used, and no statement stays prepared.
-const IMPLIED: [&str; 2] = ["target_session_attrs", "statement-cache-capacity"];
-
-type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 pub(in crate::engine) struct Settings {
     pub(super) hosts: Vec<Host>,
@@ -63,6 +47,7 @@ impl Login {
 
 pub(super) fn login(url: &str) -> Result<Login> {
     let mut parameters = parameters(url)?;
+    parameters.retain(|_, value| !value.is_empty());
     Ok(Login { user: parameters.remove("user"), password: parameters.remove("password") })
 }
 
@@ -74,6 +59,7 @@ pub(super) struct Host {
     /// From `hostaddr`, which replaces name resolution.
     pub(super) address: Option<IpAddr>,
     pub(super) tls: Tls,
+    pub(super) demands: Demands,
     /// The login, the database and the session's settings.
     pub(super) startup: Config,
 }
@@ -105,10 +91,13 @@ impl Host {
 
 fn decode(text: &str) -> Result<String> {
     let decoded = percent_decode_str(text).decode_utf8();
-    decoded.map(String::from).or(Err(Error::Url("a percent-encoded part is not UTF-8")))
+    decoded
+        .map(String::from)
+        .ok()
+        .ok_or_else(|| invalid("a percent-encoded part is not UTF-8"))
 }
 
-/// Turns every part of the URL into a named parameter.
+/// Turns every part of the URL into a named parameter. Only the query can give an empty value.
 pub(super) fn parameters(url: &str) -> Result<Parameters> {
     let (_, rest) = url.split_once("://").ok_or(Error::UnknownEngine)?;
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -116,7 +105,7 @@ pub(super) fn parameters(url: &str) -> Result<Parameters> {
     let (login, list) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     if database.contains('@') && login.is_empty() && list.contains(':') {
-        return Err(Error::Url("write a / in the password as %2F"));
+        return Err(invalid("write a / in the password as %2F"));
     }
     let (mut hosts, mut ports) = (Vec::new(), Vec::new());
     for host in list.split(',') {
@@ -126,7 +115,7 @@ pub(super) fn parameters(url: &str) -> Result<Parameters> {
         ports.push(port);
     }
     let (hosts, ports) = (hosts.join(","), ports.join(","));
-    let mut parameters = BTreeMap::new();
+    let mut parameters = Parameters::new();
     for (name, value) in [
         ("user", user),
         ("password", password),
@@ -136,20 +125,33 @@ pub(super) fn parameters(url: &str) -> Result<Parameters> {
     ] {
         parameters.insert(name.to_owned(), decode(value)?);
     }
+    parameters.retain(|_, value| !value.is_empty());
+
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-        let name = match &*name {
-            "ssl-mode" => "sslmode",
-            "ssl-root-cert" | "ssl-ca" => "sslrootcert",
-            "ssl-cert" => "sslcert",
-            "ssl-key" => "sslkey",
-            name => name,
+        let (name, value) = match (&*name, &*value) {
+            ("ssl-mode", value) => ("sslmode", value),
+            ("ssl-root-cert" | "ssl-ca", value) => ("sslrootcert", value),
+            ("ssl-cert", value) => ("sslcert", value),
+            ("ssl-key", value) => ("sslkey", value),
+            ("ssl", "true" | "1" | "require") => ("requiressl", "1"),
+            ("ssl", "false" | "0" | "disable" | "allow" | "prefer" | "") => continue,
+            ("ssl", _) => return Err(invalid("ssl can only be true or false; use sslmode")),
+            given => given,
         };
+        // To libpq, `requiressl` is a spelling of `sslmode`, and the later one counts.
+        if name == "sslmode" && !value.is_empty() {
+            parameters.remove("requiressl");
+        }
         let joined =
             parameters.get(name).filter(|_| name == "options").map(|it| format!("{it} {value}"));
         parameters.insert(name.to_owned(), joined.unwrap_or_else(|| value.into()));
     }
-    parameters.retain(|_, value| !value.is_empty());
     Ok(parameters)
+}
+
+/// Reads a variable. One that is not UTF-8 must not count as unset, which selects the default.
+pub(in crate::engine) fn variable(name: &str) -> Option<String> {
+    Some(std::env::var_os(name)?.to_string_lossy().into())
 }
 
 /// `variable` reads the environment.
@@ -158,61 +160,91 @@ pub(in crate::engine) fn parse(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Settings> {
     let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-    let mut parameters = parameters(url)?;
-    let difference = libpq::warning(url, &parameters);
-    for (name, key) in SHARED.into_iter().chain([("hostaddr", "PGHOSTADDR")]) {
-        if let Some(value) = variable(key) {
-            parameters.entry(name.into()).or_insert(value);
-        }
-    }
+    let given = parameters(url)?;
+    let difference = libpq::warning(url, &given);
 
-    let pool_size = match parameters.remove("pool_size").map(|size| size.parse()) {
-        None => DEFAULT_POOL_SIZE,
-        Some(Ok(size @ 4..=1000)) => size,
-        Some(_) => return Err(Error::Url("pool_size must be from 4 to 1000")),
-    };
+    // What follows a question mark in a password looks like a parameter, and must not be shown.
     let is_cut = libpq::has_question_mark_in_login(url) && difference.is_some();
-    let hosts = hosts(&mut parameters, &variable).map_err(|error| {
-        if is_cut { Error::Url("write a ? in the password as %3F") } else { error }
-    })?;
-
-    // After such a question mark, a parameter's name may be part of the password.
-    let ignored = parameters.keys().filter(|name| !is_known(name) && !is_cut);
+    let cut = || invalid("write a ? in the password as %3F");
+    if is_cut && given.keys().any(|name| name.contains('@') && !is_own(name)) {
+        return Err(cut());
+    }
+    let ignored = given.keys().filter(|name| !(has_effect(name) || is_own(name)));
+    let ignored = ignored.filter(|name| is_of_libpq(name) || !is_cut);
     let ignored =
         ignored.map(|name| format!("the parameter {name:.32} of the database URL has no effect"));
+    let mut warnings = Vec::from_iter(difference.into_iter().chain(ignored));
+
+    let parameters = complete(given, &variable)?;
+    let pool_size = match parameters.get("pool_size").map(|size| size.parse()) {
+        None => DEFAULT_POOL_SIZE,
+        Some(Ok(size @ 4..=1000)) => size,
+        Some(_) => return Err(invalid("pool_size must be from 4 to 1000")),
+    };
+    let hosts = hosts(&parameters, &variable, &mut warnings);
+    let hosts = hosts.map_err(|error| if is_cut { cut() } else { error })?;
+
     let unverified = hosts.iter().filter(|it| !it.is_local() && it.tls.mode != SslMode::VerifyFull);
-    let unverified = unverified.map(|host| {
+    warnings.extend(unverified.map(|host| {
         format!(
             "the identity of the database server {} is not verified; \
              add sslmode=verify-full and sslrootcert=FILE to the database URL",
             host.name()
         )
-    });
-    let warnings = difference.into_iter().chain(ignored).chain(unverified).collect();
+    }));
 
     Ok(Settings { hosts, login: login(url)?, pool_size, warnings })
 }
 
-fn is_known(name: &str) -> bool {
-    SHARED.iter().any(|(known, _)| *known == name)
-        || IMPLIED.contains(&name)
-        || name == "options"
-        || name.starts_with("options[")
+/// Whether Casemate takes a parameter that libpq lacks. No statement stays prepared, whatever the
+/// capacity of their cache.
+fn is_own(name: &str) -> bool {
+    ["pool_size", "statement-cache-capacity"].contains(&name) || name.starts_with("options[")
 }
 
-/// Takes the lists of hosts, ports and addresses out of `parameters`.
-fn hosts(parameters: &mut Parameters, variable: Variables<'_>) -> Result<Vec<Host>> {
-    let mut list = |name| -> Vec<String> {
-        parameters.remove(name).unwrap_or_default().split(',').map(String::from).collect()
-    };
+/// Pairs the items of `host`, `port` and `hostaddr`. A single item serves every host.
+fn hosts(
+    parameters: &Parameters,
+    variable: Variables<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Host>> {
+    let list = |name: &str| Vec::from_iter(parameters.get(name).map_or("", |it| it).split(','));
     let lists = [list("host"), list("port"), list("hostaddr")];
     let count = lists[0].len().max(lists[2].len());
     if lists.iter().any(|list| list.len() != 1 && list.len() != count) {
-        return Err(Error::Url("it must have one port, or as many ports as hosts"));
+        return Err(invalid(
+            "port (PGPORT) and hostaddr (PGHOSTADDR) must each have one item, or one for each host",
+        ));
+    }
+    if count > 1 && parameters.get("target_session_attrs").is_some_and(|it| it == "prefer-standby")
+    {
+        return Err(invalid(
+            "target_session_attrs (PGTARGETSESSIONATTRS) prefers a standby, but Casemate needs the \
+             primary",
+        ));
     }
 
-    let items = |index: usize| lists.each_ref().map(|list| &*list[index.min(list.len() - 1)]);
-    (0..count).map(|index| host(parameters, items(index), variable)).collect()
+    let has_other_port = variable("PGPORT").is_some_and(|port| port.parse() != Ok(DEFAULT_PORT));
+    if has_other_port
+        && lists[1].contains(&"")
+        && parameters.get("port") != variable("PGPORT").as_ref()
+    {
+        warnings.push(format!(
+            "a database host without a port gets {DEFAULT_PORT} and not PGPORT, as in psql, because \
+             the URL has a list of hosts or an empty port"
+        ));
+    }
+
+    let mut hosts = Vec::new();
+    for index in 0..count {
+        let items @ [name, _, address] = lists.each_ref().map(|it| it[index.min(it.len() - 1)]);
+        let host = host(parameters, items, variable)?;
+        if name.is_empty() && address.is_empty() && host.host != SOCKET_DIRECTORIES[0] {
+            warnings.push(format!("the database URL names no host, so {} is used", host.name()));
+        }
+        hosts.push(host);
+    }
+    Ok(hosts)
 }
 
 fn host(
@@ -220,40 +252,27 @@ fn host(
     [name, port, address]: [&str; 3],
     variable: Variables<'_>,
 ) -> Result<Host> {
-    let port = match port {
-        "" => variable("PGPORT").and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT),
-        port => port.parse().or(Err(Error::Url("a port is not a number")))?,
-    };
-    let given = [name, address].into_iter().find(|it| !it.is_empty()).map(String::from);
-    let host = given.or_else(|| variable("PGHOST")).unwrap_or_else(|| default_host(port));
-    let host = host.trim_matches(['[', ']']).to_owned();
-    let address = (!address.is_empty()).then(|| address.parse()).transpose();
-    let address = address.or(Err(Error::Url("hostaddr is not an IP address")))?;
+    let port = if port.is_empty() { Some(DEFAULT_PORT) } else { port.trim_ascii().parse().ok() };
+    let port = port.ok_or_else(|| invalid("port (PGPORT) is not a number"))?;
 
+    // An address overrides a socket too.
+    let host = match (name.chars().next(), address) {
+        (None, "") => default_host(port),
+        (Some('@'), "") => return Err(invalid("host (PGHOST) cannot be an abstract socket")),
+        (None | Some('/' | '@'), address) if !address.is_empty() => address.to_owned(),
+        _ => name.trim_matches(['[', ']']).to_owned(),
+    };
+    let address = (!address.is_empty()).then(|| address.parse()).transpose().ok();
+    let address = address.ok_or_else(|| invalid("hostaddr (PGHOSTADDR) is not an IP address"))?;
+
+    let tls = Tls::new(shared, home(variable).as_deref());
     let startup = startup(shared, &host, port, variable);
-    Ok(Host { host, port, address, tls: tls(shared)?, startup })
+    Ok(Host { host, port, address, tls, demands: Demands::new(shared)?, startup })
 }
 
 fn default_host(port: u16) -> String {
     let has_socket = |directory: &&str| Path::new(&socket_path(directory, port)).exists();
     SOCKET_DIRECTORIES.into_iter().find(has_socket).unwrap_or("localhost").into()
-}
-
-fn tls(shared: &Parameters) -> Result<Tls> {
-    let mode = shared.get("sslmode").map_or(Some(SslMode::Prefer), |mode| SslMode::parse(mode));
-    let mode = mode.ok_or(Error::Url(
-        "sslmode must be disable, allow, prefer, require, verify-ca or verify-full",
-    ))?;
-
-    let (mode, root_certificates) = match (mode, shared.get("sslrootcert").cloned()) {
-        (_, Some(roots)) if roots == "system" => (SslMode::VerifyFull, None),
-        (SslMode::Allow | SslMode::Prefer | SslMode::Require, roots @ Some(_)) => {
-            (SslMode::VerifyCa, roots)
-        }
-        given => given,
-    };
-    let [client_certificates, client_key] = ["sslcert", "sslkey"].map(|it| shared.get(it).cloned());
-    Ok(Tls { mode, root_certificates, client_certificates, client_key })
 }
 
 fn startup(shared: &Parameters, host: &str, port: u16, variable: Variables<'_>) -> Config {
@@ -263,7 +282,7 @@ fn startup(shared: &Parameters, host: &str, port: u16, variable: Variables<'_>) 
     let database = shared.get("dbname").unwrap_or(&user);
     let stored = || {
         let wanted = [host, &port.to_string(), database, &user];
-        password_file::look_up(variable("PGPASSFILE").as_deref(), wanted)
+        password_file::look_up(shared.get("passfile").map(String::as_str), wanted)
     };
     // With an empty password, it is the server that refuses the login.
     let password = shared.get("password").cloned().or_else(stored).unwrap_or_default();
@@ -284,16 +303,20 @@ fn options(shared: &Parameters, variable: Variables<'_>) -> Option<String> {
         let setting = format!("{}={value}", name.strip_prefix("options[")?.strip_suffix(']')?);
         Some(format!("-c {}", setting.replace('\\', r"\\").replace(' ', r"\ ")))
     });
-    let all = variable("PGOPTIONS").into_iter().chain(shared.get("options").cloned());
+    let given = shared.get("options").cloned();
+    let all =
+        variable("PGOPTIONS").filter(|it| Some(it) != given.as_ref()).into_iter().chain(given);
     all.chain(settings).reduce(|all, next| format!("{all} {next}"))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     fn settings(url: &str) -> Settings {
-        parse(url, |_| None).unwrap()
+        parse(url, |name| (name == "HOME").then(|| "/nonexistent".into())).unwrap()
     }
 
     #[test]
@@ -340,6 +363,25 @@ mod tests {
     }
 
     #[test]
+    fn a_variable_that_cannot_be_obeyed_is_refused_and_selects_no_default() {
+        for (key, value) in [("PGPORT", "many"), ("PGPORT", "1,2"), ("PGHOST", "@abstract")] {
+            let variable = |name: &str| (name == key).then(|| value.into());
+            let error = parse("postgres:///db", variable).err().unwrap();
+            assert!(error.to_string().contains(key), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_default_that_may_surprise_gives_a_warning() {
+        let variable = |name: &str| (name == "PGPORT").then(|| "1".into());
+        let warnings = |url| parse(url, variable).unwrap().warnings.concat();
+
+        assert!(warnings("postgres://localhost,localhost/db").contains("5432 and not PGPORT"));
+        assert!(warnings("postgres:///db").contains("localhost:1 is used"));
+        assert_eq!(warnings("postgres://localhost/db"), "");
+    }
+
+    #[test]
     fn a_given_ca_is_verified() {
         let mode = |settings: Settings| format!("{:?}", settings.hosts[0].tls.mode);
         for (query, expected) in [
@@ -348,6 +390,10 @@ mod tests {
             ("ssl-ca=ca", "VerifyCa"),
             ("sslmode=verify-full&sslrootcert=ca", "VerifyFull"),
             ("sslrootcert=system", "VerifyFull"),
+            ("sslmode=verify-ca", "VerifyFull"),
+            ("sslmode=disable&ssl=true", "Require"),
+            ("requiressl=1&sslmode=disable", "Disable"),
+            ("sslmode=verify-full&ssl=true", "VerifyFull"),
         ] {
             assert_eq!(mode(settings(&format!("postgres://h/db?{query}"))), expected);
         }
@@ -359,13 +405,13 @@ mod tests {
     fn an_unverified_remote_server_and_an_ignored_parameter_give_warnings() {
         for (url, count) in [
             ("postgres://h/db", 1),
-            ("postgres://h,localhost,10.0.0.1/db?sslmode=verify-ca", 2),
+            ("postgres://h,localhost,10.0.0.1/db?sslmode=verify-ca&sslrootcert=ca", 2),
             ("postgres://localhost/db?hostaddr=10.0.0.1", 1),
             ("postgres://127.0.0.1,[::1],%2Frun/db", 0),
             ("postgres://h/db?sslmode=verify-full", 0),
             ("postgres://h/db?ssl-mode=verify-full&pool_size=4", 0),
             ("postgres://u:p@ss@localhost/db", 1),
-            ("postgres://h/db?sslmode=verify-full&sslcrl=file", 1),
+            ("postgres://h/db?sslmode=verify-full&keepalives=1", 1),
         ] {
             assert_eq!(settings(url).warnings.len(), count, "{url}");
         }
@@ -376,6 +422,7 @@ mod tests {
         for url in [
             "postgres://u:hunter2/x@h/db",
             "postgres://u:hunter2?x@h/db",
+            "postgres://u:1?hunter2@h/db",
             "postgres://u:hunter2@a,b,c/db?port=1,2",
             "postgres://u:hunter2@h/db?pool_size=0",
             "postgres://u:hunter2@h/db?sslmode=yes",
