@@ -11,6 +11,7 @@ import socket
 import subprocess
 import tempfile
 import threading
+import time
 from pathlib import Path
 
 from processes import run, wait_for
@@ -188,3 +189,55 @@ class LossyProxy(contextlib.ExitStack):
                     sink.sendall(data)
         if epoch == self.epoch:
             self.shut_down(sink)
+
+
+class MessageProxy(LossyProxy):
+    """Forwards each message of PostgreSQL's protocol on its own, after `delay` seconds, to port 6432 of `pooler`.
+
+    `unprotected` lists the statements that a client sent outside a transaction, before an earlier one was answered.
+    """
+
+    def __init__(self, pooler, address, delay):
+        self.delay, self.unprotected, self.statements = delay, [], 0
+        super().__init__(pooler, address)
+
+    def accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                client = self.open(self.listener.accept()[0])
+                server = self.open(socket.create_connection((self.server.address, 6432)))
+                for end in client, server:
+                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+                # The login is answered like a statement.
+                unanswered = ["login"]
+                threading.Thread(target=self.forward_statements, args=(client, server, unanswered), daemon=True).start()
+                threading.Thread(target=self.forward_answers, args=(server, client, unanswered), daemon=True).start()
+
+    def messages(self, source, sink, type_bytes=1):
+        """Yields the type and the body of each message before it is forwarded. A client's first message has no type."""
+        with contextlib.suppress(OSError), source.makefile("rb") as stream:
+            while len(head := stream.read(type_bytes + 4)) == type_bytes + 4:
+                body = stream.read(int.from_bytes(head[-4:]) - 4)
+                yield head[:type_bytes], body
+                sink.sendall(head + body)
+                type_bytes = 1
+        self.shut_down(sink)
+
+    def forward_statements(self, client, server, unanswered):
+        in_transaction = False
+        for kind, body in self.messages(client, server, type_bytes=0):
+            if kind in (b"Q", b"P"):
+                text = body.strip(b"\0").partition(b"\0")[0].decode()
+                if unanswered and not in_transaction:
+                    self.unprotected.append(text)
+                in_transaction = text.startswith("BEGIN") or (in_transaction and text not in ("COMMIT", "END", "ROLLBACK"))
+                unanswered.append(text)
+                self.statements += 1
+            elif kind == b"S":
+                time.sleep(self.delay)
+
+    def forward_answers(self, server, client, unanswered):
+        for kind, _ in self.messages(server, client):
+            if kind == b"Z":
+                unanswered.pop(0)

@@ -72,7 +72,7 @@ impl Transaction {
 impl Database {
     /// The size of every blob, by name.
     pub async fn blob_sizes(&self) -> Result<BTreeMap<String, u64>> {
-        sizes(&mut self.shared.pool.acquire().await?).await
+        sizes(&mut self.shared.pool.connection()).await
     }
 
     /// Stores or replaces a blob atomically. An empty blob counts as absent.
@@ -95,7 +95,7 @@ impl Database {
 
     /// Like [`Self::get_blob`], with one part in memory. Returns whether the blob exists.
     pub async fn get_blob_into(&self, name: &str, mut sink: impl Write) -> Result<bool> {
-        let mut snapshot = self.shared.pool.acquire().await?;
+        let mut snapshot = self.shared.pool.connection();
         snapshot.begin(Purpose::Snapshot, "").await?;
         let mut parts = 0_i64;
         let select = || Statement::new("SELECT bytes FROM blobs WHERE name = $1 AND part = $2");

@@ -48,7 +48,7 @@ impl Database {
     /// Opens `sqlite:PATH?mode=rwc` or `postgres://...` and starts following its journal.
     pub async fn open(url: &str) -> Result<Self> {
         let database = Self::open_unfinished(url).await?;
-        let mut connection = database.shared.pool.acquire().await?;
+        let mut connection = database.shared.pool.connection();
         let import_source = properties::get(&mut connection, Property::ImportSource).await?;
         match import_source {
             Some(source) => Err(Error::ImportUnfinished(source)),
@@ -92,11 +92,11 @@ impl Database {
 
     /// The database's clock. SQLite's is the clock of this process.
     pub async fn now(&self) -> Result<UnixMillis> {
-        self.shared.pool.acquire().await?.now().await
+        self.shared.pool.connection().now().await
     }
 
     /// Runs a statement that only reads.
     pub(crate) async fn read(&self, statement: Statement<'_>) -> Result<Vec<Row>> {
-        self.shared.pool.acquire().await?.fetch(statement).await
+        self.shared.pool.connection().fetch(statement).await
     }
 }

@@ -21,6 +21,12 @@ pub enum Error {
     /// No server can take the operation at present.
     #[error("database: {0}")]
     Unavailable(String),
+    /// The server or its pooler has reached a limit on connections. It has the server's message.
+    #[error("database: {0}")]
+    TooManyConnections(String),
+    /// The statement was not sent, because it would have waited for this table.
+    #[error("database: another session has locked the table {0}")]
+    TableLocked(String),
     /// A tenant's write was refused, because too many wait. Nothing was written.
     #[error("database: too many writes are waiting")]
     Overloaded,
@@ -116,6 +122,7 @@ impl Error {
         // Insufficient resources, a statement timeout, a read-only server, a lock timeout.
         const STATES: [&str; 4] = ["53", "57014", "25006", "55P03"];
         matches!(self, Self::Timeout(..) | Self::Unavailable(_) | Self::Overloaded)
+            || matches!(self, Self::TooManyConnections(_) | Self::TableLocked(_))
             || self.is_disconnection()
             || self.has_state(&STATES)
             || self.code().is_some_and(|code| code == SQLITE_BUSY)
@@ -127,6 +134,7 @@ impl Error {
             Self::Engine(error) => Self::Engine(error.clone()),
             Self::Timeout(what, limit) => Self::Timeout(what, *limit),
             Self::Overloaded => Self::Overloaded,
+            Self::TableLocked(table) => Self::TableLocked(table.clone()),
             other => Self::Unavailable(other.to_string().trim_start_matches("database: ").into()),
         }
     }
@@ -160,6 +168,30 @@ impl Error {
 
     pub(crate) fn is_lock_timeout(&self) -> bool {
         self.has_state(&["55P03"])
+    }
+
+    /// Whether another session's lock has stopped a statement, which then has changed nothing.
+    #[must_use]
+    pub fn is_locked_out(&self) -> bool {
+        matches!(self, Self::TableLocked(_)) || self.is_lock_timeout()
+    }
+
+    /// Whether PostgreSQL has ended a statement at `lock_timeout` or `statement_timeout`.
+    pub(crate) fn is_server_timeout(&self) -> bool {
+        self.is_lock_timeout() || self.has_state(&["57014"])
+    }
+
+    /// Recognizes a limit on connections in the failure to open one. PgBouncer gives all its
+    /// refusals one SQLSTATE, so only the message tells this one from the others.
+    pub(crate) fn of_connecting(self) -> Self {
+        match self {
+            Self::Engine(EngineError::Server { state, message })
+                if state == "53300" || message.contains("connections allowed") =>
+            {
+                Self::TooManyConnections(message)
+            }
+            other => other,
+        }
     }
 
     /// Whether PostgreSQL's SQLSTATE begins with one of `prefixes`.

@@ -2,9 +2,10 @@
 
 use casemate_aws_wire::{AccountId, UnixSeconds};
 
-use crate::engine::{Engine, Purpose, Statement};
+use crate::engine::{Engine, Purpose, Row, Statement};
 use crate::locks::Exclude;
 use crate::records::placeholders;
+use crate::slices::INDEX_ROWS;
 use crate::{Database, Migration, Result, Schema};
 
 const SCHEMA: Schema = Schema {
@@ -82,6 +83,22 @@ pub struct HistoryStream {
     pub first_second: UnixSeconds,
 }
 
+impl HistoryStream {
+    /// Appends the sums of some batches, which may continue the last stream.
+    fn add(streams: &mut Vec<Self>, sums: &Row) -> Result<()> {
+        let account = AccountId::new(sums.text(0)?);
+        let notable = sums.integer(1)?;
+        let bytes = sums.integer(2)?;
+        let first_second = UnixSeconds(sums.integer(3)?);
+
+        match streams.last_mut() {
+            Some(last) if last.account == account && last.notable == notable => last.bytes += bytes,
+            _ => streams.push(Self { account, notable, bytes, first_second }),
+        }
+        Ok(())
+    }
+}
+
 impl Database {
     /// Creates the history's table.
     pub async fn migrate_history(&self) -> Result<()> {
@@ -156,20 +173,38 @@ impl Database {
         rows.first().map(|row| row.integer(0).map(UnixSeconds)).transpose()
     }
 
-    /// The streams of all accounts.
+    /// The streams of all accounts. Each statement adds up a limited number of batches.
     pub async fn history_streams(&self) -> Result<Vec<HistoryStream>> {
-        let sql = "SELECT account, notable, CAST(SUM(size) AS BIGINT), MIN(second) \
-                   FROM event_history GROUP BY account, notable";
-        let mut streams = Vec::new();
-        for row in self.read(Statement::new(sql)).await? {
-            streams.push(HistoryStream {
-                account: AccountId::new(row.text(0)?),
-                notable: row.integer(1)?,
-                bytes: row.integer(2)?,
-                first_second: UnixSeconds(row.integer(3)?),
-            });
+        const KEY: &str = "account, notable, second, id";
+        let find_end = format!(
+            "SELECT {KEY} FROM event_history WHERE ({KEY}) >= ($1, $2, $3, $4) \
+             ORDER BY {KEY} LIMIT 1 OFFSET {INDEX_ROWS}"
+        );
+        let add_up = format!(
+            "SELECT account, notable, CAST(SUM(size) AS BIGINT), MIN(second) FROM \
+             (SELECT account, notable, second, size FROM event_history \
+              WHERE ({KEY}) >= ($1, $2, $3, $4) ORDER BY {KEY} LIMIT {INDEX_ROWS}) AS batches \
+             GROUP BY account, notable ORDER BY account, notable"
+        );
+
+        let mut streams = Vec::<HistoryStream>::new();
+        let mut start = (String::new(), [i64::MIN; 3]);
+        loop {
+            let from_start = |sql| {
+                start.1.into_iter().fold(Statement::new(sql).text(&start.0), Statement::integer)
+            };
+            let statements = vec![from_start(&*add_up), from_start(&*find_end)];
+            let answers = self.shared.pool.connection().fetch_all(statements).await?;
+
+            for row in answers.first().into_iter().flatten() {
+                HistoryStream::add(&mut streams, row)?;
+            }
+
+            let Some(next) = answers.last().and_then(|rows| rows.first()) else {
+                return Ok(streams);
+            };
+            start = (next.text(0)?.into(), [next.integer(1)?, next.integer(2)?, next.integer(3)?]);
         }
-        Ok(streams)
     }
 
     /// Deletes a stream's oldest batches, until it has at most `bytes` and none before

@@ -12,6 +12,7 @@ mod admission;
 mod authentication;
 mod blobs;
 mod cache;
+mod connection_limit;
 mod database;
 mod engine;
 mod error;
@@ -20,6 +21,7 @@ mod history;
 mod journal;
 mod last_known;
 mod leases;
+mod lock_deadline;
 mod locks;
 mod members;
 mod merge;
@@ -37,6 +39,7 @@ mod round_trips;
 mod schema;
 mod secrets;
 mod sizes;
+mod slices;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -58,6 +61,7 @@ pub use journal::bookmark::Bookmark;
 pub use journal::lost::{Branch, Fork, Ledger, LostWrites};
 pub use journal::position::{Position, Shipping};
 pub use last_known::LastKnown;
+pub use lock_deadline::as_one_call;
 pub use members::Members;
 pub use merge::{
     Base, Comparison, Conflict, Draft, Effect, Merge, Merged, Preview, Reported, Rules, Shape, Unit,

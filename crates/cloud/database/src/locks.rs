@@ -13,12 +13,11 @@ use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, RwLock,
 
 use crate::admission::Backlog;
 use crate::engine::{Boxed, Connection, Engine, Purpose, Uncommitted};
-use crate::error::{closed, since, within};
+use crate::error::closed;
+use crate::lock_deadline::LockDeadline;
 use crate::reads::Fetched;
 use crate::{Database, Reads, Result, lock};
 
-const LOCK_DEADLINE: Duration = Duration::from_secs(30);
-const LOCK_WAIT: &str = "waiting for the write lock";
 /// An admitted call is throttled after all if later ones of other accounts delay it this long.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
 
@@ -59,8 +58,8 @@ impl Exclude<'_> {
 pub(crate) struct Turn {
     _guards: Guards,
     lane: Option<Lane>,
-    /// When the wait for it began.
-    asked: tokio::time::Instant,
+    /// It also bounds the wait for the writers of other processes.
+    deadline: LockDeadline,
 }
 
 type Guards = Box<dyn Send + Sync>;
@@ -157,7 +156,11 @@ impl Queues {
     }
 
     async fn wait(&self, exclude: Exclude<'_>) -> Result<Turn> {
-        let asked = tokio::time::Instant::now();
+        let deadline = LockDeadline::current();
+        deadline.bound(self.wait_until(deadline, exclude)).await
+    }
+
+    async fn wait_until(&self, deadline: LockDeadline, exclude: Exclude<'_>) -> Result<Turn> {
         let lane = match exclude {
             Exclude::Call(account) => Some(self.lane(account).await?),
             _ => None,
@@ -175,7 +178,7 @@ impl Queues {
             (Exclude::Everyone, _) | (_, Engine::Sqlite) => Box::new(everyone.write_owned().await),
             (Exclude::Sealers | Exclude::Nobody, Engine::Postgres) => Box::new(()),
         };
-        Ok(Turn { _guards: guards, lane, asked })
+        Ok(Turn { _guards: guards, lane, deadline })
     }
 }
 
@@ -197,7 +200,7 @@ impl Database {
         exclude: Exclude<'a>,
     ) -> Boxed<'a, Writer> {
         Box::pin(async move {
-            let turn = within(LOCK_DEADLINE, LOCK_WAIT, self.shared.queues.wait(exclude)).await?;
+            let turn = self.shared.queues.wait(exclude).await?;
             Ok(self.begin_in(turn, purpose, exclude, &Reads::default()).await?.0)
         })
     }
@@ -205,7 +208,7 @@ impl Database {
     /// Waits for the other writers of this process.
     pub(crate) async fn turn(&self, exclude: Exclude<'_>) -> Result<Turn> {
         self.shared.health.check_commits()?;
-        within(LOCK_DEADLINE, LOCK_WAIT, self.shared.queues.wait(exclude)).await
+        self.shared.queues.wait(exclude).await
     }
 
     /// Waits for the writers of other processes, and makes the `reads` in the same round trip.
@@ -216,14 +219,10 @@ impl Database {
         exclude: Exclude<'a>,
         reads: &'a Reads,
     ) -> Boxed<'a, (Writer, Fetched)> {
-        let asked = turn.asked;
+        let deadline = turn.deadline;
         let begin = async move {
             loop {
-                let mut connection = match self.engine() {
-                    // All other writers wait for this one, so it must not queue behind reads.
-                    Engine::Sqlite => self.shared.pool.reserved(),
-                    Engine::Postgres => self.shared.pool.acquire().await?,
-                };
+                let mut connection = self.shared.pool.writer_connection();
                 connection.defer_begin(purpose, &exclude.advisory_locks());
 
                 let mut fetched = Fetched::default();
@@ -234,14 +233,14 @@ impl Database {
                 }
             }
         };
-        Box::pin(since(asked, LOCK_DEADLINE, LOCK_WAIT, begin))
+        Box::pin(deadline.bound(begin))
     }
 
     /// A connection that is in no transaction, but whose owner may need another like a writer.
     pub(crate) async fn mock_writer(&self) -> Result<Writer> {
         let permit = async { Ok(Arc::clone(&self.shared.queues.writers).acquire_owned().await) };
-        let turn = Box::new(within(LOCK_DEADLINE, "waiting for a connection", permit).await?);
-        Ok(Writer { connection: self.shared.pool.acquire().await?, _turn: turn })
+        let turn = Box::new(LockDeadline::current().bound(permit).await?);
+        Ok(Writer { connection: self.shared.pool.writer_connection(), _turn: turn })
     }
 
     /// Commits, and notes for [`Self::state`] whether the database accepts writes.

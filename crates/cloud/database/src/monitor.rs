@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use casemate_aws_wire::ids;
 use tokio::sync::mpsc;
 
+use crate::connection_limit::ConnectionLimit;
 use crate::database::Shared;
-use crate::engine::{Engine, Purpose};
+use crate::engine::{Connection, Engine, Pool, Purpose};
 use crate::journal::feed::Polled;
 use crate::locks::Exclude;
 use crate::properties::{self, Property};
@@ -18,6 +19,9 @@ use crate::{Database, Error, Result, lock};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// When a poll of PostgreSQL takes longer, all connections are replaced.
 const POLL_DEADLINE: Duration = Duration::from_secs(5);
+/// A process whose last poll of a writable primary began longer ago has lost its database. With a
+/// balancer's checks and the closing of connections, a revocation must hold within 15 seconds.
+const CURRENT_FOR: Duration = Duration::from_secs(5);
 /// About 300 KB of text that does not compress.
 const LARGE_WRITE_UUIDS: usize = 8_192;
 
@@ -41,6 +45,12 @@ pub struct State {
     pub last_commit: Option<Instant>,
     /// See [`Database::staleness`].
     pub staleness: Duration,
+    /// Whether a recent poll has read a primary that accepts writes.
+    pub is_current: bool,
+    /// The server's refusal of a connection in the last minute, with the limits that apply.
+    pub connection_limit: Option<String>,
+    /// The tables on which statements fail, because another session keeps them locked.
+    pub locked_tables: Vec<String>,
     /// How often all connections were replaced, as after a failover.
     pub reconnects: u64,
     /// Statements that passed their deadline.
@@ -54,6 +64,9 @@ pub struct State {
 #[derive(Default)]
 pub(crate) struct Health {
     poll_failure: Mutex<Option<String>>,
+    /// When the last poll of a writable primary began.
+    last_primary_poll: Mutex<Option<Instant>>,
+    connection_limit: ConnectionLimit,
     last_commit: Mutex<Option<Instant>>,
     commit_failure: Mutex<Option<CommitFailure>>,
     /// A lasting one, beside which tenants' writes succeed but are not backed up.
@@ -101,47 +114,83 @@ impl Health {
 /// Polls once, and then in the background until the database is dropped.
 pub(crate) async fn start(database: &Database) -> Result<()> {
     database.ensure_incarnation().await?;
-    let Shared { pool, feed, .. } = &*database.shared;
-    feed.poll(&mut pool.reserved()).await?;
+    poll(&database.shared).await?;
+
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(follow(Arc::downgrade(&database.shared), sender));
     tokio::spawn(write_on_request(Arc::downgrade(&database.shared), receiver));
     Ok(())
 }
 
+fn poll_connection(pool: &Arc<Pool>) -> Connection {
+    let mut connection = pool.poll_connection();
+    if pool.dialect.engine == Engine::Postgres {
+        connection.set_deadline(POLL_DEADLINE);
+    }
+    connection
+}
+
+async fn poll(Shared { pool, feed, health, .. }: &Shared) -> Result<Polled> {
+    let began = Instant::now();
+    let polled = feed.poll(&mut poll_connection(pool)).await?;
+    if polled.writable {
+        *lock(&health.last_primary_poll) = Some(began);
+    }
+    Ok(polled)
+}
+
+/// Polls, and decides whether the pool keeps its connections. A server that answers is busy at
+/// worst, and replacing its connections would only fail the calls that they are serving.
 async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
+    let mut server_changes = 0;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(shared) = shared.upgrade() else { return };
         let Shared { pool, feed, health, .. } = &*shared;
-        let mut connection = pool.reserved();
-        if pool.dialect.engine == Engine::Postgres {
-            connection.set_deadline(POLL_DEADLINE);
+
+        // Calls may have filled the caches from a server that no poll has read.
+        if pool.server_changes() != server_changes {
+            feed.forget_cursor();
         }
-        let polled = feed.poll(&mut connection).await;
-        drop(connection);
-        let reset = match polled {
+
+        let polled = poll(&shared).await;
+        if polled.is_ok() {
+            server_changes = pool.server_changes();
+        }
+        health.note_poll(match &polled {
+            Ok(Polled { writable: true, .. }) => None,
+            Ok(_) => Some(format!("database: {} is read-only", pool.server())),
+            Err(error) => Some(error.to_string()),
+        });
+
+        let is_lost = match &polled {
             Ok(Polled { unsealed, writable: true }) => {
-                health.note_poll(None);
                 lock(&health.seal_failure).take_if(|_| !unsealed);
-                let has_news = unsealed || feed.unrecorded_loss().is_some();
+                let has_news = *unsealed || feed.unrecorded_loss().is_some();
                 if has_news || lock(&health.commit_failure).is_some() {
                     write.try_send(()).unwrap_or_default();
                 }
                 false
             }
-            Ok(_) => {
-                health.note_poll(Some(format!("database: {} is read-only", pool.server())));
-                pool.finds_writable_server().await
-            }
-            Err(error) => {
-                health.note_poll(Some(error.to_string()));
-                true
-            }
+            Ok(_) => pool.finds_writable_server().await,
+            // The next poll gets one of the pool's connections. If there is none, the server may
+            // have restarted as a standby.
+            Err(Error::TooManyConnections(_)) => !pool.has_connections(),
+            Err(error) => !error.is_lock_timeout(),
         };
-        if reset {
-            feed.forget_cursor();
-            pool.reset();
+
+        if is_lost || polled.is_err() {
+            feed.note_outage();
+        }
+        match pool.dialect.engine {
+            // Unlike a server's journal, a file's does not show that it was replaced.
+            Engine::Sqlite if is_lost => feed.forget_cursor(),
+            Engine::Sqlite => {}
+            Engine::Postgres if is_lost => pool.reset(),
+            Engine::Postgres => {
+                pool.table_locks.survey(poll_connection(pool)).await;
+                health.connection_limit.survey(pool, poll_connection(pool)).await;
+            }
         }
     }
 }
@@ -213,6 +262,10 @@ impl Database {
             incomplete_export: lock(&health.export_faults).values().next().cloned(),
             last_commit: *lock(&health.last_commit),
             staleness: self.staleness(),
+            is_current: lock(&health.last_primary_poll)
+                .is_some_and(|at| at.elapsed() < CURRENT_FOR),
+            connection_limit: health.connection_limit.describe(pool),
+            locked_tables: pool.table_locks.names(),
             reconnects: pool.epoch(),
             timeouts: pool.timeouts.load(Ordering::Relaxed),
             refusals: authenticator.refusals.load(Ordering::Relaxed),

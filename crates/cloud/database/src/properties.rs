@@ -66,7 +66,7 @@ pub(crate) async fn remove(connection: &mut Connection, property: Property<'_>) 
 impl Database {
     /// What [`Self::set_note`] stored.
     pub async fn note(&self, name: &str) -> Result<Option<String>> {
-        get(&mut self.shared.pool.acquire().await?, Property::Note(name)).await
+        get(&mut self.shared.pool.connection(), Property::Note(name)).await
     }
 
     /// Stores or removes a small value that belongs to this database and not to its records: no

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use crate::engine::{Connection, Row, Statement};
+use crate::engine::{Access, Connection, Row, Statement, TableLocks};
 use crate::records::{BATCH_ROWS, Selection, Stored, found_rows, rows_by_id};
+use crate::slices::{self, Condition, INDEX_ROWS};
 use crate::writes::Write;
 use crate::{Database, EngineError, Record, Result, Writes};
 
@@ -46,18 +47,23 @@ impl Range {
             && self.between.as_ref().is_none_or(|(after, before)| &**after < id && id < &**before)
     }
 
-    fn statement(&self) -> Statement<'_> {
-        let bounds = self.between.iter().flat_map(|it| [("id >", &it.0), ("id <", &it.1)]);
-        let mut terms = Vec::from_iter(self.scope.iter().map(|it| ("scope =", it)).chain(bounds));
-        // PostgreSQL rejects NUL in text, so no record has such a scope.
-        let is_possible = terms.iter().all(|(_, value)| !value.contains('\0'));
-        terms.retain(|_| is_possible);
-
-        let mut sql = format!("SELECT COUNT(*) FROM {} WHERE {is_possible}", self.table);
-        for (parameter, (comparison, _)) in (1..).zip(&terms) {
-            sql += &format!(" AND {comparison} ${parameter}");
+    pub(crate) fn condition(&self) -> Condition {
+        let mut condition = Condition::default();
+        if let Some(scope) = &self.scope {
+            condition = condition.and("scope =", scope);
         }
-        Statement::new(sql).texts(terms.into_iter().map(|(_, value)| value.as_str()))
+        if let Some((after, before)) = &self.between {
+            condition = condition.and("id >", after).and("id <", before);
+        }
+        condition
+    }
+
+    /// Counts up to [`INDEX_ROWS`] of its rows.
+    fn statement(&self) -> Statement<'static> {
+        let (table, condition) = (self.table, self.condition());
+        condition.bind(format!(
+            "SELECT COUNT(*) FROM (SELECT 1 FROM {table} WHERE {condition} LIMIT {INDEX_ROWS}) AS found"
+        ))
     }
 }
 
@@ -99,6 +105,15 @@ impl Reads {
         self.lists.extend(other.lists);
         self.counts.extend(other.counts);
         other.ids.into_iter().fold(self, |reads, (table, ids)| reads.rows(&table, ids))
+    }
+
+    /// Fails if it names a table that cannot be read at present.
+    pub(crate) fn check_tables(&self, locks: &TableLocks) -> Result<()> {
+        let by_id = self.ids.iter().filter(|(_, ids)| !ids.is_empty()).map(|(table, _)| &**table);
+        let listed = self.lists.iter().map(|(table, _)| *table);
+        let counted = self.counts.iter().map(|range| range.table);
+
+        by_id.chain(listed).chain(counted).try_for_each(|table| locks.check(table, Access::Read))
     }
 
     pub(crate) fn rows(mut self, table: &str, ids: impl IntoIterator<Item = String>) -> Self {
@@ -179,13 +194,17 @@ impl Fetched {
             self.note_batch(table, ids, &answer)?;
         }
         for (list, answer) in lists.into_iter().zip(&mut answers) {
-            let rows = Selection::Scope(&list.1).rows(&answer)?;
+            let rows = Selection::Scope(&list.1).complete(connection, list.0, &answer).await?;
             self.bytes += rows.iter().map(|row| row.body.len()).sum::<usize>();
             self.lists.insert(list.clone(), rows);
         }
         for (range, answer) in ranges.into_iter().zip(answers) {
             let count = answer.first().ok_or(EngineError::NoRow)?.integer(0)?;
-            self.counts.insert(range.clone(), usize::try_from(count).unwrap_or(usize::MAX));
+            let mut count = usize::try_from(count).unwrap_or(usize::MAX);
+            if count >= INDEX_ROWS {
+                count = slices::count(connection, range.table, range.condition()).await?;
+            }
+            self.counts.insert(range.clone(), count);
         }
         Ok(())
     }
@@ -220,7 +239,7 @@ impl Database {
     /// Reads records of several tables in one round trip. They need not be of one moment.
     pub async fn read_all(&self, reads: &Reads) -> Result<Found<'_>> {
         let mut fetched = Fetched::default();
-        fetched.fill(&mut self.shared.pool.acquire().await?, reads).await?;
+        fetched.fill(&mut self.shared.pool.connection(), reads).await?;
         Ok(Found { database: self, fetched })
     }
 

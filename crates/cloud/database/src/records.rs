@@ -6,7 +6,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::authentication::mac::{self, Place};
-use crate::engine::{Connection, Row, Statement};
+use crate::engine::{Boxed, Connection, Purpose, Row, Statement};
+use crate::slices::{Condition, RECORD_ROWS, SEARCH_ROWS, Slices};
 use crate::{Database, Entry, Result};
 
 /// Rows in one statement.
@@ -57,16 +58,16 @@ pub(crate) enum Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    /// `None` if it can select nothing.
+    /// `None` if it can select nothing. Without a limit, it reads only the first page.
     pub(crate) fn statement(self, table: &str) -> Option<Statement<'a>> {
         let (clause, keys) = match self {
             Self::Id(id) => ("WHERE id = $1", vec![id]),
-            Self::Scope(scope) => ("WHERE scope = $1 ORDER BY id", vec![scope]),
+            Self::Scope(scope) => ("WHERE scope = $1 ORDER BY id LIMIT $2", vec![scope]),
             Self::Page { scope, after, .. } => {
                 ("WHERE scope = $1 AND id > $2 ORDER BY id LIMIT $3", vec![scope, after])
             }
             Self::Scan { after, .. } => ("WHERE id > $1 ORDER BY id LIMIT $2", vec![after]),
-            Self::All => ("ORDER BY id", vec![]),
+            Self::All => ("ORDER BY id LIMIT $1", vec![]),
         };
         // PostgreSQL rejects NUL in text, so no record has such a key.
         if keys.iter().any(|key| key.contains('\0')) {
@@ -74,12 +75,50 @@ impl<'a> Selection<'a> {
         }
 
         let select = Statement::new(format!("SELECT id, scope, body FROM {table} {clause}"));
-        Some(self.limit().into_iter().fold(select.texts(keys), Statement::integer))
+        let limit = if self.is_paged() { Some(RECORD_ROWS) } else { self.limit() };
+        Some(limit.into_iter().fold(select.texts(keys), Statement::integer))
+    }
+
+    const fn is_paged(self) -> bool {
+        matches!(self, Self::Scope(_) | Self::All)
+    }
+
+    /// Whether further pages may follow the answer to [`Self::statement`].
+    const fn has_more(self, answer: &[Row]) -> bool {
+        self.is_paged() && answer.len() >= RECORD_ROWS
+    }
+
+    /// All selected rows: those of the answer to [`Self::statement`], and those of the further pages.
+    pub(crate) async fn complete(
+        self,
+        connection: &mut Connection,
+        table: &str,
+        answer: &[Row],
+    ) -> Result<Vec<Stored>> {
+        let mut rows = self.rows(answer)?;
+        let mut has_more = self.has_more(answer);
+
+        while let Some(Stored { id: after, .. }) = rows.last().filter(|_| has_more) {
+            let page = match self {
+                Self::Scope(scope) => Selection::Page { scope, after, limit: RECORD_ROWS },
+                _ => Selection::Scan { after, limit: RECORD_ROWS },
+            };
+            let answer = page.fetch(connection, table).await?;
+
+            has_more = self.has_more(&answer);
+            rows.extend(self.rows(&answer)?);
+        }
+        Ok(rows)
+    }
+
+    async fn fetch(self, connection: &mut Connection, table: &str) -> Result<Vec<Row>> {
+        let Some(statement) = self.statement(table) else { return Ok(Vec::new()) };
+        connection.fetch(statement).await
     }
 
     /// The rows have the id or scope that was asked for, whatever the server answers, so that their
     /// MACs are checked against it.
-    pub(crate) fn rows(self, answer: &[Row]) -> Result<Vec<Stored>> {
+    fn rows(self, answer: &[Row]) -> Result<Vec<Stored>> {
         let as_asked = |row: &Row| {
             let mut row = Stored::of(row)?;
             match self {
@@ -123,8 +162,8 @@ pub(crate) async fn select(
     table: &str,
     selection: Selection<'_>,
 ) -> Result<Vec<Stored>> {
-    let Some(statement) = selection.statement(table) else { return Ok(Vec::new()) };
-    selection.rows(&connection.fetch(statement).await?)
+    let answer = selection.fetch(connection, table).await?;
+    selection.complete(connection, table, &answer).await
 }
 
 /// `($1, $2), ($3, $4)` for two rows of two columns.
@@ -169,7 +208,7 @@ pub(crate) fn found_rows(ids: &[String], answer: &[Row]) -> Result<Vec<Stored>> 
 ///
 /// Unlike an IN list, the subquery gets the plan of a single look-up, which stays good when the
 /// table grows. The keys are padded to one of a few lengths, so that few statements are prepared.
-fn look_up<'a>(query: &str, keys: &'a [String]) -> Statement<'a> {
+pub(crate) fn look_up<'a>(query: &str, keys: &'a [String]) -> Statement<'a> {
     const ABSENT: &str = "\u{fffd}";
     let length = keys.len().next_power_of_two().min(BATCH_ROWS).max(keys.len());
     // The limit keeps the subquery from being evaluated again for the condition.
@@ -206,12 +245,22 @@ impl Database {
         }
     }
 
-    pub(crate) async fn select(
-        &self,
-        table: &str,
-        selection: Selection<'_>,
-    ) -> Result<Vec<Stored>> {
-        select(&mut self.shared.pool.acquire().await?, table, selection).await
+    pub(crate) fn select<'a>(
+        &'a self,
+        table: &'a str,
+        selection: Selection<'a>,
+    ) -> Boxed<'a, Vec<Stored>> {
+        Box::pin(async move {
+            let mut connection = self.shared.pool.connection();
+            let answer = selection.fetch(&mut connection, table).await?;
+            if !selection.has_more(&answer) {
+                return selection.rows(&answer);
+            }
+
+            // Callers rely on a list of one moment, so all its pages come from one snapshot.
+            connection.defer_begin(Purpose::Snapshot, "");
+            select(&mut connection, table, selection).await
+        })
     }
 
     /// The record with this id.
@@ -229,7 +278,7 @@ impl Database {
     pub async fn get_many<R: Record>(&self, ids: &[String]) -> Result<Vec<R>> {
         let mut records = Vec::new();
         for ids in ids.chunks(BATCH_ROWS) {
-            let rows = select_many(&mut self.shared.pool.acquire().await?, R::TABLE, ids).await?;
+            let rows = select_many(&mut self.shared.pool.connection(), R::TABLE, ids).await?;
             records.extend(self.decode(&rows)?);
         }
         Ok(records)
@@ -257,7 +306,7 @@ impl Database {
             serde_json::from_str(&[head, "}"].concat()).ok()
         };
         for ids in ids.chunks(BATCH_ROWS) {
-            let mut connection = self.shared.pool.acquire().await?;
+            let mut connection = self.shared.pool.connection();
             let query = format!("substr(body, 1, 1024) FROM {} WHERE id = column1", R::TABLE);
             let rows = connection.fetch(look_up(&query, ids)).await?;
             match rows.iter().map(head).collect::<Option<Vec<R>>>() {
@@ -291,38 +340,54 @@ impl Database {
         words: &[String],
         limit: usize,
     ) -> Result<Vec<String>> {
-        if after.contains('\0') || scope.contains('\0') {
-            return Ok(Vec::new());
-        }
-        let (mut conditions, mut values) = (String::new(), Vec::new());
-        for (parameter, word) in (4..).zip(words) {
-            let quoted = serde_json::to_string(word)?;
-            let (condition, value) =
-                (self.shared.pool.dialect.contains)(parameter, &quoted[1..quoted.len() - 1]);
-            conditions.extend(["AND ", &condition, " "]);
-            values.push(value);
-        }
-        let select = Statement::new(format!(
-            "SELECT id FROM {} WHERE scope = $1 AND id > $2 {conditions}ORDER BY id LIMIT $3",
-            R::TABLE
-        ));
-        let select = select.text(scope).text(after).integer(limit);
-        let rows = self.read(select.texts(values.iter().map(String::as_str))).await?;
+        let range = Condition::default().and("scope =", scope).and("id >", after);
+        let rows_per_slice = if words.is_empty() { usize::MAX } else { SEARCH_ROWS };
+        let slices = Slices::new(R::TABLE, range, rows_per_slice);
+
+        let rows = self.containing("id", slices, words, limit).await?;
         rows.iter().map(|row| row.text(0).map(String::from)).collect()
     }
 
     /// The records outside `scope` whose JSON contains `word`, in id order. The database reads the
     /// whole table.
     pub async fn mentioning<R: Record>(&self, word: &str, scope: &str) -> Result<Vec<R>> {
-        let quoted = serde_json::to_string(word)?;
-        let (condition, value) =
-            (self.shared.pool.dialect.contains)(2, &quoted[1..quoted.len() - 1]);
-        let select = format!(
-            "SELECT id, scope, body FROM {} WHERE scope <> $1 AND {condition} ORDER BY id",
-            R::TABLE
-        );
-        let rows = self.read(Statement::new(select).text(scope).text(&value)).await?;
+        let slices =
+            Slices::new(R::TABLE, Condition::default().and("scope <>", scope), SEARCH_ROWS);
+
+        let rows = self.containing("id, scope, body", slices, &[word.into()], usize::MAX).await?;
         self.decode(&rows.iter().map(Stored::of).collect::<Result<Vec<_>>>()?)
+    }
+
+    /// The `columns` of the first `limit` rows whose JSON contains all `words`.
+    fn containing<'a>(
+        &'a self,
+        columns: &'a str,
+        mut slices: Slices,
+        words: &'a [String],
+        limit: usize,
+    ) -> Boxed<'a, Vec<Row>> {
+        Box::pin(async move {
+            let (mut connection, mut rows) = (self.shared.pool.connection(), Vec::new());
+            while rows.len() < limit
+                && let Some(slice) = slices.next(&mut connection).await?
+            {
+                let mut sql = format!("SELECT {columns} FROM {} WHERE {slice}", slices.table);
+                let mut values = Vec::from_iter(slice.values().map(String::from));
+                for word in words {
+                    let quoted = serde_json::to_string(word)?;
+                    let escaped = &quoted[1..quoted.len() - 1];
+                    let (condition, value) =
+                        (connection.dialect().contains)(values.len() + 1, escaped);
+                    sql.extend([" AND ", &condition]);
+                    values.push(value);
+                }
+                sql += &format!(" ORDER BY id LIMIT ${}", values.len() + 1);
+
+                let select = values.into_iter().fold(Statement::new(sql), Statement::owned_text);
+                rows.extend(connection.fetch(select.integer(limit - rows.len())).await?);
+            }
+            Ok(rows)
+        })
     }
 
     /// Up to `limit` records of any scope whose ids sort after `after`.

@@ -84,7 +84,7 @@ impl Database {
 
     async fn missing(&self, table: &str, mut ids: BTreeSet<String>) -> Result<BTreeSet<String>> {
         for batch in Vec::from_iter(ids.iter().cloned()).chunks(BATCH_ROWS) {
-            for row in select_many(&mut self.shared.pool.acquire().await?, table, batch).await? {
+            for row in select_many(&mut self.shared.pool.connection(), table, batch).await? {
                 ids.remove(&row.id);
             }
         }

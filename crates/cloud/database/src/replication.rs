@@ -72,7 +72,7 @@ impl Database {
         }
         let mut replication = Replication::default();
         let query = async {
-            let mut connection = self.shared.pool.acquire().await?;
+            let mut connection = self.shared.pool.connection();
             let primary = connection.one(Statement::new(PRIMARY)).await?;
             Result::Ok((primary, connection.fetch(Statement::new(STANDBYS)).await?))
         };

@@ -128,7 +128,7 @@ impl Database {
         if self.engine() != Engine::Sqlite || schema.component == OWN.component || may_widen {
             return Ok(false);
         }
-        let connection = &mut self.shared.pool.acquire().await?;
+        let connection = &mut self.shared.pool.connection();
         let applied = applied(connection, schema.component).await?;
         Ok(usize::try_from(applied) == Ok(schema.migrations.len())
             && unregistered(connection, schema).await?.is_empty())

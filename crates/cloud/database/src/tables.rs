@@ -51,7 +51,7 @@ pub(crate) async fn record_tables(connection: &mut Connection) -> Result<Vec<Str
 impl Database {
     /// The tables of records that the backups of releases before 0.8.0 leave out.
     pub async fn tables_hidden_from_earlier_releases(&self) -> Result<Vec<String>> {
-        let connection = &mut self.shared.pool.acquire().await?;
+        let connection = &mut self.shared.pool.connection();
         let (all, seen) = (registered(connection).await?, indexed(connection).await?);
         Ok(all.difference(&seen).cloned().collect())
     }

@@ -393,7 +393,7 @@ impl<V: View> Views<V> {
         if view.is_none() {
             self.database.on_use().admit_view(&Self::title(name))?;
         }
-        let mut snapshot = self.database.shared.pool.acquire().await?;
+        let mut snapshot = self.database.shared.pool.connection();
         let only = (!V::WHOLE_TABLE).then_some(name);
         // Usually nothing was written, which one statement shows without a transaction.
         if let Some(view) = view.as_ref().filter(|_| changed.is_empty()) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use casemate_aws_wire::{Code, Error, Output, Protocol, Region, Result};
-use casemate_database::{Database, count_round_trips, note_round_trips};
+use casemate_database::{Database, as_one_call, count_round_trips, note_round_trips};
 use casemate_events::EventLog;
 
 use crate::call::Call;
@@ -152,7 +152,7 @@ impl Gateway {
         let mut recorder = Recorder { events: &self.events, service: name, call, outcome: None };
         let mut reply = service.call(call);
         if admission.is_some() {
-            reply = after_basis(call, reply);
+            reply = as_write(call, reply);
         }
         if tracing::enabled!(target: ROUND_TRIPS, tracing::Level::DEBUG) {
             reply = counting_round_trips(name, call, reply);
@@ -169,11 +169,12 @@ impl Gateway {
     }
 }
 
-fn after_basis<'a>(call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {
-    Box::pin(async move {
+/// Gives a write one deadline for all its locks, and answers once what it has seen is committed.
+fn as_write<'a>(call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {
+    Box::pin(as_one_call(async move {
         let result = reply.await;
         call.await_basis().await.and(result)
-    })
+    }))
 }
 
 fn counting_round_trips<'a>(service: &'a str, call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {

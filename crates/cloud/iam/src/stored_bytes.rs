@@ -86,7 +86,8 @@ impl Iam {
         self.storage.get_or_init(|| StorageLimit { default, tables }.into());
     }
 
-    /// Corrects an account's count. What is written meanwhile can count twice, until the next time.
+    /// Corrects an account's count. What is written or deleted meanwhile can count twice, until the
+    /// next time.
     pub async fn measure_storage(&self, account: &AccountId) -> Result<()> {
         let Some(limit) = self.storage.get() else { return Ok(()) };
         let before = StoredBytes::or_zero(self.database.get(account).await, account)?;

@@ -1,6 +1,6 @@
 //! Reads the keys that are not cached. Concurrent reads share their queries.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use casemate_aws_wire::{Error, Result, UnixMillis};
@@ -17,6 +17,7 @@ const CONCURRENT_BATCHES: usize = 2;
 #[derive(Clone)]
 pub(crate) struct StoredKey {
     pub(crate) record: Key,
+    /// Also set if its grants could not be read.
     pub(crate) has_grants: bool,
     /// The time of its stored [`LastUse`].
     pub(crate) used_at: Option<UnixMillis>,
@@ -29,6 +30,15 @@ pub(crate) struct KeyReader {
     /// By record id.
     queue: Mutex<HashMap<String, Waiters>>,
     turns: Semaphore,
+}
+
+/// A key's grants and last use are read only to spare later work. A lock on their tables must not
+/// stop the calls that need only the key.
+fn unless_locked<T>(read: casemate_database::Result<T>) -> casemate_database::Result<Option<T>> {
+    match read {
+        Err(error) if error.is_locked_out() => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 impl KeyReader {
@@ -86,15 +96,20 @@ impl KeyReader {
         &self,
         ids: &[String],
     ) -> casemate_database::Result<HashMap<String, StoredKey>> {
-        let (keys, granted, uses): (Vec<Key>, BTreeSet<String>, Vec<LastUse>) = tokio::try_join!(
-            self.database.get_many(ids),
+        let (keys, granted, uses) = tokio::join!(
+            self.database.get_many::<Key>(ids),
             self.database.occupied_scopes::<Grant>(ids),
-            self.database.get_many(ids),
-        )?;
+            self.database.get_many::<LastUse>(ids),
+        );
+        let keys = keys?;
+        let granted = unless_locked(granted)?;
+        let uses = unless_locked(uses)?.unwrap_or_default();
+
         let uses: HashMap<_, _> = uses.into_iter().map(|used| (used.key, used.time)).collect();
         let stored = |record: Key| {
             let id = record.id();
-            let (has_grants, used_at) = (granted.contains(&id), uses.get(&id).copied());
+            let has_grants = granted.as_ref().is_none_or(|granted| granted.contains(&id));
+            let used_at = uses.get(&id).copied();
             (id, StoredKey { record, has_grants, used_at })
         };
         Ok(keys.into_iter().map(stored).collect())

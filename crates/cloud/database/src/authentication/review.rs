@@ -64,7 +64,7 @@ impl Database {
 
     /// Authenticates one record as it is, on the operator's word. Returns whether it changed.
     pub async fn accept_record(&self, table: &str, id: &str) -> Result<bool> {
-        let tables = record_tables(&mut self.shared.pool.acquire().await?).await?;
+        let tables = record_tables(&mut self.shared.pool.connection()).await?;
         // This also keeps the name out of SQL.
         let is_table = tables.iter().any(|it| it == table);
         Ok(is_table && self.rewrite(Trust::Everything, table, &[id.into()]).await? > 0)
@@ -77,7 +77,7 @@ impl Database {
         let mut remaining = Vec::new();
         for of_table in known.chunk_by(|first, second| first.table == second.table) {
             let (keys, table) = (self.record_keys()?, &of_table[0].table);
-            let mut connection = self.shared.pool.acquire().await?;
+            let mut connection = self.shared.pool.connection();
             if !record_tables(&mut connection).await?.contains(table) {
                 continue;
             }
@@ -99,7 +99,7 @@ impl Database {
 
     async fn review(&self, trust: Option<Trust>) -> Result<Review> {
         let mut review = Review::default();
-        let tables = record_tables(&mut self.shared.pool.acquire().await?).await?;
+        let tables = record_tables(&mut self.shared.pool.connection()).await?;
         for table in &tables {
             // A scan begins after the empty id, which a record can have too.
             let mut after = String::new();

@@ -1,34 +1,44 @@
 //! The use of one connection of the pool, for some reads or for a transaction.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use casemate_aws_wire::UnixMillis;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 
-use super::link::Link;
-use super::{BULK_DEADLINE, Boxed, Dialect, Engine, Pool, Purpose, Row, Statement};
+use super::checkout::Checkout;
+use super::occupancy::User;
+use super::table_locks::SLOW;
+use super::{BULK_DEADLINE, Boxed, Dialect, Engine, Pool, Purpose, Row, Statement, begin_reads};
 use crate::error::within;
 use crate::{EngineError, Error, Result, note_round_trips};
 
 /// More statements take several round trips, so that each can meet its deadline.
 const STATEMENTS_PER_TRIP: usize = 256;
 
-/// A claim on one connection. Its first round trip may be sent twice, so it must only read or start
-/// a transaction. Dropping it rolls back an open transaction.
+/// The use of one connection, which the pool lends at the first round trip. That round trip may be
+/// repeated, so it must only read or start a transaction. Dropping it rolls back an open transaction.
 pub(crate) struct Connection {
     pool: Arc<Pool>,
-    /// Absent after a failure.
-    link: Option<Link>,
-    epoch: u64,
-    unused: bool,
-    /// Whether a round trip is in progress, or was cancelled. The link is then not used again.
-    is_busy: bool,
+    user: User,
+    state: State,
     in_transaction: bool,
+    /// Whether its statements are sent even to a table that is known to be locked.
+    waits_for_tables: bool,
     /// Statements whose rows nobody needs. They precede the next round trip's.
     deferred: Vec<Statement<'static>>,
     deadline: Duration,
-    permit: Option<OwnedSemaphorePermit>,
+}
+
+enum State {
+    Unused,
+    Ready(Checkout),
+    /// A round trip is in progress, or was cancelled.
+    Busy(Checkout),
+    /// All further statements fail.
+    Closed,
 }
 
 /// Why a transaction may not have committed.
@@ -39,17 +49,16 @@ pub(crate) enum Uncommitted {
 }
 
 impl Connection {
-    pub(super) fn new(pool: Arc<Pool>, permit: Option<OwnedSemaphorePermit>) -> Self {
+    pub(super) fn new(pool: Arc<Pool>, user: User) -> Self {
         Self {
             deadline: pool.dialect.deadline,
             pool,
-            link: None,
-            epoch: 0,
-            unused: true,
-            is_busy: false,
+            user,
+            state: State::Unused,
             in_transaction: false,
+            // The poll must not fail for a lock that has ended since the last survey.
+            waits_for_tables: user == User::Poll,
             deferred: Vec::new(),
-            permit,
         }
     }
 
@@ -61,15 +70,24 @@ impl Connection {
         self.deadline = deadline;
     }
 
-    /// Makes all further statements fail.
+    /// Rolls back an open transaction, and makes all further statements fail.
     pub(crate) fn close(&mut self) {
-        (self.link, self.unused) = (None, false);
+        match self.take_state() {
+            State::Ready(checkout) => self.release(checkout, self.in_transaction),
+            State::Busy(checkout) => self.in_background(checkout.epoch, async {
+                checkout.close_when_answered().await;
+            }),
+            State::Unused | State::Closed => {}
+        }
     }
 
     /// Continues a transaction in which a read may have been cancelled. Both drivers discard its
     /// answer.
-    pub(crate) const fn resume(&mut self) {
-        self.is_busy = false;
+    pub(crate) fn resume(&mut self) {
+        self.state = match self.take_state() {
+            State::Busy(checkout) => State::Ready(checkout),
+            other => other,
+        };
     }
 
     pub(crate) fn fetch<'a>(&'a mut self, statement: Statement<'a>) -> Boxed<'a, Vec<Row>> {
@@ -135,6 +153,8 @@ impl Connection {
             Purpose::Snapshot => dialect.begin_snapshot,
             Purpose::Bulk => {
                 self.deadline = BULK_DEADLINE;
+                // A migration can hold such a lock itself.
+                self.waits_for_tables = true;
                 dialect.begin_bulk
             }
         };
@@ -167,36 +187,62 @@ impl Connection {
     }
 
     async fn send(&mut self, own: Vec<Statement<'_>>, answers: &mut Vec<Vec<Row>>) -> Result<()> {
-        let mut statements: Vec<Statement<'_>> = std::mem::take(&mut self.deferred);
-        statements.extend(own);
+        // This refusal sends nothing, so a transaction can go on for the other calls that share it.
+        for statement in self.deferred.iter().chain(&own).filter(|_| !self.waits_for_tables) {
+            self.pool.table_locks.check_statement(statement)?;
+        }
 
-        for trip in statements.chunks(STATEMENTS_PER_TRIP) {
-            if std::mem::take(&mut self.unused) {
-                self.send_first(trip, answers).await?;
+        let deferred: Vec<Statement<'_>> = std::mem::take(&mut self.deferred);
+        let mut statements = deferred.into_iter().chain(own);
+        loop {
+            let trip = Vec::from_iter(statements.by_ref().take(STATEMENTS_PER_TRIP));
+            if trip.is_empty() {
+                return Ok(());
+            }
+
+            if self.in_transaction || self.dialect().engine == Engine::Sqlite {
+                self.round_trip(&trip, answers).await?;
             } else {
-                self.send_once(trip, answers).await?;
+                answers.extend(self.round_trip_of_reads(trip).await?);
             }
         }
-        Ok(())
     }
 
-    async fn send_first(
+    /// Sends statements in a transaction of their own. See [`begin_reads`].
+    async fn round_trip_of_reads(&mut self, reads: Vec<Statement<'_>>) -> Result<Vec<Vec<Row>>> {
+        let mut trip = vec![Statement::script(begin_reads(self.deadline))];
+        trip.extend(reads);
+        trip.push(Statement::script("END"));
+
+        let mut answers = Vec::new();
+        self.round_trip(&trip, &mut answers).await?;
+
+        answers.pop();
+        Ok(answers.split_off(1))
+    }
+
+    async fn round_trip(
         &mut self,
         statements: &[Statement<'_>],
         answers: &mut Vec<Vec<Row>>,
     ) -> Result<()> {
-        (self.link, self.epoch) = self.pool.take_idle();
-        if self.link.is_some() {
+        while matches!(self.state, State::Unused) {
+            let checkout = Box::pin(self.pool.check_out(self.user)).await;
+            let checkout = checkout.inspect_err(|_| self.state = State::Closed)?;
+            let (was_idle, epoch) = (checkout.was_idle, checkout.epoch);
+            self.state = State::Ready(checkout);
+
             // The server may have closed the connection while it was idle.
             match self.send_once(statements, answers).await {
-                Err(error) if error.is_disconnection() || self.epoch != self.pool.epoch() => {}
+                Err(error)
+                    if was_idle && (error.is_disconnection() || epoch != self.pool.epoch()) =>
+                {
+                    answers.clear();
+                    self.state = State::Unused;
+                }
                 result => return result,
             }
-            answers.clear();
-            self.epoch = self.pool.epoch();
         }
-
-        self.link = Some(self.pool.during(self.epoch, Box::pin(self.pool.connect())).await?);
         self.send_once(statements, answers).await
     }
 
@@ -205,39 +251,80 @@ impl Connection {
         statements: &[Statement<'_>],
         answers: &mut Vec<Vec<Row>>,
     ) -> Result<()> {
-        let failed = || Error::Unavailable("an earlier statement of the transaction failed".into());
-        let link = self.link.as_mut().filter(|_| !self.is_busy).ok_or_else(failed)?;
+        let pool = Arc::clone(&self.pool);
+        let deadline = self.deadline;
+        let checkout = self.start_round_trip()?;
         note_round_trips(1);
 
-        self.is_busy = true;
-        let fetch = within(self.deadline, "a statement", link.fetch(statements, answers));
-        let result = self.pool.during(self.epoch, fetch).await;
-        self.is_busy = false;
+        let fetch = async {
+            let mut fetch = pin!(checkout.link.fetch(statements, answers));
+            if let Ok(result) = timeout(SLOW, &mut fetch).await {
+                return result;
+            }
+            pool.table_locks.suspect();
+            fetch.await
+        };
+        let result = pool.during(checkout.epoch, within(deadline, "a statement", fetch)).await;
 
-        if let Err(error) = &result {
-            self.link = None;
-            self.pool.note_failure(error);
+        let State::Busy(checkout) = self.take_state() else { return result };
+        match &result {
+            Ok(()) => self.state = State::Ready(checkout),
+            // The server might refuse a replacement for this connection, which is intact.
+            Err(error) if error.is_server_timeout() => {
+                // A transaction that waits for its locks runs into the limit as a matter of course.
+                pool.timeouts.fetch_add((!self.in_transaction).into(), Ordering::Relaxed);
+                self.release(checkout, !statements.last().is_some_and(Statement::ends_transaction));
+            }
+            Err(error) => pool.note_failure(error),
         }
         result
+    }
+
+    fn start_round_trip(&mut self) -> Result<&mut Checkout> {
+        let is_ready = matches!(self.state, State::Ready(_));
+        self.state = match self.take_state() {
+            State::Ready(checkout) => State::Busy(checkout),
+            other => other,
+        };
+
+        match &mut self.state {
+            State::Busy(checkout) if is_ready => Ok(checkout),
+            _ => Err(Error::Unavailable("an earlier statement of the transaction failed".into())),
+        }
+    }
+
+    const fn take_state(&mut self) -> State {
+        std::mem::replace(&mut self.state, State::Closed)
+    }
+
+    /// Returns a connection to the pool.
+    fn release(&self, mut checkout: Checkout, needs_rollback: bool) {
+        if !needs_rollback {
+            return checkout.give_back();
+        }
+
+        self.in_background(checkout.epoch, async move {
+            if checkout.link.run_script("ROLLBACK").await.is_ok() {
+                checkout.give_back();
+            }
+        });
+    }
+
+    /// Runs `work` until the deadline or a reset of the pool. Then, or without a runtime, its
+    /// connection is closed, which also rolls back.
+    fn in_background(&self, epoch: u64, work: impl Future<Output = ()> + Send + 'static) {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let (pool, deadline) = (Arc::clone(&self.pool), self.deadline);
+
+        runtime.spawn(async move {
+            let work = async { Ok(timeout(deadline, work).await) };
+            drop(pool.during(epoch, work).await);
+        });
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let Some(mut link) = self.link.take().filter(|_| !self.is_busy) else { return };
-        if !self.in_transaction {
-            return self.pool.put_idle(link, self.epoch);
-        }
-
-        // Without a runtime, closing the link rolls back.
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (pool, epoch, permit) = (Arc::clone(&self.pool), self.epoch, self.permit.take());
-        runtime.spawn(async move {
-            let rollback = link.run_script("ROLLBACK");
-            if within(pool.dialect.deadline, "a rollback", rollback).await.is_ok() {
-                pool.put_idle(link, epoch);
-            }
-            drop(permit);
-        });
+        self.close();
     }
 }

@@ -33,6 +33,12 @@ impl Link {
         })
     }
 
+    pub(super) async fn close_when_answered(self) {
+        if let Self::Postgres(client) = self {
+            client.close_when_answered().await;
+        }
+    }
+
     pub(super) async fn run_script(&mut self, script: &str) -> Result<()> {
         self.fetch(&[Statement::script(script)], &mut Vec::new()).await
     }

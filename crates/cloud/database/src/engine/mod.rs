@@ -1,11 +1,14 @@
 //! Connections to SQLite and PostgreSQL, and the few places where their SQL differs.
 
+mod checkout;
 mod connection;
 mod error;
 mod link;
+mod occupancy;
 mod pool;
 mod postgres;
 mod statement;
+mod table_locks;
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -14,6 +17,7 @@ pub(crate) use self::connection::{Connection, Uncommitted};
 pub use self::error::EngineError;
 pub(crate) use self::pool::Pool;
 pub(crate) use self::statement::{Row, Statement};
+pub(crate) use self::table_locks::{Access, TableLocks};
 
 /// A future without its type. Each crate that awaits an `async fn` compiles all the code behind it again.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = crate::Result<T>> + Send + 'a>>;
@@ -99,6 +103,17 @@ macro_rules! begin_durable {
     };
 }
 
+/// Encloses the reads of one round trip to PostgreSQL that belong to no other transaction. The limits
+/// end a server process that nobody waits for any more. The transaction also keeps a pooler from
+/// giving the server's connection to another client between two of the reads.
+fn begin_reads(deadline: Duration) -> String {
+    let limit = deadline.saturating_sub(Duration::from_millis(500)).as_millis();
+    format!(
+        "BEGIN; SET LOCAL lock_timeout = '4s'; SET LOCAL statement_timeout = {limit}; \
+         SET LOCAL idle_in_transaction_session_timeout = {limit}"
+    )
+}
+
 // Settings and locks last for one transaction, so that a pooler may share server connections.
 const POSTGRES: Dialect = Dialect {
     engine: Engine::Postgres,
@@ -121,6 +136,7 @@ const POSTGRES: Dialect = Dialect {
                  WHERE oid = to_regclass('unsealed') AND pg_has_role(relowner, 'USAGE')"
     ),
     begin_snapshot: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
+                     SET LOCAL lock_timeout = '4s'; \
                      SET LOCAL idle_in_transaction_session_timeout = '5min'; \
                      SET LOCAL statement_timeout = '9s'",
     key_type: "TEXT COLLATE \"C\"",

@@ -4,23 +4,23 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sqlx::ConnectOptions as _;
 use sqlx::sqlite::SqliteConnectOptions;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Mutex as Queue, Notify, watch};
 
+use super::checkout::Links;
 use super::link::Link;
+use super::occupancy::User;
 use super::postgres::{Servers, UrlSource, url};
-use super::{Connection, Dialect, Engine, POSTGRES, SQLITE};
-use crate::error::{closed, within};
+use super::{Connection, Dialect, Engine, POSTGRES, SQLITE, TableLocks};
+use crate::error::within;
 use crate::{Error, Result, lock};
 
 const SQLITE_POOL_SIZE: usize = 8;
 const SQLITE_SETUP: &str = "PRAGMA busy_timeout = 20000; PRAGMA journal_mode = WAL; \
                             PRAGMA synchronous = FULL; PRAGMA secure_delete = ON";
-/// Firewalls and load balancers silently drop connections that are idle for minutes.
-const MAX_IDLE: Duration = Duration::from_secs(60);
 
 enum Target {
     Sqlite(Box<SqliteConnectOptions>),
@@ -37,10 +37,13 @@ pub(crate) struct Pool {
     pub(crate) lack_of_space: Mutex<Option<String>>,
     /// The error of a statement that met a corrupt page of SQLite's file.
     pub(crate) corruption: Mutex<Option<String>>,
+    pub(crate) table_locks: TableLocks,
+    pub(super) links: Mutex<Links>,
+    /// Wakes the first caller of each queue when `links` has changed.
+    pub(super) changed: Notify,
+    pub(super) waiting_readers: Queue<()>,
+    pub(super) waiting_writers: Queue<()>,
     target: Target,
-    permits: Arc<Semaphore>,
-    /// The most recently used is last.
-    idle: Mutex<Vec<(Link, Instant)>>,
     /// Counts resets. A connection from before a reset is not used again.
     epoch: watch::Sender<u64>,
 }
@@ -66,9 +69,12 @@ impl Pool {
             timeouts: AtomicU64::new(0),
             lack_of_space: Mutex::default(),
             corruption: Mutex::default(),
+            table_locks: TableLocks::default(),
+            links: Mutex::default(),
+            changed: Notify::new(),
+            waiting_readers: Queue::default(),
+            waiting_writers: Queue::default(),
             target,
-            permits: Arc::new(Semaphore::new(size)),
-            idle: Mutex::default(),
             epoch: watch::Sender::new(0),
         }))
     }
@@ -93,6 +99,14 @@ impl Pool {
         }
     }
 
+    /// How often the pool has chosen another server than the one before.
+    pub(crate) fn server_changes(&self) -> u64 {
+        match &self.target {
+            Target::Sqlite(_) => 0,
+            Target::Postgres(servers) => servers.changes(),
+        }
+    }
+
     pub(crate) fn epoch(&self) -> u64 {
         *self.epoch.borrow()
     }
@@ -100,10 +114,14 @@ impl Pool {
     /// Abandons every connection to PostgreSQL, also in the middle of a statement.
     pub(crate) fn reset(&self) {
         let Target::Postgres(servers) = &self.target else { return };
-        let mut idle = lock(&self.idle);
+        self.table_locks.forget();
+
+        let mut links = lock(&self.links);
         if servers.forget() {
-            idle.clear();
+            links.idle.clear();
+            links.poll = None;
             self.epoch.send_modify(|epoch| *epoch += 1);
+            self.changed.notify_waiters();
         }
     }
 
@@ -113,15 +131,34 @@ impl Pool {
         Box::pin(servers.search()).await.is_ok_and(|found| found.writable)
     }
 
-    pub(crate) async fn acquire(self: &Arc<Self>) -> Result<Connection> {
-        let permit = async { Arc::clone(&self.permits).acquire_owned().await.map_err(closed) };
-        let permit = within(self.dialect.deadline, "waiting for a connection", permit).await?;
-        Ok(Connection::new(Arc::clone(self), Some(permit)))
+    /// Its first statement waits until the pool can lend a connection.
+    pub(crate) fn connection(self: &Arc<Self>) -> Connection {
+        Connection::new(Arc::clone(self), User::Reader)
     }
 
-    /// A connection beyond the pool's size, for the background tasks that must never queue.
-    pub(crate) fn reserved(self: &Arc<Self>) -> Connection {
-        Connection::new(Arc::clone(self), None)
+    /// Like [`Self::connection`], for an owner that may read on a second one meanwhile.
+    pub(crate) fn writer_connection(self: &Arc<Self>) -> Connection {
+        let user = match self.dialect.engine {
+            Engine::Sqlite => User::SoleWriter,
+            Engine::Postgres => User::Writer,
+        };
+        Connection::new(Arc::clone(self), user)
+    }
+
+    /// The connection beyond the pool's size that only the poll uses, and for which it never queues.
+    pub(crate) fn poll_connection(self: &Arc<Self>) -> Connection {
+        Connection::new(Arc::clone(self), User::Poll)
+    }
+
+    /// Whether it has any connection besides the poll's.
+    pub(crate) fn has_connections(&self) -> bool {
+        lock(&self.links).occupancy().open() > 0
+    }
+
+    /// The server's message, if it has refused a connection because of a limit within `period`.
+    pub(crate) fn refusal_within(&self, period: Duration) -> Option<String> {
+        let refusal = lock(&self.links).refusal.clone();
+        refusal.filter(|(time, _)| time.elapsed() < period).map(|(_, message)| message)
     }
 
     /// Notes what a failed statement shows about the database.
@@ -129,7 +166,7 @@ impl Pool {
         if matches!(error, Error::Timeout(..)) {
             self.timeouts.fetch_add(1, Ordering::Relaxed);
             // Whatever silenced this connection has probably silenced the others.
-            lock(&self.idle).clear();
+            lock(&self.links).idle.clear();
         } else if error.is_disk_full() {
             *lock(&self.lack_of_space) = Some(error.to_string());
         } else if error.is_corrupt() && self.dialect.engine == Engine::Sqlite {
@@ -137,21 +174,9 @@ impl Pool {
         }
     }
 
-    pub(super) fn take_idle(&self) -> (Option<Link>, u64) {
-        let mut idle = lock(&self.idle);
-        idle.retain(|(_, since)| since.elapsed() < MAX_IDLE);
-        (idle.pop().map(|(link, _)| link), self.epoch())
-    }
-
-    pub(super) fn put_idle(&self, link: Link, epoch: u64) {
-        let mut idle = lock(&self.idle);
-        if epoch == self.epoch() {
-            idle.push((link, Instant::now()));
-        }
-    }
-
-    pub(super) async fn connect(&self) -> Result<Link> {
+    pub(super) async fn connect(&self, user: User) -> Result<Link> {
         match &self.target {
+            Target::Postgres(servers) if user == User::Poll => servers.connect_promptly().await,
             Target::Postgres(servers) => servers.connect().await,
             Target::Sqlite(options) => {
                 let open = async {

@@ -63,6 +63,10 @@ impl<'a> Statement<'a> {
         self.with(Value::Bytes(bytes))
     }
 
+    pub(super) fn ends_transaction(&self) -> bool {
+        matches!(&*self.sql, "COMMIT" | "END" | "ROLLBACK")
+    }
+
     fn with(mut self, value: Value<'a>) -> Self {
         self.values.push(value);
         self

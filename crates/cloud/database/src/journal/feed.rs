@@ -24,7 +24,8 @@ type Subscriber = Box<dyn Fn(Option<&[Change]>) -> bool + Send>;
 
 pub(crate) struct Feed {
     subscribers: Mutex<Vec<Subscriber>>,
-    /// Absent after an outage, when the server may have another history.
+    /// Absent once the caches may hold records of another server or file. Otherwise it outlasts an
+    /// outage, because the next poll shows whether the journal still continues it.
     cursor: Mutex<Option<Arc<Cursor>>>,
     continuity: Mutex<Continuity>,
     opened: Instant,
@@ -94,6 +95,10 @@ impl Feed {
 
     pub(crate) fn forget_cursor(&self) {
         *lock(&self.cursor) = None;
+    }
+
+    /// Until the next poll succeeds, writes may be lost without this process noticing.
+    pub(crate) fn note_outage(&self) {
         lock(&self.continuity).since = None;
     }
 
@@ -125,7 +130,7 @@ impl Feed {
         if tail.changes.as_ref().is_none_or(|changes| !changes.is_empty()) {
             self.publish(tail.changes.as_deref());
         }
-        if tail.changes.is_none() {
+        if tail.changes.is_none() || lock(&self.continuity).since.is_none() {
             self.resume(connection).await?;
         }
         let cursor = Some(Arc::new(tail.cursor));

@@ -132,23 +132,23 @@ impl Database {
 
     /// Whether the export with this position has writes that are not in this database's history.
     pub async fn lacks(&self, position: &Position) -> Result<bool> {
-        Ok(position.standing(&mut self.shared.pool.acquire().await?).await? == Standing::Foreign)
+        Ok(position.standing(&mut self.shared.pool.connection()).await? == Standing::Foreign)
     }
 
     /// See [`Position::incarnation`].
     pub async fn incarnation(&self) -> Result<String> {
-        let connection = &mut self.shared.pool.acquire().await?;
+        let connection = &mut self.shared.pool.connection();
         Ok(properties::get(connection, Property::Incarnation).await?.unwrap_or_default())
     }
 
     /// Whether the journal proves that the database has every write of that export.
     pub async fn retains(&self, position: &Position) -> Result<bool> {
-        Ok(position.standing(&mut self.shared.pool.acquire().await?).await? == Standing::Retained)
+        Ok(position.standing(&mut self.shared.pool.connection()).await? == Standing::Retained)
     }
 
     /// The positions of its last shipment and of its restore point, as far as it has them.
     pub async fn stored_positions(&self) -> Result<Vec<Position>> {
-        let connection = &mut self.shared.pool.acquire().await?;
+        let connection = &mut self.shared.pool.connection();
         let origin = properties::get(connection, Property::Origin).await?;
         let origin = origin.map(|it| serde_json::from_str(&it)).transpose()?;
         Ok(shipped(connection).await?.into_iter().chain(origin).collect())

@@ -181,7 +181,7 @@ impl Database {
     /// The number of a revision that includes every write committed so far.
     pub async fn journal_head(&self) -> Result<u64> {
         let select = Statement::new("SELECT latest, (SELECT COUNT(*) FROM unsealed) FROM revision");
-        let row = self.shared.pool.acquire().await?.one(select).await?;
+        let row = self.shared.pool.connection().one(select).await?;
         if row.integer(1)? == 0 {
             return Ok(row.integer(0)?.unsigned_abs());
         }

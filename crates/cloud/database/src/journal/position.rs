@@ -89,7 +89,7 @@ impl Position {
 
 impl Database {
     pub(crate) async fn ensure_incarnation(&self) -> Result<()> {
-        let mut connection = self.shared.pool.acquire().await?;
+        let mut connection = self.shared.pool.connection();
         if properties::get(&mut connection, Property::Incarnation).await?.is_some() {
             return Ok(());
         }
@@ -109,7 +109,7 @@ impl Database {
         let incarnation =
             properties::get(snapshot, Property::Incarnation).await?.ok_or_else(missing)?;
         let bound = self.journal_head().await?;
-        let last = records(&mut self.shared.pool.acquire().await?, bound).await?;
+        let last = records(&mut self.shared.pool.connection(), bound).await?;
         // This comes last, so that it fails if a failover has replaced the connections meanwhile.
         let digest = digest(records(snapshot, number).await?, last).ok_or_else(missing)?;
         Ok(Position { incarnation, number, time, bound, digest })
@@ -129,13 +129,13 @@ impl Database {
 
     /// Whether the writes up to a [`Self::journal_head`] are in the backup store.
     pub async fn has_shipped(&self, number: u64) -> Result<bool> {
-        let shipped = shipped(&mut self.shared.pool.acquire().await?).await?;
+        let shipped = shipped(&mut self.shared.pool.connection()).await?;
         Ok(shipped.is_some_and(|shipped| shipped.number >= number))
     }
 
     /// How far the journal has been shipped.
     pub async fn shipping(&self) -> Result<Shipping> {
-        let connection = &mut self.shared.pool.acquire().await?;
+        let connection = &mut self.shared.pool.connection();
         let shipped = shipped(connection).await?;
         let latest = latest(connection).await?.unsigned_abs();
         let mut lag = 0;

@@ -85,7 +85,7 @@ impl Merge {
             changes: Changes { certainty, period: (base_time, end.time), ..changes },
             refused: BTreeMap::new(),
         };
-        let tables = record_tables(&mut database.shared.pool.acquire().await?).await?;
+        let tables = record_tables(&mut database.shared.pool.connection()).await?;
         for (name, mut change) in records {
             change.certainty =
                 if fork.doubtful.contains(&name) { Base::Earlier } else { certainty };
@@ -285,7 +285,7 @@ impl Merge {
 
     /// Plans a unit as if the writes of `preview` had been made, and adds its own.
     pub async fn preview(&self, unit: &Unit<'_>, preview: &mut Preview) -> Result<Vec<Reported>> {
-        let connection = &mut self.database.shared.pool.acquire().await?;
+        let connection = &mut self.database.shared.pool.connection();
         let Plan { writes, lines } = self.plan(connection, unit, &preview.0).await?;
         preview.0.extend(writes);
         Ok(lines)

@@ -13,9 +13,10 @@ use tokio::sync::{Mutex, oneshot, watch};
 use super::session::Session;
 use super::{Mode, Transaction};
 use crate::error::closed;
+use crate::lock_deadline::{LOCK_WAIT, LockDeadline};
 use crate::locks::Exclude;
 use crate::round_trips::counted;
-use crate::{Database, Reads, Result, count_round_trips, lock, note_round_trips};
+use crate::{Database, Error, Reads, Result, count_round_trips, lock, note_round_trips};
 
 /// Bounds how long a group holds its lock, and how much it writes at once.
 const MEMBERS_MAX: usize = 64;
@@ -53,7 +54,7 @@ impl Outcome {
         let ended = self.0.wait_for(Option::is_some).await.map_err(closed)?;
         let (result, trips) = ended.as_ref().ok_or_else(|| closed(()))?;
         note_round_trips(*trips);
-        result.as_ref().copied().map_err(crate::Error::duplicate)
+        result.as_ref().copied().map_err(Error::duplicate)
     }
 }
 
@@ -72,14 +73,29 @@ impl Database {
         self.join(Lock::Named(lock.into()), reads).await
     }
 
+    /// Waits for a group until the caller's own deadline, however many groups come before it.
     async fn join(&self, key: Lock, reads: Reads) -> Result<Transaction> {
+        let join = async {
+            loop {
+                reads.check_tables(&self.shared.pool.table_locks)?;
+                match self.join_next_group(&key, reads.clone()).await {
+                    // The group has failed for another member's table, or for an earlier deadline.
+                    Err(Error::TableLocked(_) | Error::Timeout(LOCK_WAIT, _)) => {}
+                    joined => return joined,
+                }
+            }
+        };
+        LockDeadline::current().bound(join).await
+    }
+
+    async fn join_next_group(&self, key: &Lock, reads: Reads) -> Result<Transaction> {
         let (member, turn) = oneshot::channel();
         {
             let mut waiting = lock(&self.shared.waiting.0);
             let callers = waiting.entry(key.clone()).or_default();
             callers.push((reads, member));
             if callers.len() == 1 {
-                self.start_group(key);
+                self.start_group(key.clone());
             }
         }
 
@@ -96,6 +112,7 @@ impl Database {
     fn take_members(&self, key: &Lock) -> (Reads, Vec<Member>) {
         let mut waiting = lock(&self.shared.waiting.0);
         let mut callers = waiting.remove(key).unwrap_or_default();
+        callers.retain(|(_, member)| !member.is_closed());
         if callers.len() > MEMBERS_MAX {
             waiting.insert(key.clone(), callers.split_off(MEMBERS_MAX));
             self.start_group(key.clone());
@@ -109,6 +126,9 @@ impl Database {
     async fn run_group(&self, key: &Lock) {
         let turn = self.turn(key.exclude()).await;
         let (reads, members) = self.take_members(key);
+        if members.is_empty() {
+            return;
+        }
 
         let begun = async {
             let turn = turn?.for_calls(members.len());

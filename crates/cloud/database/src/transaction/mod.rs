@@ -20,8 +20,9 @@ use tokio::sync::OwnedMutexGuard;
 pub use self::group::Outcome;
 pub(crate) use self::group::Waiting;
 use self::session::Session;
-use crate::engine::{Boxed, Connection, Engine, Statement};
+use crate::engine::{Access, Boxed, Connection, Engine, Statement};
 use crate::records::{BATCH_ROWS, Selection, Stored, placeholders};
+use crate::slices::{DELETION_ROWS, Slices};
 use crate::unknown::Type;
 use crate::writes::Write;
 use crate::{Database, Error, Range, Reads, Record, Result, Writes};
@@ -226,7 +227,7 @@ impl Transaction {
             for write in writes.0 {
                 match write {
                     Write::Put(record_type, row) => self.stage_put(record_type, row)?,
-                    Write::Delete(table, id) => self.stage_deletion(table, id),
+                    Write::Delete(table, id) => self.stage_deletion(table, id)?,
                 }
             }
             Ok(())
@@ -255,6 +256,7 @@ impl Transaction {
     /// Adds the MAC to a row that was just read.
     fn stage(&mut self, table: &str, mut row: Stored) -> Result<()> {
         self.check_storable(table, &row)?;
+        self.check_unlocked(table)?;
         row.body = self.database.shared.authenticator.attach(row.place(table), &row.body)?;
 
         let (id, bytes) = (row.id.clone(), row.body.len());
@@ -277,13 +279,25 @@ impl Transaction {
         Ok(())
     }
 
-    fn stage_deletion(&mut self, table: &'static str, id: String) {
+    /// A write that waits for its table would fail all who share the commit.
+    fn check_unlocked(&self, table: &str) -> Result<()> {
+        match self.mode {
+            Mode::Shared { .. } => {
+                self.database.shared.pool.table_locks.check(table, Access::Write)
+            }
+            Mode::Alone | Mode::Rehearsal => Ok(()),
+        }
+    }
+
+    fn stage_deletion(&mut self, table: &'static str, id: String) -> Result<()> {
         let present = self.session.row(table, &id).filter(|_| !self.is_rehearsal());
         if let Some(row) = present.cloned() {
+            self.check_unlocked(table)?;
             self.session.write(table, &id, None);
             self.note_growth(table, row.body.len(), 0);
             self.deleted.insert((table, id), row);
         }
+        Ok(())
     }
 
     /// Inserts or replaces rows whose bodies already have their unknown members.
@@ -307,13 +321,28 @@ impl Transaction {
 
     /// Deletes the records of a scope.
     pub async fn delete_scope<R: Record>(&mut self, scope: &str) -> Result<()> {
-        self.delete_where(R::TABLE, "scope = $1", &[scope]).await
+        self.delete_slices(R::TABLE, Range::scope::<R>(scope)).await
     }
 
     /// Deletes the records that have the id of an `Other` in `scope`.
     pub async fn delete_matching<R: Record, Other: Record>(&mut self, scope: &str) -> Result<()> {
-        let condition = format!("id IN (SELECT id FROM {} WHERE scope = $1)", Other::TABLE);
-        self.delete_where(R::TABLE, &condition, &[scope]).await
+        self.delete_slices(R::TABLE, Range::scope::<Other>(scope)).await
+    }
+
+    /// Deletes the rows of `table` that have the id of a row in `range`.
+    fn delete_slices<'a>(&'a mut self, table: &'a str, range: Range) -> Boxed<'a, ()> {
+        Box::pin(async move {
+            if self.is_rehearsal() {
+                return Ok(());
+            }
+
+            let mut slices = Slices::new(range.table, range.condition(), DELETION_ROWS);
+            while let Some(slice) = slices.next(self.connection()).await? {
+                let condition = format!("id IN (SELECT id FROM {} WHERE {slice})", range.table);
+                self.delete_where(table, &condition, &Vec::from_iter(slice.values())).await?;
+            }
+            Ok(())
+        })
     }
 
     pub(crate) fn delete_where<'a>(

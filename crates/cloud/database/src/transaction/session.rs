@@ -6,7 +6,7 @@ use crate::journal::{self, Change};
 use crate::locks::{Exclude, Turn, Writer, advisory_lock};
 use crate::reads::Fetched;
 use crate::records::{Selection, Stored, select};
-use crate::{Database, Engine, EngineError, Range, Reads, Result};
+use crate::{Database, Engine, EngineError, Error, Range, Reads, Result};
 
 /// Beyond this size, the rows that were read are forgotten.
 const FETCHED_BYTES_MAX: usize = 4 << 20;
@@ -190,8 +190,12 @@ impl Session {
         }
 
         let committed = self.database.commit(&mut self.writer).await;
-        // A commit whose answer was lost may have succeeded.
-        self.database.shared.feed.publish(Some(&self.changes));
+
+        // A commit whose answer was lost may have succeeded. One that met a lock has not, and the
+        // caches must keep the records, which they might be unable to read again.
+        if !committed.as_ref().is_err_and(Error::is_locked_out) {
+            self.database.shared.feed.publish(Some(&self.changes));
+        }
         committed
     }
 }

@@ -54,7 +54,7 @@ struct Side {
 
 impl Side {
     async fn of(database: &Database) -> Result<Self> {
-        let mut snapshot = database.shared.pool.acquire().await?;
+        let mut snapshot = database.shared.pool.connection();
         snapshot.begin(Purpose::Snapshot, "").await?;
         Ok(Self { tables: record_tables(&mut snapshot).await?, snapshot })
     }

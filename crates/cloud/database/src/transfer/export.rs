@@ -63,8 +63,7 @@ impl Database {
     pub async fn export_since(&self, position: &Position) -> Result<Since> {
         let unchanged = self.journal_head().await? == position.number;
         if unchanged
-            && position.standing(&mut self.shared.pool.acquire().await?).await?
-                == Standing::Retained
+            && position.standing(&mut self.shared.pool.connection()).await? == Standing::Retained
         {
             return Ok(Since::Unchanged);
         }
@@ -91,7 +90,7 @@ impl Database {
     }
 
     async fn snapshot(&self) -> Result<Export> {
-        let mut snapshot = Box::new(self.shared.pool.acquire().await?);
+        let mut snapshot = Box::new(self.shared.pool.connection());
         snapshot.begin(Purpose::Snapshot, "").await?;
         let position = self.position(&mut snapshot).await?;
         let tables = record_tables(&mut snapshot).await?;

@@ -4,6 +4,7 @@
 
 mod authentication;
 mod completeness;
+mod large_scopes;
 mod locks;
 mod servers;
 mod shared_loads;

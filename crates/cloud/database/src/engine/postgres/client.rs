@@ -22,14 +22,17 @@ use crate::{EngineError, Error, Result, lock};
 /// Dropping it closes the socket, also in the middle of a statement.
 pub(in crate::engine) struct Client {
     client: tokio_postgres::Client,
-    task: JoinHandle<()>,
+    task: Task,
     /// Why the connection has ended. A statement learns only that it has.
     failure: Arc<Mutex<Option<tokio_postgres::Error>>>,
 }
 
-impl Drop for Client {
+/// The task that owns the socket.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
     fn drop(&mut self) {
-        self.task.abort();
+        self.0.abort();
     }
 }
 
@@ -62,9 +65,18 @@ impl Client {
             let ended = (&mut connection).await;
             *lock(&noted) = ended.err();
         });
-        Ok(Self { client, task, failure })
+        Ok(Self { client, task: Task(task), failure })
     }
 
+    /// Without its client, the driver reads the outstanding answers and then ends the session.
+    pub(in crate::engine) async fn close_when_answered(self) {
+        let Self { client, mut task, .. } = self;
+        drop(client);
+        drop((&mut task.0).await);
+    }
+
+    /// After a statement that the server has ended at one of its time limits, no answer is outstanding,
+    /// and the connection can be used again.
     pub(in crate::engine) async fn fetch(
         &self,
         statements: &[Statement<'_>],
@@ -83,13 +95,22 @@ impl Client {
             }
         }
 
+        let mut expired = None;
         for (early, answer) in sent {
-            answers.push(match early {
-                Poll::Ready(rows) => rows?,
-                Poll::Pending => answer.await?,
-            });
+            let rows = match early {
+                Poll::Ready(rows) => rows,
+                Poll::Pending => answer.await,
+            };
+            match rows {
+                Err(error) if error.is_disconnection() => return Err(error),
+                // The transaction is aborted, so the server refuses the rest at once.
+                _ if expired.is_some() => {}
+                Ok(rows) => answers.push(rows),
+                Err(error) if error.is_server_timeout() => expired = Some(error),
+                Err(error) => return Err(error),
+            }
         }
-        Ok(())
+        expired.map_or(Ok(()), Err)
     }
 
     async fn fetch_one(&self, statement: &Statement<'_>) -> Result<Vec<Row>> {

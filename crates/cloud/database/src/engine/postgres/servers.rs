@@ -1,10 +1,12 @@
 //! Finds the primary among the hosts of a PostgreSQL URL.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use super::login::{Logins, UrlSource};
 use super::url::{Host, Settings};
@@ -14,12 +16,40 @@ use crate::error::within;
 use crate::{EngineError, Error, Result, lock};
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+/// The length of the further searches that run beside one that waits for a silent host.
+const QUICK_SEARCH: Duration = Duration::from_millis(750);
+const QUICK_SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
 pub(in crate::engine) struct Servers {
     hosts: Vec<Host>,
     logins: Arc<Logins>,
+    choice: Mutex<Choice>,
+}
+
+#[derive(Default)]
+struct Choice {
     /// The server in use, with its address. It is kept for as long as it works.
-    current: Mutex<Option<Host>>,
+    current: Option<Host>,
+    /// The server that was chosen last, even if it is no longer in use.
+    last: Option<Identity>,
+    /// How often that has changed.
+    changes: u64,
+}
+
+type Identity = (String, Option<IpAddr>);
+
+fn identity(host: &Host) -> Identity {
+    (host.name(), host.address)
+}
+
+impl Choice {
+    /// Returns the server in use, which is `found` unless another was chosen meanwhile.
+    fn propose(&mut self, found: &Host) -> Host {
+        let host = self.current.get_or_insert_with(|| found.clone()).clone();
+        let former = self.last.replace(identity(&host));
+        self.changes += u64::from(former.is_some_and(|former| former != identity(&host)));
+        host
+    }
 }
 
 pub(in crate::engine) struct Connected {
@@ -30,7 +60,7 @@ pub(in crate::engine) struct Connected {
 
 impl Servers {
     pub(in crate::engine) fn new(Settings { hosts, login, .. }: Settings) -> Self {
-        Self { hosts, logins: Arc::new(Logins::new(login)), current: Mutex::default() }
+        Self { hosts, logins: Arc::new(Logins::new(login)), choice: Mutex::default() }
     }
 
     pub(in crate::engine) fn follow_login(&self, source: UrlSource) {
@@ -42,23 +72,57 @@ impl Servers {
     }
 
     pub(in crate::engine) fn name(&self) -> String {
-        lock(&self.current).as_ref().map_or_else(|| self.names().join(","), Host::name)
+        lock(&self.choice).current.as_ref().map_or_else(|| self.names().join(","), Host::name)
     }
 
     /// Makes the next connection search all hosts. Returns whether a server was in use.
     pub(in crate::engine) fn forget(&self) -> bool {
-        lock(&self.current).take().is_some()
+        lock(&self.choice).current.take().is_some()
+    }
+
+    pub(in crate::engine) fn changes(&self) -> u64 {
+        lock(&self.choice).changes
     }
 
     pub(in crate::engine) async fn connect(&self) -> Result<Link> {
-        let current = lock(&self.current).clone();
+        self.connect_by(self.search()).await
+    }
+
+    /// Like [`Self::connect`], but notices a promotion within a second, even while its search waits
+    /// for the silent former primary. All front ends then return to their balancer together.
+    pub(in crate::engine) async fn connect_promptly(&self) -> Result<Link> {
+        let quick_searches = async {
+            loop {
+                sleep(QUICK_SEARCH_PAUSE).await;
+                if let Ok(Ok(found)) = timeout(QUICK_SEARCH, self.search()).await
+                    && found.writable
+                {
+                    return found;
+                }
+            }
+        };
+
+        let search = async {
+            tokio::select! {
+                found = self.search() => found,
+                found = quick_searches => Ok(found),
+            }
+        };
+        self.connect_by(search).await
+    }
+
+    /// Connects to the server in use. If there is none, `search` finds one.
+    async fn connect_by(&self, search: impl Future<Output = Result<Connected>>) -> Result<Link> {
+        let current = lock(&self.choice).current.clone();
         if let Some(host) = current {
             return Ok(connect(host, Arc::clone(&self.logins)).await?.link);
         }
-        let found = self.search().await?;
-        let host = lock(&self.current).get_or_insert_with(|| found.host.clone()).clone();
+
+        let found = search.await?;
+        let host = lock(&self.choice).propose(&found.host);
+
         // Concurrent searches can end differently, and all connections must reach one server.
-        if (host.name(), host.address) == (found.host.name(), found.host.address) {
+        if identity(&host) == identity(&found.host) {
             Ok(found.link)
         } else {
             Ok(connect(host, Arc::clone(&self.logins)).await?.link)
@@ -76,6 +140,9 @@ impl Servers {
                 let connected = search_addresses(host, logins).await;
                 connected.map_err(|error| match error {
                     error if !error.is_transient() => error,
+                    Error::TooManyConnections(cause) => {
+                        Error::TooManyConnections(format!("{name}: {cause}"))
+                    }
                     error => {
                         let cause = error.to_string();
                         let cause = cause.trim_start_matches("database: ");
@@ -118,11 +185,18 @@ async fn best(mut attempts: JoinSet<Result<Connected>>) -> Result<Connected> {
     })
 }
 
-/// One error that names each distinct cause.
+/// One error that names each distinct cause. A server that has refused the connection because of a
+/// limit may be the primary, so callers then wait as they do for that.
 fn unavailable(errors: &[Error]) -> Error {
     let cause = |text: String| text.strip_prefix("database: ").unwrap_or(&text).to_owned();
     let causes = BTreeSet::from_iter(errors.iter().map(Error::to_string).map(cause));
-    Error::Unavailable(Vec::from_iter(causes).join("; "))
+    let causes = Vec::from_iter(causes).join("; ");
+
+    if errors.iter().any(|error| matches!(error, Error::TooManyConnections(_))) {
+        Error::TooManyConnections(causes)
+    } else {
+        Error::Unavailable(causes)
+    }
 }
 
 /// Refuses a standby, whose records can be arbitrarily old.
@@ -139,7 +213,7 @@ async fn connect(host: Host, logins: Arc<Logins>) -> Result<Connected> {
             role => Ok(Connected { link, writable: role == "primary", host }),
         }
     };
-    within(CONNECT_DEADLINE, "connecting", attempt).await
+    within(CONNECT_DEADLINE, "connecting", attempt).await.map_err(Error::of_connecting)
 }
 
 #[cfg(test)]
