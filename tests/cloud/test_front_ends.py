@@ -1,7 +1,10 @@
 """Several front ends, their limits, and the operator's commands."""
 
+import contextlib
+import http.client
 import json
 import os
+import ssl
 import time
 
 import pytest
@@ -122,6 +125,50 @@ def test_a_front_end_that_reaches_no_hsm_is_ready_only_while_no_peer_does():
             assert healthy.health()[0] == 503
         wait_for(lambda: ask("/readyz").endswith("503"))
         assert healthy.health("/readyz")[0] == 200
+
+
+@pytest.mark.slow
+def test_a_front_end_that_has_lost_its_database_fails_the_current_probe_and_sheds_its_clients():
+    with Postgres() as postgres, Cloud(database=postgres.url, limits={"cache_staleness_seconds": 600}) as cloud:
+        front_end = cloud.front_end
+
+        def connect():
+            connection = http.client.HTTPSConnection(front_end.address, context=ssl.create_default_context(cafile=cloud.ca), timeout=30)
+            connection.connect()
+            return cloud.enter_context(contextlib.closing(connection))
+
+        def is_last_answer(connection):
+            connection.request("GET", "/livez")
+            response = connection.getresponse()
+            response.read()
+            return response.getheader("Connection") == "close"
+
+        def stays_open(connection, seconds):
+            deadline = time.monotonic() + seconds
+            while time.monotonic() < deadline:
+                if is_last_answer(connection):
+                    return False
+                time.sleep(0.1)
+            return True
+
+        idle, busy = connect(), connect()
+        assert front_end.health("/readyz?current")[0] == 200 and not is_last_answer(idle) and stays_open(busy, 5)
+        assert not is_last_answer(idle)
+
+        with postgres.frozen():
+            # A connection that is in use never ends without notice, which would raise an exception.
+            assert not stays_open(busy, 15)
+            assert [front_end.health(f"/readyz{query}")[0] for query in ("?current", "?strict", "")] == [503, 200, 200]
+            assert idle.sock.recv(1) == b""
+            assert not stays_open(connect(), 10)
+
+        wait_for(lambda: front_end.health("/readyz?current")[0] == 200)
+        assert stays_open(connect(), 5)
+
+        postgres.set("default_transaction_read_only", "on")
+        wait_for(lambda: front_end.health("/readyz?current")[0] == 503)
+        run("psql", "-Xc", "SET default_transaction_read_only = off", "-c", "ALTER SYSTEM RESET ALL", "-c", "SELECT pg_reload_conf()", postgres.url)
+        wait_for(lambda: front_end.health("/readyz?current")[0] == 200)
 
 
 @pytest.mark.slow

@@ -22,6 +22,8 @@ use crate::repoll::repolling;
 
 /// How long requests in progress may take when their connection is to be closed.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a connection asks whether its client should move, and so how often a client does.
+const SHEDDING_INTERVAL: Duration = Duration::from_secs(2);
 /// The content type of Prometheus metrics.
 pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -118,18 +120,51 @@ pub struct Connection {
     pub stop: watch::Receiver<()>,
 }
 
+/// What the requests of a connection share with its timer.
+#[derive(Default)]
+struct Activity {
+    /// Whether a request has begun since the timer last ran.
+    was_used: AtomicBool,
+    is_answering: AtomicBool,
+    /// Whether the next answer is the last.
+    is_closing: AtomicBool,
+}
+
 impl Connection {
     /// Answers requests until the connection ends.
     pub async fn serve<F: Future<Output = Response>>(
-        mut self,
+        self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         answer: impl Fn(Request) -> F,
     ) -> Result<()> {
-        let (answer, used) = (&answer, &AtomicBool::new(false));
+        self.serve_unless(None, stream, answer).await
+    }
+
+    /// Like [`Self::serve`], but ends the connection within four seconds once `sheds` holds.
+    ///
+    /// A request could cross a plain close on its way, and fail. So a connection that is in use ends
+    /// with an answer that says `Connection: close`, and only an idle one is closed outright.
+    pub async fn serve_unless<F: Future<Output = Response>>(
+        mut self,
+        sheds: Option<&(dyn Fn() -> bool + Sync)>,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        answer: impl Fn(Request) -> F,
+    ) -> Result<()> {
+        let (answer, activity) = (&answer, &Activity::default());
         let service = hyper::service::service_fn(|request| async move {
-            used.store(true, Ordering::Relaxed);
-            Ok::<_, Infallible>(answer(request).await)
+            activity.was_used.store(true, Ordering::Relaxed);
+            activity.is_answering.store(true, Ordering::Relaxed);
+            let mut response = answer(request).await;
+            activity.is_answering.store(false, Ordering::Relaxed);
+
+            if activity.is_closing.load(Ordering::Relaxed) {
+                response
+                    .headers_mut()
+                    .insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response)
         });
+
         // With `half_close`, a client that hangs up does not cancel its call halfway.
         let connection = http1::Builder::new()
             .half_close(true)
@@ -140,13 +175,27 @@ impl Connection {
             .max_buf_size(HEADER_BYTES)
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
+
+        let interval = if sheds.is_some() { SHEDDING_INTERVAL } else { self.idle_interval };
+        let mut unused_for = Duration::ZERO;
         loop {
             tokio::select! {
                 served = repolling(&mut connection) => return Ok(served?),
-                () = sleep(self.idle_interval) => if !used.swap(false, Ordering::Relaxed) { break },
+                () = sleep(interval) => {}
                 _ = self.stop.changed() => break,
             }
+
+            let was_used = activity.was_used.swap(false, Ordering::Relaxed);
+            unused_for = if was_used { Duration::ZERO } else { unused_for + interval };
+            let is_idle = !was_used && !activity.is_answering.load(Ordering::Relaxed);
+
+            let is_shed = sheds.is_some_and(|sheds| sheds());
+            activity.is_closing.store(is_shed, Ordering::Relaxed);
+            if is_shed && is_idle || !was_used && unused_for >= self.idle_interval {
+                break;
+            }
         }
+
         connection.as_mut().graceful_shutdown();
         Ok(timeout(DRAIN_TIMEOUT, connection).await??)
     }

@@ -276,6 +276,12 @@ pub struct Database {
     pub staleness_seconds: f64,
     /// Whether calls are refused, because the caches may be outdated.
     pub too_stale: bool,
+    /// Whether a poll has read a writable primary in the last few seconds.
+    pub is_current: bool,
+    /// The server's recent refusal of a connection, with the limits that apply.
+    pub connection_limit: Option<String>,
+    /// The tables that another session keeps locked.
+    pub locked_tables: Vec<String>,
     pub reconnects: u64,
     pub timeouts: u64,
     pub warnings: Vec<String>,

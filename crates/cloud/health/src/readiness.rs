@@ -39,4 +39,11 @@ impl Report {
         let has_waited = seen.age(seen.started) >= GRACE_SECONDS;
         self.is_healthy() || seen.admits_calls() && has_waited && !seen.has_healthier_peer()
     }
+
+    /// Whether `/readyz?current` passes. No front end can tell a failover from its own broken link,
+    /// so this fails for both. The balancer can tell, because in a failover it fails on all at once.
+    #[must_use]
+    pub fn is_current(&self, seen: &Observation) -> bool {
+        self.is_ready(seen) && seen.database.is_current
+    }
 }

@@ -136,6 +136,6 @@ impl Connection {
         };
         let connection =
             http::Connection { keep_alive: !spare, idle_interval: IDLE_INTERVAL, stop };
-        connection.serve(stream, answer).await
+        connection.serve_unless(Some(&|| router.sheds_clients()), stream, answer).await
     }
 }

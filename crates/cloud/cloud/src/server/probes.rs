@@ -1,5 +1,8 @@
 //! `/livez`, `/readyz`, `/healthz` and `/metrics`. They need no credentials, and wait for nothing.
 
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
 use casemate_health::{Report, Severity};
 use casemate_monitor::Monitor;
 use casemate_service::http::OPEN_METRICS;
@@ -8,6 +11,25 @@ use serde_json::{Value, json};
 
 use super::metrics::Metrics;
 use super::{Request, Response, response};
+
+const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The last result of `/readyz?current`. Every open connection asks for it, and they share one report.
+#[derive(Default)]
+pub(super) struct CurrentCheck(Mutex<Option<(Instant, bool)>>);
+
+impl CurrentCheck {
+    pub(super) fn passes(&self, monitor: &Monitor) -> bool {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|(time, _)| time.elapsed() > CHECK_AGE_MAX);
+
+        let check = || {
+            let seen = monitor.observe();
+            (Instant::now(), Report::of(&seen).is_current(&seen))
+        };
+        last.get_or_insert_with(check).1
+    }
+}
 
 fn reply(passed: bool, body: &Value) -> Response {
     response(if passed { 200 } else { 503 }, "application/json", format!("{body}\n"))
@@ -28,12 +50,11 @@ pub(super) fn answer(request: &Request, monitor: &Monitor, metrics: &Metrics) ->
                 report.findings.iter().filter(|finding| finding.severity <= Severity::Degraded);
             let status =
                 public.map(|it| it.summary.clone()).reduce(|all, it| format!("{all} {it}"));
-            let passed = match path {
-                "/healthz" => report.is_healthy(),
-                // A front end of release 0.8 ignores the query, so one balancer serves both releases.
-                _ if request.uri().query() == Some("strict") => {
-                    report.is_ready(&seen) && !seen.is_cut_off
-                }
+            // Earlier releases ignore a query that they do not know, so a balancer can serve both.
+            let passed = match (path, request.uri().query()) {
+                ("/healthz", _) => report.is_healthy(),
+                (_, Some("current")) => report.is_current(&seen),
+                (_, Some("strict")) => report.is_ready(&seen) && !seen.is_cut_off,
                 _ => report.is_ready(&seen),
             };
             let status = status.as_deref().unwrap_or("ok");

@@ -29,6 +29,7 @@ pub(crate) type ResetHandler =
 pub(crate) struct Router {
     monitor: Arc<Monitor>,
     metrics: Arc<Metrics>,
+    current_check: probes::CurrentCheck,
     handlers: SetOnce<(Api, Console, Option<ResetHandler>)>,
 }
 
@@ -36,7 +37,8 @@ impl Router {
     /// A router that answers only the probes.
     pub(crate) fn new(monitor: &Arc<Monitor>) -> Self {
         let metrics = Arc::new(Metrics::new(Arc::clone(monitor)));
-        Self { monitor: Arc::clone(monitor), metrics, handlers: SetOnce::new() }
+        let current_check = probes::CurrentCheck::default();
+        Self { monitor: Arc::clone(monitor), metrics, current_check, handlers: SetOnce::new() }
     }
 
     pub(crate) fn admit_calls(
@@ -56,6 +58,11 @@ impl Router {
             .set((api, console, reset))
             .ok()
             .ok_or_else(|| "calls are admitted already".into())
+    }
+
+    /// Whether clients should connect again, so that their balancer can choose another front end.
+    pub(super) fn sheds_clients(&self) -> bool {
+        !self.current_check.passes(&self.monitor)
     }
 
     /// Serves a connection beyond the limit, so that a busy front end is not taken for dead.

@@ -4,6 +4,7 @@ mod backup;
 mod capacity;
 mod certificates;
 mod clusters;
+mod contention;
 mod continuity;
 mod database;
 mod events;
@@ -36,6 +37,7 @@ pub(crate) const SECTIONS: &[Section] = &[
     front_ends::SECTION,
     machines::SECTION,
     database::SECTION,
+    contention::SECTION,
     clusters::SECTION,
     continuity::SECTION,
     maintenance::SECTION,
