@@ -13,22 +13,26 @@ from typing import Any
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from customer import FAILURES, Customer
+from bystander import Bystander
+from customer import FAILURES, Customer, failure_of
 from history import METADATA, SERVICE
 from ledger import HOLDS, MOOT, Ledger, Probe
+from revocation_prober import RevocationProber, Use
 from tenant import REGION
 
 PAUSE_SECONDS = 0.6
 # So many subjects wait for their revocation. A fault then often loses a revocation but not its subject.
 WAITING_SUBJECTS = 8
 PLAINTEXT = b"secret"
+UNKNOWN_ACCESS_KEY = "InvalidClientTokenId"
 Clients = dict[str, Any]
 Revocation = Callable[[Clients], None]
 
 
 class ApiLoad:
-    def __init__(self, customer: Customer, ledger: Ledger, seed: int) -> None:
+    def __init__(self, customer: Customer, bystander: Bystander, ledger: Ledger, revoked: RevocationProber, seed: int) -> None:
         self.customer, self.ledger, self.chance = customer, ledger, random.Random(seed)
+        self.bystander, self.revoked = bystander, revoked
         self.keys: list[str] = []
         self.waiting: collections.deque[Revocation] = collections.deque()
         self.subjects = itertools.cycle([self.key_to_disable, self.access_key_to_delete, self.deletion_to_cancel, self.grant_to_revoke])
@@ -67,11 +71,15 @@ class ApiLoad:
             self.waiting.popleft()(clients)
         self.waiting.append(next(self.subjects)(clients))
 
-    def revocation(self, service: str, operation: str, probe: Probe, **request: str) -> Revocation:
+    def revocation(self, service: str, operation: str, probe: Probe, use: Use | None, **request: str) -> Revocation:
+        """`use` makes a call that works until the revocation."""
+
         def revoke(clients: Clients) -> None:
             began, response = time.time(), getattr(clients[service], operation)(**request)
             kind = clients[service].meta.method_to_api_mapping[operation]
-            self.ledger.add(began, kind, "/".join(request.values()), [METADATA], probe, response)
+            write = self.ledger.add(began, kind, "/".join(request.values()), [METADATA], probe, response)
+            if use:
+                self.revoked.add(write, use)
 
         return revoke
 
@@ -106,7 +114,10 @@ class ApiLoad:
                 return "the key encrypts"
             return HOLDS
 
-        return self.revocation("kms", "disable_key", self.of_key(probe), KeyId=key)
+        def use(front_end: int) -> str | None:
+            return failure_of(lambda: self.customer.clients[front_end]["kms"].encrypt(KeyId=key, Plaintext=PLAINTEXT))
+
+        return self.revocation("kms", "disable_key", self.of_key(probe), use, KeyId=key)
 
     def deletion_to_cancel(self, clients: Clients) -> Revocation:
         key = self.create_subject(clients)
@@ -116,28 +127,40 @@ class ApiLoad:
             state = kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"]
             return {"Disabled": HOLDS, "PendingDeletion": "its deletion is pending"}.get(state, MOOT)
 
-        return self.revocation("kms", "cancel_key_deletion", self.of_key(probe), KeyId=key)
+        return self.revocation("kms", "cancel_key_deletion", self.of_key(probe), None, KeyId=key)
 
     def grant_to_revoke(self, clients: Clients) -> Revocation:
-        key, grantee = self.create_subject(clients), f"arn:aws:iam::{self.customer.account.id}:root"
-        grant = clients["kms"].create_grant(KeyId=key, GranteePrincipal=grantee, Operations=["Decrypt"])["GrantId"]
+        """The grantee is in another account, so that nothing but the grant lets it use the key."""
+        key, grantee = self.create_subject(clients), f"arn:aws:iam::{self.bystander.account.id}:root"
+        grant = clients["kms"].create_grant(KeyId=key, GranteePrincipal=grantee, Operations=["Encrypt"])["GrantId"]
         probe = self.of_key(lambda kms: "the grant exists" if kms.list_grants(KeyId=key)["Grants"] else HOLDS)
-        return self.revocation("kms", "revoke_grant", probe, KeyId=key, GrantId=grant)
+
+        def use(front_end: int) -> str | None:
+            return failure_of(lambda: self.bystander.encrypt(front_end, f"arn:aws:kms:{REGION}:{self.customer.account.id}:key/{key}"))
+
+        return self.revocation("kms", "revoke_grant", probe, use, KeyId=key, GrantId=grant)
 
     def access_key_to_delete(self, clients: Clients) -> Revocation:
         user = clients["iam"].create_user(UserName=f"user-{next(self.numbers)}")["User"]["UserName"]
         key = clients["iam"].create_access_key(UserName=user)["AccessKey"]
         credentials = Credentials(key["AccessKeyId"], key["SecretAccessKey"])
-        return self.revocation("iam", "delete_access_key", lambda: self.is_refused(credentials), UserName=user, AccessKeyId=key["AccessKeyId"])
 
-    def is_refused(self, credentials: Credentials) -> str:
+        def use(front_end: int) -> str | None:
+            return self.authenticate(credentials, front_end)
+
+        def probe() -> str:
+            failure = use(next(self.probes) % len(self.customer.clients))
+            return HOLDS if failure == UNKNOWN_ACCESS_KEY else failure or "the access key works"
+
+        return self.revocation("iam", "delete_access_key", probe, use, UserName=user, AccessKeyId=key["AccessKeyId"])
+
+    def authenticate(self, credentials: Credentials, index: int) -> str | None:
         """Signs by hand, because a boto3 client for each access key would cost more than the whole load."""
-        front_ends = self.customer.bed.cloud.front_ends
-        front_end, body = front_ends[next(self.probes) % len(front_ends)], "Action=GetCallerIdentity&Version=2011-06-15"
+        front_end, body = self.customer.bed.cloud.front_ends[index], "Action=GetCallerIdentity&Version=2011-06-15"
         request = AWSRequest("POST", f"{front_end.url}/", {"Content-Type": "application/x-www-form-urlencoded"}, body)
         SigV4Auth(credentials, "sts", REGION).add_auth(request)
         try:
             status, answer = front_end.request("POST", "/", body, dict(request.headers))
-        except http.client.HTTPException as error:
+        except (OSError, http.client.HTTPException) as error:
             return repr(error)
-        return HOLDS if "InvalidClientTokenId" in answer else "the access key works" if status == 200 else f"HTTP status {status}"
+        return UNKNOWN_ACCESS_KEY if UNKNOWN_ACCESS_KEY in answer else None if status == 200 else f"HTTP status {status}"

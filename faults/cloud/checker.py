@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import claim_rules
+import serving_rules
 from event_rules import changes_missing_from_the_trail, with_events_as_writes, writes_without_events
 from history import (
     METADATA,
@@ -213,6 +214,14 @@ def claims_are_true(history: History) -> Iterator[Finding]:
         yield from (Finding(time, "false claim", text) for time, text in rule(history))
 
 
+def revocations_hold_in_time(history: History) -> Iterator[Finding]:
+    yield from (Finding(time, "late revocation", text) for time, text in serving_rules.late_revocations(history))
+
+
+def cached_keys_keep_working(history: History) -> Iterator[Finding]:
+    yield from (Finding(time, "cached key", text) for time, text in serving_rules.failed_cached_keys(history))
+
+
 def the_run_ends_in_order(history: History) -> Iterator[Finding]:
     """Without these, a run could pass because nothing was checked."""
     yield from (Finding(it.time, it.rule, it.text) for it in history.of(Problem))
@@ -225,6 +234,7 @@ def the_run_ends_in_order(history: History) -> Iterator[Finding]:
         yield Finding(math.inf, "incomplete", "there are no writes, or some were never verified")
     if all(it.findings for it in history.of(Sample)):
         yield Finding(math.inf, "incomplete", "status was never clean")
+    yield from (Finding(math.inf, "incomplete", text) for text in serving_rules.missing_evidence(history))
     # No fault steals a disk, and the run's installation is not sealed. The zones of its database are not visible.
     for claim in sorted({claim for it in history.of(Sample) for claim in it.claims} - {"survives_theft", "survives_zone"}):
         if not claim_rules.saying(history, claim, "yes"):
@@ -239,6 +249,8 @@ CHECKS: list[Callable[[History], Iterator[Finding]]] = [
     status_reports_an_unreadable_chain,
     clean_status_survives_a_zone,
     claims_are_true,
+    revocations_hold_in_time,
+    cached_keys_keep_working,
     the_run_ends_in_order,
 ]
 

@@ -8,6 +8,7 @@ from history import (
     SERVICE,
     Command,
     DiskLost,
+    FailedReads,
     History,
     Outage,
     Probed,
@@ -43,9 +44,17 @@ def served(history: History) -> Violations:
                 # A short outage can fall between two successful calls, so a denial must last as well.
                 around = [it for it in history.of(Sample) if it.front_end == front_end and sample.time - SERVED_NOTICE <= it.time <= sample.time]
                 is_lasting = failed or all(it.claims.get("served") in answers for it in around)
+                if not failed and has_failed_reads(history, sample):
+                    continue
                 if sample.front_end == front_end and is_lasting and calls[0].ended + SERVED_NOTICE < sample.time and sample.ended < calls[-1].time:
                     result = f"{'writes' if is_write else 'decryptions'} have ended with {calls[-1].failure or 'success'}"
                     yield sample.time, f"front end {front_end} says served: {sample.claims['served']}, but its {result} for {sample.time - calls[0].ended:.0f} s"
+
+
+def has_failed_reads(history: History, sample: Sample) -> bool:
+    """Server errors in the last minute are a reason to deny "served", even if every decryption works."""
+    since = sample.time - SERVED_NOTICE
+    return any(it.front_end == sample.front_end and since <= it.ended and it.time <= sample.ended for it in history.of(FailedReads))
 
 
 def safe(history: History) -> Violations:

@@ -2,18 +2,28 @@
 
 import contextlib
 import time
+from collections.abc import Callable
 from typing import Any
 
 import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from history import Command
-from tenant import REGION
+from tenant import REGION, Account
 from testbed import ZONES, Testbed
 
 # What a call raises when the service is down or refuses it. The CA's file is absent after a disaster.
 FAILURES = (BotoCoreError, ClientError, OSError)
 SERVICES = ("cloudhsmv2", "iam", "kms")
+
+
+def failure_of(call: Callable[[], object]) -> str | None:
+    """The error's code or type, or `None` if the call succeeds."""
+    try:
+        call()
+    except FAILURES as error:
+        return error.response["Error"]["Code"] if isinstance(error, ClientError) else type(error).__name__
+    return None
 
 
 class Customer:
@@ -22,17 +32,21 @@ class Customer:
         self.cluster = self.account.create_cluster().bring_up(zones)
         # For each front end, by service.
         self.clients = [{service: self.client(service, it.url) for service in SERVICES} for it in bed.cloud.front_ends]
+        # The crowd lists this key's grants. It exists before the first round, so every copy has it.
+        self.listed_key = self.clients[0]["kms"].create_key()["KeyMetadata"]["KeyId"]
 
-    def client(self, service: str, url: str) -> Any:
-        credentials = self.account.credentials
+    def client(self, service: str, url: str, account: Account | None = None) -> Any:
+        credentials = (account or self.account).credentials
         keys = {"aws_access_key_id": credentials["AccessKeyId"], "aws_secret_access_key": credentials["SecretAccessKey"]}
         config = Config(retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=15)
         return boto3.client(service, REGION, endpoint_url=url, verify=str(self.bed.cloud.ca), config=config, **keys)
 
     def balanced(self, turn: int = 0) -> dict[str, Any]:
-        """The clients of a front end that should be running, if there is one."""
-        running = [clients for index, clients in enumerate(self.clients) if not self.bed.front_end_faults[index]] or self.clients
-        return running[turn % len(running)]
+        """The clients of a front end that should be running and reach the database, if there is one."""
+        running = [index for index in range(len(self.clients)) if not self.bed.front_end_faults[index]]
+        linked = [index for index in running if not self.bed.links[index].is_stalled]
+        chosen = linked or running or range(len(self.clients))
+        return self.clients[chosen[turn % len(chosen)]]
 
     def describe(self) -> dict[str, Any] | None:
         with contextlib.suppress(*FAILURES, IndexError):

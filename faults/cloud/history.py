@@ -14,6 +14,8 @@ METADATA, SERVICE = "metadata", "service-1"
 NO_STATUS = "`status` failed."
 # The cause of a recovery in which all disks of a cluster roll back.
 SNAPSHOT = "snapshot"
+# The kinds of faults in which the database is slow, full or out of reach, but loses nothing.
+LINK_STALL, LOCKED_TABLE, CONNECTION_LIMIT = DATABASE_FAULTS = "link-stall", "locked-table", "connection-limit"
 
 
 @dataclass(frozen=True)
@@ -217,8 +219,46 @@ class Probed(Event):
 
 
 @dataclass(frozen=True)
+class CachedCall(Event):
+    """An `Encrypt` on one front end, with a key and in an account that never change."""
+
+    ended: float
+    front_end: int
+    failure: str | None
+
+
+@dataclass(frozen=True)
+class RevokedCall(Event):
+    """A call to one front end that the revocation with the id `write` forbids."""
+
+    ended: float
+    front_end: int
+    write: int
+    failure: str | None
+    # Whether the front end passed the sample balancer's first check, both before and after the call.
+    passes_check: bool
+
+
+@dataclass(frozen=True)
+class FailedReads(Event):
+    """One front end ended so many of the crowd's lists with a server error."""
+
+    ended: float
+    front_end: int
+    count: int
+
+
+@dataclass(frozen=True)
+class Silence(Event):
+    """No database server answered on one front end's link between these two times."""
+
+    ended: float
+    front_end: int
+
+
+@dataclass(frozen=True)
 class Outage(Event):
-    """A front end or the database's standby was down."""
+    """A front end, its link to the database or the database's standby was down."""
 
     ended: float
     part: str

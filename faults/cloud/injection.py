@@ -12,9 +12,13 @@ import disk_snapshots
 import rotation
 from checker import READ_BACK_NOTICE
 from claim_rules import EVIDENCE_AGE, SERVED_NOTICE
+from crowd import listing_grants
 from customer import Customer
+from database_link import DIRECTIONS
 from faulty_s3 import UNREADABLE
-from history import METADATA, SERVICE, SNAPSHOT, DiskLost, Outage, Problem, Recovery
+from history import CONNECTION_LIMIT, LINK_STALL, LOCKED_TABLE, METADATA, SERVICE, SNAPSHOT, DiskLost, Outage, Problem, Recovery
+from replicated_database import POOL_SIZE
+from serving_rules import CACHE_STALENESS_SECONDS
 from testbed import ZONES, Testbed, format_time
 
 RESTORE_ATTEMPTS, RESTORE_PAUSE_SECONDS = 6, 5
@@ -22,6 +26,10 @@ RESTORE_ATTEMPTS, RESTORE_PAUSE_SECONDS = 6, 5
 NOTICE_MARGIN_SECONDS = 10
 # Long enough for a false claim of `status` to be a finding.
 OUTAGE_SECONDS, REFUSAL_SECONDS = EVIDENCE_AGE + 5, SERVED_NOTICE + 10
+# Long enough for abandoned statements to use up the server's connections, and for the caches to expire after that.
+LOCK_SECONDS = 40 + CACHE_STALENESS_SECONDS
+# The poll needs one connection, and a write may need two.
+CONNECTIONS_MIN = 3
 
 
 class Abandoned(Exception):
@@ -131,6 +139,37 @@ def refuse_writes(it: Occasion) -> str:
     with it.bed.operator, it.bed.database.refusing_changes_of_keys():
         it.bed.pause(REFUSAL_SECONDS + it.duration)
     return ""
+
+
+def stall_link(it: Occasion) -> str:
+    index = it.chance.randrange(len(it.bed.links))
+    direction = it.chance.choice(DIRECTIONS)
+
+    with it.bed.links[index].stalled(direction):
+        began = time.time()
+        it.bed.pause(CACHE_STALENESS_SECONDS + it.duration)
+        it.bed.recorder.add(Outage(began, time.time(), f"the link of front end {index}"))
+    return f"front end {index}, {direction}"
+
+
+def lock_table(it: Occasion) -> str:
+    # The table does not exist in the middle of a restore.
+    with it.bed.operator:
+        session = it.bed.database.lock_table("kms_grants")
+
+    # The lock ends first, because the crowd waits for its answers.
+    with listing_grants(it.customer), session:
+        it.bed.pause(LOCK_SECONDS + it.duration)
+    return ""
+
+
+def limit_connections(it: Occasion) -> str:
+    limit = it.chance.randrange(CONNECTIONS_MIN, POOL_SIZE - 1)
+    earlier = sum(link.refusals for link in it.bed.links)
+
+    with listing_grants(it.customer), it.bed.database.limiting_connections(limit):
+        it.bed.pause(CACHE_STALENESS_SECONDS + it.duration)
+    return f"{limit} for each front end, {sum(link.refusals for link in it.bed.links) - earlier} refused"
 
 
 def unmount_trail(it: Occasion) -> str:
@@ -326,4 +365,7 @@ KINDS = {
     "restore-at": Kind("the same; `restore --at` the start of this round or an earlier one", lose_everything_and_go_back),
     "add-hsm": Kind("the customer adds an HSM", add_hsm),
     "delete-hsm": Kind("the customer deletes an HSM, which may be the last", delete_hsm),
+    LINK_STALL: Kind("one front end's link to the database stalls in one direction for more than 30 seconds", stall_link),
+    LOCKED_TABLE: Kind("the table of grants is locked for more than a minute, while many clients list grants", lock_table),
+    CONNECTION_LIMIT: Kind("the database allows each front end fewer connections than `pool_size`, under the same load", limit_connections),
 }

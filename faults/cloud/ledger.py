@@ -30,11 +30,13 @@ class Ledger:
         self.probes: list[Probe] = []
         self.lost: set[int] = set()
 
-    def add(self, began: float, kind: str, subject: str, streams: list[str], probe: Probe, response: dict[str, Any] | None = None) -> None:
+    def add(self, began: float, kind: str, subject: str, streams: list[str], probe: Probe, response: dict[str, Any] | None = None) -> int:
+        """Returns the write's id."""
         request_id = response and response["ResponseMetadata"].get("RequestId")
         with self.lock:
             self.recorder.add(Write(began, time.time(), len(self.probes), kind, subject, streams, request_id or None))
             self.probes.append(probe)
+            return len(self.probes) - 1
 
     def verify(self) -> None:
         """Tries every write. A new failure is tried again, in case it was a passing error."""

@@ -63,7 +63,8 @@ class Observer:
             began = time.time()
             done = run(BIN / "casemate-cloud", "status", "--json", "--config", self.bed.cloud.front_ends[index].config, check=False)
         status: dict[str, Any] = json.loads(done.stdout) if done.stdout else {"findings": [{"summary": NO_STATUS, "cause": done.stderr}], "state": {}}
-        daemons = self.daemons(status["state"].get("hosts") or [])
+        # A front end that has lost the database cannot know which HSMs were added or replaced since.
+        daemons = [] if self.bed.links[index].is_stalled else self.daemons(status["state"].get("hosts") or [])
         self.bed.daemons = daemons or self.bed.daemons
         self.views[index] = View(began, status["findings"], cluster)
         is_empty = cluster is not None and not cluster["Hsms"]

@@ -4,8 +4,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from botocore.exceptions import ClientError
-from customer import FAILURES, Customer
+from customer import Customer, failure_of
 from history import Probed
 
 PAUSE_SECONDS = 3
@@ -27,9 +26,6 @@ class Prober:
             self.probe(front_end, True, lambda: kms.tag_resource(KeyId=self.key, Tags=[{"TagKey": "probe", "TagValue": "probe"}]))
 
     def probe(self, front_end: int, is_write: bool, call: Callable[[], object]) -> None:
-        began, failure = time.time(), None
-        try:
-            call()
-        except FAILURES as error:
-            failure = error.response["Error"]["Code"] if isinstance(error, ClientError) else type(error).__name__
+        began = time.time()
+        failure = failure_of(call)
         self.bed.recorder.add(Probed(began, time.time(), front_end, is_write, failure))

@@ -5,7 +5,8 @@ import itertools
 import os
 
 from checker import Finding, check, losses
-from history import Change, Command, Fault, Finished, History, Merged, Recovery, Round, Sample, Started, TrailAudit, Write
+from history import Change, Command, Fault, Finished, History, Merged, Recovery, RevokedCall, Round, Sample, Started, TrailAudit, Write
+from serving_rules import calls_that_must_succeed
 
 EXAMPLES = 3
 
@@ -36,6 +37,8 @@ def summary(history: History, findings: list[Finding]) -> str:
     if audits := history.of(TrailAudit):
         counts += f", {audits[-1].found} of {len(history.of(Change))} changes in the trail"
     lines = [f"seed {started.seed}: {counts}, {excused.total()} excused losses, {len(findings)} findings", *timeline(history)]
+    revoked, cached = sum(it.passes_check for it in history.of(RevokedCall)), len(list(calls_that_must_succeed(history)))
+    lines.append(f"judged: {revoked} calls after a revocation, {cached} calls with a cached key")
     lines += [f"excused: {count} by the {cause}" for cause, count in excused.most_common()]
     for rule in dict.fromkeys(it.rule for it in findings):
         found = [it for it in findings if it.rule == rule]

@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import itertools
 import random
 import signal
 import sys
@@ -19,6 +20,7 @@ import conftest  # noqa: F401 (clears the AWS clients' environment)
 import schedule
 from api_load import ApiLoad
 from auditor import Auditor
+from bystander import Bystander
 from customer import Customer
 from healing import Healer
 from history import Fault, Finished, Problem, Recorder, Round, Started, TrailCheck
@@ -27,6 +29,7 @@ from ledger import Ledger
 from observer import Observer
 from prober import Prober
 from processes import BIN, run
+from revocation_prober import RevocationProber
 from schedule import Planned
 from testbed import Testbed
 from token_load import TokenLoad
@@ -59,9 +62,12 @@ class Run:
     def run(self) -> None:
         """The last round loses everything while `status` is clean, which tests that a restore then has every key."""
         prober = Prober(self.customer)
-        first, second = (functools.partial(prober.run, index) for index in (0, 1))
-        with self.background(self.observer.run), self.background(first), self.background(second):
-            with self.background(ApiLoad(self.customer, self.ledger, self.options.seed).run), self.background(self.tokens.run):
+        bystander = Bystander(self.customer)
+        revoked = RevocationProber(self.bed)
+        load = ApiLoad(self.customer, bystander, self.ledger, revoked, self.options.seed)
+
+        with self.background(self.observer.run), self.on_each_front_end(prober.run, bystander.run, revoked.run):
+            with self.background(load.run), self.background(self.tokens.run):
                 self.settle()
                 deadline = time.monotonic() + self.options.minutes * 60
                 for faults in schedule.rounds(self.options.seed, self.options.kinds):
@@ -85,6 +91,13 @@ class Run:
             finally:
                 stop.set()
                 done.result()
+
+    @contextlib.contextmanager
+    def on_each_front_end(self, *works: Callable[[int, threading.Event], None]) -> Iterator[None]:
+        with contextlib.ExitStack() as running:
+            for work, index in itertools.product(works, range(len(self.bed.cloud.front_ends))):
+                running.enter_context(self.background(functools.partial(work, index)))
+            yield
 
     def settle(self) -> None:
         if not self.healer.heal():

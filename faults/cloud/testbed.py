@@ -1,4 +1,4 @@
-"""A run's installation: two front ends, a replicated database, a pool in three zones, an S3 store and a trail."""
+"""A run's installation: two front ends with their links to a replicated database, a pool in three zones, an S3 store and a trail."""
 
 import collections
 import contextlib
@@ -15,11 +15,13 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from database_link import DatabaseLink
 from history import METADATA, SERVICE, Command, Daemon, DiskLost, HostDown, HostUp, Merged, Recorder, Recovery
-from pool import Host, Pool
+from linked_pool import LinkedPool
+from pool import Host
 from processes import loopback_network
 from recorded_store import RecordedStore
-from replicated_database import ReplicatedDatabase
+from replicated_database import ROLES, ReplicatedDatabase, url_of
 from trail_store import TrailStore
 
 ZONES = "abc"
@@ -80,10 +82,12 @@ class Testbed(contextlib.ExitStack):
         network = self.enter_context(loopback_network())
         self.store = self.enter_context(RecordedStore(f"127.{network}.1.1", s3, prefix, self.recorder))
         self.database = self.enter_context(ReplicatedDatabase(f"127.{network}.2.1", f"127.{network}.2.2"))
+        self.links = [self.enter_context(DatabaseLink(index, self.database.servers, self.recorder)) for index in range(len(ROLES))]
+        urls = [url_of(role, link.addresses) for role, link in zip(ROLES, self.links, strict=True)]
         hosts, hsms = [Host(zone) for zone in ZONES * HOSTS_PER_ZONE], {"service_hsms": 3, "grace_seconds": GRACE_SECONDS}
         self.trail, self.has_trail = TrailStore(Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-trail-")))), has_trail
         stores = {"backup": backup | self.store.settings} | (self.trail.settings if has_trail else {})
-        self.cloud = Pool(hosts, front_ends=2, hsms=hsms, database=self.database.url, **stores)
+        self.cloud = LinkedPool(hosts, urls, hsms=hsms, database=self.database.url, **stores)
         self.cloud.front_end.rename_host("second")
         self.enter_context(self.cloud)
         self.drill_network = f"127.{network}.128.0/17"

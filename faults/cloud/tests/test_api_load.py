@@ -26,7 +26,7 @@ def test_the_key_of_a_revocation_must_not_vanish(subject: str, operation: str, t
         read.side_effect = ClientError({"Error": {"Code": "NotFoundException"}}, "read")
 
     ledger = Ledger(Recorder(tmp_path / "history.jsonl"))
-    revoke = getattr(ApiLoad(customer, ledger, seed=1), subject)(clients)
+    revoke = getattr(ApiLoad(customer, mock.Mock(), ledger, mock.Mock(), seed=1), subject)(clients)
     revoke(clients)
     ledger.verify()
 

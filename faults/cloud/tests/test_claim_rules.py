@@ -7,6 +7,7 @@ from history import (
     Command,
     DiskLost,
     Event,
+    FailedReads,
     History,
     Outage,
     Probed,
@@ -39,6 +40,14 @@ def test_served_may_be_false_for_one_minute() -> None:
 def test_a_lasting_denial_of_a_working_front_end_is_found() -> None:
     assert broken(*calls(None), says(110, served="no"), says(161, served="no")) == ["served"]
     assert broken(*calls(None), says(110, served="yes"), says(161, served="no")) == []
+
+
+def test_only_recent_failures_of_the_same_front_end_justify_a_denial() -> None:
+    denial = [*calls(None), says(110, served="no"), says(161, served="no")]
+    assert broken(*denial, FailedReads(100, 110, 0, 16)) == []
+    for unrelated in FailedReads(90, 100, 0, 16), FailedReads(162, 170, 0, 16), FailedReads(100, 110, 1, 16):
+        assert broken(*denial, unrelated) == ["served"]
+    assert broken(*calls("500"), FailedReads(100, 110, 0, 16), says(161, served="yes")) == ["served"]
 
 
 def test_safe_needs_a_drill_after_the_last_rotation() -> None:
