@@ -257,6 +257,14 @@ class Silence(Event):
 
 
 @dataclass(frozen=True)
+class Restart(Event):
+    """A fault of the database stopped a front end in order to start it again. The old process was gone at `ended`."""
+
+    ended: float
+    front_end: int
+
+
+@dataclass(frozen=True)
 class Outage(Event):
     """A front end, its link to the database or the database's standby was down."""
 

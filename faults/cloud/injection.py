@@ -16,7 +16,7 @@ from crowd import listing_grants
 from customer import Customer
 from database_link import DIRECTIONS
 from faulty_s3 import UNREADABLE
-from history import CONNECTION_LIMIT, LINK_STALL, LOCKED_TABLE, METADATA, SERVICE, SNAPSHOT, DiskLost, Outage, Problem, Recovery
+from history import CONNECTION_LIMIT, LINK_STALL, LOCKED_TABLE, METADATA, SERVICE, SNAPSHOT, DiskLost, Outage, Problem, Recovery, Restart
 from replicated_database import POOL_SIZE
 from serving_rules import CACHE_STALENESS_SECONDS
 from testbed import ZONES, Testbed, format_time
@@ -164,12 +164,19 @@ def lock_table(it: Occasion) -> str:
 
 
 def limit_connections(it: Occasion) -> str:
+    """The limit refuses only new connections, and a running front end has all that it needs. So one front end restarts."""
+    bed = it.bed
     limit = it.chance.randrange(CONNECTIONS_MIN, POOL_SIZE - 1)
-    earlier = sum(link.refusals for link in it.bed.links)
+    index = it.chance.randrange(len(bed.links))
+    earlier_refusals = bed.links[index].refusals
 
-    with listing_grants(it.customer), it.bed.database.limiting_connections(limit):
-        it.bed.pause(CACHE_STALENESS_SECONDS + it.duration)
-    return f"{limit} for each front end, {sum(link.refusals for link in it.bed.links) - earlier} refused"
+    with bed.database.limiting_connections(limit):
+        began = time.time()
+        with bed.front_ends_down([index]):
+            bed.recorder.add(Restart(began, time.time(), index))
+        with listing_grants(it.customer):
+            bed.pause(CACHE_STALENESS_SECONDS + it.duration)
+    return f"{limit} connections, front end {index}, {bed.links[index].refusals - earlier_refusals} refused"
 
 
 def unmount_trail(it: Occasion) -> str:
@@ -367,5 +374,5 @@ KINDS = {
     "delete-hsm": Kind("the customer deletes an HSM, which may be the last", delete_hsm),
     LINK_STALL: Kind("one front end's link to the database stalls in one direction for more than 30 seconds", stall_link),
     LOCKED_TABLE: Kind("the table of grants is locked for more than a minute, while many clients list grants", lock_table),
-    CONNECTION_LIMIT: Kind("the database allows each front end fewer connections than `pool_size`, under the same load", limit_connections),
+    CONNECTION_LIMIT: Kind("the database allows each front end fewer connections than `pool_size`, and one restarts under the same load", limit_connections),
 }

@@ -13,6 +13,7 @@ from history import (
     Fault,
     History,
     Recovery,
+    Restart,
     RevokedCall,
     Round,
     Silence,
@@ -62,7 +63,7 @@ def calls_that_must_succeed(history: History) -> Iterator[CachedCall]:
     """Only a success shows that a front end has cached the key, so each excuse lasts until the next one."""
     faults = [it for it in history.of(Fault) if it.kind in DATABASE_FAULTS]
     for front_end in sorted({it.front_end for it in history.of(CachedCall)}):
-        excuses = [*other_faults(history), *expired_caches(history, front_end)]
+        excuses = [*other_faults(history), *lost_caches(history, front_end)]
         last_success = None
         for call in (it for it in history.of(CachedCall) if it.front_end == front_end):
             is_cached = last_success is not None and not any(start <= call.ended and last_success <= end for start, end in excuses)
@@ -82,7 +83,9 @@ def other_faults(history: History) -> Iterator[Period]:
         yield event.time, min((it.time for it in history.of(Round) if it.time > event.time), default=math.inf)
 
 
-def expired_caches(history: History, front_end: int) -> Iterator[Period]:
+def lost_caches(history: History, front_end: int) -> Iterator[Period]:
+    yield from ((it.time, it.ended) for it in history.of(Restart) if it.front_end == front_end)
+
     for silence in history.of(Silence):
         expiry = silence.time + CACHE_STALENESS_SECONDS - POLL_AGE
         if silence.front_end == front_end and expiry < silence.ended:

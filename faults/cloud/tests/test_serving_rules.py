@@ -17,6 +17,7 @@ from history import (
     Fault,
     History,
     Recovery,
+    Restart,
     RevokedCall,
     Round,
     Silence,
@@ -116,6 +117,11 @@ def test_a_finding_says_when_the_database_last_answered() -> None:
 
 def test_expired_caches_excuse_until_the_key_has_worked_again() -> None:
     assert failures(Silence(110, 150, 0), works(139), fails(151), works(152), fails(153)) == [153]
+
+
+def test_a_restart_excuses_its_front_end_until_the_key_has_worked_again() -> None:
+    assert failures(Restart(110, 112, 0), fails(109), works(111), fails(113), works(114), fails(115)) == [109, 115]
+    assert failures(Restart(110, 112, 1), fails(113)) == [113]
 
 
 def test_another_fault_excuses_from_its_start_until_the_key_works_after_it() -> None:
