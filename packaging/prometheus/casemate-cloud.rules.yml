@@ -152,6 +152,16 @@ groups:
         for: 1d
         labels: {severity: ticket, id: records_unverified}
         annotations: {summary: "Records are not authenticated, so a writer of the database can use any key.", description: "Upgrade all front ends, then run `casemate-cloud rotate credentials --new-key /dev/shm/recovery-new.key`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudTableLocked
+        expr: casemate_cloud_finding{id="table_locked"} > 0
+        for: 5m
+        labels: {severity: page, id: table_locked}
+        annotations: {summary: "Another session has locked a table of the database.", description: "The calls that need the table fail until that session ends its transaction. `pg_locks` names the session. `REINDEX` and `CREATE INDEX` take no such lock with `CONCURRENTLY`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudConnectionsRefused
+        expr: casemate_cloud_finding{id="connections_refused"} > 0
+        for: 5m
+        labels: {severity: ticket, id: connections_refused}
+        annotations: {summary: "The database refuses further connections, so calls wait for the open ones.", description: "Raise the limit that is reached, or lower `pool_size` in the database URL. See \"PostgreSQL\" in the manual. `casemate-cloud status` has the details."}
       - alert: CasemateCloudHsmDown
         expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted and on (job, instance) (casemate_cloud_finding{id="hsms_failed"} > 0) or on (job, instance) (casemate_cloud_finding{id="hsms_failed"} > 0)
         for: 5m

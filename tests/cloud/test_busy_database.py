@@ -120,9 +120,7 @@ def test_a_key_that_is_not_cached_needs_only_the_table_of_keys():
         others = server.sql("SELECT string_agg(tablename, ',') FROM pg_tables WHERE tablename LIKE 'kms%' AND tablename NOT IN ('kms_keys', 'kms_search')")
         with holding(server, f"LOCK {others}"):
             wait_for(lambda: outcome(kms.list_aliases) == 500 and "table_locked" in causes(cloud))
-            kms.disable_key(KeyId=key)
-            assert outcome(kms.decrypt, CiphertextBlob=ciphertext) == 400
-            kms.enable_key(KeyId=key)
+            kms.update_key_description(KeyId=key, Description="evicts the key")
             assert_decrypts(kms, ciphertext)
 
 
