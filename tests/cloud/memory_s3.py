@@ -5,6 +5,7 @@ import bisect
 import collections
 import contextlib
 import email.utils
+import os
 import re
 import tempfile
 import threading
@@ -27,9 +28,9 @@ def area(name):
 class MemoryS3(contextlib.ExitStack):
     """A context manager. Objects are named `BUCKET/KEY`, and the counters are by `area`."""
 
-    def __init__(self, delay):
+    def __init__(self, delay, address=("127.0.0.1", 0)):
         super().__init__()
-        self.delay, self.is_down = delay, False
+        self.delay, self.address, self.is_down = delay, address, False
         self.objects, self.names, self.uploads = {}, [], set()
         self.requests, self.uploaded, self.waiting, self.most_waiting = (collections.Counter() for _ in range(4))
 
@@ -37,24 +38,44 @@ class MemoryS3(contextlib.ExitStack):
         self.credentials = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="casemate-s3-"))) / "credentials"
         self.credentials.write_text("aws_access_key_id = any\naws_secret_access_key = any\n")
         loop = asyncio.new_event_loop()
-        server = loop.run_until_complete(asyncio.start_server(self.serve, "127.0.0.1", 0))
-        self.endpoint = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        server = loop.run_until_complete(asyncio.start_server(self.serve, *self.address))
+        self.endpoint = f"http://{self.address[0]}:{server.sockets[0].getsockname()[1]}"
         thread = threading.Thread(target=loop.run_forever, daemon=True)
         thread.start()
         for step in [loop.close, server.close, thread.join, lambda: loop.call_soon_threadsafe(loop.stop)]:
             self.callback(step)
+        self.callback(lambda: asyncio.run_coroutine_threadsafe(self.disconnect(server), loop).result())
         return self
+
+    @staticmethod
+    async def disconnect(server):
+        """Ends the connections of a client that outlives the server, while their loop still runs."""
+        server.close()
+        connections = asyncio.all_tasks() - {asyncio.current_task()}
+        for connection in connections:
+            connection.cancel()
+        await asyncio.gather(*connections, return_exceptions=True)
 
     def table(self, bucket):
         """The `[backup]` or the `[trail]` table."""
         return {"url": f"s3://{bucket}", "endpoint": self.endpoint, "allow_http": True, "credentials_file": str(self.credentials)}
+
+    def save(self, directory):
+        for name, (content, modified) in self.objects.items():
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_bytes(content)
+            os.utime(directory / name, (modified, modified))
+
+    def load(self, directory):
+        self.objects = {str(it.relative_to(directory)): (it.read_bytes(), it.stat().st_mtime) for it in directory.rglob("*") if it.is_file()}
+        self.names = sorted(self.objects)
 
     def files(self, wanted):
         """The compressed files of an area."""
         return {name: content for name, (content, _) in self.objects.copy().items() if area(name) == wanted and name.endswith(".gz")}
 
     async def serve(self, reader, writer):
-        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
+        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, asyncio.CancelledError, ConnectionError):
             while True:
                 first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")[:-2]
                 (method, target, _), headers = first.split(), dict(line.lower().split(": ", 1) for line in lines)

@@ -22,18 +22,22 @@ from faulty_proxy import FIRST, URL, faulty_proxy
 from installation import Cloud
 from kms_keys import connect, create, create_store, encrypt, import_material, state
 from measured import AttestedCluster, MeasuredHost, tables
+from memory_s3 import MemoryS3
 from own_host import ETC, OwnHost, own_store
 from pool import Host, Pool
 from processes import BIN, ROOT, run, wait_for
+from remedies import wait_for_finding
 from tenant import policy
 from test_recovery_shares import SPLIT, write_passphrases
 from test_sealed_credentials import seal, tpm
+from test_stores import use, wait_for_ids
 from test_trail import SEGMENTS, change, table, wait_until_signed
 
 FIXTURES = ROOT / "tests/cluster/compatibility/cloud"
 STORES, ATTESTED, ROTATED = FIXTURES / "store", FIXTURES / "attested", FIXTURES / "rotated"
 HISTORIES, SEALED, MARKS_AND_CONTENTS = FIXTURES / "histories", FIXTURES / "sealed", FIXTURES / "marks-and-contents"
 PASSPHRASE_HOST, TPM_HOST, MOVED = FIXTURES / "passphrase-host", FIXTURES / "tpm-host", FIXTURES / "moved"
+MOVED_BUCKET = FIXTURES / "moved-bucket"
 # Stored data holds addresses, so fixtures have a network that no other test takes.
 NETWORK = 9
 CONTEXT = {"EncryptionContext": {"purpose": "fixture"}}
@@ -41,6 +45,8 @@ MANIFEST = "fixture.json"
 # In the directory of a rotated installation. `delete_state` leaves these.
 NEW_KEY, OWN_STORE, OWN_TRAIL, CUSTOMER = "recovery-2.key", "tmp-store", "tmp-trail", "tmp-customer"
 OWN_TPM, FORMER_STORE = "tmp-tpm", "tmp-former-store"
+# The folders with the objects of two S3 servers.
+SERVERS = "tmp-first-server", "tmp-second-server"
 # On a sealed host.
 PASSPHRASE_FILE, SECRET_FILE = "passphrase", ETC / "s3-credentials"
 # With the rest of its backups, a cluster of this size just reaches the 512 KiB from which they go to `contents`.
@@ -112,9 +118,14 @@ def shut_down(cloud, cluster, manifest):
     stop_and_tidy(cloud, manifest)
 
 
+def stored_bytes(cloud, account_id):
+    return json.loads(cloud.command("account", "usage", "--json", "--account-id", account_id).stdout)[0]["StoredBytes"]
+
+
 def stop_and_tidy(cloud, manifest):
-    (cloud.directory / MANIFEST).write_text(json.dumps(manifest, indent=1))
     stop(cloud)
+    manifest["stored_bytes"] = stored_bytes(cloud, manifest["account"])
+    (cloud.directory / MANIFEST).write_text(json.dumps(manifest, indent=1))
     cloud.command("stop-hsms")
     # The front end writes these again at each start, and they name this machine's paths.
     for directory in instances(cloud):
@@ -296,7 +307,10 @@ def own_host(backup=OWN_STORE):
 
 
 def write_sealed_host(folder, *binding):
-    """`installation seal` has sealed it before its start, and with one further file. Its recovery key is in shares, and it has no backups."""
+    """`installation seal` has sealed it before its start, and with one further file. Its recovery key is in shares, and it has no backups.
+
+    The shares and the passphrase are on its disk, so it has a record of exposed secrets.
+    """
     with tempfile.TemporaryDirectory() as tpm_state, tpm(tpm_state), own_host() as cloud:
         (cloud.directory / PASSPHRASE_FILE).write_text("open sesame\n")
         secret = os.urandom(16).hex()
@@ -305,7 +319,8 @@ def write_sealed_host(folder, *binding):
         cloud.command("installation", "init", "--recovery-key", "recovery.key", *SPLIT)
         cloud.front_end.start()
         account = cloud.create_account()
-        stop_and_tidy(cloud, {"account": account.id, "root": account.credentials, "secret": secret} | write_keys(account))
+        exposed = wait_for_finding(cloud, "held plaintext secrets")["cause"]
+        stop_and_tidy(cloud, {"account": account.id, "root": account.credentials, "secret": secret, "exposed": exposed} | write_keys(account))
         shutil.rmtree(cloud.directory / OWN_STORE)
         shutil.copytree(tpm_state, cloud.directory / OWN_TPM)
         archive(cloud.directory, folder)
@@ -326,6 +341,54 @@ def write_moved():
         wait_until_shipped(cloud)
         stop_and_tidy(cloud, manifest)
         archive(cloud.directory, MOVED)
+
+
+@contextlib.contextmanager
+def host_with_buckets():
+    """Yields a cloud in /etc/casemate that has not started, two S3 servers, and the three stores that the cloud uses one after another."""
+    with (
+        contextlib.closing(OwnHost(network=NETWORK)) as cloud,
+        MemoryS3(0, (f"127.{NETWORK}.2.1", 9000)) as first,
+        MemoryS3(0, (f"127.{NETWORK}.2.2", 9000)) as second,
+    ):
+        shutil.copy(first.credentials, cloud.directory / "tmp-credentials")
+        places = [(first, "backup/old"), (first, "backup/new"), (second, "backup/new")]
+        stores = [server.table(name) | {"credentials_file": str(ETC / "tmp-credentials")} for server, name in places]
+        cloud.settings["backup"] = stores[-1]
+        yield cloud, (first, second), stores
+
+
+def write_moved_bucket():
+    """Its store moved to another URL, and then to another server under that URL. Each mark has its successor's server."""
+    with host_with_buckets() as (cloud, (first, second), stores):
+        cloud.settings["backup"] = stores[0]
+        cloud.front_end.configure()
+        cloud.command("installation", "init", "--recovery-key", "recovery.key")
+        cloud.front_end.start()
+        account = cloud.create_account()
+        wait_until_shipped(cloud)
+
+        cloud.command("backup", "move", "--to", stores[1]["url"])
+        use(cloud, stores[1])
+        wait_for(lambda: marks(first) == 2)
+
+        stop(cloud)
+        second.objects = {name: it for name, it in first.objects.items() if name.startswith("backup/new/")}
+        second.names = sorted(second.objects)
+        use(cloud, stores[2])
+        wait_for(lambda: marks(first) == 3)
+        wait_for_ids(cloud)
+
+        manifest = {"account": account.id, "root": account.credentials} | write_keys(account)
+        wait_until_shipped(cloud)
+        stop_and_tidy(cloud, manifest)
+        for server, folder in zip((first, second), SERVERS, strict=True):
+            server.save(cloud.directory / folder)
+        archive(cloud.directory, MOVED_BUCKET)
+
+
+def marks(server):
+    return sum("/claims/move-" in it for it in server.names)
 
 
 def attested_pool():
@@ -363,12 +426,15 @@ def extract(fixture, directory):
         contents.extractall(directory)
 
 
+def release_of(fixture):
+    return tuple(map(int, fixture.name.split(".")[:2]))
+
+
 def unpack(fixture, cloud):
     """Fills the directory of a cloud that has not started, and returns the fixture's manifest."""
     extract(fixture, cloud.directory)
     cloud.front_end.configure()
-    release = tuple(map(int, fixture.name.split(".")[:2]))
-    return json.loads((cloud.directory / MANIFEST).read_text()) | {"release": release}
+    return json.loads((cloud.directory / MANIFEST).read_text()) | {"release": release_of(fixture)}
 
 
 if __name__ == "__main__":
@@ -380,4 +446,5 @@ if __name__ == "__main__":
     write_sealed_host(PASSPHRASE_HOST, "--passphrase-file", PASSPHRASE_FILE)
     write_sealed_host(TPM_HOST, "--tpm")
     write_moved()
+    write_moved_bucket()
     write_attested()

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import itertools
 import json
 import os
 import re
@@ -31,6 +32,7 @@ from released import (
     HISTORIES,
     MARKS_AND_CONTENTS,
     MOVED,
+    MOVED_BUCKET,
     NETWORK,
     NEW_KEY,
     OWN_STORE,
@@ -41,19 +43,25 @@ from released import (
     ROTATED,
     SEALED,
     SECRET_FILE,
+    SERVERS,
     STORES,
     TPM_HOST,
     attested_pool,
     extract,
+    host_with_buckets,
+    marks,
     own_host,
+    release_of,
     self_contained_cloud,
+    stored_bytes,
     unpack,
 )
-from remedies import status
+from remedies import status, wait_for_finding
 from tenant import ADMIN, Account, Cluster, refused
 from test_histories import verdicts
 from test_recovery_shares import keys, write_passphrases
 from test_sealed_credentials import assert_no_plaintext, tpm
+from test_stores import wait_for_ids
 from test_trail import change, faults, wait_until_signed
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can seal a host, or mount its /etc/casemate")
@@ -61,8 +69,15 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can seal a 
 
 def fixture_for_each(folder):
     """The tests of all releases but the newest are slow."""
-    *older, newest = sorted(folder.glob("*.tar.*"))
+    *older, newest = sorted(folder.glob("*.tar.*"), key=release_of)
     return pytest.fixture(params=[*(pytest.param(it, marks=pytest.mark.slow) for it in older), newest], ids=lambda path: path.name)
+
+
+def for_each_since(release, fixture, folder):
+    """Limits a test to the releases that wrote what it reads."""
+    archives = [it for it in sorted(folder.glob("*.tar.*")) if release_of(it) >= release]
+    assert archives
+    return pytest.mark.parametrize(fixture, archives, indirect=True, ids=lambda path: path.name)
 
 
 @fixture_for_each(FIXTURES)
@@ -126,6 +141,15 @@ def moved(request):
         yield cloud, unpack(request.param, cloud)
 
 
+@fixture_for_each(MOVED_BUCKET)
+def moved_bucket(request):
+    with host_with_buckets() as (cloud, servers, stores):
+        written = unpack(request.param, cloud)
+        for server, folder in zip(servers, SERVERS, strict=True):
+            server.load(cloud.directory / folder)
+        yield cloud, written, servers, stores
+
+
 @fixture_for_each(ATTESTED)
 def attested(request):
     with contextlib.closing(attested_pool()) as cloud:
@@ -182,6 +206,18 @@ def test_keys_principals_and_clusters_of_a_release_work(released):
         assert "rotate credentials" in cloud.command("check-records", check=False).stderr
     else:
         assert "are authentic" in cloud.command("check-records").stdout
+
+
+@pytest.mark.slow
+@for_each_since((0, 9), "released", FIXTURES)
+def test_the_stored_bytes_of_a_release_are_read_and_charged_further(released):
+    cloud, written = released
+    # No front end has run yet, so nothing has measured the records again.
+    assert stored_bytes(cloud, written["account"]) == written["stored_bytes"] > 0
+
+    cloud.front_end.start()
+    create(Account(cloud, written["account"], written["root"]).kms, Description="d" * 8192)
+    assert 8192 < stored_bytes(cloud, written["account"]) - written["stored_bytes"] < 3 * 8192
 
 
 @pytest.mark.parametrize("source", ["disk", pytest.param("store", marks=pytest.mark.slow)])
@@ -320,6 +356,58 @@ def test_the_seal_of_a_release_opens_with_its_passphrase_or_with_shares_of_the_r
 @needs_root
 def test_the_seal_of_a_release_opens_with_its_tpm(tpm_host):
     assert_unseals(*tpm_host)
+
+
+def assert_reports_exposures(cloud, written, *options):
+    cloud.command("installation", "unseal", *options)
+    cloud.front_end.start()
+    assert wait_for_finding(cloud, "held plaintext secrets")["cause"] == written["exposed"]
+    assert "the recovery key in /etc/casemate/recovery-1.key" in written["exposed"]
+
+
+@pytest.mark.slow
+@needs_root
+@for_each_since((0, 9), "tpm_host", TPM_HOST)
+def test_a_recovery_key_that_a_release_has_seen_on_the_disk_still_counts(tpm_host):
+    assert_reports_exposures(*tpm_host)
+
+
+@pytest.mark.slow
+@needs_root
+@for_each_since((0, 9), "passphrase_host", PASSPHRASE_HOST)
+def test_a_passphrase_that_a_release_has_seen_on_the_disk_still_counts(passphrase_host):
+    cloud, written = passphrase_host
+    assert_reports_exposures(cloud, written, *keys("recovery-1.key", "recovery-3.key"))
+    assert "passphrase" in written["exposed"]
+
+
+@pytest.mark.slow
+@needs_root
+def test_each_former_bucket_of_a_release_names_the_server_of_its_successor(moved_bucket):
+    cloud, written, _, stores = moved_bucket
+    delete_state(cloud)
+
+    def restore_all(store, **options):
+        cloud.settings["backup"] = store
+        cloud.front_end.configure()
+        return cloud.command("restore", "all", *keys("recovery.key"), **options)
+
+    for former, successor in itertools.pairwise(stores):
+        assert f"has moved to {successor['url']} at {successor['endpoint']}" in restore_all(former, check=False).stderr
+    restore_all(stores[-1])
+    cloud.front_end.start()
+    assert_keys_work(Account(cloud, written["account"], written["root"]), written)
+
+
+@pytest.mark.slow
+@needs_root
+def test_an_upgraded_installation_finds_the_marks_in_its_former_buckets_complete(moved_bucket):
+    cloud, written, servers, _ = moved_bucket
+    cloud.front_end.start()
+    assert_keys_work(Account(cloud, written["account"], written["root"]), written)
+    wait_until_shipped(cloud)
+    wait_for_ids(cloud)
+    assert [marks(it) for it in servers] == [3, 0]
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from kmip_wire import Kmip, Kmip2, Refused, attribute, named, uid
 from released_objects import FIXTURES, GCM, ReleasedCluster, plain
 from test_kmip_model import key_value
 
-*OLDER, NEWEST = sorted(FIXTURES.glob("*.tar.gz"))
+*OLDER, NEWEST = sorted(FIXTURES.glob("*.tar.gz"), key=lambda it: [int(part) for part in it.name.split(".")[:3]])
 
 
 def for_each_release(*without):
