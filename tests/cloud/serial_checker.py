@@ -14,8 +14,8 @@ from serial_model import GRANTEE, INVALID, OK, READ, Call, Quotas, State, change
 LAG_SECONDS = 30
 
 
-def violations(calls: list[Call], events: dict[str, list[str]], initial: State, quotas: Quotas, older: int | None = None) -> list[str]:
-    """`events` has the outcomes of each call's events, by the call's id. `older` is the front end that runs the previous release.
+def violations(calls: list[Call], events: dict[str, list[str]], initial: State, quotas: Quotas) -> list[str]:
+    """`events` has the outcomes of each call's events, by the call's id.
 
     Every call without an outcome must have ended before the reads.
     """
@@ -24,8 +24,8 @@ def violations(calls: list[Call], events: dict[str, list[str]], initial: State, 
     committed = [replace(it, outcome=OK, end=before_reads) for it in calls if it.outcome is None and OK in events.get(it.id, [])]
     history = [it for it in calls if it.outcome is not None] + committed
     found += [f"{call} was accepted" for call in history if call.operation == INVALID and call.outcome == OK]
-    history = [it for it in history if it.operation != INVALID and not has_lost_a_race(it, history, older)]
-    return found + Search(history, quotas, older).run(initial)
+    history = [it for it in history if it.operation != INVALID and not has_lost_a_race(it, history)]
+    return found + Search(history, quotas).run(initial)
 
 
 def has_its_event(call: Call, outcomes: list[str]) -> bool:
@@ -49,13 +49,12 @@ def rivals(call: Call, history: list[Call]) -> list[Call]:
     return [it for it in history if it is not call and is_change(it) and (it.table, it.name) == (call.table, call.name) and overlap(call, it)]
 
 
-def has_lost_a_race(call: Call, history: list[Call], older: int | None) -> bool:
-    """Whether a concurrent change explains an error that no serial order has. Clients retry it, except one of release 0.8.0."""
-    conflict = "KMSInvalidState" if call.front_end == older else "ServiceUnavailable"
-    if call.outcome == conflict and call.operation in ("UpdateAlias", "DeleteAlias") and rivals(call, history):
-        return True
+def has_lost_a_race(call: Call, history: list[Call]) -> bool:
+    """Whether a concurrent change explains an error that no serial order has. Clients retry it."""
     if call.outcome != "ServiceUnavailable":
         return False
+    if call.operation in ("UpdateAlias", "DeleteAlias") and rivals(call, history):
+        return True
     keys = {call.table[1]}
     if call.table[0] == "aliases":
         # Moving or deleting an alias also needs a permission on its present key.
@@ -65,8 +64,8 @@ def has_lost_a_race(call: Call, history: list[Call], older: int | None) -> bool:
 
 
 class Search:
-    def __init__(self, history: list[Call], quotas: Quotas, older: int | None):
-        self.calls, self.quotas, self.older = sorted(history, key=lambda it: it.end), quotas, older
+    def __init__(self, history: list[Call], quotas: Quotas):
+        self.calls, self.quotas = sorted(history, key=lambda it: it.end), quotas
         self.permissions = [permissions(it) for it in self.calls]
         self.tables = [{call.table, *(it.table for it in needed)} for call, needed in zip(self.calls, self.permissions, strict=True)]
         self.started = [{index for index, it in enumerate(self.calls) if it.start <= call.end} for call in self.calls]
@@ -75,10 +74,8 @@ class Search:
         self.waived = [self.waived_errors(it) for it in self.calls]
 
     def waived_errors(self, call: Call) -> set[str]:
-        """A grantee's permission comes from a cache. Release 0.8.0 also looks for the grant that it revokes before it takes the lock."""
+        """A grantee's permission comes from a cache."""
         revocations = [it for it in self.calls if it.operation == "RevokeGrant" and it.table == call.table]
-        if call.operation == "RevokeGrant" and call.front_end == self.older and rivals(call, revocations):
-            return {"NotFound"}
         if call.caller == GRANTEE and any(it.name == permissions(call)[-1].name and may_miss(call, it) for it in revocations):
             return {"AccessDenied"}
         return set()

@@ -24,6 +24,7 @@ CredentialsUnreadable ListenerFails CredentialsUnsealed NoFailover MachineFault 
 ClustersFull ClustersFilling KeyStoreFails KeyStoreDown PendingDeletionCalled KeyMaterialExpires TenantBackupsDamaged BackupsErased StoreBesideHsms
 StoreUnsupported DrillNeeded QueueBehind TrustIgnored EvidenceMissing
 FrontEndMissing DiskFault QuotaNotEnforced RecordsTooLarge BackupStoreMoved BindingFails PlaintextSecrets ClientsAddressFails
+FullBackupOverdue RetentionFails TaskFails
 """
 # A metric, its label, the label's values, and a value that shows a fault.
 LABELLED_FAULTS = [

@@ -15,7 +15,7 @@ INITIAL = (
     | {("attached", it): PRESENT for it in ("ana", "ben")}
     | {("policy", "key"): frozenset({("", IN_KEY_POLICY)}), ("grants", "key"): frozenset({(PARENT_GRANT, "")})}
 )
-IDS, OLDER = itertools.count(), 2
+IDS = itertools.count()
 
 
 def call(start, end, operation, outcome=OK, of="", **members):
@@ -47,7 +47,7 @@ def read(kind, of="", **entries):
 
 
 def check(calls, events=None):
-    return violations(calls, {it.id: [OK] for it in calls if is_change(it)} | (events or {}), INITIAL, QUOTAS, OLDER)
+    return violations(calls, {it.id: [OK] for it in calls if is_change(it)} | (events or {}), INITIAL, QUOTAS)
 
 
 DEACTIVATION, DETACHMENT = call(1, 4, "DeactivateAccessKey", of="ana"), call(1, 4, "DetachUserPolicy", of="ana")
@@ -92,10 +92,7 @@ CASES = {
         [key_policy(1, 2, front_end=1)], tag(3, 4, "ServiceUnavailable"), tag(3 + LAG_SECONDS, 4 + LAG_SECONDS, "ServiceUnavailable"),
     ),
     "a conflict has no race": ([alias(1, 2), alias(3, 5, verb="Delete")], alias(4, 6, "ServiceUnavailable", "Delete"), alias(6, 7, "ServiceUnavailable", "Delete")),
-    "a grant is revoked twice": ([PARENT_REVOCATION], replace(PARENT_REVOCATION, id="", front_end=OLDER), replace(PARENT_REVOCATION, id="")),
-    "a grant is revoked again later": (
-        [PARENT_REVOCATION], grant(3, 6, OK, "Revoke", PARENT_GRANT, front_end=OLDER), grant(5, 6, OK, "Revoke", PARENT_GRANT, front_end=OLDER),
-    ),
+    "a grant is revoked twice": ([PARENT_REVOCATION], replace(PARENT_REVOCATION, id="", outcome="NotFound"), replace(PARENT_REVOCATION, id="")),
 }
 
 

@@ -53,7 +53,7 @@ def assert_serial(cloud, seeds, older=None, faults=None):
         workload.read_final_state()
         calls, events = workload.history()
         print(f"SEED={workload.seed} SEEDS=1: {Counter(it.outcome for it in calls)}")
-        found = violations(calls, events, workload.initial, QUOTAS, older)
+        found = violations(calls, events, workload.initial, QUOTAS)
         assert not found, "\n".join(found)
 
 

@@ -93,8 +93,6 @@ def test_a_mark_of_the_previous_release_gets_its_server_or_is_reported(old_serve
             with previous_front_end(cloud):
                 use(cloud, former)
                 cloud.command("backup", "move", "--to", present["url"])
-                use(cloud, present)
-                wait_for_ids(cloud)
             assert moves(old) + moves(new) == 1
 
             use(cloud, present)
