@@ -46,7 +46,7 @@ groups:
         expr: casemate_cloud_finding{id="front_end_missing"} > 0
         for: 5m
         labels: {severity: ticket, id: front_end_missing}
-        annotations: {summary: "The front end on another machine hangs, was killed, or cannot reach the database.", description: "Restart it, or start another in its place. If you have removed it for good, run `casemate-cloud installation forget-standbys`. `casemate-cloud status` has the details."}
+        annotations: {summary: "The front end on another machine hangs, was killed, or cannot reach the database.", description: "Run `casemate-cloud status` on its machine. If it cannot reach the database, repair the network, because a restart would empty its caches. Otherwise restart it, or start another in its place. If you have removed it for good, run `casemate-cloud installation forget-standbys`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudSettingsDiffer
         expr: casemate_cloud_finding{id="settings_differ"} > 0
         for: 30m
@@ -86,22 +86,27 @@ groups:
         expr: casemate_cloud_finding{id="machines_lost"} > 0
         for: 1m
         labels: {severity: page, id: machines_lost}
-        annotations: {summary: "Too few machines answer to elect the database's primary.", description: "Start the other machines and their etcd, or repair the network to them. If they are lost for good, list new ones in the inventory, and run `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine. `casemate-cloud status` has the details."}
+        annotations: {summary: "Too few machines answer to elect the database's primary.", description: "Check the network to the other machines, which may be serving without this one. If they are down, start them and their etcd. If they are lost for good, list new ones in the inventory, and run `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine. `casemate-cloud status` has the details."}
       - alert: CasemateCloudDatabaseDown
         expr: casemate_cloud_finding{id="no_primary"} > 0
         for: 1m
         labels: {severity: page, id: no_primary}
-        annotations: {summary: "The database has no primary.", description: "Start every machine and its Patroni, which then elects one within a minute. `casemate-cloud status` has the details."}
+        annotations: {summary: "The database has no primary.", description: "Make sure that every machine and its Patroni run and reach each other. Patroni then elects a primary within a minute. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNoFailover
         expr: casemate_cloud_finding{id="etcd_no_majority"} > 0
         for: 2m
         labels: {severity: page, id: etcd_no_majority}
         annotations: {summary: "etcd has no majority, so the loss of any machine would stop the database.", description: "Run `systemctl start etcd` on those machines, and restart nothing else until then. If their etcd has lost its data, run `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine. `casemate-cloud status` has the details."}
       - alert: CasemateCloudMachineFault
+        expr: casemate_cloud_finding{id="link_broken"} > 0
+        for: 5m
+        labels: {severity: ticket, id: link_broken}
+        annotations: {summary: "The network link between one machine and another is broken.", description: "Repair the routes, the tunnel or the firewall between these machines. Restart neither, because both catch up by themselves. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudMachineFault
         expr: casemate_cloud_finding{id="machine_fault"} > 0
         for: 5m
         labels: {severity: ticket, id: machine_fault}
-        annotations: {summary: "The machine of a database server has a fault.", description: "Start, rebuild or replace it. `casemate-cloud status` has the details."}
+        annotations: {summary: "The machine of a database server has a fault, or is unreachable.", description: "Check the network to it. If the machine itself is at fault, start, rebuild or replace it. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNoFailover
         expr: casemate_cloud_finding{id="failover_paused"} > 0
         for: 30m
@@ -131,7 +136,7 @@ groups:
         expr: casemate_cloud_finding{id="standby_missing"} > 0
         for: 5m
         labels: {severity: ticket, id: standby_missing}
-        annotations: {summary: "Not all of the database's known standbys replicate.", description: "Start or rebuild the missing standby. If you have removed it for good, run `casemate-cloud installation forget-standbys`. `casemate-cloud status` has the details."}
+        annotations: {summary: "Not all of the database's known standbys replicate.", description: "Check that the missing standby runs and reaches the primary, and read its log. If you have removed it for good, run `casemate-cloud installation forget-standbys`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudStandbyMissing
         expr: casemate_cloud_finding{id="replication_asynchronous"} > 0
         for: 5m
@@ -171,7 +176,7 @@ groups:
         expr: casemate_cloud_service_cluster_majority == 0 and on (job, instance) (casemate_cloud_finding{id="no_majority"} > 0 or on (job, instance) casemate_cloud_service_cluster_majority == 0) or on (job, instance) (casemate_cloud_finding{id="no_majority"} > 0 or on (job, instance) casemate_cloud_service_cluster_majority == 0)
         for: 1m
         labels: {severity: page, id: no_majority}
-        annotations: {summary: "The service cluster of some keys has no majority.", description: "Bring the HSMs back with their disks; the reconciler starts those that have stopped. If most disks are lost, stop the front ends and run `casemate-cloud cluster recover`, which restores the cluster. `casemate-cloud status` has the details."}
+        annotations: {summary: "The service cluster of some keys has no majority within reach.", description: "Check the network to the HSMs, and bring back those that are down, with their disks; the reconciler starts those that have stopped. If most disks are lost, stop the front ends and run `casemate-cloud cluster recover`, which restores the cluster. `casemate-cloud status` has the details."}
       - alert: CasemateCloudHsmDown
         expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted and on (job, instance) (casemate_cloud_finding{id="cluster_not_set_up"} > 0) or on (job, instance) (casemate_cloud_finding{id="cluster_not_set_up"} > 0)
         for: 5m
@@ -181,7 +186,7 @@ groups:
         expr: casemate_cloud_service_cluster_hsms_healthy < casemate_cloud_service_cluster_hsms_wanted and on (job, instance) (casemate_cloud_finding{id="hsm_down"} > 0) or on (job, instance) (casemate_cloud_finding{id="hsm_down"} > 0)
         for: 5m
         labels: {severity: ticket, id: hsm_down}
-        annotations: {summary: "A service cluster has too few healthy HSMs.", description: "The reconciler restarts or replaces them. If this lasts, fix the cause. `casemate-cloud status` has the details."}
+        annotations: {summary: "A service cluster has too few healthy HSMs within reach.", description: "The reconciler restarts or replaces those that have failed. If this lasts, fix the cause, which can also be the network to them. `casemate-cloud status` has the details."}
       - alert: CasemateCloudClusterLostWrites
         expr: casemate_cloud_finding{id="credentials_outdated"} > 0
         for: 1m
@@ -276,7 +281,7 @@ groups:
         expr: casemate_cloud_pool_hosts{state="unusable"} > 0 and on (job, instance) (casemate_cloud_finding{id="host_fault"} > 0) or on (job, instance) (casemate_cloud_finding{id="host_fault"} > 0)
         for: 10m
         labels: {severity: ticket, id: host_fault}
-        annotations: {summary: "The host of an HSM or a spare has a fault.", description: "Repair it. If it is gone for good, replace it in `pool.hosts`. `casemate-cloud status` has the details."}
+        annotations: {summary: "The host of an HSM or a spare has a fault, or is unreachable.", description: "Repair it, or the network to it. If it is gone for good, replace it in `pool.hosts`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNoSpareHost
         expr: sum without (zone) (casemate_cloud_pool_free_hosts) == 0 and on (job, instance) (casemate_cloud_finding{id="no_spare_host"} > 0) or on (job, instance) (casemate_cloud_finding{id="no_spare_host"} > 0)
         for: 30m
@@ -296,12 +301,12 @@ groups:
         expr: casemate_cloud_pool_network_faults{part!="hsm"} > 0 and on (job, instance) (casemate_cloud_finding{id="relay_fault"} > 0) or on (job, instance) (casemate_cloud_finding{id="relay_fault"} > 0)
         for: 5m
         labels: {severity: ticket, id: relay_fault}
-        annotations: {summary: "A relay that is in use, or one of its links, has a fault.", description: "Check the relay's service, and that its links are up and have no address. `casemate-cloud status` has the details."}
+        annotations: {summary: "A relay that is in use, or one of its links, has a fault, or is unreachable.", description: "Check the relay's service and the network to it, and that its links are up and have no address. `casemate-cloud status` has the details."}
       - alert: CasemateCloudNetworkFault
         expr: casemate_cloud_pool_network_faults{part!="hsm"} > 0 and on (job, instance) (casemate_cloud_finding{id="idle_relay_fault"} > 0) or on (job, instance) (casemate_cloud_finding{id="idle_relay_fault"} > 0)
         for: 5m
         labels: {severity: ticket, id: idle_relay_fault}
-        annotations: {summary: "An unused relay, or one of its links, has a fault.", description: "Check the relay's service, and that its links are up and have no address. `casemate-cloud status` has the details."}
+        annotations: {summary: "An unused relay, or one of its links, has a fault, or is unreachable.", description: "Check the relay's service and the network to it, and that its links are up and have no address. `casemate-cloud status` has the details."}
       - alert: CasemateCloudClustersFull
         expr: casemate_cloud_finding{id="clusters_full"} > 0
         for: 1m
@@ -351,7 +356,7 @@ groups:
         expr: casemate_cloud_finding{id="key_store_down"} > 0
         for: 5m
         labels: {severity: page, id: key_store_down}
-        annotations: {summary: "The custom key store of a tenant fails, because its HSMs are down.", description: "Bring back the HSMs of its cluster. `casemate-cloud status` has the details."}
+        annotations: {summary: "The custom key store of a tenant fails, because its HSMs do not answer.", description: "Check the network to the HSMs of its cluster, and bring back those that are down. `casemate-cloud status` has the details."}
       - alert: CasemateCloudKeyStoreFails
         expr: casemate_cloud_finding{id="key_store_fails"} > 0
         for: 15m

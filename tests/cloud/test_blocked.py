@@ -101,7 +101,7 @@ def test_an_hsm_moves_back_to_its_zone_after_a_slow_reboot():
         assert wait_for_finding(cloud, f"service-1 {EXPOSED}")["remedy"] == [{"do": "add_host", "zone": "c"}]
         assert zones_of(cloud, "service-1") == "aab"
         assert cloud.front_end.metrics()['zone_exposed_clusters{owner="provider"}'] == 1
-        one_fault = [f"WARNING: The host {slow.address} has a fault.", "WARNING: There is no backup store, so losing this machine's disks loses all keys."]
+        one_fault = [f"WARNING: The host {slow.address} is unreachable from here.", "WARNING: There is no backup store, so losing this machine's disks loses all keys."]
         wait_for(lambda: list(printed_steps(cloud)) == one_fault, lambda: cloud.command("status", check=False).stdout)
 
         slow.start()
@@ -110,7 +110,7 @@ def test_an_hsm_moves_back_to_its_zone_after_a_slow_reboot():
         wait_until_gone(cloud, EXPOSED)
         for host in cloud.hosts[0], cloud.hosts[3]:
             host.kill()
-        wait_for(lambda: "service-1 has 2 of 3 healthy HSMs." in findings(cloud), lambda: findings(cloud))
+        wait_for(lambda: "service-1 has 2 of 3 healthy HSMs within reach." in findings(cloud), lambda: findings(cloud))
         assert decrypts()
 
 

@@ -131,7 +131,7 @@ def test_health_follows_what_kms_can_do():
 
         first, *others = instances(cloud, "service-1")
         lose(*others)
-        wait_for(lambda: front_end.health() == (200, "The service cluster service-1 has no majority."), front_end.health)
+        wait_for(lambda: front_end.health() == (200, "The service cluster service-1 has no majority within reach."), front_end.health)
         assert account.kms.decrypt(CiphertextBlob=blob["CiphertextBlob"])["Plaintext"] == b"x"
 
         lose(first)

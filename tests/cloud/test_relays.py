@@ -154,7 +154,7 @@ def two_customers_follow_the_page_and_lose_a_zone():
             more()
             site.zones["a"].lose()
             more()
-            site.wait_for_finding("The relay of zone a has a fault.")
+            site.wait_for_finding("The relay of zone a has a fault, or is unreachable.")
             assert site.front_end.metrics()['pool_network_faults{part="relay"}'] == 1
             site.front_end.kill()
             site.zones["b"].relay.process.kill()
@@ -230,7 +230,7 @@ def a_relay_keeps_customers_apart_and_reports_its_links():
             return "the relay asks for another HSM" in (host.directory / "log").read_text()
 
         wait_for(is_refused_by_name)
-        site.wait_for_finding("The relay of zone b has a fault.")
+        site.wait_for_finding("The relay of zone b has a fault, or is unreachable.")
         run(*zone.exec, "nft", "delete table inet test")
         site.wait_for_finding("The link other in zone b")
         assert not first.member.connect(address)

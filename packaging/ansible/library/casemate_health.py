@@ -33,7 +33,7 @@ def survivable() -> dict[str, Any]:
     claim = report["claims"]["survives"]
     if claim["answer"] == "no" or claim["answer"] != "yes" and report["state"]["database_machines"]:
         raise StepError(f"the installation may not survive the loss of a machine: {claim['reason']}")
-    if faults := [describe(it) for it in report["findings"] if it["id"] in ("machine_fault", "relay_fault", "key_store_down")]:
+    if faults := [describe(it) for it in report["findings"] if it["id"] in ("machine_fault", "link_broken", "relay_fault", "key_store_down")]:
         raise StepError(" ".join(faults))
     return report
 

@@ -15,6 +15,8 @@ pub(crate) enum Subject {
     Daemon(String),
     Host(Ipv4Addr),
     Machine(String),
+    /// The network between two machines.
+    Link([String; 2]),
     /// The relay of this zone.
     Relay(char),
     SpareHosts,

@@ -1,12 +1,13 @@
 //! Attributes each finding to the one that explains it, so that one cause is shown once.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use casemate_control_plane::Remedy;
+use casemate_control_plane::driver::HostReport;
 
 use crate::finding::{Finding, Subject};
-use crate::machines::is_fenced;
-use crate::observation::{Observation, is_down};
+use crate::machines::{Machine, is_fenced};
+use crate::observation::{Observation, is_customers, is_down};
 
 fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> bool {
     let find = |address| seen.hosts_down().find(|it| it.address == address);
@@ -15,9 +16,13 @@ fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> boo
     let mut daemons = seen.stranded.iter().filter(|it| it.address == address);
     match &effect.subject {
         None
-        | Some(Subject::Machine(_) | Subject::Relay(_) | Subject::Binding | Subject::Playbook) => {
-            false
-        }
+        | Some(
+            Subject::Machine(_)
+            | Subject::Link(_)
+            | Subject::Relay(_)
+            | Subject::Binding
+            | Subject::Playbook,
+        ) => false,
         // The hosts of one machine fail together, and the first stands for all.
         Some(Subject::Host(other)) => find(*other).is_some_and(|it| {
             address < *other && it.machine.is_some() && it.machine == host.machine
@@ -35,28 +40,78 @@ fn disk_explains(seen: &Observation, machine: &str, effect: &Finding) -> bool {
     let mut hosts = seen.hosts.iter().flatten().filter(|it| it.machine.as_deref() == Some(machine));
     match &effect.subject {
         None | Some(Subject::SpareHosts) => true,
-        Some(Subject::Binding | Subject::Playbook) => false,
+        Some(Subject::Link(_) | Subject::Binding | Subject::Playbook) => false,
         Some(Subject::Machine(name)) => name == machine,
         Some(Subject::Host(address)) => hosts.any(|it| it.address == *address),
         Some(Subject::Relay(zone)) => hosts.any(|it| it.zone == *zone),
         Some(Subject::Daemon(name)) => hosts.any(|it| it.daemon.as_ref() == Some(name)),
-        Some(Subject::Cluster(id)) => {
-            let members = seen.service_clusters.get(id).and_then(|it| it.members.as_ref());
-            let failed = members.into_iter().flat_map(|it| &it.voters).filter(|it| !it.is_healthy);
-            let failed = Vec::from_iter(failed.map(|it| it.address));
-            hosts.any(|it| failed.contains(&it.address))
+        Some(Subject::Cluster(id)) => hosts.any(|it| has_failed_voter(seen, id, it)),
+    }
+}
+
+fn has_failed_voter(seen: &Observation, cluster: &str, host: &HostReport) -> bool {
+    let members = seen.service_clusters.get(cluster).and_then(|it| it.members.as_ref());
+    let mut voters = members.into_iter().flat_map(|it| &it.voters);
+    voters.any(|it| !it.is_healthy && it.address == host.address)
+}
+
+/// A third machine sees the effects too, because the reconciler may run at one of the `ends`.
+fn link_explains(seen: &Observation, ends: &[String; 2], effect: &Finding) -> bool {
+    // A finding with a command has evidence that does not depend on the network.
+    let Some(all) = seen.database_machines.as_ref().filter(|_| !effect.has_command()) else {
+        return false;
+    };
+    let is_end = |name: Option<&String>| name.is_some_and(|it| ends.contains(it));
+    let is_own_link = is_end(all.observer.as_ref());
+    let mut machines = all.machines.iter().filter(|it| ends.contains(&it.name));
+    let mut hosts = seen.hosts.iter().flatten().filter(|it| is_end(it.machine.as_ref()));
+
+    match &effect.subject {
+        None => {
+            let is_about_peer = matches!(effect.id, "standby_missing" | "front_end_missing");
+            machines.any(Machine::may_be_primary) && (is_own_link || is_about_peer)
+        }
+        Some(Subject::Machine(name)) => ends.contains(name),
+        Some(Subject::Host(address)) => {
+            is_own_link && hosts.any(|it| it.address == *address && is_down(it))
+        }
+        Some(Subject::Relay(zone)) => {
+            let address = failing_relay(seen, *zone);
+            address.is_some() && machines.any(|it| it.address == address)
+        }
+        Some(Subject::Daemon(name)) => hosts.any(|host| {
+            let mut stranded = seen.stranded.iter().filter(|it| it.address == host.address);
+            host.daemon.as_ref() == Some(name) || stranded.any(|it| it.daemon == *name)
+        }),
+        Some(Subject::Cluster(id)) if effect.remedy.is_empty() => {
+            // Only the reconciler sees which member a tenant's cluster lacks.
+            let is_unseen = effect.id == "zone_exposed" && is_customers(id);
+            is_unseen
+                || is_own_link && effect.id == "hsm_down"
+                || hosts.any(|it| has_failed_voter(seen, id, it))
+        }
+        Some(Subject::Cluster(_)) => effect.remedy.iter().all(|step| {
+            hosts.clone().any(|&HostReport { address, zone, .. }| {
+                [Remedy::AddHost { zone }, Remedy::RepairHost { address }].contains(step)
+            })
+        }),
+        Some(Subject::Link(_) | Subject::SpareHosts | Subject::Binding | Subject::Playbook) => {
+            false
         }
     }
 }
 
+/// The address of the zone's relay, if that relay has a fault or does not answer.
+fn failing_relay(seen: &Observation, zone: char) -> Option<IpAddr> {
+    let relay = seen.network.as_ref()?.relays.get(&zone)?;
+    relay.address.filter(|_| relay.fault.is_some()).map(IpAddr::from)
+}
+
 /// Whether the zone's relay is on this machine, and nothing there answers.
 fn is_down_with(seen: &Observation, machine: &str, zone: char) -> bool {
-    let relay = seen.network.as_ref().and_then(|it| it.relays.get(&zone));
-    let address = relay.filter(|it| it.fault.is_some()).and_then(|it| it.address);
     let mut machines = seen.database_machines.iter().flat_map(|it| &it.machines);
-    address.is_some_and(|address| {
-        machines
-            .any(|it| it.name == machine && it.is_silent() && it.address == Some(address.into()))
+    failing_relay(seen, zone).is_some_and(|address| {
+        machines.any(|it| it.name == machine && it.is_silent() && it.address == Some(address))
     })
 }
 
@@ -66,6 +121,7 @@ fn explains(seen: &Observation, cause: &Finding, effect: &Finding) -> bool {
         (Some(Subject::Machine(name)), _) if cause.id == "disk_fault" => {
             disk_explains(seen, name, effect)
         }
+        (Some(Subject::Link(ends)), _) => link_explains(seen, ends, effect),
         (Some(Subject::Host(address)), _) => host_explains(seen, *address, effect),
         (Some(Subject::Machine(name)), Some(Subject::Host(address))) => {
             let mut hosts = seen.hosts.iter().flatten().filter(|it| is_down(it) || is_fenced(it));

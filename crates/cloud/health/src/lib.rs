@@ -18,6 +18,8 @@ mod folding;
 #[cfg(test)]
 mod generated;
 mod machines;
+#[cfg(test)]
+mod network_tests;
 pub mod observation;
 mod partition;
 mod readiness;

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use casemate_control_plane::Voter;
 
 use crate::evidence::{self, Evidence};
-use crate::machines::{Etcd, Server};
+use crate::machines::{Etcd, Machine, Server};
 use crate::observation::{Layout, Observation};
 use crate::row::Answer;
 
@@ -49,7 +49,7 @@ fn weakness(seen: &Observation, voters: &[Voter]) -> Option<String> {
     let healthy = voters.iter().filter(|it| it.is_healthy);
     let machines = Vec::from_iter(healthy.map(|it| machine(seen, it.address)));
     if machines.len() <= voters.len() / 2 {
-        return Some("has no majority".into());
+        return Some("has no majority within reach".into());
     }
     let is_vital =
         |lost: &&String| machines.iter().filter(|it| it != lost).count() <= voters.len() / 2;
@@ -93,11 +93,15 @@ fn failover(seen: &Observation) -> Objection {
     let all = seen.database_machines.as_ref()?;
     let mut standbys = all.machines.iter().filter(|it| it.server == Server::Replicating);
     let reason = match all.machines.iter().find(|it| it.etcd == Etcd::Healthy) {
-        None => "etcd has no majority".into(),
+        None if all.reaches_majority() => "etcd has no majority".into(),
+        None => "no majority of etcd is within reach".into(),
         Some(vital) if all.healthy_etcd_members() <= all.majority() => {
             format!("etcd would have no majority without {}", vital.name)
         }
         Some(_) if standbys.any(|it| it.is_candidate && !it.is_held) => return None,
+        Some(_) if !all.hears_primary() && all.machines.iter().any(Machine::may_be_primary) => {
+            return Some((Answer::Unknown, "the database's primary does not answer here".into()));
+        }
         Some(_) => "Patroni has no standby that it may promote".into(),
     };
     Some((Answer::No, reason))

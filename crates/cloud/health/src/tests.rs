@@ -52,7 +52,7 @@ pub(crate) fn machines<const N: usize>(states: [&str; N]) -> Value {
 }
 
 /// A healthy installation on three machines, with these changes.
-fn observation(patches: &[&Value]) -> Observation {
+pub(crate) fn observation(patches: &[&Value]) -> Observation {
     let fresh =
         BTreeMap::from_iter(evidence::ALL.iter().map(|it| (it.id, json!({ "age_seconds": 1 }))));
     let secrets = json!({ "credentials": "sealed", "unencrypted_swap": [],
@@ -90,7 +90,7 @@ fn text(patch: &Value) -> String {
     crate::text(&observation(&[patch]), &report(patch), &Sudo)
 }
 
-fn causes(report: &Report) -> Vec<&str> {
+pub(crate) fn causes(report: &Report) -> Vec<&str> {
     report.findings.iter().filter(|it| it.follows_from.is_none()).map(|it| it.id).collect()
 }
 
@@ -522,7 +522,7 @@ fn a_dead_machine_is_one_finding_with_its_effects() {
     assert_eq!(causes(&report(&patch)), ["zone_exposed", "host_fault"]);
     let text = text(&patch);
     assert_eq!(text.matches("  Effect: ").count(), 5, "{text}");
-    assert!(text.contains("First: The host 10.0.0.2 has a fault. Repair it.\n"), "{text}");
+    assert!(text.contains("First: The host 10.0.0.2 is unreachable from here. Check it"), "{text}");
 }
 
 #[test]

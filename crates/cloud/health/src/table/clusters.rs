@@ -10,11 +10,11 @@ use crate::row::Answer::{No, ReadOnly};
 use crate::row::Claim::{Served, Survives};
 use crate::row::section;
 
-const REPAIR: &str = "Bring the HSMs back with their disks; the reconciler starts those that have \
-    stopped. If most disks are lost, stop the front ends and run `casemate-cloud cluster recover`, \
-    which restores the cluster.";
+const REPAIR: &str = "Check the network to the HSMs, and bring back those that are down, with their \
+    disks; the reconciler starts those that have stopped. If most disks are lost, stop the front \
+    ends and run `casemate-cloud cluster recover`, which restores the cluster.";
 const SILENT: &str = "a service cluster does not answer";
-const MINORITY: &str = "a service cluster has no majority";
+const MINORITY: &str = "a service cluster has no majority within reach";
 
 section! {
     "Service clusters",
@@ -30,7 +30,7 @@ section! {
         explains: &[FAILED_CALLS, STALLED_BACKUP, STALLED_WORK],
     } example { "service_clusters": { "service-1": { "serving": false } } }
     NO_MAJORITY("no_majority", Degraded, Page("NoMajority", "1m")) {
-        summary: "The service cluster {of some keys} has no majority.",
+        summary: "The service cluster {of some keys} has no majority within reach.",
         action: REPAIR,
         alert_suffix: "or on (job, instance) casemate_cloud_service_cluster_majority == 0",
         denies: &[(Served, ReadOnly, MINORITY), (Survives, No, MINORITY)],
@@ -41,8 +41,9 @@ section! {
         action: "Wait, or fix the cause.",
     } example { "service_clusters": { "service-1": { "members": { "set_up": false } } } }
     HSM_DOWN("hsm_down", Warning, Ticket("HsmDown", "5m")) {
-        summary: "{A service cluster} has {too few} healthy HSMs.",
-        action: "The reconciler restarts or replaces them. If this lasts, fix the cause.",
+        summary: "{A service cluster} has {too few} healthy HSMs within reach.",
+        action: "The reconciler restarts or replaces those that have failed. If this lasts, fix the \
+            cause, which can also be the network to them.",
     } example { "service_clusters": { "service-1": { "members": { "healthy": 2 } } } }
 }
 

@@ -39,8 +39,8 @@ section! {
     } example { "database": { "failure": "read-only" } }
     STANDBY_MISSING("standby_missing", Warning, Ticket("StandbyMissing", "5m")) {
         summary: "{Not all} of the database's {known} standbys replicate.",
-        action: "Start or rebuild the missing standby. If you have removed it for good, run \
-            `casemate-cloud installation forget-standbys`.",
+        action: "Check that the missing standby runs and reaches the primary, and read its log. If \
+            you have removed it for good, run `casemate-cloud installation forget-standbys`.",
         choices: &[Run("installation forget-standbys")],
     } example { "standbys": { "streaming": ["b"] } }
     REPLICATION_ASYNCHRONOUS("replication_asynchronous", Warning, Ticket("StandbyMissing", "5m")) {

@@ -60,7 +60,9 @@ section! {
     } example { "calls": { "writes": { "succeeded": 8, "failed": 24 } } }
     FRONT_END_MISSING("front_end_missing", Warning, Ticket("FrontEndMissing", "5m")) {
         summary: "The front end {on another machine} hangs, was killed, or cannot reach the database.",
-        action: "Restart it, or start another in its place. If you have removed it for good, run \
+        action: "Run `casemate-cloud status` on its machine. If it cannot reach the database, \
+            repair the network, because a restart would empty its caches. Otherwise restart it, or \
+            start another in its place. If you have removed it for good, run \
             `casemate-cloud installation forget-standbys`.",
         choices: &[Run("installation forget-standbys")],
     } example { "missing_front_ends": { "c/1": 11 } }

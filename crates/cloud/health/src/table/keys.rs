@@ -55,8 +55,8 @@ section! {
         denies: &[(Safe, Unknown, "a custom key store cannot be checked")],
     } example { "checks": { "keys": { "locations": [{ "failure": "silent", "failed_before": true }] } } }
     KEY_STORE_DOWN("key_store_down", Critical, Page("KeyStoreDown", "5m")) {
-        summary: "The custom key store {of a tenant} fails, because its HSMs are down.",
-        action: "Bring back the HSMs of its cluster.",
+        summary: "The custom key store {of a tenant} fails, because its HSMs do not answer.",
+        action: "Check the network to the HSMs of its cluster, and bring back those that are down.",
         denies: &[(Served, NotAll, "a custom key store fails")],
         explains: &[&["keys_unchecked"]],
     } example { "key_stores": [{ "cluster": "cluster-a", "is_connected": true, "failure": "silent" }],

@@ -1,10 +1,13 @@
-//! Patroni and etcd on the playbook's machines.
+//! Patroni and etcd on the playbook's machines, and the links between those machines.
+//!
+//! A machine is said to have a fault, and its rebuild is offered, only for a symptom that no fault
+//! of the network can cause. All other findings say what this machine sees, and no more.
 
 use casemate_control_plane::quoted;
 
 use crate::evidence;
 use crate::finding::{Findings, Subject};
-use crate::machines::{DatabaseMachines, Etcd, Machine, Server, is_fenced};
+use crate::machines::{Contact, DatabaseMachines, Etcd, Link, Machine, Server, is_fenced};
 use crate::observation::Observation;
 use crate::row::Alert::{Page, Ticket};
 use crate::row::Answer::{No, Unknown};
@@ -15,6 +18,10 @@ use crate::tests::machines;
 
 pub(super) const NO_DATABASE: &[&str] =
     &["database_unreachable", "database_read_only", "opening_database", "standby_missing"];
+const CHECK_UNREACHABLE: &str = "Check the network to that machine, and start the machine if it is \
+    off. If it is lost for good, replace it.";
+const READ_LOGS: &str = "If this lasts, check the network between that machine and the others, and \
+    see `journalctl -u etcd -u patroni -u casemate-database` on that machine.";
 
 section! {
     "The playbook's machines",
@@ -32,17 +39,19 @@ section! {
     } example { "database_machines": machines(["healthy primary", "healthy replicating", "healthy replicating full"]) }
     MACHINES_LOST("machines_lost", Critical, Page("DatabaseDown", "1m")) {
         summary: "Too few machines answer to elect the database's primary.",
-        action: "Start the other machines and their etcd, or repair the network to them. If they \
-            are lost for good, list new ones in the inventory, and run \
+        action: "Check the network to the other machines, which may be serving without this one. \
+            If they are down, start them and their etcd. If they are lost for good, list new ones \
+            in the inventory, and run \
             `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine.",
-        denies: &[(Survives, No, "etcd has no majority")],
+        denies: &[(Survives, No, "no majority of etcd is within reach")],
         explains: &[NO_DATABASE, &["cluster_down", "no_majority", "service_blocked", "host_fault",
             "binding_fails"]],
     } example { "database": { "too_stale": true },
         "database_machines": machines(["unhealthy detached", "silent silent", "silent silent"]) }
     NO_PRIMARY("no_primary", Critical, Page("DatabaseDown", "1m")) {
         summary: "The database has no primary.",
-        action: "Start every machine and its Patroni, which then elects one within a minute.",
+        action: "Make sure that every machine and its Patroni run and reach each other. Patroni \
+            then elects a primary within a minute.",
         denies: &[(Survives, No, "the database has no primary")],
         explains: &[NO_DATABASE],
     } example { "database": { "too_stale": true },
@@ -54,9 +63,18 @@ section! {
             `ansible-playbook -i inventory.yml ansible/recover.yml` on the operator's machine.",
         denies: &[(Survives, No, "etcd has no majority")],
     } example { "database_machines": machines(["unhealthy primary", "silent replicating", "silent replicating"]) }
+    LINK_BROKEN("link_broken", Warning, Ticket("MachineFault", "5m")) {
+        summary: "The network link between {one machine} and {another} is broken.",
+        action: "Repair the routes, the tunnel or the firewall between these machines. Restart \
+            neither, because both catch up by themselves.",
+        denies: &[(Survives, No, "a link between the machines is broken")],
+        explains: &[NO_DATABASE, &["machine_fault", "front_end_missing", "host_fault", "hsm_down",
+            "maintenance_fails", "maintenance_blocked", "service_blocked", "zone_exposed",
+            "rules_unconfirmed", "relay_fault", "idle_relay_fault", "binding_fails"]],
+    } example { "database_machines": { "broken_links": [{ "ends": ["m2", "m3"], "reached_by": "m1" }] } }
     MACHINE_FAULT("machine_fault", Warning, Ticket("MachineFault", "5m")) {
-        summary: "The machine {of a database server} has a fault.",
-        action: "Start, rebuild or replace it.",
+        summary: "The machine {of a database server} {has a fault, or is unreachable}.",
+        action: "Check the network to it. If the machine itself is at fault, start, rebuild or replace it.",
         explains: &[&["standby_missing", "host_fault", "front_end_missing", "binding_fails",
             "relay_fault", "idle_relay_fault"]],
     } example { "database_machines": machines(["healthy primary", "healthy replicating", "silent detached"]) }
@@ -80,21 +98,27 @@ fn judge(seen: &Observation, found: &mut Findings) {
         let finding = found.add(&DISK_FAULT, &[name]).because(disk_fault.as_ref());
         finding.about(Subject::Machine(name.clone()));
     }
+    for link in &all.broken_links {
+        add_link(all, link, found);
+    }
+
     // A primary can outlive its Patroni.
-    let has_primary =
-        seen.database.works() || all.machines.iter().any(|it| it.server == Server::Primary);
+    let has_primary = seen.database.works() || all.hears_primary();
     // A member is healthy only as part of a majority, even if this machine cannot reach the rest.
     if all.healthy_etcd_members() == 0 {
         let silent = all.names(|it| it.etcd == Etcd::Silent);
-        let row = if has_primary { &ETCD_NO_MAJORITY } else { &MACHINES_LOST };
-        found.add(row, &[]).because(silent.map(|it| format!("etcd does not answer on {it}")));
-    } else if has_primary {
+        let cause = silent.map(|it| format!("no answer comes from etcd on {it}"));
+        let is_only_etcd = has_primary && all.reaches_majority();
+        let row = if is_only_etcd { &ETCD_NO_MAJORITY } else { &MACHINES_LOST };
+        found.add(row, &[]).because(cause);
+    } else if has_primary || all.machines.iter().any(Machine::may_be_primary) {
         for machine in &all.machines {
-            judge_machine(seen, machine, found);
+            judge_machine(seen, all, machine, found);
         }
     } else {
         explain_wait(all, found);
     }
+
     if all.lacks_address_service {
         found.add(&ADDRESS_SERVICE_DOWN, &[]);
     }
@@ -103,10 +127,25 @@ fn judge(seen: &Observation, found: &mut Findings) {
     }
 }
 
+fn add_link(all: &DatabaseMachines, link: &Link, found: &mut Findings) {
+    let Link { ends: [one, other], reached_by } = link;
+    let cause = reached_by.as_ref().map_or_else(
+        || "both machines run, and report to etcd".into(),
+        |third| format!("both machines run, and {third} reaches both"),
+    );
+    let finding = found.add(&LINK_BROKEN, &[one, other]).because(Some(cause));
+    finding.about(Subject::Link(link.ends.clone()));
+
+    // Of three machines, the two ends would be left alone. More machines may have other paths.
+    if all.machines.len() > 3 {
+        finding.denies.iter_mut().for_each(|denial| denial.1 = Unknown);
+    }
+}
+
 fn explain_wait(all: &DatabaseMachines, found: &mut Findings) {
     let missing = all.names(|it| it.position.is_none());
     let cause = match (missing, all.names(|it| it.is_candidate)) {
-        (Some(missing), _) => Some(format!("{missing} may have later writes, and is not running")),
+        (Some(missing), _) => Some(format!("{missing} may have later writes, and does not answer")),
         (None, names) => names.map(|it| format!("only {it} may lead, and only with every write")),
     };
     let finding = found.add(&NO_PRIMARY, &[]).because(cause);
@@ -119,32 +158,51 @@ fn explain_wait(all: &DatabaseMachines, found: &mut Findings) {
     }
 }
 
-fn judge_machine(seen: &Observation, machine: &Machine, found: &mut Findings) {
-    let Machine { name, etcd, server, is_held, .. } = machine;
+fn judge_machine(
+    seen: &Observation,
+    all: &DatabaseMachines,
+    machine: &Machine,
+    found: &mut Findings,
+) {
+    let Machine { name, etcd, server, is_held, contact, .. } = machine;
     let mut hosts = seen.hosts.iter().flatten().filter(|it| it.machine.as_ref() == Some(name));
-    let faults = [
+    let has_fenced_hsm = hosts.any(is_fenced);
+    let symptoms = [
         (*etcd == Etcd::Silent, "etcd does not answer"),
         (*etcd == Etcd::Unhealthy, "etcd is unhealthy"),
         (*server == Server::Silent, "Patroni does not answer"),
-        (*server == Server::Detached, "PostgreSQL does not replicate"),
+        (*server == Server::Detached && all.hears_primary(), "PostgreSQL does not replicate"),
         (*server == Server::Replicating && *is_held, "casemate-database does not let it lead yet"),
-        (hosts.any(is_fenced), "an HSM is fenced"),
+        (has_fenced_hsm, "an HSM is fenced"),
     ];
-    let faults = Vec::from_iter(faults.into_iter().filter(|it| it.0).map(|it| it.1));
-    if faults.is_empty() {
+    let symptoms = Vec::from_iter(symptoms.into_iter().filter(|it| it.0).map(|it| it.1));
+    if symptoms.is_empty() {
         return;
     }
+
+    let is_at_fault = has_fenced_hsm || *contact == Contact::ServiceDown;
+    let (state, action) = match contact {
+        _ if is_at_fault => ("has a fault", repair(machine)),
+        Contact::Unreachable => ("is unreachable from here", CHECK_UNREACHABLE.into()),
+        Contact::ServiceDown | Contact::Reached => {
+            ("is not in step with the others", READ_LOGS.into())
+        }
+    };
+    let finding = found.add(&MACHINE_FAULT, &[name, &state]).because(Some(symptoms.join("; ")));
+    finding.advise(action).about(Subject::Machine(name.clone()));
+    finding.offers_command = is_at_fault;
+}
+
+fn repair(machine: &Machine) -> String {
     let first = if machine.is_silent() {
-        "Start it, or replace it if it is lost. If it runs, `casemate-cloud status` on that machine says whether it is locked."
+        "Run `casemate-cloud status` on that machine, which says whether it is locked."
     } else {
         "If this lasts, see `journalctl -u etcd -u patroni -u casemate-database` on that machine."
     };
-    let action = format!(
+    format!(
         "{first} If its disk was rolled back or is damaged, rebuild it from its peers: run \
          `ansible-playbook -i inventory.yml ansible/rebuild.yml -e casemate_machine={}` on the \
          operator's machine.",
-        quoted(name)
-    );
-    let finding = found.add(&MACHINE_FAULT, &[name]).because(Some(faults.join("; ")));
-    finding.advise(action).about(Subject::Machine(name.clone()));
+        quoted(&machine.name)
+    )
 }

@@ -4,18 +4,17 @@ use casemate_control_plane::Remedy;
 use casemate_control_plane::driver::{HostReport, HostState, NetworkReport, RelayReport};
 
 use crate::finding::{Finding, Findings, Subject};
-use crate::observation::Observation;
+use crate::observation::{Observation, is_down};
 use crate::row::Alert::Ticket;
 use crate::row::section;
 
-const CHECK_RELAY: &str =
-    "Check the relay's service, and that its links are up and have no address.";
+const CHECK_RELAY: &str = "Check the relay's service and the network to it, and that its links are up and have no address.";
 
 section! {
     "A pool",
     HOST_FAULT("host_fault", Warning, Ticket("HostUnusable", "10m")) {
-        summary: "The host {of an HSM or a spare} has a fault.",
-        action: "Repair it. If it is gone for good, replace it in `pool.hosts`.",
+        summary: "The host {of an HSM or a spare} {has a fault, or is unreachable}.",
+        action: "Repair it, or the network to it. If it is gone for good, replace it in `pool.hosts`.",
         explains: &[&["host_fault", "no_spare_host", "hsm_down", "cluster_not_set_up",
             "maintenance_fails", "maintenance_blocked", "zone_exposed", "rules_unconfirmed",
             "customer_backup_lags", "key_store_down"]],
@@ -34,11 +33,11 @@ section! {
         action: "Fix the cause. They are sent again until it has them.",
     } example { "network": { "unconfirmed": { "d": "silent" } } }
     RELAY_FAULT("relay_fault", Critical, Ticket("NetworkFault", "5m")) {
-        summary: "{A relay that is in use, or one of its links,} has a fault.",
+        summary: "{A relay that is in use, or one of its links,} {has a fault, or is unreachable}.",
         action: CHECK_RELAY,
     } example { "network": { "relays": { "a": { "interfaces": 1, "fault": "silent" } } } }
     IDLE_RELAY_FAULT("idle_relay_fault", Warning, Ticket("NetworkFault", "5m")) {
-        summary: "{An unused relay, or one of its links,} has a fault.",
+        summary: "{An unused relay, or one of its links,} {has a fault, or is unreachable}.",
         action: CHECK_RELAY,
     } example { "network": { "relays": { "a": { "links": { "eth1": "down" } } } } }
 }
@@ -66,11 +65,19 @@ fn judge(seen: &Observation, found: &mut Findings) {
 }
 
 fn judge_hosts(seen: &Observation, hosts: &[HostReport], found: &mut Findings) {
-    for HostReport { address, zone, fault, .. } in hosts.iter().filter(|it| it.needs_repair()) {
+    for host in hosts.iter().filter(|it| it.needs_repair()) {
+        let HostReport { address, zone, fault, .. } = host;
+        let (state, first) = if is_down(host) {
+            ("is unreachable from here", "Check it, and the network to it.")
+        } else {
+            ("has a fault", "Repair it.")
+        };
         let action = format!(
-            "Repair it. If it is gone for good, replace it in `pool.hosts` with another host in zone {zone}."
+            "{first} If it is gone for good, replace it in `pool.hosts` with another host in zone {zone}."
         );
-        let finding = found.add(&HOST_FAULT, &[address]).because(fault.as_ref()).advise(action);
+
+        let finding = found.add(&HOST_FAULT, &[address, &state]);
+        finding.because(fault.as_ref()).advise(action);
         finding.about(Subject::Host(*address)).then(Remedy::RepairHost { address: *address });
     }
     for (attested, kind) in [(false, "host"), (true, "attested host")] {
@@ -98,11 +105,11 @@ fn judge_network(seen: &Observation, network: &NetworkReport, found: &mut Findin
         let machine = address.map_or_else(|| "a machine in that zone".into(), |it| it.to_string());
         if fault.is_some() {
             let action = format!(
-                "Check `systemctl status casemate-relay` on {machine}, or list another relay in `pool.relays`."
+                "Check `systemctl status casemate-relay` on {machine} and the network to it, or list another relay in `pool.relays`."
             );
             let name = format!("The relay of zone {zone}");
             found
-                .add(row, &[&name])
+                .add(row, &[&name, &"has a fault, or is unreachable"])
                 .because(fault.as_ref())
                 .advise(action)
                 .about(Subject::Relay(*zone));
@@ -111,7 +118,7 @@ fn judge_network(seen: &Observation, network: &NetworkReport, found: &mut Findin
             let action = format!("Make sure that {link} is up on {machine}, and has no address.");
             let name = format!("The link {link} in zone {zone}");
             found
-                .add(row, &[&name])
+                .add(row, &[&name, &"has a fault"])
                 .because(Some(cause))
                 .advise(action)
                 .about(Subject::Relay(*zone));

@@ -152,6 +152,12 @@ fn peer<'a>(seen: &'a Observation, binding: &str) -> Option<&'a Machine> {
     seen.database_machines.as_ref()?.machines.iter().find(|it| it.address == Some(address))
 }
 
+/// Whether another finding says why this peer's Tang server may not answer.
+fn has_own_finding(seen: &Observation, peer: &Machine) -> bool {
+    let has_broken_link = seen.database_machines.iter().any(|all| all.has_broken_link(peer));
+    peer.is_silent() || peer.disk_fault.is_some() || has_broken_link
+}
+
 /// Whether two peers still release the key, so that one of them does after the loss of a machine.
 fn has_spare_peer(seen: &Observation, seal: &Seal) -> bool {
     let peers = seen.database_machines.as_ref().map_or(0, |it| it.machines.len().saturating_sub(1));
@@ -169,7 +175,7 @@ fn judge_bindings(seen: &Observation, name: &str, seal: &Seal, found: &mut Findi
     }
     for (binding, cause) in &seal.failures {
         let finding = found.add(&BINDING_FAILS, &[&name, &format!("is not released by {binding}")]);
-        let down = peer(seen, binding).filter(|it| it.is_silent() || it.disk_fault.is_some());
+        let down = peer(seen, binding).filter(|it| has_own_finding(seen, it));
         let subject = down.map_or(Subject::Binding, |it| Subject::Machine(it.name.clone()));
         advise_repair(seen, finding.because(Some(cause)).about(subject));
         if has_spare_peer(seen, seal) {

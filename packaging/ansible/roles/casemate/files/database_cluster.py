@@ -3,19 +3,23 @@
 import base64
 import http.client
 import json
+import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from database_rules import Records, Server, Survey
+from link_rules import Reply
 
-PATRONI, ETCD = 8008, 2379
+PATRONI, ETCD, POSTGRESQL = 8008, 2379, 5432
 PREFIX = "/service/casemate/"
-DISKS = "disks/"
+DISKS, VIEWS = "disks/", "views/"
 TIMEOUT_SECONDS = 3
 ANSWER_BYTES_MAX = 1 << 22
 FAILURES = (OSError, http.client.HTTPException, ValueError)
+# Python names it only from 3.14 on.
+IP_RECVERR = 11
 
 
 class RefusedError(Exception):
@@ -28,6 +32,29 @@ def member(address: str) -> str:
 
 def encoded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
+
+
+def knock(address: str, port: int) -> Reply:
+    """Only connects. A firewall's rejection by ICMP gives the same error as a closed port, but says nothing of the machine."""
+    with socket.socket() as probe:
+        probe.setsockopt(socket.IPPROTO_IP, IP_RECVERR, 1)
+        probe.settimeout(TIMEOUT_SECONDS)
+        try:
+            probe.connect((address, port))
+        except ConnectionRefusedError:
+            return Reply.NOTHING if has_icmp_error(probe) else Reply.REFUSAL
+        except OSError:
+            return Reply.NOTHING
+    return Reply.ANSWER
+
+
+def has_icmp_error(probe: socket.socket) -> bool:
+    probe.setblocking(False)
+    try:
+        probe.recvmsg(1, 0, socket.MSG_ERRQUEUE)
+    except BlockingIOError:
+        return False
+    return True
 
 
 class Cluster:
@@ -58,6 +85,17 @@ class Cluster:
         except FAILURES:
             return {}
 
+    def probe(self, name: str, port: int, request: str) -> tuple[dict[str, Any], Reply]:
+        """Like `ask`, and also says what has come back."""
+        try:
+            return json.loads(self.call(name, port, request)[1]), Reply.ANSWER
+        except ConnectionRefusedError:
+            return {}, min(knock(self.addresses[name], port), Reply.REFUSAL)
+        except (ConnectionError, ssl.SSLError, http.client.HTTPException, ValueError):
+            return {}, Reply.REFUSAL
+        except OSError:
+            return {}, Reply.NOTHING
+
     def command(self, request: str, body: object = None) -> str:
         """Commands this machine's Patroni."""
         status, text = self.call(self.own, PATRONI, request, body, timeout=30)
@@ -80,6 +118,7 @@ class Cluster:
             last_offset=status.get("optime"),
             is_paused=bool(config.get("pause")),
             disk_faults={key.removeprefix(DISKS): value for key, value in values.items() if key.startswith(DISKS)},
+            views={key.removeprefix(VIEWS): value for key, value in values.items() if key.startswith(VIEWS)},
         )
 
     def change(self, request: str, body: object) -> bool:
@@ -90,6 +129,11 @@ class Cluster:
         key = {"key": encoded(PREFIX + DISKS + self.own)}
         return self.change("POST /v3/kv/put", {**key, "value": encoded(fault)}) if fault else self.change("POST /v3/kv/deleterange", key)
 
+    def record_view(self, view: str, etcd: dict[str, str]) -> None:
+        """Asks one healthy member, because a wait for a silent one would delay the next survey."""
+        if name := next((name for name, it in etcd.items() if it == "healthy"), None):
+            self.ask(name, ETCD, "POST /v3/kv/put", {"key": encoded(PREFIX + VIEWS + self.own), "value": encoded(view)})
+
     def give_up_lead(self) -> None:
         """If this fails, the lease expires a little later."""
         key = {"key": encoded(PREFIX + "leader")}
@@ -97,9 +141,13 @@ class Cluster:
         self.change("POST /v3/kv/txn", {"compare": [is_own], "success": [{"request_delete_range": key}]})
 
     def survey(self) -> Survey:
-        with ThreadPoolExecutor(2 * len(self.addresses)) as threads:
-            servers = {it: threads.submit(self.ask, it, PATRONI, "GET /patroni") for it in self.addresses}
-            health = {it: threads.submit(self.ask, it, ETCD, "GET /health") for it in self.addresses}
-        etcd = {name: {"true": "healthy", None: "silent"}.get(it.result().get("health"), "unhealthy") for name, it in health.items()}
+        with ThreadPoolExecutor(3 * len(self.addresses)) as threads:
+            patroni = {it: threads.submit(self.probe, it, PATRONI, "GET /patroni") for it in self.addresses}
+            health = {it: threads.submit(self.probe, it, ETCD, "GET /health") for it in self.addresses}
+            postgresql = {it: threads.submit(knock, address, POSTGRESQL) for it, address in self.addresses.items()}
+
+        servers = {name: Server.parse(it.result()[0]) for name, it in patroni.items()}
+        etcd = {name: {"true": "healthy", None: "silent"}.get(it.result()[0].get("health"), "unhealthy") for name, it in health.items()}
+        view = {it: {"patroni": patroni[it].result()[1], "etcd": health[it].result()[1], "postgresql": postgresql[it].result()} for it in self.addresses}
         records = next((self.records(name) for name, it in etcd.items() if it == "healthy"), None)
-        return Survey({name: Server.parse(it.result()) for name, it in servers.items()}, records, etcd)
+        return Survey(servers, records, etcd, view)

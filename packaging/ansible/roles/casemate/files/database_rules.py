@@ -3,6 +3,8 @@
 from dataclasses import dataclass, field
 from typing import Any
 
+from link_rules import View
+
 # The timeline, and the offset in the WAL.
 Position = tuple[int, int]
 
@@ -45,6 +47,8 @@ class Records:
     is_paused: bool = False
     # What `casemate-lease` has recorded, by member.
     disk_faults: dict[str, str] = field(default_factory=dict)
+    # What `casemate-database` has recorded, by member.
+    views: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -54,6 +58,8 @@ class Survey:
     servers: dict[str, Server]
     records: Records | None = None
     etcd: dict[str, str] = field(default_factory=dict)
+    # Only the report uses the views. Every decision here rests on what this machine has heard itself.
+    view: View = field(default_factory=dict)
 
     def primary(self) -> str | None:
         """An isolated primary may not know yet that it has a successor."""
@@ -115,5 +121,5 @@ def describe(name: str, earlier: Survey, now: Survey) -> dict[str, Any]:
     else:
         state = "replicating" if replicates(name, earlier, now) else "detached"
     is_candidate = name == records.last_primary or name in records.synchronous
-    role = {"is_candidate": is_candidate, "is_held": server.is_held}
+    role = {"is_candidate": is_candidate, "is_held": server.is_held, "may_have_lease": not now.records or records.leader == name}
     return {"etcd": now.etcd[name], "server": state, "position": server.position, **role, "disk_fault": records.disk_faults.get(name)}

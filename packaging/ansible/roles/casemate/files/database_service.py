@@ -16,6 +16,7 @@ from pathlib import Path
 import database_rules as rules
 from database_cluster import FAILURES, Cluster, RefusedError
 from database_storage import recover_as_standby, run_program, stored_position
+from link_rules import Comparison, encode_view, recent_views
 
 RUNTIME = Path("/run/casemate-database")
 # Patroni merges all files of this directory.
@@ -83,8 +84,25 @@ class Rebuilder:
 
     @staticmethod
     def reaches(primary: str) -> bool:
-        """Patroni deletes the data before it connects, and a copy would not repair the network."""
-        return run_program("psql", "--no-psqlrc", "--command=IDENTIFY_SYSTEM", f"host={primary} user=replicator replication=true {TLS}") is not None
+        """Patroni deletes the data before it connects, and a copy would not repair the network. That includes a link that drops only large packets."""
+        probes = {"user=replicator replication=true": "IDENTIFY_SYSTEM", "user=postgres": "SELECT repeat('x', 100000)"}
+        return all(run_program("psql", "--no-psqlrc", f"--command={command}", f"host={primary} {login} {TLS}") for login, command in probes.items())
+
+
+class LinkWatch:
+    """Compares this machine's view with those that its peers have recorded."""
+
+    def __init__(self) -> None:
+        self.recorded: dict[str, str] = {}
+        self.comparison = Comparison()
+
+    def compare(self, own: str, now: rules.Survey) -> Comparison:
+        # One failed read of etcd does not outdate the peers' views.
+        if now.records:
+            self.recorded = now.records.views
+        views = recent_views(self.recorded, time.time()) | {own: now.view}
+        self.comparison = self.comparison.advance(time.monotonic(), views)
+        return self.comparison
 
 
 def lacks_address_service(cluster: Cluster) -> bool:
@@ -97,22 +115,30 @@ def lacks_address_service(cluster: Cluster) -> bool:
     return any(it not in ("active", "reloading") for it in states.stdout.split())
 
 
-def publish(cluster: Cluster, earlier: rules.Survey, now: rules.Survey) -> None:
-    machines = [{"name": cluster.names[it], "address": cluster.addresses[it], **rules.describe(it, earlier, now)} for it in now.servers]
-    new = RUNTIME / "machines.new"
+def publish(cluster: Cluster, earlier: rules.Survey, now: rules.Survey, comparison: Comparison) -> None:
+    machines = [
+        {"name": cluster.names[it], "address": cluster.addresses[it], "contact": comparison.contact(cluster.own, it), **rules.describe(it, earlier, now)}
+        for it in now.servers
+    ]
+    links = {"observer": cluster.names[cluster.own], "broken_links": comparison.broken_links(cluster.names)}
     states = {"is_paused": bool(now.records and now.records.is_paused), "lacks_address_service": lacks_address_service(cluster)}
-    new.write_text(json.dumps({"time": int(time.time()), "machines": machines, **states}))
+
+    new = RUNTIME / "machines.new"
+    new.write_text(json.dumps({"time": int(time.time()), "machines": machines, **links, **states}))
     new.replace(RUNTIME / "machines.json")
 
 
 def watch() -> None:
-    """Report on all machines, end the hold, and rebuild a stalled standby."""
-    began, now, rebuilder = time.monotonic(), Cluster().survey(), Rebuilder()
+    """Report on all machines and their links, end the hold, and rebuild a stalled standby."""
+    began, now = time.monotonic(), Cluster().survey()
+    rebuilder, links = Rebuilder(), LinkWatch()
     while True:
         time.sleep(max(0, began + PAUSE_SECONDS - time.monotonic()))
         began, cluster = time.monotonic(), Cluster()
         earlier, now = now, cluster.survey()
-        publish(cluster, earlier, now)
+        publish(cluster, earlier, now, links.compare(cluster.own, now))
+        cluster.record_view(encode_view(now.view, time.time()), now.etcd)
+
         try:
             if now.servers[cluster.own].is_held and rules.may_lead(cluster.own, earlier, now):
                 print("This server's data is current, so it may lead.")

@@ -17,6 +17,8 @@
         content: "{{ lookup('template', 'patroni.conf.j2') }}"
       - path: /etc/patroni/config.yml
         content: "{{ lookup('template', 'patroni.yml.j2') }}"
+      - path: /usr/local/lib/casemate/link_rules.py
+        content: "{{ lookup('file', 'link_rules.py', rstrip=false) }}"
       - path: /usr/local/lib/casemate/database_rules.py
         content: "{{ lookup('file', 'database_rules.py', rstrip=false) }}"
       - path: /usr/local/lib/casemate/database_cluster.py
@@ -93,6 +95,7 @@
   casemate_unit:
     name: casemate-database
     restart_for:
+      - /usr/local/lib/casemate/link_rules.py
       - /usr/local/lib/casemate/database_rules.py
       - /usr/local/lib/casemate/database_cluster.py
       - /usr/local/lib/casemate/database_storage.py
@@ -103,6 +106,7 @@
   casemate_unit:
     name: casemate-lease
     restart_for:
+      - /usr/local/lib/casemate/link_rules.py
       - /usr/local/lib/casemate/database_rules.py
       - /usr/local/lib/casemate/database_cluster.py
       - /usr/local/lib/casemate/database_lease.py
