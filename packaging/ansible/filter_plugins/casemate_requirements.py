@@ -69,7 +69,17 @@ def reach_faults(unreached: Mapping[str, list[int]], name: str) -> list[str]:
     ]
 
 
+def size_warnings(dropped_sizes: Mapping[str, int], name: str) -> list[str]:
+    """These are no faults: the machines cope, and a router that lowers TCP's MSS makes them harmless."""
+    return [
+        f"Packets of {size} bytes from {name} do not reach {', '.join(it for it in dropped_sizes if dropped_sizes[it] == size)}, although small ones do. "
+        "Unless the routers clamp TCP's MSS, connections there can stall for a second, and those of appliances and tenants for good. "
+        "Let the network send ICMP's \"fragmentation needed\", or lower the machines' MTU."
+        for size in sorted(set(dropped_sizes.values()))
+    ]
+
+
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., object]]:
-        functions: list[Callable[..., object]] = [system_faults, virtual_address_faults, host_targets, machine_targets, reach_faults]
+        functions: list[Callable[..., object]] = [system_faults, virtual_address_faults, host_targets, machine_targets, reach_faults, size_warnings]
         return {f"casemate_{it.__name__}": it for it in functions}

@@ -8,7 +8,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "packaging/ansible/filter_plugins"))
-from casemate_requirements import host_targets, machine_targets, reach_faults, system_faults, virtual_address_faults
+from casemate_requirements import host_targets, machine_targets, reach_faults, size_warnings, system_faults, virtual_address_faults
 
 FRONT_ENDS = ["a", "b", "c"]
 ONE_SUBNET = {"a": "192.0.2.11", "b": "192.0.2.12", "c": "192.0.2.13", "hsm": "198.51.100.15"}
@@ -91,3 +91,9 @@ def test_neither_a_machines_own_hosts_nor_appliances_are_probed():
 def test_a_fault_names_both_ends_and_the_ports():
     (fault,) = reach_faults({"192.0.2.12": [2379, 2380]}, "a")
     assert fault.startswith("a does not reach 192.0.2.12 on TCP 2379, 2380.")
+
+
+def test_a_warning_of_lost_packets_names_their_size_and_their_direction():
+    small, large = size_warnings({"192.0.2.12": 1500, "192.0.2.13": 1500, "192.0.2.14": 9000}, "a")
+    assert small.startswith("Packets of 1500 bytes from a do not reach 192.0.2.12, 192.0.2.13, although")
+    assert large.startswith("Packets of 9000 bytes from a do not reach 192.0.2.14, although")

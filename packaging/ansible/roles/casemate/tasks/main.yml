@@ -22,6 +22,9 @@
 - name: Check the ports before anything changes
   ansible.builtin.import_tasks: check_ports.yml
 
+- name: Let TCP cope with a link that drops large packets
+  ansible.builtin.import_tasks: small_packets.yml
+
 - name: Issue the certificates
   casemate_certificates:
     directory: "{{ casemate_secrets }}"

@@ -9,6 +9,15 @@
   vars:
     casemate_new_faults: "{{ casemate_reached.unreached | casemate_reach_faults(inventory_hostname) }}"
 
+- name: Warn of large packets that vanish
+  ansible.builtin.debug:
+    msg: "{{ casemate_reached.dropped_sizes | casemate_size_warnings(inventory_hostname) }}"
+  when: casemate_reached.dropped_sizes | length > 0
+
+- name: Note those warnings
+  ansible.builtin.set_fact:
+    casemate_warnings: "{{ casemate_warnings + casemate_reached.dropped_sizes | casemate_size_warnings(inventory_hostname) }}"
+
 # Every other run may be a repair, and so may a restore.
 - name: Refuse a first installation with faults
   ansible.builtin.fail:

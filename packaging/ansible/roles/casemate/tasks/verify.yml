@@ -62,4 +62,5 @@
              + casemate_signers | map('regex_replace', '^(.+)$', 'Keep \1 with the recovery key.') | list
              + (['The front ends now run this release. Run the playbook again to seal the machines.'] if casemate_deferred else [])
              + casemate_present | map('extract', hostvars, 'casemate_faults') | flatten | unique | list
+             + casemate_present | map('extract', hostvars) | map(attribute='casemate_warnings', default=[]) | flatten | unique | list
              + casemate_status.findings }}

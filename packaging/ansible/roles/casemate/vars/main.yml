@@ -27,6 +27,7 @@ casemate_unseals: false
 casemate_rebuilt: ""
 casemate_revoked: ""
 casemate_faults: []
+casemate_warnings: []
 casemate_configured: []
 casemate_renewed_distant: false
 casemate_rotation: {}
