@@ -159,9 +159,11 @@ impl KeyOptions {
     pub fn rotate(&self, config: &HostingConfig, file: &Path) -> Result<NewKey> {
         let keys = CredentialsFile::read(config)?.backup_keys()?;
         let key = self.prepare(file, Some(&keys))?;
+        let path = std::path::absolute(&key.file)?;
         key.write_as(&key.file, &keys)?;
 
-        let set = || Ok(CredentialsFile::set_recovery_key(config, &key.public_key, key.form)?);
+        let set =
+            || Ok(CredentialsFile::set_recovery_key(config, &key.public_key, key.form, &path)?);
         with_operators_files(set).context("the new key is not in use")?;
         Ok(key)
     }

@@ -56,14 +56,15 @@ impl CredentialsFile {
 
     /// Writes a new public recovery key to the configured file. Restarted front ends make it the
     /// recipient of the service clusters' backups, as does [`crate::Recipients::roll_out`].
+    /// `key_file` is the absolute path of the private key.
     pub fn set_recovery_key(
         config: &HostingConfig,
         public_key: &[u8],
         form: KeyForm,
+        key_file: &Path,
     ) -> Result<()> {
         let mut credentials = Credentials::read(&config.credentials_file())?;
-        credentials.replace_recovery_key(public_key)?;
-        credentials.recovery_key_form = form;
+        credentials.set_recovery_key(public_key, form, key_file)?;
         credentials.write(&config.credentials_file())
     }
 

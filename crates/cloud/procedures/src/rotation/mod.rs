@@ -5,9 +5,12 @@ mod files;
 mod steps;
 mod store;
 
+use std::path::Path;
+
 use casemate_backend::Backend;
 use casemate_backend::error::{Context as _, Result};
 use casemate_control_plane::{CredentialsFile, HostingConfig, RotationStage};
+use casemate_custody::new_key::KeyOptions;
 use casemate_recovery::rotation::{self, Stage, Step};
 use casemate_recovery::{Ending, Fact};
 
@@ -116,5 +119,23 @@ pub fn advance_file(
         "Give {} to every front end, and run `casemate-cloud rotate credentials --resume` on one of them.",
         hsms.credentials_file().display()
     ));
+    Ok(())
+}
+
+/// `rotate recovery-key`.
+pub fn replace_recovery_key(
+    hsms: &HostingConfig,
+    options: &KeyOptions,
+    file: &Path,
+    report: &Report,
+) -> Result<()> {
+    // A killed rotation may have left its key without a name. Backups need that key, and the
+    // credentials are about to forget its file.
+    files::name_key(hsms, report)?;
+
+    let key = report.progress.above(|| options.rotate(hsms, file))?;
+    report.note(key.describe("the new recovery key"));
+    report.note("Give every front end the new credentials and restart it.");
+    report.note("Keep the old key as long as backups from before that remain.");
     Ok(())
 }

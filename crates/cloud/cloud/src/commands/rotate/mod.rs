@@ -10,7 +10,7 @@ use casemate_backend::error::Result;
 use casemate_backend::service_user::with_operators_files;
 use casemate_control_plane::CredentialsFile;
 use casemate_procedures::progress::Progress;
-use casemate_procedures::rotation::replace_secrets_key;
+use casemate_procedures::rotation::{replace_recovery_key, replace_secrets_key};
 use casemate_recovery::Operation;
 
 use super::arguments::{Configured, NewKeyArguments};
@@ -67,11 +67,10 @@ pub(crate) struct RotateRecoveryKey {
 impl RotateRecoveryKey {
     fn run(self, config_file: &Path) -> Result<()> {
         let hsms = Backend::load_config(config_file)?.hsms;
-        let key = self.key.options().rotate(&hsms, &self.new_key.unwrap_or_default())?;
-        println!("{}", key.describe("the new recovery key"));
-        println!("Give every front end the new credentials and restart it.");
-        println!("Keep the old key as long as backups from before that remain.");
-        Ok(())
+        let file = self.new_key.unwrap_or_default();
+        outcome::run(config_file, Operation::RotatePart, |report| {
+            replace_recovery_key(&hsms, &self.key.options(), &file, report)
+        })
     }
 }
 

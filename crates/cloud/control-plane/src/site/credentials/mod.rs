@@ -223,6 +223,7 @@ impl Credentials {
         }
         if self.recovery_key == later.recovery_key {
             self.recovery_key_form = later.recovery_key_form;
+            later.new_key_file().inspect(|file| self.set_new_key_file(file));
         }
         let mut pairs = self.authorities.iter().zip(&later.authorities);
         if pairs.all(|(ours, theirs)| ours.certificate == theirs.certificate) {

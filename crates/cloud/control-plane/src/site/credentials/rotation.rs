@@ -35,7 +35,7 @@ pub(super) struct Rotation {
     pub(super) next: Option<Generation>,
     /// The generation of the installation CA that this rotation added.
     pub(super) authority: usize,
-    /// Where the new recovery key was written.
+    /// Where the current recovery key was written. `rotate recovery-key` changes it too.
     key_file: PathBuf,
 }
 
@@ -46,6 +46,26 @@ impl Credentials {
 
     pub(crate) fn new_key_file(&self) -> Option<&Path> {
         self.rotation.as_ref().map(|it| it.key_file.as_path())
+    }
+
+    /// Replaces the recovery key. A rotation that is under way goes on only while the current key
+    /// exists, so the rotation looks for it in `file` from now on.
+    pub(crate) fn set_recovery_key(
+        &mut self,
+        key: &[u8],
+        form: KeyForm,
+        file: &Path,
+    ) -> Result<()> {
+        self.replace_recovery_key(key)?;
+        self.recovery_key_form = form;
+        self.set_new_key_file(file);
+        Ok(())
+    }
+
+    pub(super) fn set_new_key_file(&mut self, file: &Path) {
+        if let Some(rotation) = &mut self.rotation {
+            rotation.key_file = file.into();
+        }
     }
 
     /// Grows with each stage of each rotation.
@@ -127,6 +147,11 @@ impl Credentials {
 
     /// Takes everything that a rotation changes, except the recovery key and the installation CAs.
     pub(super) fn take_secrets_of(&mut self, later: &mut Self) {
+        let has_newer_key = self.recovery_key != later.recovery_key;
+        if let Some(file) = self.new_key_file().filter(|_| has_newer_key) {
+            later.set_new_key_file(file);
+        }
+
         swap(self, later);
         swap(&mut self.authorities, &mut later.authorities);
         swap(&mut self.recovery_key, &mut later.recovery_key);
@@ -206,6 +231,24 @@ mod tests {
         }
         for (name, value) in before.as_object().unwrap() {
             assert_ne!(after[name], *value, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_rotation_looks_for_a_replaced_recovery_key_in_its_new_file_also_after_a_restore() {
+        let all = stages();
+        let file = Path::new("replaced.key");
+        for (replaced_at, other) in (1..4).flat_map(|at| (1..4).map(move |other| (at, other))) {
+            let mut replaced = copy(&all[replaced_at]);
+            replaced.set_recovery_key(&recovery_key(), KeyForm::PLAIN, file).unwrap();
+            assert_eq!(replaced.new_key_file(), Some(file));
+
+            let mut restored = copy(&all[other]);
+            restored.catch_up(&mut copy(&replaced)).unwrap();
+            replaced.catch_up(&mut copy(&all[other])).unwrap();
+            for merged in [restored, replaced] {
+                assert_eq!(merged.new_key_file(), Some(file), "{replaced_at} {other}");
+            }
         }
     }
 
