@@ -89,11 +89,11 @@ impl Finding {
     }
 
     pub(crate) fn has_command(&self) -> bool {
-        self.offers_command
-            || self
-                .remedy
-                .iter()
-                .any(|it| matches!(it, Remedy::Run { .. } | Remedy::AskCustomer { .. }))
+        let is_command = |step: &Remedy| {
+            matches!(step, Remedy::Run { .. } | Remedy::AskCustomer { .. })
+                || step.configures_host()
+        };
+        self.offers_command || self.remedy.iter().any(is_command)
     }
 }
 

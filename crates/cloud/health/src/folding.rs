@@ -92,7 +92,7 @@ fn link_explains(seen: &Observation, ends: &[String; 2], effect: &Finding) -> bo
         }
         Some(Subject::Cluster(_)) => effect.remedy.iter().all(|step| {
             hosts.clone().any(|&HostReport { address, zone, .. }| {
-                [Remedy::AddHost { zone }, Remedy::RepairHost { address }].contains(step)
+                [Remedy::AddHost { zone }, Remedy::repair_host(address)].contains(step)
             })
         }),
         Some(Subject::Link(_) | Subject::SpareHosts | Subject::Binding | Subject::Playbook) => {

@@ -150,6 +150,9 @@ pub struct OpenFailure {
     pub fault: OpenFault,
     pub cause: Option<String>,
     pub damaged_file: Option<String>,
+    /// The empty hosts that an unfinished restore cannot use, because they trust a former CA.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outdated_hosts: Vec<std::net::Ipv4Addr>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,6 +163,7 @@ pub enum OpenFault {
     NotInstalled,
     InstallationLost,
     CredentialsLost,
+    RestoreUnfinished,
     Other,
 }
 

@@ -8,6 +8,7 @@ use casemate_backend::config::{Config, DriverKind};
 use casemate_backend::error::{Error, Exit, Result, database_cause, exit_of};
 use casemate_backup::{Store, StoreConfig};
 use casemate_control_plane::RestoredCredentials;
+use casemate_control_plane::pool::Hosts;
 use casemate_database::Error as DatabaseError;
 use casemate_health::observation::{Observation, OpenFailure, OpenFault, Phase};
 use casemate_shipping::empty_database;
@@ -18,7 +19,12 @@ use crate::{machines, polls};
 
 /// An observation that holds nothing but this failure.
 pub fn failure(fault: OpenFault, cause: &impl ToString) -> Observation {
-    let failure = OpenFailure { fault, cause: Some(cause.to_string()), damaged_file: None };
+    let failure = OpenFailure {
+        fault,
+        cause: Some(cause.to_string()),
+        damaged_file: None,
+        outdated_hosts: Vec::new(),
+    };
     Observation {
         time: Timestamp::now().seconds(),
         open_failure: Some(failure),
@@ -63,7 +69,21 @@ fn lost_credentials(config: &Config) -> Option<OpenFailure> {
             }
         }
     };
-    Some(OpenFailure { fault, cause: Some(cause), damaged_file })
+    Some(OpenFailure { fault, cause: Some(cause), damaged_file, outdated_hosts: Vec::new() })
+}
+
+/// A pool's hosts answer without the database, and the restore may have stopped for them.
+fn unfinished_restore(config: &Config, error: &Error) -> OpenFailure {
+    let pool = config.pool().ok().filter(|_| config.driver == DriverKind::Pool);
+    let hosts = pool.and_then(|it| Hosts::new(it, &config.hsms).ok());
+    let outdated = hosts.iter().flat_map(Hosts::empty_and_outdated);
+
+    OpenFailure {
+        fault: OpenFault::RestoreUnfinished,
+        cause: Some(error.to_string()),
+        damaged_file: None,
+        outdated_hosts: outdated.map(|it| it.address).collect(),
+    }
 }
 
 fn enter_error(seen: &mut Observation, config: &Config, error: &Error) {
@@ -72,6 +92,9 @@ fn enter_error(seen: &mut Observation, config: &Config, error: &Error) {
             seen.database.corruption = Some(error.to_string());
         }
         (Exit::Failed, Some(_)) => seen.database.failure = Some(error.to_string()),
+        (_, Some(DatabaseError::ImportUnfinished(_))) => {
+            seen.open_failure = Some(unfinished_restore(config, error));
+        }
         _ => {
             let other = || failure(OpenFault::Other, error).open_failure;
             seen.open_failure = lost_credentials(config).or_else(other);

@@ -53,16 +53,19 @@ impl Request<'_> {
             progress: &|line| report.step(line),
             chosen: &|copy| report.recovered(copy),
         };
+        let recovered = backend.installation.restorer.recover(&request);
         let recovered =
-            backend.installation.restorer.recover(&request).map_err(|error| match error {
-                HostingError::StoreUnreadable(_) => {
-                    reword(error, |it| format!("{it}; {WITHOUT_STORE}"))
+            recovered.inspect_err(|error| report.list_outdated_hosts(error)).map_err(|error| {
+                match error {
+                    HostingError::StoreUnreadable(_) => {
+                        reword(error, |it| format!("{it}; {WITHOUT_STORE}"))
+                    }
+                    HostingError::HasMajority(_) => {
+                        report.failure_means(Ending::Unneeded);
+                        error.into()
+                    }
+                    error => error.into(),
                 }
-                HostingError::HasMajority(_) => {
-                    report.failure_means(Ending::Unneeded);
-                    error.into()
-                }
-                error => error.into(),
             })?;
 
         if backend.installation.deletions.state()?.suspended.is_some() {

@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use casemate_aws_wire::UnixMillis;
 use casemate_control_plane::copies::{CopySource, Recovered, format_time};
+use casemate_control_plane::{HostingError, Leftover};
 use casemate_recovery::{Ending, Fact, Operation, Outcome};
 
 use crate::progress::Progress;
@@ -82,6 +83,15 @@ impl Report {
     /// Says from which copy a cluster returns, and what that lacks.
     pub fn recovered(&self, Recovered { cluster, time, source, losses, .. }: &Recovered) {
         self.copy(cluster, *time, *source, losses);
+    }
+
+    /// Lists the hosts that need a new configuration, if those are the cause of `error`.
+    pub(crate) fn list_outdated_hosts(&self, error: &HostingError) {
+        let HostingError::OutdatedHosts { first, others, .. } = error else { return };
+        for &host in [first].into_iter().chain(others) {
+            let Leftover { name, what, needs_config, .. } = Leftover::outdated_host(host);
+            self.add(Fact::Leftover { name: &name, what: &what, needs_config });
+        }
     }
 
     /// Notes what the procedure does next, and shows it as its progress.

@@ -353,7 +353,8 @@ pub(crate) fn restore_clusters(
     }
     installation.restorer.prepare_idle_clusters(&store)?;
 
-    let outcomes = installation.restorer.finish(&keys, &|step| report.step(step))?;
+    let outcomes = installation.restorer.finish(&keys, &|step| report.step(step));
+    let outcomes = outcomes.inspect_err(|error| report.list_outdated_hosts(error))?;
     Ok(report_outcomes(outcomes, plan, &clusters, report))
 }
 

@@ -31,6 +31,7 @@ pub(super) fn describe_pool(inventory: &dyn Inventory, stored: &Stored) -> Pool 
 pub(super) fn add_vacancies(site: &Site, pool: &mut Pool, terms: Option<&Custody>) -> Result<()> {
     if let Some(inventory) = site.driver.inventory() {
         pool.standby = inventory.vacancies(terms);
+        pool.outdated = inventory.outdated_vacancies(terms.is_some());
         pool.allocated = site.run(allocations(&site.database, PROVIDER_POOL))?;
     }
     Ok(())

@@ -78,6 +78,8 @@ pub(crate) struct Plan {
     pub(crate) slots: Vec<Slot>,
     pub(crate) backup_interval: Duration,
     pub(crate) may_upgrade: bool,
+    /// Set for a service cluster under a front end, which cannot open that cluster's backups.
+    pub(crate) lacks_recovery_key: bool,
 }
 
 impl Plan {

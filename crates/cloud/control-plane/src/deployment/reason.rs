@@ -12,6 +12,7 @@ pub(crate) const NO_MAJORITY: &str = "No majority of the HSMs is reachable, so w
     rejected. Nothing is replaced or rolled back automatically.";
 const NEEDS_RECIPIENT: &str = "No backup can be taken, and the last HSM cannot be deleted, until \
     you name a recovery key: casemate cluster name-recipients";
+const CHECK_PEER_PORT: &str = "If the HSMs can reach each other on port 2224, the majority is lost";
 const UNLISTED: &str =
     "A member is not on the accept list, and serves until a listed host is free. ";
 
@@ -31,7 +32,7 @@ impl Culprit {
     fn remedy(&self) -> Remedy {
         self.silent_host.map_or_else(
             || Remedy::RepairDaemon { daemon: self.daemon.clone() },
-            |address| Remedy::RepairHost { address },
+            Remedy::repair_host,
         )
     }
 }
@@ -42,6 +43,8 @@ pub(crate) enum Cure {
     /// A member is being added, repaired or moved.
     Pending,
     AddHost(char),
+    /// This empty host would do, but trusts a former installation CA.
+    Configure(Ipv4Addr),
     /// The witness on this host does not move unasked, because its successor needs approval.
     Drain(Ipv4Addr),
     MoreHsms,
@@ -67,6 +70,8 @@ pub(crate) enum Reason {
     NoCapacity {
         zone: String,
         for_unlisted: bool,
+        /// Empty hosts that would do, but trust a former installation CA.
+        outdated: Vec<Ipv4Addr>,
     },
     NeedsAttestedHosts,
     /// Daemons that the database does not know may have the keys of `cluster`.
@@ -79,7 +84,14 @@ pub(crate) enum Reason {
     /// There is no majority, and these daemons might restore it.
     MembersSilent(Vec<Culprit>),
     /// Every copy answers, and there is still no majority.
-    MajorityLost,
+    MajorityLost {
+        /// The hosts that need a new configuration before a service cluster can be recovered.
+        outdated: Vec<Ipv4Addr>,
+    },
+    /// A service cluster is to start from a backup, which only the operator's recovery key opens.
+    RecoveryInterrupted {
+        outdated: Vec<Ipv4Addr>,
+    },
     UpgradeHalted(Culprit),
     /// A daemon makes no progress, and a replacement is not justified.
     Stuck(Culprit),
@@ -140,7 +152,7 @@ impl Reason {
                     "The last HSMs are deleted only after a backup, and {label} is unreachable."
                 )
             }
-            Self::NoCapacity { zone, for_unlisted } => {
+            Self::NoCapacity { zone, for_unlisted, .. } => {
                 let prefix = if *for_unlisted { UNLISTED } else { "" };
                 format!("{prefix}{}", HostingError::NoCapacity(zone.clone()))
             }
@@ -154,7 +166,8 @@ impl Reason {
                 let labels: Vec<_> = culprits.iter().map(|it| it.label.as_str()).collect();
                 format!("{NO_MAJORITY} Waiting for {}.", labels.join(", "))
             }
-            Self::MajorityLost => format!(
+            Self::RecoveryInterrupted { .. } => "Waiting for the operator's recovery key.".into(),
+            Self::MajorityLost { .. } => format!(
                 "{NO_MAJORITY} To continue from the most advanced copy, delete all HSMs and \
                  create new ones."
             ),
@@ -182,6 +195,9 @@ impl Reason {
             Self::AwaitsCopy(it) => {
                 ("awaits_copy", format!("the final backup needs every copy, and {}", it.complaint))
             }
+            Self::NoCapacity { outdated, .. } if !outdated.is_empty() => {
+                ("no_capacity", "the suitable hosts trust a former installation CA".into())
+            }
             Self::NoCapacity { zone, .. } => {
                 ("no_capacity", format!("no suitable host is free in zone {}", letter(zone)))
             }
@@ -200,7 +216,11 @@ impl Reason {
                 let all: Vec<_> = culprits.iter().map(|it| it.complaint.as_str()).collect();
                 ("members_silent", format!("the cluster has no majority: {}", all.join("; ")))
             }
-            Self::MajorityLost => (
+            Self::RecoveryInterrupted { .. } => (
+                "recovery_interrupted",
+                "its recovery was interrupted, and only the recovery key opens its backup".into(),
+            ),
+            Self::MajorityLost { .. } => (
                 "majority_lost",
                 "the cluster has no majority, although every HSM that has its keys answers".into(),
             ),
@@ -219,6 +239,7 @@ impl Reason {
         match self {
             Self::AwaitsCopy(it) => revive(std::slice::from_ref(it)),
             Self::MembersSilent(culprits) => revive(culprits),
+            Self::NoCapacity { outdated, .. } if !outdated.is_empty() => configure(outdated),
             Self::NoCapacity { zone, .. } => add_host(letter(zone)),
             Self::NeedsAdoption { cluster, daemons } => {
                 let named = daemons.iter().flat_map(|it| ["--daemon", it]);
@@ -233,7 +254,11 @@ impl Reason {
                 format!("Restore a newer database, or stop {daemon} and delete it."),
                 vec![Remedy::RepairDaemon { daemon: daemon.clone() }],
             ),
-            Self::MajorityLost => rebuild(plan),
+            Self::MajorityLost { outdated } if plan.kind == ClusterKind::Service => {
+                recover(CHECK_PEER_PORT, outdated)
+            }
+            Self::MajorityLost { .. } => rebuild(plan),
+            Self::RecoveryInterrupted { outdated } => recover("Repeat the recovery", outdated),
             Self::UpgradeHalted(it) => (
                 "Fix the cause, or install the old release and restart the front ends.".into(),
                 vec![it.remedy()],
@@ -257,6 +282,33 @@ fn add_host(zone: char) -> (String, Vec<Remedy>) {
     (format!("Add a host in zone {zone} to `pool.hosts`."), vec![Remedy::AddHost { zone }])
 }
 
+fn configure(hosts: &[Ipv4Addr]) -> (String, Vec<Remedy>) {
+    let commands = hosts.iter().map(|host| format!("`casemate-cloud pool host-config {host}`"));
+    let text = format!(
+        "Install the output of each command as its host's configuration, and restart that host: {}.",
+        Vec::from_iter(commands).join(", ")
+    );
+    (text, hosts.iter().copied().map(Remedy::configure_host).collect())
+}
+
+/// The `outdated` hosts come first, because the recovery needs a free host. `rotate credentials
+/// --resume` names them too, but that command needs the lost cluster.
+fn recover(introduction: &str, outdated: &[Ipv4Addr]) -> (String, Vec<Remedy>) {
+    let command = Remedy::run(&["cluster", "recover"]).with_recovery_key();
+    let recovery = format!("stop the front ends, run `{command}`, and start them.");
+
+    let (preparation, mut steps) = configure(outdated);
+    steps.extend([Remedy::StopFrontEnds, command, Remedy::StartFrontEnds]);
+
+    let text = match outdated {
+        [] => format!("{introduction}: {recovery}"),
+        _ => format!(
+            "{introduction}, but the empty hosts first need the new CA. {preparation} Then {recovery}"
+        ),
+    };
+    (text, steps)
+}
+
 fn revive(culprits: &[Culprit]) -> (String, Vec<Remedy>) {
     let name = |it: &Culprit| it.silent_host.map_or_else(|| it.daemon.clone(), |it| it.to_string());
     let names: Vec<_> = culprits.iter().map(name).collect();
@@ -269,13 +321,8 @@ fn revive(culprits: &[Culprit]) -> (String, Vec<Remedy>) {
     (text, culprits.iter().map(Culprit::remedy).collect())
 }
 
+/// A tenant replaces their HSMs themselves.
 fn rebuild(plan: &Plan) -> (String, Vec<Remedy>) {
-    const CHECK: &str = "If the HSMs can reach each other on port 2224, the majority is lost";
-    if plan.kind == ClusterKind::Service {
-        let recover = Remedy::run(&["cluster", "recover"]).with_recovery_key();
-        let text = format!("{CHECK}: stop the front ends, run `{recover}`, and start them.");
-        return (text, vec![Remedy::StopFrontEnds, recover, Remedy::StartFrontEnds]);
-    }
     let call = |operation, option, value: &str| {
         let words = ["aws", "cloudhsmv2", operation, "--cluster-id", &plan.id, option, value];
         Remedy::AskCustomer { command: words.map(str::to_owned).into() }
@@ -286,7 +333,7 @@ fn rebuild(plan: &Plan) -> (String, Vec<Remedy>) {
     let steps: Vec<_> = deletions.chain(creations).collect();
     let commands: Vec<_> = steps.iter().map(|step| format!("`{step}`")).collect();
     let text = format!(
-        "{CHECK}. Unless `casemate-cloud cluster adopt` lists a newer daemon of this cluster, the tenant \
+        "{CHECK_PEER_PORT}. Unless `casemate-cloud cluster adopt` lists a newer daemon of this cluster, the tenant \
          deletes all HSMs, and creates new ones once those are gone: {}.",
         commands.join(", ")
     );
@@ -297,6 +344,7 @@ fn spread(cure: Cure) -> (String, Vec<Remedy>) {
     match cure {
         Cure::Pending => ("Wait: a member is being added, repaired or moved.".into(), Vec::new()),
         Cure::AddHost(zone) => add_host(zone),
+        Cure::Configure(host) => configure(&[host]),
         Cure::Drain(host) => {
             let drain = Remedy::run(&["pool", "drain", &host.to_string()]);
             let undrain = Remedy::run(&["pool", "undrain", &host.to_string()]);

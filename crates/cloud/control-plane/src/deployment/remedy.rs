@@ -34,6 +34,10 @@ pub enum Remedy {
     RepairHost {
         /// Its address.
         address: Ipv4Addr,
+        /// Whether the repair is a new `pool host-config` and a restart. This is no step of its
+        /// own, because older front ends read stored remedies and reject an unknown step.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        needs_config: bool,
     },
     /// Make a daemon answer again, or give up its data.
     RepairDaemon {
@@ -53,6 +57,24 @@ impl Remedy {
     pub fn run(arguments: &[&str]) -> Self {
         let words = ["casemate-cloud"].iter().chain(arguments);
         Self::Run { command: words.map(|it| (*it).to_owned()).collect() }
+    }
+
+    /// The repair of a host that has a fault of any other kind than a former CA.
+    #[must_use]
+    pub const fn repair_host(address: Ipv4Addr) -> Self {
+        Self::RepairHost { address, needs_config: false }
+    }
+
+    /// The repair of a host that trusts a former installation CA.
+    #[must_use]
+    pub const fn configure_host(address: Ipv4Addr) -> Self {
+        Self::RepairHost { address, needs_config: true }
+    }
+
+    /// Whether this is the repair of a host that trusts a former installation CA.
+    #[must_use]
+    pub const fn configures_host(&self) -> bool {
+        matches!(self, Self::RepairHost { needs_config: true, .. })
     }
 
     /// Adds arguments to a command.
@@ -90,7 +112,11 @@ impl std::fmt::Display for Remedy {
             Self::StopFrontEnds => out.write_str("stop the front ends"),
             Self::StartFrontEnds => out.write_str("start the front ends"),
             Self::AddHost { zone } => write!(out, "add a host in zone {zone}"),
-            Self::RepairHost { address } => write!(out, "repair {address}"),
+            Self::RepairHost { address, needs_config: false } => write!(out, "repair {address}"),
+            Self::RepairHost { address, needs_config: true } => write!(
+                out,
+                "give {address} the output of `casemate-cloud pool host-config {address}`, and restart it"
+            ),
             Self::RepairDaemon { daemon } => write!(out, "repair {daemon}"),
             Self::SetAside { file } => write!(out, "set {file} aside"),
         }

@@ -41,6 +41,16 @@ pub(crate) enum Overall {
     NoMajority,
 }
 
+/// Why the recovery of a service cluster takes no further pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ServiceEnding {
+    Complete,
+    /// It serves, and the pool has no host for its other HSMs.
+    Short,
+    /// It has no HSM, and gets none until the operator gives a host a new configuration.
+    OutdatedHosts,
+}
+
 /// A step that failed.
 pub(crate) struct Problem {
     pub(crate) step: &'static str,
@@ -82,6 +92,32 @@ impl Report {
     /// Whether a daemon waits for a free host.
     pub(crate) fn lacks_capacity(&self) -> bool {
         self.blocked.iter().any(|it| matches!(it, Reason::NoCapacity { .. }))
+    }
+
+    /// Whether the pass has ended with a daemon that only a new configuration of a host can place.
+    pub(crate) fn awaits_host_configuration(&self) -> bool {
+        let names_hosts =
+            |it: &Reason| matches!(it, Reason::NoCapacity { outdated, .. } if !outdated.is_empty());
+        !self.pause.is_zero() && self.blocked.iter().any(names_hosts)
+    }
+
+    /// Whether the cluster is active and has its majority.
+    pub(crate) fn serves(&self) -> bool {
+        self.view.as_ref().is_some_and(|it| it.health.has_majority && it.is_active())
+    }
+
+    /// `None` while a recovery should go on.
+    pub(crate) fn ending_of_service(&self) -> Option<ServiceEnding> {
+        let is_short = self.lacks_capacity() && !self.pause.is_zero();
+        let are_ready = self.slots.values().all(|it| *it == Condition::Ready);
+
+        if self.slots.is_empty() {
+            self.awaits_host_configuration().then_some(ServiceEnding::OutdatedHosts)
+        } else if is_short && are_ready && self.serves() {
+            Some(ServiceEnding::Short)
+        } else {
+            (self.overall == Overall::Converged).then_some(ServiceEnding::Complete)
+        }
     }
 
     /// Whether all daemons serve, and the pass has neither acted nor failed.

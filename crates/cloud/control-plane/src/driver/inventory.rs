@@ -21,6 +21,9 @@ pub trait Inventory: Reachability {
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
     /// Like [`Self::vacancies`], from answers that are newer than this call, for which it may wait.
     fn current_vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
+    /// The hosts of one kind that are in standby, and get no daemon until they have the current
+    /// installation CA.
+    fn outdated_vacancies(&self, attested: bool) -> Vec<Vacancy>;
     /// The letter of a host's availability zone.
     fn zone(&self, address: Ipv4Addr) -> Option<char>;
     /// Which hosts share a machine.

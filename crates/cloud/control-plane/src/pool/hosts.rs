@@ -117,6 +117,16 @@ impl Hosts {
         claims.map(|claim| claim.name.clone()).collect()
     }
 
+    /// The hosts that have no daemon, and get none because they trust a former installation CA.
+    #[must_use]
+    pub fn empty_and_outdated(&self) -> Vec<HostEntry> {
+        let survey = self.survey();
+        let empty = survey.iter().filter(|(entry, host)| {
+            host.as_ref().is_ok_and(|it| it.claim.is_none() && it.attested == entry.attested)
+        });
+        empty.map(|(entry, _)| entry).filter(|it| self.is_outdated(it.address)).cloned().collect()
+    }
+
     pub(super) fn entry(&self, address: Ipv4Addr) -> Result<&HostEntry> {
         self.config
             .entry(address)
@@ -143,7 +153,9 @@ impl Hosts {
 
     /// Prepares a connection for the claim `name`.
     pub(super) fn connect(&self, address: Ipv4Addr, name: &str) -> io::Result<Connection> {
-        if self.credentials.generation() > 0 && self.generation(address).is_none() {
+        // A host may already have a CA that these credentials only announce.
+        let has_several_authorities = self.credentials.trusted_authorities().end > 1;
+        if has_several_authorities && self.generation(address).is_none() {
             drop(self.describe(address));
         }
         let generation = self.generation(address).unwrap_or_else(|| self.credentials.generation());

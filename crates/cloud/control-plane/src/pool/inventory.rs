@@ -101,6 +101,12 @@ impl Inventory for PoolDriver {
         self.vacancies(terms)
     }
 
+    fn outdated_vacancies(&self, attested: bool) -> Vec<Vacancy> {
+        let hosts =
+            self.hosts.empty_and_outdated().into_iter().filter(|it| it.attested == attested);
+        hosts.map(|it| Vacancy { address: it.address, zone: it.zone }).collect()
+    }
+
     fn zone(&self, address: Ipv4Addr) -> Option<char> {
         self.hosts.entry(address).ok().map(|entry| entry.zone)
     }

@@ -85,6 +85,7 @@ impl Service<'_> {
             slots: with_witness(self.name, slots.collect(), &zones),
             backup_interval: Duration::from_secs(seconds),
             may_upgrade,
+            lacks_recovery_key: self.recovery_keys.is_empty(),
         })
     }
 
@@ -184,9 +185,7 @@ impl Custodian for Service<'_> {
     }
 
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {
-        let mut result = Err(invalid(
-            "repeat the `casemate-cloud restore all` or `casemate-cloud cluster recover` that was interrupted",
-        ));
+        let mut result = Err(invalid("only the recovery key opens a service cluster's backup"));
         for key in self.recovery_keys {
             result = result.or_else(|_| Ok(key.rewrap(header, target)?));
         }

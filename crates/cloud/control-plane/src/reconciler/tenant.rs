@@ -194,6 +194,7 @@ impl Tenant<'_> {
             slots: with_witness(&cluster.id, wanted.map(Slot::from).collect(), &zones),
             backup_interval: Duration::from_secs(self.passes.site.config.backup_interval_seconds),
             may_upgrade,
+            lacks_recovery_key: false,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Repeats the reconciler's passes over a restored cluster until it serves, or cannot.
 
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use casemate_sdk::admin::backup::RecoveryKey;
@@ -8,9 +9,10 @@ use super::Restorer;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::plan::Recipient;
 use crate::deployment::reason::Reason;
-use crate::deployment::report::{Condition, Overall, Report};
+use crate::deployment::remedy::Remedy;
+use crate::deployment::report::{Overall, Report, ServiceEnding};
 use crate::reconciler::{TICK, tenant};
-use crate::site::error::{Result, invalid};
+use crate::site::error::{HostingError, Result, invalid};
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a step may keep failing.
@@ -41,26 +43,43 @@ impl Restorer {
         let pass = |monitor: &mut Monitor| service.reconcile(true, monitor);
 
         let mut has_advised = false;
-        let is_complete = self.converge(pass, |report| {
+        let ending = self.converge(pass, |report| {
+            let ending = report.ending_of_service();
+            if ending == Some(ServiceEnding::OutdatedHosts) {
+                return self.outdated_hosts_error(name).map(Err);
+            }
+
             let is_short = report.lacks_capacity() && !report.pause.is_zero();
             if is_short && !std::mem::replace(&mut has_advised, true) {
                 self.advise_on_hosts(name, progress);
             }
+            ending.map(Ok)
+        })??;
 
-            let serves = !report.slots.is_empty()
-                && report.slots.values().all(|it| *it == Condition::Ready)
-                && report.view.as_ref().is_some_and(|it| it.health.has_majority && it.is_active());
-            (report.overall == Overall::Converged || is_short && serves).then_some(!is_short)
-        })?;
-
-        if !is_complete {
+        if ending == ServiceEnding::Short {
             progress(&format!("{name} serves, and gets its other HSMs when hosts are free"));
         }
         Ok(())
     }
 
+    /// The empty hosts that could take a service HSM, if they had the current installation CA.
+    fn outdated_hosts(&self) -> Vec<Ipv4Addr> {
+        let hosts = self.site.driver.inventory().map(|pool| pool.outdated_vacancies(false));
+        hosts.into_iter().flatten().map(|it| it.address).collect()
+    }
+
+    /// `None` if there is no such host.
+    pub(super) fn outdated_hosts_error(&self, name: &str) -> Option<HostingError> {
+        let hosts = self.outdated_hosts();
+        let (&first, others) = hosts.split_first()?;
+        Some(HostingError::OutdatedHosts { cluster: name.into(), first, others: others.into() })
+    }
+
     fn advise_on_hosts(&self, name: &str, progress: &dyn Fn(&str)) {
         progress(&format!("The pool has too few free hosts for {name}"));
+        for host in self.outdated_hosts() {
+            progress(&format!("To free a host, {}", Remedy::configure_host(host)));
+        }
         for daemon in self.census.unrecorded_daemons().unwrap_or_default() {
             if daemon.set_aside && daemon.addresses.cluster.as_deref() == Some(name) {
                 let address = daemon.addresses.provider_ip;
@@ -92,6 +111,13 @@ impl Restorer {
             }
             _ if report.blocked.contains(&Reason::NeedsAttestedHosts) => {
                 Some(RestoreOutcome::WaitsForPool)
+            }
+            // Waiting configures no host. Maintenance adds the other HSMs of a cluster that serves.
+            _ if report.awaits_host_configuration() && report.serves() => {
+                Some(RestoreOutcome::Restored)
+            }
+            _ if report.awaits_host_configuration() => {
+                report.problem.as_ref().map(|it| RestoreOutcome::Failed(it.error.to_string()))
             }
             _ if report.lacks_capacity() => None,
             Some(_) => Some(RestoreOutcome::WaitsForCustomer),

@@ -13,7 +13,7 @@ use crate::backups::{first_link_of, last_link_of};
 use crate::clusters::{FIRST_SERVICE_CLUSTER, MAJORITY_DELAY, ServiceCluster, is_service_cluster};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Observation, View};
-use crate::deployment::record::{Deployment, Instance};
+use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::deployment::{self, most_advanced, take_backup};
 use crate::model::Cluster;
 use crate::site::error::{HostingError, Result, invalid};
@@ -108,6 +108,10 @@ impl Restorer {
         if let Some(path) = given {
             last_link_of(path)?;
             self.copies.open_service_backup(name, path)?;
+        } else if self.has_restoring_daemon(name)? {
+            progress(&format!("Continuing the interrupted recovery of {name}"));
+            self.histories.of(name)?.recovered.iter().for_each(request.chosen);
+            return self.converge_service(name, keys, progress);
         }
 
         let Survivors { best, unread } =
@@ -132,9 +136,26 @@ impl Restorer {
             }
         }
 
+        self.check_hosts(name)?;
+
         let survivor = saved.as_ref().map(|(from, path)| (*from, path.as_path()));
         self.restore_best(name, request, Search { exact, survivor, unread, ..Search::default() })?;
         self.converge_service(name, keys, progress)
+    }
+
+    /// Whether an interrupted recovery has chosen its copy, and has an empty daemon waiting for
+    /// that copy. Starting over would set that daemon aside, which occupies its host.
+    fn has_restoring_daemon(&self, name: &str) -> Result<bool> {
+        let record = self.clusters.deployment(name)?;
+        let restoring = record.instances.iter().filter(|it| it.phase == Phase::Restoring);
+        let mut found = restoring.filter_map(|it| self.site.driver.find(&it.name).ok());
+        Ok(found.any(|it| it.running && !it.has_keys))
+    }
+
+    /// Fails if only outdated hosts are empty, while the survivors can still serve.
+    fn check_hosts(&self, name: &str) -> Result<()> {
+        let is_full = self.site.driver.inventory().is_some_and(|it| it.vacancies(None).is_empty());
+        self.outdated_hosts_error(name).filter(|_| is_full).map_or(Ok(()), Err)
     }
 
     /// Chooses a copy and sets the old daemons aside.

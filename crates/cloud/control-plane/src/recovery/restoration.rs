@@ -6,7 +6,7 @@ use super::{RestoreOutcome, Restorer};
 use crate::backups::copies::{CopyStore, Recovered, Search};
 use crate::clusters::is_service_cluster;
 use crate::deployment::record::Deployment;
-use crate::site::error::{Result, invalid};
+use crate::site::error::{HostingError, Result, invalid};
 
 const PARALLEL_RESTORES: usize = 8;
 
@@ -73,8 +73,10 @@ impl Restorer {
             let mut outcomes = Vec::new();
             for id in services {
                 progress(&format!("Restoring {id}"));
-                self.converge_service(&id, keys, progress)
-                    .map_err(|error| invalid(format!("{id}: {error}")))?;
+                self.converge_service(&id, keys, progress).map_err(|error| match error {
+                    HostingError::OutdatedHosts { .. } => error,
+                    error => invalid(format!("{id}: {error}")),
+                })?;
                 outcomes.push((id, RestoreOutcome::Restored));
             }
 

@@ -1,5 +1,7 @@
 //! Finds the daemons, clusters and hosts that a rotation has not reached.
 
+use std::net::Ipv4Addr;
+
 use casemate_sdk::provider::Stage;
 
 use super::Rotation;
@@ -31,6 +33,16 @@ impl Leftover {
     /// One that may go away by itself.
     pub fn pending(name: impl Into<String>, what: impl Into<String>) -> Self {
         Self { name: name.into(), what: what.into(), needs_operator: false, needs_config: false }
+    }
+
+    /// A host of the pool that trusts a former installation CA.
+    #[must_use]
+    pub fn outdated_host(address: Ipv4Addr) -> Self {
+        let what = format!(
+            "the host trusts the old CA; give it a new `casemate-cloud pool host-config {address}` \
+             and restart it, one host at a time"
+        );
+        Self::outdated(address.to_string(), what)
     }
 
     fn outdated(name: String, what: String) -> Self {
@@ -127,16 +139,11 @@ impl Rotation {
 fn outdated_hosts(pool: &dyn Inventory) -> Result<Vec<Leftover>> {
     let mut found = Vec::new();
     for host in pool.hosts()? {
-        let name = host.address.to_string();
         if pool.is_outdated(host.address) {
-            let what = format!(
-                "the host trusts the old CA; give it a new `casemate-cloud pool host-config \
-                 {name}` and restart it, one host at a time"
-            );
-            found.push(Leftover::outdated(name, what));
+            found.push(Leftover::outdated_host(host.address));
         } else if host.version.is_none() {
             let what = "the host does not answer, and may trust the old CA";
-            found.push(Leftover::pending(name, what));
+            found.push(Leftover::pending(host.address.to_string(), what));
         }
     }
     Ok(found)

@@ -1,5 +1,7 @@
 //! Failures of installation and maintenance.
 
+use std::net::Ipv4Addr;
+
 use casemate_sdk::admin::AdminError;
 use casemate_sdk::provider::ProviderError;
 
@@ -23,6 +25,18 @@ pub enum HostingError {
     /// No host of the pool is free in this zone. The text is shown to the customer too.
     #[error("We currently do not have sufficient HSM capacity in the Availability Zone {0}.")]
     NoCapacity(String),
+    /// A cluster cannot be restored until a host of the pool has the current installation CA.
+    #[error(
+        "{cluster} needs a free host, and the empty ones trust a former installation CA: give each a new configuration, as with `casemate-cloud pool host-config {first}`, restart it, and repeat this command"
+    )]
+    OutdatedHosts {
+        /// The cluster's API id, or a service cluster's name.
+        cluster: String,
+        /// The first empty host that trusts a former CA.
+        first: Ipv4Addr,
+        /// The further ones.
+        others: Vec<Ipv4Addr>,
+    },
     /// These clusters were to be recovered, but they serve.
     #[error("{0} has a majority and needs no recovery")]
     HasMajority(String),

@@ -3,7 +3,7 @@
 use casemate_control_plane::{HandOverStage, Remedy};
 
 use crate::finding::{Finding, Findings};
-use crate::observation::{Observation, OpenFault, Phase};
+use crate::observation::{Observation, OpenFailure, OpenFault, Phase};
 use crate::row::Alert::{Down, Page};
 use crate::row::Answer::{No, NotAll, Unknown};
 use crate::row::Claim::{Safe, Served};
@@ -121,10 +121,22 @@ fn replace(seen: &Observation, finding: &mut Finding, damaged: &[String], restor
     finding.then(restore).then(Start);
 }
 
+/// The database does not say which restore has begun, so the operator chooses the command.
+fn continue_restore(failure: &OpenFailure, finding: &mut Finding) {
+    finding.advise("Unless the restore is running, repeat it with the same options.");
+    finding.choices =
+        [RunWithKey("restore all"), RunWithKey("restore database")].map(Into::into).into();
+
+    if !failure.outdated_hosts.is_empty() {
+        finding.action += " First give the empty hosts the new installation CA.";
+        finding.remedy.extend(failure.outdated_hosts.iter().copied().map(Remedy::configure_host));
+    }
+}
+
 fn judge(seen: &Observation, found: &mut Findings) {
     if let Some(failure) = &seen.open_failure {
         let row = match failure.fault {
-            OpenFault::Other => &CANNOT_OPEN,
+            OpenFault::Other | OpenFault::RestoreUnfinished => &CANNOT_OPEN,
             OpenFault::FrontEndSilent => &FRONT_END_SILENT,
             OpenFault::Locked => &LOCKED,
             OpenFault::NotInstalled => &NOT_INSTALLED,
@@ -136,6 +148,8 @@ fn judge(seen: &Observation, found: &mut Findings) {
             replace(seen, finding, failure.damaged_file.as_slice(), RunWithKey("restore merge"));
         } else if failure.fault == OpenFault::Locked && seen.is_from_playbook {
             finding.advise(UNLOCK_MACHINE);
+        } else if failure.fault == OpenFault::RestoreUnfinished {
+            continue_restore(failure, finding);
         }
     }
     found.add_failure(&CREDENTIALS_UNREADABLE, seen.credentials_failure.as_ref());

@@ -55,6 +55,17 @@ pub(super) fn offer_release(seen: &Observation, zone: Option<char>, finding: &mu
     finding.offers_command = true;
 }
 
+/// For a host that trusts a former installation CA.
+fn advise_configuration(host: &HostReport, finding: &mut Finding) {
+    let address = host.address;
+    finding.then(Remedy::configure_host(address)).advise(format!(
+        "Give {address} the output of `casemate-cloud pool host-config {address}`, and restart it."
+    ));
+    if host.daemon.is_some() {
+        finding.action += " Restart only one host of a cluster at a time.";
+    }
+}
+
 fn judge(seen: &Observation, found: &mut Findings) {
     if let Some(hosts) = &seen.hosts {
         judge_hosts(seen, hosts, found);
@@ -72,22 +83,33 @@ fn judge_hosts(seen: &Observation, hosts: &[HostReport], found: &mut Findings) {
         } else {
             ("has a fault", "Repair it.")
         };
-        let action = format!(
-            "{first} If it is gone for good, replace it in `pool.hosts` with another host in zone {zone}."
-        );
-
         let finding = found.add(&HOST_FAULT, &[address, &state]);
-        finding.because(fault.as_ref()).advise(action);
-        finding.about(Subject::Host(*address)).then(Remedy::RepairHost { address: *address });
+        finding.because(fault.as_ref()).about(Subject::Host(*address));
+
+        if host.needs_config {
+            advise_configuration(host, finding);
+        } else {
+            finding.then(Remedy::repair_host(*address)).advise(format!(
+                "{first} If it is gone for good, replace it in `pool.hosts` with another host in zone {zone}."
+            ));
+        }
     }
+
     for (attested, kind) in [(false, "host"), (true, "attested host")] {
         let of_kind = || hosts.iter().filter(|host| host.attested == attested);
         if of_kind().next().is_some() && of_kind().all(|host| host.state != HostState::Free) {
             let members = |zone: &char| of_kind().filter(|host| host.zone == *zone).count();
             let addition = ('a'..='c').min_by_key(members).map(|zone| Remedy::AddHost { zone });
             let finding = found.add(&NO_SPARE_HOST, &[&kind]).about(Subject::SpareHosts);
-            finding.remedy.extend(addition);
-            offer_release(seen, None, finding);
+
+            let is_outdated_spare =
+                |it: &&HostReport| it.needs_config && it.daemon.is_none() && !it.drained;
+            if let Some(host) = of_kind().find(is_outdated_spare) {
+                advise_configuration(host, finding);
+            } else {
+                finding.remedy.extend(addition);
+                offer_release(seen, None, finding);
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use casemate_backend::error::{Context as _, Result};
 use casemate_backend::kms_clusters::KmsClusters;
 use casemate_backend::{Backend, front_ends};
-use casemate_control_plane::{HostingError, Leftover};
+use casemate_control_plane::{HostingError, Leftover, Obstacle};
 use casemate_database::Trust;
 use casemate_kms::{Clusters, ExternalKeys, KeptPassword};
 use casemate_recovery::Fact;
@@ -50,12 +50,33 @@ impl<'a> Steps<'a> {
         loop {
             match step() {
                 Err(error) if start.elapsed() < self.timeout => {
+                    self.check_no_recovery_due()?;
                     tracing::info!(target: LOG_TARGET, %error, "repeating a step");
                     sleep(RETRY_PAUSE);
                 }
                 result => return result,
             }
         }
+    }
+
+    /// A service cluster that needs `cluster recover` does not return by itself. Waiting for it
+    /// would only keep the operator from that command.
+    fn check_no_recovery_due(&self) -> Result<()> {
+        let installation = &self.backend.installation;
+        // The step's own retries cover a database that does not answer.
+        let blocked = installation.maintenance.obstacles().unwrap_or_default().blocked;
+        let services = installation.clusters.service_clusters().unwrap_or_default();
+
+        // An obstacle outlasts the recovery until a front end runs again.
+        let is_lost = |it: &&Obstacle| {
+            services.contains(&it.cluster)
+                && ["majority_lost", "recovery_interrupted"].contains(&it.reason.as_str())
+                && !installation.clusters.has_majority(&it.cluster)
+        };
+        let Some(Obstacle { cluster, action, .. }) = blocked.iter().find(is_lost) else {
+            return Ok(());
+        };
+        Err(format!("{cluster} must be recovered first. {action}").into())
     }
 
     /// Polls until only the operator can help, or nothing has changed for the timeout.
@@ -83,6 +104,7 @@ impl<'a> Steps<'a> {
                 return Ok(left);
             }
 
+            self.check_no_recovery_due()?;
             let mut awaited = left.iter().filter(is_awaited);
             if let Some(Leftover { name, .. }) = awaited.next() {
                 let step = match awaited.count() {

@@ -28,11 +28,15 @@ pub(super) fn restore(situation: &Situation<'_>) -> Decision {
         .filter(|_| situation.record.backup.is_some())
         .and_then(|instance| {
             let empty = situation.seen.health(instance).filter(|it| it.stage() == Stage::Empty)?;
+            if situation.plan.lacks_recovery_key {
+                return Some(Reason::RecoveryInterrupted { outdated: Vec::new() }.into());
+            }
+
             let identity = Box::new(empty.identity.clone()?);
             let restore = Action::Restore { target: instance.clone(), identity };
-            Some(Step::new("restore", &instance.name, vec![restore]).without_haste())
+            Some(Step::new("restore", &instance.name, vec![restore]).without_haste().into())
         })
-        .into()
+        .unwrap_or(Decision::Idle)
 }
 
 /// Follows a rotation of the recovery key or the escrow key.

@@ -86,8 +86,10 @@ pub(super) fn majority(situation: &Situation<'_>) -> Decision {
         return Decision::Idle;
     }
     let is_better = |it: &&Unknown| it.reading.has_majority() || situation.view.is_none();
-    let copy = situation.unknown_copies().find(is_better);
-    copy.map_or(Reason::MajorityLost, |daemon| situation.adoption_of(daemon)).into()
+    if let Some(daemon) = situation.unknown_copies().find(is_better) {
+        return situation.adoption_of(daemon).into();
+    }
+    Reason::MajorityLost { outdated: situation.hosts_to_configure_for_recovery() }.into()
 }
 
 /// Names a daemon that stays unhealthy or in transition, and that no rule replaces.

@@ -63,17 +63,30 @@ pub(super) fn provision(situation: &Situation<'_>) -> Decision {
     if let Some(daemon) = situation.unknown_copies().next().filter(|_| phase != Phase::Joining) {
         return situation.adoption_of(daemon).into();
     }
+
+    // A zone without a free host does not hold up the others.
+    let placement =
+        slots.iter().find_map(|slot| Some((slot, situation.host_for(slot, usize::MAX)?)));
+    let outdated = situation.hosts_to_configure(slots.iter().map(|slot| (*slot, usize::MAX)));
+
+    // Without any empty host, the operator must add or release one before repeating the recovery.
+    let has_host = !situation.setting.on_hosts || placement.is_some() || !outdated.is_empty();
+    if phase == Phase::Restoring && situation.plan.lacks_recovery_key && has_host {
+        return Reason::RecoveryInterrupted { outdated }.into();
+    }
+
     let next = Deployment { incarnation, ..situation.draft() };
     if !situation.setting.on_hosts {
         let instance = situation.new_instance(first, Ipv4Addr::UNSPECIFIED, phase);
         let save = Action::Save(next.with(instance.clone()));
         return Step::new("provision", &instance.name, vec![save]).into();
     }
-    // A zone without a free host does not hold up the others.
-    match slots.iter().find_map(|slot| Some((slot, situation.host_for(slot, usize::MAX)?))) {
+    match placement {
         Some((slot, host)) => situation.place(next, slot, phase, host).into(),
         None if situation.awaits_witness_host(first) => Decision::Idle,
-        None => Reason::NoCapacity { zone: first.zone.clone(), for_unlisted: false }.into(),
+        None => {
+            Reason::NoCapacity { zone: first.zone.clone(), for_unlisted: false, outdated }.into()
+        }
     }
 }
 

@@ -85,6 +85,7 @@ pub(super) const RULES: &[(&str, Rule)] = &[
 ];
 
 /// What this front end brings to a pass.
+#[derive(Clone)]
 pub(super) struct Setting {
     /// The driver's release.
     pub(super) release: String,

@@ -6,6 +6,7 @@
 use std::net::Ipv4Addr;
 
 use super::{Decision, Situation};
+use crate::deployment::plan::ClusterKind;
 use crate::deployment::reason::Reason;
 use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::deployment::step::{Action, Step};
@@ -84,10 +85,14 @@ impl<'a> Situation<'a> {
     pub(in crate::deployment) fn needs_vacancies(&self) -> bool {
         let may_move = || self.is_crowded() || self.find(|it| self.is_evicted(it)).is_some();
         let may_add = self.record.instances.is_empty() || self.working_view().is_some();
+        let may_need_recovery = self.plan.kind == ClusterKind::Service
+            && self.seen.is_deadlocked_for(self.setting.grace);
+
         may_add && !self.vacant_slots().is_empty()
             || self.stranded().next().is_some()
             || self.unborn().is_some()
             || self.is_settled() && may_move()
+            || may_need_recovery
     }
 
     /// Adds a daemon on `host` to `next`.
@@ -123,21 +128,28 @@ pub(super) fn succeed(situation: &Situation<'_>) -> Decision {
     let is_settled = situation.setting.on_hosts && situation.is_settled();
     let evicted =
         situation.record.instances.iter().filter(|it| is_settled && situation.is_evicted(it));
+
+    // The successor of a member that still serves must not crowd another zone.
     let due: Vec<_> = situation
         .stranded()
-        .map(|it| (it, situation.host_for(&it.slot, usize::MAX)))
-        .chain(evicted.map(|it| (it, situation.equal_host_for(it))))
+        .map(|it| (it, usize::MAX))
+        .chain(evicted.map(|it| (it, situation.crowd_around(it) + 1)))
         .collect();
+
     // The cluster would be without a witness until the customer approves the new one.
     let may_spread = is_settled && situation.is_crowded() && !view.needs_approval();
-    let possible = due.iter().find_map(|(member, host)| Some((*member, (*host)?)));
+    let possible =
+        due.iter().find_map(|&(it, limit)| Some((it, situation.host_for(&it.slot, limit)?)));
     if let Some((member, host)) =
         possible.or_else(|| situation.better_placement().filter(|_| may_spread))
     {
         return situation.place(situation.draft(), &member.slot, Phase::Joining, host).into();
     }
-    due.first().map_or(Decision::Idle, |(member, _)| {
-        let (zone, for_unlisted) = (situation.zone_for(member), situation.is_unlisted(member));
-        Reason::NoCapacity { zone, for_unlisted }.into()
+
+    let Some((member, _)) = due.first() else { return Decision::Idle };
+    Decision::Blocked(Reason::NoCapacity {
+        zone: situation.zone_for(member),
+        for_unlisted: situation.is_unlisted(member),
+        outdated: situation.hosts_to_configure(due.iter().map(|&(it, limit)| (&it.slot, limit))),
     })
 }

@@ -9,11 +9,11 @@ use super::Situation;
 use crate::deployment::observation::{View, is_serving};
 use crate::deployment::plan::ClusterKind;
 use crate::deployment::reason::{Cure, Reason, letter};
-use crate::deployment::record::{Instance, Phase, Slot};
+use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::driver::{Machines, Vacancy};
 
 /// What the planner knows of a pool. It is empty under the other drivers.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::deployment) struct Pool {
     /// The zones of this cluster's hosts, as far as the inventory lists them.
     pub(in crate::deployment) zones: BTreeMap<Ipv4Addr, char>,
@@ -23,6 +23,9 @@ pub(in crate::deployment) struct Pool {
     /// The hosts in standby that suit this cluster. Asking takes time, so this and `allocated` are
     /// filled in only if [`Situation::needs_vacancies`].
     pub(in crate::deployment) standby: Vec<Vacancy>,
+    /// The hosts in standby that get no daemon, because they trust a former installation CA. They
+    /// are filled in with `standby`.
+    pub(in crate::deployment) outdated: Vec<Vacancy>,
     /// The addresses that are spoken for, by owner. `CreateHsm` reserves a host for its slot.
     pub(in crate::deployment) allocated: BTreeMap<String, Ipv4Addr>,
 }
@@ -69,7 +72,54 @@ impl<'a> Situation<'a> {
 
     /// The best free host for `slot`, among the zones that have fewer than `limit` other members.
     pub(super) fn host_for(&self, slot: &Slot, limit: usize) -> Option<&'a Vacancy> {
-        let Pool { standby, allocated, machines, .. } = &self.setting.pool;
+        let standby = &self.setting.pool.standby;
+        self.best_host(standby, standby, slot, limit)
+    }
+
+    /// The best host that only a former installation CA keeps from `slot`, besides those `named`.
+    fn outdated_host_for(&self, slot: &Slot, limit: usize, named: &[Ipv4Addr]) -> Option<Ipv4Addr> {
+        let Pool { standby, outdated, .. } = &self.setting.pool;
+        let all = [&standby[..], outdated].concat();
+        let left =
+            Vec::from_iter(outdated.iter().filter(|it| !named.contains(&it.address)).cloned());
+        self.best_host(&left, &all, slot, limit).map(|host| host.address)
+    }
+
+    /// One outdated host for each of the slots that no free host suits. Each slot comes with its
+    /// limit for [`Self::host_for`].
+    pub(super) fn hosts_to_configure<'s>(
+        &self,
+        slots: impl IntoIterator<Item = (&'s Slot, usize)>,
+    ) -> Vec<Ipv4Addr> {
+        let mut named = Vec::new();
+        for (slot, limit) in slots {
+            if self.host_for(slot, limit).is_none() {
+                named.extend(self.outdated_host_for(slot, limit, &named));
+            }
+        }
+        named
+    }
+
+    /// The same for a recovery, which replaces every member of a service cluster.
+    pub(super) fn hosts_to_configure_for_recovery(&self) -> Vec<Ipv4Addr> {
+        // A member that has lost its disk leaves an empty host, which the recovery can take.
+        let mut setting = self.setting.clone();
+        setting.pool.allocated.retain(|owner, _| self.find(|it| it.name == *owner).is_none());
+
+        let record = Deployment::default();
+        let slots = self.plan.slots.iter().map(|slot| (slot, usize::MAX));
+        Situation { record: &record, setting: &setting, ..*self }.hosts_to_configure(slots)
+    }
+
+    /// Chooses among `candidates`. `standby` decides which hosts are the service clusters' spares.
+    fn best_host<'h>(
+        &self,
+        candidates: &'h [Vacancy],
+        standby: &[Vacancy],
+        slot: &Slot,
+        limit: usize,
+    ) -> Option<&'h Vacancy> {
+        let Pool { allocated, machines, .. } = &self.setting.pool;
         let is_home = |host: &Vacancy| host.zone == letter(&slot.zone);
         let is_reserved = |host: &Vacancy| allocated.get(&slot.id) == Some(&host.address);
         let neighbors = |host: &Vacancy| {
@@ -90,14 +140,14 @@ impl<'a> Situation<'a> {
                 is_home(host)
             }
         };
-        standby.iter().filter(suits).filter(is_free).min_by_key(|host| {
+        candidates.iter().filter(suits).filter(is_free).min_by_key(|host| {
             (!is_reserved(host), self.others_in(host.zone, slot), neighbors(host), !is_home(host))
         })
     }
 
-    /// A host for the successor of a member that still serves. It must not crowd another zone.
-    pub(super) fn equal_host_for(&self, member: &Instance) -> Option<&'a Vacancy> {
-        self.host_for(&member.slot, self.others_in(self.zone_of(member), &member.slot) + 1)
+    /// The number of further members in the zone of `member`.
+    pub(super) fn crowd_around(&self, member: &Instance) -> usize {
+        self.others_in(self.zone_of(member), &member.slot)
     }
 
     /// The zone in which a new host would suit the successor of `member`.
@@ -136,12 +186,19 @@ impl<'a> Situation<'a> {
             && !survives_any_zone(&zones, self.has_witness())
     }
 
+    fn movable(&self) -> impl Iterator<Item = &'a Instance> {
+        self.record.instances.iter().filter(|it| may_change_zone(self.plan.kind, &it.slot))
+    }
+
+    /// An outdated host in an emptier zone than that of some member.
+    fn better_outdated_host(&self) -> Option<Ipv4Addr> {
+        self.movable().find_map(|it| self.outdated_host_for(&it.slot, self.crowd_around(it), &[]))
+    }
+
     /// A member of a crowded zone, and a free host in an emptier one.
     pub(super) fn better_placement(&self) -> Option<(&'a Instance, &'a Vacancy)> {
-        let movable =
-            self.record.instances.iter().filter(|it| may_change_zone(self.plan.kind, &it.slot));
-        let moves = movable.filter_map(|member| {
-            let crowd = self.others_in(self.zone_of(member), &member.slot);
+        let moves = self.movable().filter_map(|member| {
+            let crowd = self.crowd_around(member);
             Some((member, self.host_for(&member.slot, crowd)?, crowd))
         });
         let best = moves.max_by_key(|(member, _, crowd)| {
@@ -174,6 +231,8 @@ impl<'a> Situation<'a> {
             self.find(|it| self.approval(it).is_some()).is_none().then_some(Cure::Pending)?
         } else if let Some((member, _)) = self.better_placement() {
             if view.needs_approval() { Cure::Drain(member.provider_ip) } else { Cure::Pending }
+        } else if let Some(host) = self.better_outdated_host() {
+            Cure::Configure(host)
         } else {
             let members = |zone: &char| {
                 self.record.instances.iter().filter(|it| self.zone_of(it) == *zone).count()

@@ -1,6 +1,6 @@
 //! A model of the pool: its inventory, and the orders that wait for a silent host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use super::world::World;
@@ -12,6 +12,8 @@ pub(super) struct Hosts {
     pub(super) zones: BTreeMap<Ipv4Addr, char>,
     /// Whether other clusters have every host that this one does not.
     pub(super) is_full: bool,
+    /// Those that trust a former installation CA.
+    pub(super) outdated: BTreeSet<Ipv4Addr>,
     serial: u32,
 }
 
@@ -43,9 +45,19 @@ impl World {
                 !taken.contains(address) && (is_ours || !self.hosts.is_full)
             };
             let free = self.hosts.zones.iter().filter(|(address, _)| is_free(address));
-            pool.standby = free.map(|(&address, &zone)| Vacancy { address, zone }).collect();
+            let free = free.map(|(&address, &zone)| Vacancy { address, zone });
+            (pool.outdated, pool.standby) =
+                free.partition(|it| self.hosts.outdated.contains(&it.address));
         }
         pool
+    }
+
+    /// A host restarts with the current installation CA, and keeps its disk.
+    pub(super) fn configure(&mut self, host: Ipv4Addr) {
+        assert!(self.hosts.outdated.remove(&host), "{host} has the current CA");
+        for daemon in self.hsms.daemons.values_mut().filter(|it| it.instance.provider_ip == host) {
+            daemon.running = false;
+        }
     }
 
     /// Every host restarts with a new address, and keeps its disk.

@@ -10,7 +10,6 @@ use crate::deployment::observation::{Reading, member_id};
 use crate::deployment::record::{Instance, Phase};
 use crate::driver::Presence;
 
-pub(super) const AUTHORITY: [u8; 1] = [1];
 pub(super) const DAY: i64 = 24 * 60 * 60 * 1_000;
 
 #[derive(Clone)]
@@ -27,11 +26,16 @@ pub(super) struct State {
     members: Vec<Member>,
     /// One bit per acknowledged key.
     pub(super) keys: u128,
-    pub(super) bound: bool,
+    /// The public key of the installation CA that it has pinned. It is empty until it is bound.
+    pub(super) authority: Vec<u8>,
     pub(super) closed: bool,
 }
 
 impl State {
+    pub(super) const fn is_bound(&self) -> bool {
+        !self.authority.is_empty()
+    }
+
     fn voters(&self) -> Vec<&Member> {
         let ready = || self.members.iter().filter(|it| it.caught_up);
         let hsms = ready().filter(|it| !it.instance.slot.witness).count();
@@ -95,7 +99,7 @@ impl Hsms {
         daemons.filter_map(|it| it.id).any(|id| id <= self.unlisted_up_to)
     }
 
-    fn head(&self, incarnation: usize) -> Position {
+    pub(super) fn head(&self, incarnation: usize) -> Position {
         Position { incarnation, index: self.logs[incarnation].len() - 1 }
     }
 
@@ -201,6 +205,10 @@ impl Hsms {
         let (disk, id, fenced) =
             before.map_or((None, None, None), |it| (it.disk, it.id, it.fenced));
         let is_new = matches!(instance.phase, Phase::Creating | Phase::Restoring | Phase::Joining);
+        // An empty host accepts no claim for a daemon that should have data already.
+        if self.on_hosts && before.is_none() && !is_new {
+            return;
+        }
         let running = !is_taken && fenced.is_none() && (disk.is_some() || is_new);
         self.next_id += 1;
         let id = id.or_else(|| running.then_some(self.next_id));
@@ -336,7 +344,7 @@ impl Hsms {
             }
         };
         let status = Status {
-            lifecycle: if state.bound { Lifecycle::Active } else { Lifecycle::Uninitialized }
+            lifecycle: if state.is_bound() { Lifecycle::Active } else { Lifecycle::Uninitialized }
                 as u32,
             hsms: state.members.iter().map(status).collect(),
             index: at.index as u64,
@@ -346,10 +354,9 @@ impl Hsms {
             possible_feature_level: 3,
             ..Status::default()
         };
-        let authority = if state.bound { AUTHORITY.to_vec() } else { Vec::new() };
         Health {
             status: Some(status),
-            authority,
+            authority: state.authority.clone(),
             managed: true,
             closed: state.closed,
             has_majority,

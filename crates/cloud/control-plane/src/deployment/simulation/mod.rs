@@ -5,6 +5,7 @@
 mod hosts;
 mod hsms;
 mod operator;
+mod rotations;
 mod scenarios;
 mod world;
 

@@ -1,11 +1,14 @@
 //! A model of the operator and the customer, who do what a blocked cluster names and nothing else.
 
+use std::time::Duration;
+
 use casemate_aws_wire::UnixMillis;
 
-use super::Run;
 use super::world::FrontEnd;
-use crate::deployment::record::{Instance, Slot};
+use super::{CALM_SECONDS, Run};
+use crate::deployment::record::{Instance, Phase, Slot};
 use crate::deployment::remedy::Remedy;
+use crate::deployment::report::ServiceEnding;
 
 /// One remedy can uncover the next: a host returns, its daemon is adopted, and is found to be alone.
 const ROUNDS_MAX: usize = 8;
@@ -33,7 +36,10 @@ impl Run {
         let text = step.to_string();
         match (step, &text.split(' ').collect::<Vec<_>>()[..]) {
             (Remedy::AddHost { zone }, _) => drop(self.world.hosts.add(*zone)),
-            (Remedy::RepairHost { address }, _) => {
+            (Remedy::RepairHost { address, needs_config: true }, _) => {
+                self.world.configure(*address)
+            }
+            (Remedy::RepairHost { address, .. }, _) => {
                 let mut daemons = self.world.hsms.daemons.values_mut();
                 let silent =
                     daemons.find(|it| it.instance.provider_ip == *address && !it.reachable);
@@ -50,6 +56,18 @@ impl Run {
                     &named.iter().copied().filter(|it| *it != "--daemon").collect::<Vec<_>>(),
                 );
             }
+            (Remedy::StopFrontEnds | Remedy::StartFrontEnds, _) => {
+                self.front_end = FrontEnd::default()
+            }
+            (Remedy::Run { .. }, ["casemate-cloud", "cluster", "recover"]) => {
+                assert!(
+                    !self.is_viable(),
+                    "a majority is left, and the operator is told it is lost"
+                );
+                let ending = self.recover(usize::MAX);
+                let serves = matches!(ending, Some(ServiceEnding::Complete | ServiceEnding::Short));
+                assert!(serves, "the remedy's recovery ends with {ending:?}");
+            }
             (Remedy::AskCustomer { .. }, [_, _, "delete-hsm", .., id]) => {
                 assert!(
                     !self.is_viable(),
@@ -65,6 +83,22 @@ impl Run {
             }
             _ => panic!("the model cannot {text}"),
         }
+    }
+
+    /// `casemate-cloud cluster recover` or `restore all`. The command is killed after `passes`.
+    pub(super) fn recover(&mut self, passes: usize) -> Option<ServiceEnding> {
+        let instances = &self.world.database.record.instances;
+        if instances.iter().all(|it| it.phase != Phase::Restoring) {
+            self.world.start_over();
+        }
+
+        let mut command = FrontEnd::default();
+        command.has_recovery_key = true;
+        (0..passes.min(CALM_SECONDS)).find_map(|_| {
+            while self.world.advance(&mut command) {}
+            self.world.elapsed += Duration::from_secs(1);
+            command.ending
+        })
     }
 
     /// Whether the recorded members alone could form a majority.

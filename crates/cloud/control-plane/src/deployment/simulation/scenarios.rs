@@ -17,11 +17,14 @@ impl Run {
     /// A cluster with a key and an HSM in each of `zones`, on a pool with a host in each of `hosts`
     /// unless that is empty.
     fn with(zones: &str, hosts: &str) -> Self {
-        let mut run = Self::new(0, hosts);
-        zones.chars().for_each(|zone| run.world.create_hsm_in(&zone.to_string()));
-        assert!(run.converges());
-        run.world.create_key();
-        run
+        Self::new(0, hosts).brought_up(zones)
+    }
+
+    pub(super) fn brought_up(mut self, zones: &str) -> Self {
+        zones.chars().for_each(|zone| self.world.create_hsm_in(&zone.to_string()));
+        assert!(self.converges());
+        self.world.create_key();
+        self
     }
 
     /// The name of the daemon in a slot: the HSMs by age, and then the witness.
@@ -35,7 +38,7 @@ impl Run {
         self.world.hsms.daemons[&self.daemon(index)].instance.provider_ip
     }
 
-    fn hit(&mut self, fault: &str, index: usize) -> String {
+    pub(super) fn hit(&mut self, fault: &str, index: usize) -> String {
         let name = self.daemon(index);
         self.strike(fault, &name);
         name
@@ -66,7 +69,7 @@ impl Run {
     }
 
     /// The zones in which the daemons run, in alphabetical order.
-    fn zones(&self) -> String {
+    pub(super) fn zones(&self) -> String {
         let instances = self.world.database.record.instances.iter();
         let mut zones: Vec<_> =
             instances.map(|it| self.world.hosts.zones[&it.provider_ip]).collect();
@@ -79,13 +82,13 @@ impl Run {
         self.front_end.obstacle.as_ref().unwrap().reason.clone()
     }
 
-    fn assert_has_all_keys(&self) {
+    pub(super) fn assert_has_all_keys(&self) {
         let at = self.world.hsms.daemons[&self.daemon(0)].disk.unwrap();
         assert_eq!(self.world.hsms.state(at).keys.count_ones(), self.world.keys);
     }
 
     /// Ends with the pass that takes `step`.
-    fn run_until(&mut self, step: &str) {
+    pub(super) fn run_until(&mut self, step: &str) {
         self.world.trace.clear();
         for _ in 0..super::CALM_SECONDS {
             while self.world.advance(&mut self.front_end) {}

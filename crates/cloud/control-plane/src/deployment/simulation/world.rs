@@ -7,13 +7,13 @@ use std::time::Duration;
 use casemate_aws_wire::UnixMillis;
 
 use super::hosts::Hosts;
-use super::hsms::{AUTHORITY, DAY, Hsms, Position};
+use super::hsms::{DAY, Hsms, Position};
 use crate::deployment::observation::{ConditionTimers, Observation, Reading, Unknown};
 use crate::deployment::plan::{ClusterKind, Plan, Recipient, with_witness};
 use crate::deployment::planner::{Decision, RULES, Setting, Situation};
 use crate::deployment::reason::{Cure, Obstacle, Reason};
 use crate::deployment::record::{Deployment, Instance, LastBackup, Phase, Slot};
-use crate::deployment::report::{Overall, Report};
+use crate::deployment::report::{Overall, Report, ServiceEnding};
 use crate::deployment::step::{Action, Step};
 use crate::driver::{Addresses, Interface};
 
@@ -54,6 +54,10 @@ pub(super) struct FrontEnd {
     /// Whether the cluster matches its plan, and the operator is told nothing.
     pub(super) converged: bool,
     pub(super) obstacle: Option<Obstacle>,
+    /// Set for `cluster recover` and `restore`, which take the front ends' place.
+    pub(super) has_recovery_key: bool,
+    /// What such a command makes of the last pass.
+    pub(super) ending: Option<ServiceEnding>,
 }
 
 #[derive(Default)]
@@ -66,6 +70,9 @@ pub(super) struct World {
     /// Counts lost disks and databases. No plan can foresee one that comes after its observation.
     pub(super) losses: usize,
     pub(super) hosts: Hosts,
+    pub(super) is_service: bool,
+    /// The current generation of the installation CA.
+    pub(super) generation: u8,
     pub(super) trace: Vec<String>,
     backups: Vec<Position>,
     /// Incarnations that were dissolved without a majority. Their customer has stopped writing.
@@ -133,7 +140,7 @@ impl World {
         self.keys += 1;
         self.hsms.write(&via, |state| {
             state.keys |= key;
-            state.bound && !state.closed
+            state.is_bound() && !state.closed
         });
     }
 
@@ -172,7 +179,7 @@ impl World {
             self.database.hsms.iter().filter(|(_, wanted)| *wanted).map(|(slot, _)| slot.clone());
         Plan {
             id: CLUSTER.into(),
-            kind: ClusterKind::Managed,
+            kind: if self.is_service { ClusterKind::Service } else { ClusterKind::Managed },
             recipient: Recipient::Unchanged,
             attested: None,
             ending: false,
@@ -181,6 +188,7 @@ impl World {
             slots: with_witness(CLUSTER, wanted.collect(), &["a", "b", "c"].map(String::from)),
             backup_interval: Duration::from_secs(40),
             may_upgrade: true,
+            lacks_recovery_key: self.is_service,
         }
     }
 
@@ -205,11 +213,12 @@ impl World {
         };
         let readings = record.instances.iter().map(read).collect();
         let seen = front_end.timers.observe(&record, readings, self.census(clock), self.elapsed);
-        let plan = self.plan();
+        let mut plan = self.plan();
+        plan.lacks_recovery_key &= !front_end.has_recovery_key;
         let mut setting = Setting {
             release: "release".into(),
-            generation: 0,
-            authority: AUTHORITY.to_vec(),
+            generation: self.generation.into(),
+            authority: vec![self.generation],
             network: "10.0.0.0/16".parse().unwrap(),
             on_hosts: self.hsms.on_hosts,
             pool: self.pool(false),
@@ -249,6 +258,7 @@ impl World {
                 let is_clean = report.obstacle.is_none() && report.exposure.is_none();
                 front_end.converged =
                     is_clean && (report.overall == Overall::Converged || is_empty);
+                front_end.ending = report.ending_of_service();
                 if !pass.ends {
                     front_end.obstacle =
                         report.obstacle.or_else(|| report.exposure.filter(|_| !is_pending));
@@ -308,6 +318,10 @@ impl World {
                 self.save(Deployment { backup, ..next }, pass, front_end);
             }
             Action::Place(mut next, host) => {
+                assert!(
+                    !self.hosts.outdated.contains(&host.address),
+                    "an outdated host got a daemon"
+                );
                 let new = next.instances.iter_mut().find(|it| it.provider_ip.is_unspecified());
                 new.unwrap().provider_ip = host.address;
                 return self.act(Action::Save(next), pass, front_end);
@@ -323,7 +337,18 @@ impl World {
             Action::PrepareAdoption(name) => drop(hsms.daemons.get(&name)?.id),
             Action::Enlist(daemon) => self.enlist(&daemon)?,
             Action::Bind { via } => {
-                hsms.write(&via.name, |it| !std::mem::replace(&mut it.bound, true)).then_some(())?;
+                let authority = pass.setting.authority.clone();
+                hsms.write(&via.name, |it| {
+                    std::mem::replace(&mut it.authority, authority).is_empty()
+                })
+                .then_some(())?;
+            }
+            Action::RotateAuthority { via } => {
+                let authority = pass.setting.authority.clone();
+                hsms.write(&via.name, |it| {
+                    !std::mem::replace(&mut it.authority, authority).is_empty()
+                })
+                .then_some(())?;
             }
             Action::Close { via } => {
                 hsms.write(&via.name, |it| !std::mem::replace(&mut it.closed, true))
@@ -344,6 +369,7 @@ impl World {
             }
             Action::BackUp => self.back_up(pass, front_end)?,
             Action::Restore { target, .. } => {
+                assert!(!pass.plan.lacks_recovery_key, "a front end cannot open this backup");
                 hsms.daemons.get(&target.name).filter(|it| it.running && it.disk.is_none())?;
                 let content: usize = pass.record.backup.as_ref()?.content.parse().unwrap();
                 let state = hsms.state(self.backups[content]).clone();
@@ -351,9 +377,7 @@ impl World {
             }
             Action::EndBootstrap(_) => {}
             Action::RaiseFeatureLevel { .. } => panic!("the level was raised within a day"),
-            Action::RotateAuthority { .. } | Action::RotateRecipient { .. } => {
-                panic!("nothing was rotated")
-            }
+            Action::RotateRecipient { .. } => panic!("no recipient was rotated"),
         }
         Some(())
     }
@@ -378,6 +402,24 @@ impl World {
         };
         self.save(Deployment { backup: Some(backup), ..pass.record.clone() }, pass, front_end);
         Some(())
+    }
+
+    /// What a recovery stores: the most advanced copy as the backup, and no daemon. It sets the old
+    /// daemons aside. The backup store follows the cluster, so it is as advanced as any survivor.
+    pub(super) fn start_over(&mut self) {
+        let old = self.database.record.clone();
+        let newest = self.hsms.head(self.last_backup().unwrap().incarnation);
+        self.backups.push(newest);
+
+        let content = (self.backups.len() - 1).to_string();
+        let backup = old.backup.map(|it| LastBackup { content, ..it });
+        let mut next =
+            Deployment { id: old.id, revision: old.revision + 1, backup, ..Deployment::default() };
+        for (name, daemon) in &mut self.hsms.daemons {
+            daemon.running = false;
+            next = next.abandoning(name);
+        }
+        self.database.record = next;
     }
 
     fn last_backup(&self) -> Option<Position> {
