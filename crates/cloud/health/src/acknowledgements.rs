@@ -16,7 +16,7 @@ const ACKNOWLEDGEMENTS: [&str; 5] = [
     "restore accept-loss",
 ];
 
-fn runs_one_of(commands: &[&str], step: &Remedy) -> bool {
+pub(crate) fn runs_one_of(commands: &[&str], step: &Remedy) -> bool {
     let Remedy::Run { command } = step else { return false };
     let arguments = Vec::from_iter(command.iter().skip(1).map(String::as_str));
     commands.iter().any(|it| arguments.starts_with(&Vec::from_iter(it.split(' '))))

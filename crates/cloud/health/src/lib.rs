@@ -21,6 +21,7 @@ mod machines;
 #[cfg(test)]
 mod network_tests;
 pub mod observation;
+mod order;
 mod partition;
 mod readiness;
 mod readings;

@@ -8,14 +8,14 @@ use crate::claims::{self, Verdict};
 use crate::finding::Finding;
 use crate::observation::Observation;
 use crate::row::{Claim, Severity};
-use crate::{acknowledgements, folding, table};
+use crate::{acknowledgements, folding, order, table};
 
 /// What an observation means.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// It has every claim.
     pub claims: BTreeMap<Claim, Verdict>,
-    /// A failed disk comes first, and then the most severe.
+    /// A failed disk comes first, and then the most severe. No remedy precedes one that it depends on.
     pub findings: Vec<Finding>,
 }
 
@@ -29,6 +29,7 @@ impl Report {
         }
         findings.sort_by_key(|finding| (!finding.row.is_first, finding.severity));
         acknowledgements::withhold_until_repaired(&mut findings);
+        let mut findings = order::after_prerequisites(findings, |it| it);
         folding::fold(seen, &mut findings);
         let claims = [
             Claim::Served,

@@ -9,7 +9,7 @@ use crate::observation::Observation;
 use crate::table::SECTIONS;
 use crate::{Alert, Answer, Claim, Prompt, Report, Row, Severity, evidence, rows};
 
-struct Sudo;
+pub(crate) struct Sudo;
 
 impl Prompt for Sudo {
     fn command(&self, command: &str) -> String {
@@ -94,7 +94,7 @@ pub(crate) fn causes(report: &Report) -> Vec<&str> {
     report.findings.iter().filter(|it| it.follows_from.is_none()).map(|it| it.id).collect()
 }
 
-fn examples() -> impl Iterator<Item = (&'static Row, Value)> {
+pub(crate) fn examples() -> impl Iterator<Item = (&'static Row, Value)> {
     rows().zip(SECTIONS.iter().flat_map(|it| it.examples).map(|example| example()))
 }
 

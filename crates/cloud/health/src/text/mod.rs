@@ -6,6 +6,7 @@ use casemate_control_plane::{Remedy, quoted};
 
 use crate::finding::Finding;
 use crate::observation::{Observation, Phase};
+use crate::order;
 use crate::report::Report;
 use crate::row::{Answer, Claim, Severity};
 
@@ -28,6 +29,9 @@ fn step_lines(step: &Remedy, seen: &Observation, shell: &dyn Prompt) -> Vec<Stri
         Remedy::SetAside { file } => {
             let (from, to) = (quoted(file), quoted(&format!("{file}.damaged")));
             return vec![run(&format!("mv --backup=numbered {from} {to}"))];
+        }
+        Remedy::RepairHost { needs_config: true, .. } => {
+            return vec![format!("Do: {}", shell.complete(&step.to_string()))];
         }
         Remedy::StopFrontEnds => "stop",
         Remedy::StartFrontEnds => "start",
@@ -71,6 +75,7 @@ impl Fault<'_> {
 }
 
 /// After a failed disk come the most severe, and among those first the ones with effects.
+/// No remedy precedes one that it depends on.
 fn faults(findings: &[Finding]) -> Vec<Fault<'_>> {
     let own = findings.iter().filter(|it| it.follows_from.is_none());
     let mut faults = Vec::from_iter(own.map(|finding| {
@@ -86,7 +91,7 @@ fn faults(findings: &[Finding]) -> Vec<Fault<'_>> {
             severity != Severity::Unavailable && it.effects.is_empty(),
         )
     });
-    faults
+    order::after_prerequisites(faults, |it| it.finding)
 }
 
 fn headline(report: &Report, first: Option<&Finding>) -> String {
