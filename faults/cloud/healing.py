@@ -17,11 +17,15 @@ REPAIRS = ("repair_host", "repair_daemon")
 Step = dict[str, Any]
 
 
+def is_needless(step: Step) -> bool:
+    return step["do"] in REPAIRS and not step.get("needs_config")
+
+
 def remedies(views: list[View]) -> list[list[Step]]:
-    """The most urgent comes first. Repairs alone are left out: they change nothing here, and many of them would take every turn."""
+    """The most urgent comes first. Needless repairs alone are left out, because each would cost a turn."""
     findings = [finding for view in views for finding in view.findings]
     named = (it["remedy"] if "remedy" in it else remedy_in_prose(it) for it in findings)
-    return [remedy for remedy in named if any(step["do"] not in REPAIRS for step in remedy or [])]
+    return [remedy for remedy in named if not all(map(is_needless, remedy or []))]
 
 
 def remedy_in_prose(finding: dict[str, Any]) -> list[Step]:
@@ -41,11 +45,11 @@ class Healer(Operator):
     def __init__(self, bed: Testbed, customer: Customer, observer: Observer, follows_manual: bool) -> None:
         """With `follows_manual`, the customer replaces a DEGRADED cluster's HSMs unasked, as release 0.4.0 expects."""
         self.bed, self.customer, self.observer, self.follows_manual = bed, customer, observer, follows_manual
-        self.has_rotated = False
+        self.has_rotated = self.has_vouched = False
 
     def heal(self) -> bool:
         """Returns whether `status` became and stayed clean on both front ends, with the customer's cluster ACTIVE."""
-        self.has_rotated = False
+        self.has_rotated = self.has_vouched = False
         if self.follow(HEALING_SECONDS):
             return True
         self.bed.recorder.add(Problem(time.time(), "not healed", self.complaints()))
@@ -91,7 +95,11 @@ class Healer(Operator):
                 self.deadline, self.has_rotated = self.deadline + time.time() - began, True
         else:
             network = ["--network", self.bed.drill_network] if words[0] == "drill" else []
-            self.bed.command(*self.filled_in(words), *network, remedy=True)
+            done = self.bed.command(*self.filled_in(words), *network, remedy=True)
+            # A merge that lacked the service cluster is repeated later, with the option that it had.
+            self.has_vouched |= "--catch-up" in words
+            if self.has_vouched and "add --catch-up" in done.output:
+                self.bed.catch_up = [*words, "--catch-up"]
 
     def front_ends_down(self) -> contextlib.AbstractContextManager[None]:
         return self.bed.front_ends_down()
@@ -103,7 +111,11 @@ class Healer(Operator):
             began = time.time()
             self.bed.add_host(step["zone"])
             self.bed.recorder.add(Command(began, time.time(), ["add-host", step["zone"]], 0, "", remedy=True))
-        elif step["do"] not in REPAIRS:
+        elif step.get("needs_config"):
+            began = time.time()
+            rotation.configure_hosts(self.bed, [step["address"]])
+            self.bed.recorder.add(Command(began, time.time(), ["pool", "host-config", step["address"]], 0, "", remedy=True))
+        elif not is_needless(step):
             super().do_by_hand(step)
 
     def filled_in(self, words: list[str]) -> list[str]:

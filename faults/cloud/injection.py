@@ -269,8 +269,10 @@ def rotate_recovery_key(it: Occasion) -> str:
     bed = it.bed
     with bed.operator:
         key = bed.cloud.directory / f"recovery-{it.chance.getrandbits(32):08x}.key"
-        if code := bed.command("rotate-recovery-key", "--new-key", key).code:
-            return f"exit code {code}"
+        done = bed.command("rotate-recovery-key", "--new-key", key)
+        rotation.note_written_keys(bed, done.output)
+        if done.code:
+            return f"exit code {done.code}"
         bed.note_recovery_key(key)
         bed.restart_front_ends()
     return key.name
@@ -311,7 +313,9 @@ def restore(bed: Testbed, at: float | None) -> str:
         done = bed.command("restore", *options, *(word for key in keys for word in ("--recovery-key", key)), at=at)
         if "The installation is restored" in done.output:
             return " ".join([*options, f"attempt {attempt}, exit code {done.code}"])
-        if "--partial" in done.output and "--partial" not in options:
+        if outdated := rotation.outdated_hosts(done.output):
+            rotation.configure_hosts(bed, outdated)
+        elif "--partial" in done.output and "--partial" not in options:
             options.append("--partial")
         elif "unless the store has no backup from since then" in done.output and bed.needed_keys > 1:
             # The rotation that wrote the newest key was lost with the rest.

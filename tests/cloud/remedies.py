@@ -14,6 +14,7 @@ from processes import BIN, run, wait_for
 from status_operator import Operator, Reading
 
 CLEAN = "Keys served: yes. Keys safe: yes. Nothing to do."
+CONFIGURE_HOST = re.compile(r"give (\S+) the output of `(.*)`, and restart it")
 
 
 @contextlib.contextmanager
@@ -109,6 +110,8 @@ def remedy_of(printed):
             steps.append({"do": "ask_customer", "command": shlex.split(line)})
         elif line == "stop the front ends":
             steps.append({"do": "stop_front_ends"})
+        elif found := CONFIGURE_HOST.fullmatch(line):
+            steps.append({"do": "repair_host", "address": found[1], "line": found[2]})
     return steps
 
 
@@ -117,19 +120,20 @@ class PastingOperator(Operator):
 
     patience_seconds, repeat_seconds, settle_seconds, clean_seconds = 2, 15, 3, 6
 
-    def __init__(self, cloud, customer):
+    def __init__(self, cloud, customer, lasting=()):
         self.cloud, self.customer, self.began, self.output = cloud, customer, time.time(), ""
+        self.lasting = lasting
 
     def read(self):
         if self.cloud.front_end.process.poll() is not None:
             self.cloud.front_end.start(wait=False)
         time.sleep(1)
         asked, report = time.time(), status(self.cloud)
-        findings = open_findings(report)
+        findings = [it for it in open_findings(report) if it["id"] not in self.lasting]
         # No clone runs here, so a choice is right if nothing else is offered.
         offered = [steps for head, steps in printed_steps(self.cloud).items() if "drill" not in head] if findings else []
         chosen = [[step for step in it if step[0] != "Choice"] or it[:1] for it in offered]
-        remedies = [remedy_of(it) for it in chosen if any(label != "Do" for label, _ in it)]
+        remedies = [remedy_of(it) for it in chosen if any(label != "Do" or CONFIGURE_HOST.fullmatch(line) for label, line in it)]
         if remedies:
             print([it["summary"] for it in findings])
         return Reading(asked, not findings and is_current(report["state"], self.began), remedies)
@@ -139,6 +143,12 @@ class PastingOperator(Operator):
             self.output += paste(self.cloud, line + " --yes" * (" accept-loss" in line)).stdout
         else:
             self.cloud.command(*step["command"][1:])
+
+    def do_by_hand(self, step):
+        host = self.cloud.host(step["address"])
+        host.configure(paste(self.cloud, step["line"]).stdout)
+        host.kill()
+        host.start()
 
     def ask_customer(self, command):
         self.customer(command)
@@ -155,8 +165,8 @@ def carry_out(cloud, printed, customer):
     PastingOperator(cloud, customer).carry_out(remedy_of(printed))
 
 
-def follow_status(cloud, customer=None, timeout=300):
-    """Starts the front end, and pastes what `status` prints until there is no finding. Returns their output."""
-    operator = PastingOperator(cloud, customer)
+def follow_status(cloud, customer=None, timeout=300, lasting=()):
+    """Starts the front end, and pastes what `status` prints until every finding is `lasting`. Returns their output."""
+    operator = PastingOperator(cloud, customer, lasting)
     assert operator.follow(timeout), (last := cloud.command("status", check=False)).stdout + last.stderr + logs(cloud)[-3000:]
     return operator.output

@@ -3,6 +3,7 @@
 import abc
 import contextlib
 import json
+import math
 import time
 from dataclasses import dataclass
 
@@ -53,7 +54,7 @@ class Operator(abc.ABC):
     def follow(self, seconds):
         """Returns whether `status` became clean in that time, and stayed so. A remedy may postpone `deadline`."""
         acted = troubled = time.time()
-        self.deadline, due = acted + seconds, {}
+        self.deadline, due, tried = acted + seconds, {}, {}
         while time.time() < self.deadline or troubled < self.deadline - self.clean_seconds:
             reading = self.read()
             if reading is None or reading.time < acted:
@@ -66,9 +67,11 @@ class Operator(abc.ABC):
                 continue
             troubled = time.time()
             due = {it: due.get(it, troubled + self.patience_seconds) for it in map(json.dumps, reading.remedies)}
-            if remedy := next((it for it in due if max(due[it], acted + self.settle_seconds) <= troubled), None):
+            ready = [it for it in due if max(due[it], acted + self.settle_seconds) <= troubled]
+            # Remedies that keep failing must not take every turn. Among untried remedies, the first listed wins.
+            if remedy := min(ready, key=lambda it: tried.get(it, -math.inf), default=None):
                 self.carry_out(json.loads(remedy))
-                acted = time.time()
+                acted = tried[remedy] = time.time()
                 due[remedy] = acted + self.repeat_seconds
         return False
 
