@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import math
 import os
 import pickle
 import subprocess
@@ -20,6 +21,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 # The name resolves to a relay on the loopback interface.
 ENDPOINT = "https://kms.example.org:8443"
 KEYS, WRITES, STOP, CACHED = Path("keys"), Path("writes"), Path("stop"), Path("cached")
+CONNECTED, LINK_CUT = Path("connected"), Path("link-cut")
+REVOCATION_SECONDS = 15
 CONNECTIONS = 9
 # Enough for a minute of load.
 KEYS_OF_EACH_KIND, PAUSE = 60, 1
@@ -207,16 +210,17 @@ def decrypt() -> None:
     assert client("kms").decrypt(CiphertextBlob=Path("ciphertext").read_bytes())["Plaintext"] == b"kept"
 
 
+def try_encrypt(kms: Any, key: str) -> str:
+    try:
+        kms.encrypt(KeyId=key, Plaintext=key)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+    return "OK"
+
+
 def encrypt_everywhere(key: str) -> set[str]:
     """Returns the outcomes of new connections, which the balancer gives to each front end in turn."""
-    outcomes = set()
-    for _ in range(CONNECTIONS):
-        try:
-            client("kms").encrypt(KeyId=key, Plaintext=key)
-            outcomes.add("OK")
-        except ClientError as error:
-            outcomes.add(error.response["Error"]["Code"])
-    return outcomes
+    return {try_encrypt(client("kms"), key) for _ in range(CONNECTIONS)}
 
 
 def use_everywhere() -> None:
@@ -231,7 +235,46 @@ def disable() -> None:
     assert encrypt_everywhere(CACHED.read_text()) == {"DisabledException"}
 
 
-COMMANDS = (set_up, set_up_without_relays, take_machine, replace_hsms, create_keys, load, verify, encrypt, decrypt, use_everywhere, disable)
+def try_disable(key: str) -> bool:
+    try:
+        client("kms", 2).disable_key(KeyId=key)
+    except (BotoCoreError, ClientError):
+        return False
+    return True
+
+
+def revoke_on_open_connections() -> None:
+    """Opens connections to every front end, and disables their key once the file `link-cut` exists. Half of them stay busy, and half idle."""
+    key = client("kms").create_key()["KeyMetadata"]["KeyId"]
+    busy, idle = ([client("kms", 2) for _ in range(CONNECTIONS)] for _ in range(2))
+    assert {try_encrypt(it, key) for it in busy + idle} == {"OK"}
+    CONNECTED.touch()
+
+    def call(kms: Any) -> None:
+        while time.monotonic() < acknowledged + REVOCATION_SECONDS:
+            if try_encrypt(kms, key) == "OK":
+                uses.append(time.monotonic())
+            time.sleep(0.5)
+
+    acknowledged, uses = math.inf, []
+    with ThreadPoolExecutor(len(busy)) as threads:
+        calls = threads.map(call, busy)
+        try:
+            wait_for(LINK_CUT.exists, bool)
+            wait_for(partial(try_disable, key), bool)
+        finally:
+            acknowledged = time.monotonic()
+    list(calls)
+
+    print(f"   the key was last used {max(uses) - acknowledged:.1f} s after its revocation")
+    outcomes = [try_encrypt(it, key) for it in idle + busy]
+    assert set(outcomes) | encrypt_everywhere(key) == {"DisabledException"}, outcomes
+
+
+COMMANDS = (
+    *(set_up, set_up_without_relays, take_machine, replace_hsms, create_keys, load, verify),
+    *(encrypt, decrypt, use_everywhere, disable, revoke_on_open_connections),
+)
 
 if __name__ == "__main__":
     {it.__name__.replace("_", "-"): it for it in COMMANDS}[sys.argv[1]]()
