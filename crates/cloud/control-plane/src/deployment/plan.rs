@@ -63,6 +63,7 @@ impl Recipient {
     }
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Plan {
     /// The cluster's API id, or a service cluster's name.
     pub(crate) id: String,

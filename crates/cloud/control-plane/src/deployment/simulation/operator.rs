@@ -37,7 +37,7 @@ impl Run {
         match (step, &text.split(' ').collect::<Vec<_>>()[..]) {
             (Remedy::AddHost { zone }, _) => drop(self.world.hosts.add(*zone)),
             (Remedy::RepairHost { address, needs_config: true }, _) => {
-                self.world.configure(*address)
+                self.world.configure(*address);
             }
             (Remedy::RepairHost { address, .. }, _) => {
                 let mut daemons = self.world.hsms.daemons.values_mut();
@@ -57,7 +57,7 @@ impl Run {
                 );
             }
             (Remedy::StopFrontEnds | Remedy::StartFrontEnds, _) => {
-                self.front_end = FrontEnd::default()
+                self.front_end = FrontEnd::default();
             }
             (Remedy::Run { .. }, ["casemate-cloud", "cluster", "recover"]) => {
                 assert!(

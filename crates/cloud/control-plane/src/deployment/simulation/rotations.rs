@@ -98,7 +98,7 @@ impl Run {
         match loss {
             Loss::Disks(count) => (0..count).for_each(|index| drop(self.hit("lost disk", index))),
             Loss::Hosts(count) => {
-                (0..count).for_each(|index| drop(self.hit("host failure", index)))
+                (0..count).for_each(|index| drop(self.hit("host failure", index)));
             }
             Loss::Power => (0..3).for_each(|index| drop(self.hit("crash", index))),
             Loss::Database => self.world.database = self.dump.clone().unwrap(),
@@ -162,9 +162,9 @@ fn a_recovery_that_is_killed_after_any_pass_has_a_remedy_at_each_stage() {
             for is_everything_lost in [true, false] {
                 let mut run = Run::rotating(true, stage, HOSTS);
                 if is_everything_lost {
-                    run.lose_everything()
+                    run.lose_everything();
                 } else {
-                    run.lose(Loss::Disks(3))
+                    run.lose(Loss::Disks(3));
                 }
                 run.recover(passes);
 
