@@ -259,3 +259,23 @@ fn an_hsm_that_was_replaced_while_it_was_cut_off_is_no_reason_for_a_rebuild() {
     let report = Report::of(&observation(&[&json!({ "hosts": [host] })]));
     assert_eq!(causes(&report), ["host_fault"]);
 }
+
+#[test]
+fn a_front_end_that_is_cut_off_together_with_its_primary_is_not_current() {
+    let is_current = |is_cut_off: bool| {
+        let patch = json!({ "database": { "is_current": true }, "is_cut_off": is_cut_off });
+        let seen = observation(&[&patch]);
+        Report::of(&seen).is_current(&seen)
+    };
+    assert!(is_current(false) && !is_current(true));
+}
+
+#[test]
+fn the_strict_check_fails_only_once_the_database_has_failed_too() {
+    let passes = |failure: Option<&str>| {
+        let seen =
+            observation(&[&json!({ "database": { "failure": failure }, "is_cut_off": true })]);
+        Report::of(&seen).is_strictly_ready(&seen)
+    };
+    assert!(passes(None) && !passes(Some("commits fail")));
+}

@@ -40,10 +40,20 @@ impl Report {
         self.is_healthy() || seen.admits_calls() && has_waited && !seen.has_healthier_peer()
     }
 
+    /// Whether `/readyz?strict` passes. Released balancers reset connections when it fails, so a
+    /// commit that is only late does not count as the loss of the database.
+    #[must_use]
+    pub fn is_strictly_ready(&self, seen: &Observation) -> bool {
+        self.is_ready(seen) && !(seen.is_cut_off && seen.database.failure.is_some())
+    }
+
     /// Whether `/readyz?current` passes. No front end can tell a failover from its own broken link,
     /// so this fails for both. The balancer can tell, because in a failover it fails on all at once.
+    ///
+    /// A primary whose zone is cut off answers polls until Patroni demotes it. Its front end would
+    /// be the only one to pass, and would go on passing after the other zones have a new primary.
     #[must_use]
     pub fn is_current(&self, seen: &Observation) -> bool {
-        self.is_ready(seen) && seen.database.is_current
+        self.is_ready(seen) && seen.database.is_current && !seen.is_cut_off
     }
 }

@@ -1,6 +1,6 @@
 //! Asks the HSMs for their majority while the database fails, which stops the regular survey.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use casemate_backend::error::Result;
 use casemate_health::PartitionWatch;
@@ -9,11 +9,16 @@ use crate::monitor::{Monitor, lock};
 use crate::sources::Sources;
 
 const LOG_TARGET: &str = "casemate_cloud::health::partition";
+/// A front end renews its lease more often. An isolated primary still answers reads, and a commit
+/// that waits for a standby counts as failed only after 10 seconds.
+const COMMIT_AGE_MAX: Duration = Duration::from_secs(4);
 
 #[expect(clippy::unnecessary_wraps, reason = "all polls have this type")]
 pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let mut outage = lock(&sources.database_outage);
-    if sources.database.state().failure.is_none() {
+    let state = sources.database.state();
+    let do_commits_hang = state.last_commit.is_some_and(|at| at.elapsed() > COMMIT_AGE_MAX);
+    if state.failure.is_none() && !do_commits_hang {
         *outage = None;
         monitor.update(|seen| seen.is_cut_off = false);
         return Ok(());

@@ -54,7 +54,7 @@ pub(super) fn answer(request: &Request, monitor: &Monitor, metrics: &Metrics) ->
             let passed = match (path, request.uri().query()) {
                 ("/healthz", _) => report.is_healthy(),
                 (_, Some("current")) => report.is_current(&seen),
-                (_, Some("strict")) => report.is_ready(&seen) && !seen.is_cut_off,
+                (_, Some("strict")) => report.is_strictly_ready(&seen),
                 _ => report.is_ready(&seen),
             };
             let status = status.as_deref().unwrap_or("ok");
