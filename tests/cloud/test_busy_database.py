@@ -110,6 +110,24 @@ def test_a_locked_table_fails_only_the_calls_that_need_it(statement, list_status
         assert "table_locked" not in causes(cloud) and cloud.front_end.metrics()["database_reconnects_total"] == 0
 
 
+def test_a_locked_row_fails_only_its_own_writes():
+    with installation() as (server, cloud):
+        tenant, other = cloud.create_account(), cloud.create_account()
+        key, other_key = create(tenant.kms), create(other.kms)
+
+        def describe(account, key):
+            return outcome(account.kms.update_key_description, KeyId=key, Description=str(time.time()))
+
+        with (
+            holding(server, f"DO 'BEGIN PERFORM FROM kms_keys WHERE id LIKE ''%{key.rpartition('/')[2]}'' FOR UPDATE; END'"),
+            repeating([lambda: describe(tenant, key)], pause=0) as blocked,
+            repeating([lambda: describe(other, other_key)]) as unrelated,
+        ):
+            wait_for(lambda: len(blocked) >= 3)
+
+        assert blocked[:3] == [500] * 3 and set(unrelated) == {200}
+
+
 def test_a_key_that_is_not_cached_needs_only_the_table_of_keys():
     with installation() as (server, cloud):
         kms = cloud.create_account().kms
@@ -124,10 +142,11 @@ def test_a_key_that_is_not_cached_needs_only_the_table_of_keys():
             assert_decrypts(kms, ciphertext)
 
 
-@pytest.mark.parametrize("table", ["changes", "unsealed"])
+@pytest.mark.parametrize("table", ["revision", "changes", "unsealed"])
 def test_a_locked_journal_empties_no_cache(table):
     with installation(limits={"cache_staleness_seconds": 600}) as (server, cloud):
-        kms = cloud.create_account().kms
+        tenant = cloud.create_account()
+        kms, sts = tenant.kms, tenant.sts
         ciphertext = encrypt(kms, create(kms))
         wait_for_full_caches(cloud)
 
@@ -136,6 +155,9 @@ def test_a_locked_journal_empties_no_cache(table):
                 wait_for(lambda: cloud.front_end.health("/readyz?current")[0] == 503)
                 wait_for(lambda: table in (causes(cloud).get("table_locked") or ""))
                 assert int(server.sql(SESSIONS)) <= POOL_SIZE + 1
+
+                # No other front end would learn of this write.
+                assert outcome(sts.get_session_token) == 500
 
             wait_for(lambda: cloud.front_end.health("/readyz?current")[0] == 200)
             before = len(decryptions)
@@ -168,6 +190,31 @@ def test_callers_share_the_connections_that_the_server_allows():
 
         assert "the role's CONNECTION LIMIT is 3" in cause and "pool_size is 24" in cause
         assert cloud.front_end.metrics()["database_reconnects_total"] == reconnects
+
+
+def test_callers_share_the_connections_that_a_pooler_serves():
+    with (
+        loopback_network() as network,
+        Postgres() as server,
+        PgBouncer(server, f"127.{network}.2.1", "session", 30) as pooler,
+        Cloud(database=pooler.url) as cloud,
+    ):
+        kms = cloud.create_account().kms
+        key = create(kms)
+
+        with contextlib.ExitStack() as others:
+            # Other clients take the pooler's remaining connections to the server.
+            for _ in range(30):
+                client = others.enter_context(subprocess.Popen(["psql", "-Xq", pooler.url], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL))
+                others.callback(client.kill)
+                client.stdin.write(b"SELECT 1;\n")
+                client.stdin.flush()
+            wait_for(lambda: int(server.sql("SELECT COUNT(*) FROM pg_stat_activity WHERE backend_type = 'client backend'")) > 30)
+
+            with repeating([lambda: outcome(kms.list_grants, KeyId=key)] * 30, pause=0) as outcomes:
+                wait_for(lambda: "pooler" in (causes(cloud).get("connections_refused") or ""))
+
+        assert set(outcomes) == {200}
 
 
 def test_waiting_writes_have_one_deadline_from_their_arrival():

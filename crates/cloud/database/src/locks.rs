@@ -12,11 +12,11 @@ use casemate_crypto::digest::sha256;
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, RwLock, Semaphore};
 
 use crate::admission::Backlog;
-use crate::engine::{Boxed, Connection, Engine, Purpose, Uncommitted};
+use crate::engine::{Access, Boxed, Connection, Engine, Purpose, Uncommitted};
 use crate::error::closed;
 use crate::lock_deadline::LockDeadline;
 use crate::reads::Fetched;
-use crate::{Database, Reads, Result, lock};
+use crate::{Database, Reads, Result, journal, lock};
 
 /// An admitted call is throttled after all if later ones of other accounts delay it this long.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
@@ -208,6 +208,11 @@ impl Database {
     /// Waits for the other writers of this process.
     pub(crate) async fn turn(&self, exclude: Exclude<'_>) -> Result<Turn> {
         self.shared.health.check_commits()?;
+
+        // No front end would learn of this write, so a revocation would be acknowledged in vain.
+        for table in journal::TABLES {
+            self.shared.pool.table_locks.check(table, Access::Read)?;
+        }
         self.shared.queues.wait(exclude).await
     }
 

@@ -13,6 +13,7 @@ use crate::{Error, Result, lock};
 
 /// Firewalls and load balancers silently drop connections that are idle for minutes.
 const MAX_IDLE: Duration = Duration::from_secs(60);
+const NO_ANSWER: &str = "a new connection gets no answer, as from a pooler that is at its limit";
 
 /// The connections that are not lent, and the numbers of the others.
 #[derive(Default)]
@@ -136,6 +137,10 @@ impl Pool {
                     }
                 }
                 Err(Error::TooManyConnections(message)) => self.note_refusal(message, user)?,
+                // A pooler that is at its limit lets a new connection wait instead of refusing it.
+                Err(Error::Timeout(..)) if user != User::Poll && self.has_connections() => {
+                    self.note_refusal(NO_ANSWER.into(), user)?;
+                }
                 Err(error) => return Err(error),
             }
         }

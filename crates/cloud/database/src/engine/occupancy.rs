@@ -4,8 +4,9 @@ use std::time::Duration;
 
 /// After the server has refused a connection, none is opened for this long.
 pub(super) const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
-/// Until a refusal is this old, connections are opened one at a time.
-const REFUSAL_CAUTION: Duration = Duration::from_secs(5);
+/// Until a refusal is this old, connections are opened one at a time. It outlasts an attempt that
+/// gets no answer.
+const REFUSAL_CAUTION: Duration = Duration::from_secs(10);
 
 /// Who uses a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -120,6 +120,7 @@ impl Pool {
         if servers.forget() {
             links.idle.clear();
             links.poll = None;
+            links.refusal = None;
             self.epoch.send_modify(|epoch| *epoch += 1);
             self.changed.notify_waiters();
         }

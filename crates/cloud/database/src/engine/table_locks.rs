@@ -21,11 +21,13 @@ const GRACE: Duration = Duration::from_millis(1_500);
 
 /// The tables whose writes a lock blocks, and whether it also blocks reads. A lock on an index
 /// counts for its table, and a lock that is only requested blocks the statements behind it too.
+/// The lock of a single row also names its table, and does not count.
 const SURVEY: &str = "SELECT CAST(relname AS TEXT), \
     COUNT(*) FILTER (WHERE mode = 'AccessExclusiveLock') FROM pg_locks \
     LEFT JOIN pg_index ON indexrelid = relation \
     JOIN pg_class ON pg_class.oid = COALESCE(indrelid, relation) \
-    WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
+    WHERE locktype = 'relation' \
+    AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
     AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock') \
     AND pg_table_is_visible(pg_class.oid) GROUP BY relname";
 

@@ -29,6 +29,8 @@ const REVISIONS_KEPT: i64 = 10_000;
 const CHANGES_PER_REVISION: usize = 100;
 /// The `table` of a change to a blob.
 pub(crate) const BLOBS: &str = "blobs";
+/// The tables that the poll reads.
+pub(crate) const TABLES: [&str; 3] = ["revision", "changes", "unsealed"];
 pub(crate) const COMPONENT: &str = "journal";
 
 macro_rules! schema {

@@ -16,7 +16,7 @@ use crate::error::closed;
 use crate::lock_deadline::{LOCK_WAIT, LockDeadline};
 use crate::locks::Exclude;
 use crate::round_trips::counted;
-use crate::{Database, Error, Reads, Result, count_round_trips, lock, note_round_trips};
+use crate::{Database, Error, Reads, Result, count_round_trips, journal, lock, note_round_trips};
 
 /// Bounds how long a group holds its lock, and how much it writes at once.
 const MEMBERS_MAX: usize = 64;
@@ -80,7 +80,8 @@ impl Database {
                 reads.check_tables(&self.shared.pool.table_locks)?;
                 match self.join_next_group(&key, reads.clone()).await {
                     // The group has failed for another member's table, or for an earlier deadline.
-                    Err(Error::TableLocked(_) | Error::Timeout(LOCK_WAIT, _)) => {}
+                    Err(Error::TableLocked(table)) if !journal::TABLES.contains(&&*table) => {}
+                    Err(Error::Timeout(LOCK_WAIT, _)) => {}
                     joined => return joined,
                 }
             }

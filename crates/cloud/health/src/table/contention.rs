@@ -16,7 +16,7 @@ section! {
             `pg_locks` names the session. `REINDEX` and `CREATE INDEX` take no such lock with \
             `CONCURRENTLY`.",
         denies: &[(Served, NotAll, "a table of the database is locked")],
-        explains: &[FAILED_CALLS, STALLED_BACKUP, STALLED_WORK],
+        explains: &[FAILED_CALLS, STALLED_BACKUP, STALLED_WORK, &["database_read_only", "backup_fails"]],
     } example { "database": { "locked_tables": ["kms_grants"] } }
     CONNECTIONS_REFUSED("connections_refused", Warning, Ticket("ConnectionsRefused", "5m")) {
         summary: "The database refuses further connections, so calls wait for the open ones.",
