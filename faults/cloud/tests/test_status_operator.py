@@ -1,6 +1,7 @@
 """The order in which the operator takes remedies."""
 
 import contextlib
+from typing import Any
 from unittest import mock
 
 import status_operator
@@ -12,36 +13,37 @@ class SlowCommands(Operator):
 
     patience_seconds, repeat_seconds, clean_seconds = 5, 20, 2
 
-    def __init__(self, listed, cure):
-        self.listed, self.cure, self.now, self.commands = listed, cure, 0, []
+    def __init__(self, listed: list[str], cure: str | None) -> None:
+        self.listed, self.cure, self.now = listed, cure, 0
+        self.commands: list[str] = []
 
-    def read(self):
+    def read(self) -> Reading:
         self.now += 1
         is_clean = self.cure in self.commands
         return Reading(self.now, is_clean, [] if is_clean else [[command_step(it)] for it in self.listed])
 
-    def run(self, step):
+    def run(self, step: dict[str, Any]) -> None:
         self.now += 30
         self.commands.append(step["command"][1])
 
-    def ask_customer(self, command):
+    def ask_customer(self, command: list[str]) -> None:
         raise AssertionError(command)
 
-    def front_ends_down(self):
+    def front_ends_down(self) -> contextlib.AbstractContextManager[None]:
         return contextlib.nullcontext()
 
-    def follow(self, seconds):
+    def follow(self, seconds: float) -> bool:
         with mock.patch.object(status_operator, "time", mock.Mock(time=lambda: self.now)):
             return super().follow(seconds)
 
 
-def test_two_failing_remedies_do_not_keep_the_operator_from_a_third():
+def test_two_failing_remedies_do_not_keep_the_operator_from_a_third() -> None:
     operator = SlowCommands(["merge", "resume", "recover"], cure="recover")
     assert operator.follow(240)
     assert operator.commands == ["merge", "resume", "recover"]
 
 
-def test_failing_remedies_take_turns_in_the_order_of_status():
+def test_failing_remedies_take_turns_in_the_order_of_status() -> None:
     operator = SlowCommands(["a", "b", "c"], cure=None)
     assert not operator.follow(240)
     assert operator.commands[:7] == list("abcabca")
