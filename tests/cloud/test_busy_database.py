@@ -70,7 +70,12 @@ def causes(cloud):
     return {finding["id"]: finding.get("cause") for finding in status(cloud)["findings"]}
 
 
-def wait_for_full_caches(cloud):
+def wait_for_full_caches(server, cloud):
+    """A change evicts its record once more when the journal gives it a revision, so the poll must have seen that too."""
+    wait_for(lambda: server.sql("SELECT COUNT(*) FROM unsealed") == "0")
+    numbered = time.monotonic()
+    wait_for(lambda: time.monotonic() - numbered > status(cloud)["state"]["database"]["staleness_seconds"])
+
     def are_full():
         return not any(cache["filling"] or cache["updating"] for cache in status(cloud)["state"]["caches"].values())
 
@@ -83,7 +88,7 @@ def test_a_locked_table_fails_only_the_calls_that_need_it(statement, list_status
         tenant, other = cloud.create_account(), cloud.create_account()
         key, other_key = create(tenant.kms), create(other.kms)
         grant = {"KeyId": key, "GranteePrincipal": f"arn:aws:iam::{other.id}:root", "Operations": ["Encrypt"]}
-        wait_for_full_caches(cloud)
+        wait_for_full_caches(server, cloud)
 
         def unrelated_calls():
             assert_decrypts(other.kms, encrypt(other.kms, other_key))
@@ -133,7 +138,7 @@ def test_a_key_that_is_not_cached_needs_only_the_table_of_keys():
         kms = cloud.create_account().kms
         key = create(kms)
         ciphertext = encrypt(kms, key)
-        wait_for_full_caches(cloud)
+        wait_for_full_caches(server, cloud)
 
         others = server.sql("SELECT string_agg(tablename, ',') FROM pg_tables WHERE tablename LIKE 'kms%' AND tablename NOT IN ('kms_keys', 'kms_search')")
         with holding(server, f"LOCK {others}"):
@@ -148,7 +153,7 @@ def test_a_locked_journal_empties_no_cache(table):
         tenant = cloud.create_account()
         kms, sts = tenant.kms, tenant.sts
         ciphertext = encrypt(kms, create(kms))
-        wait_for_full_caches(cloud)
+        wait_for_full_caches(server, cloud)
 
         with holding(server, "LOCK kms_keys"), repeating([lambda: assert_decrypts(kms, ciphertext)]) as decryptions:
             with holding(server, f"LOCK {table}"):
