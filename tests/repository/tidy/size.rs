@@ -1,6 +1,7 @@
-//! Files stay small enough to review: 500 lines, or 800 for tests.
+//! Files stay small enough to review: 500 lines, or 800 for tests. In Rust, only lines of code
+//! count.
 
-use crate::tidy::tree::{self, Tree, Violation};
+use crate::tidy::tree::{self, File, Tree, Violation};
 
 const LINES_MAX: usize = 500;
 const TEST_LINES_MAX: usize = 800;
@@ -16,11 +17,25 @@ const EXEMPT: [(&str, &str); 3] = [
 /// The extensions of handwritten files.
 const EXTENSIONS: [&str; 8] = [".rs", ".c", ".h", ".java", ".py", ".sh", ".md", ".toml"];
 
+/// Counts the lines to which the limits apply. Rust's blank lines and `//` comments are left out,
+/// so that explaining a file never forces its author to split it.
+fn counted_lines(file: &File) -> usize {
+    let lines = file.text.lines();
+    if !file.is_rust() {
+        return lines.count();
+    }
+
+    lines
+        .map(str::trim_start)
+        .filter(|line| !line.is_empty() && !line.starts_with("//"))
+        .count()
+}
+
 fn check(tree: &Tree) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in &tree.0 {
         let exempt = EXEMPT.iter().any(|(path, _)| *path == file.path);
-        let lines = file.text.lines().count();
+        let lines = counted_lines(file);
         let limit = if file.is_test() { TEST_LINES_MAX } else { LINES_MAX };
         let handwritten =
             file.is_script() || EXTENSIONS.iter().any(|extension| file.path.ends_with(extension));
@@ -60,4 +75,16 @@ fn a_long_file_is_found() {
     ]);
     let expected = ["501 lines", "802 lines", "remove its exemption", "too large"];
     tree::assert_found(&check(&tree), &expected);
+}
+
+#[test]
+fn blank_lines_and_comments_count_except_in_rust() {
+    let full = "//! a\n\n    /// b\n  \n    // c\nx // d\n".repeat(LINES_MAX);
+    let tree = Tree::with_files(&[
+        ("crates/a/src/full.rs", &full),
+        ("crates/a/src/long.rs", &format!("{full}x\n")),
+        ("docs/long.md", &full),
+    ]);
+
+    tree::assert_found(&check(&tree), &["501 lines", "3000 lines"]);
 }
