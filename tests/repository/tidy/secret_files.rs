@@ -19,7 +19,7 @@ const CALLS: [&str; 11] = [
 
 /// Each file with such calls, other than for public files: how many, and what they write.
 const WRITERS: &[(&str, usize, &str)] = &[
-    ("backend/src/config.rs", 1, "an empty database"),
+    ("installation/src/config.rs", 1, "an empty database"),
     ("backup/src/restore/copies.rs", 1, "encrypted backups"),
     ("backup/src/restore/history.rs", 1, "events"),
     ("backup/src/restore/mod.rs", 1, "the database, and encrypted backups"),
@@ -42,14 +42,18 @@ const WRITERS: &[(&str, usize, &str)] = &[
         "logs, and the server key of a port that only this host reaches",
     ),
     ("control-plane/src/files.rs", 2, "what its callers name"),
-    ("custody/src/new_key.rs", 1, "an empty file; the SDK writes the key after `exposures::note`"),
-    ("custody/src/recovery_key.rs", 1, "the backup's signer"),
+    (
+        "installation/src/recovery_key/new_key.rs",
+        1,
+        "an empty file; the SDK writes the key after `exposures::note`",
+    ),
+    ("installation/src/recovery_key/mod.rs", 1, "the backup's signer"),
     ("events/src/log/disk.rs", 2, "events"),
     ("health/src/generated.rs", 1, "pages of the manual"),
     ("iam/src/api/reference.rs", 1, "a page of the manual"),
     ("kms/src/api/reference.rs", 1, "a page of the manual"),
-    ("procedures/src/deleted_key.rs", 1, "encrypted backups"),
-    ("procedures/src/scratch.rs", 1, "a configuration"),
+    ("restore/src/deleted_key.rs", 1, "encrypted backups"),
+    ("restore/src/scratch.rs", 1, "a configuration"),
     ("relay/src/links.rs", 1, "settings of the kernel"),
     ("relay/src/server.rs", 1, "addresses"),
     ("seal/src/credentials_only.rs", 1, "a key that the TPM has encrypted"),

@@ -9,9 +9,9 @@ const BOUNDARIES: [(&str, &str); 17] = [
     ("crates/hsm/appliance/", "mounts file systems and loads kernel modules"),
     ("crates/cloud/cloud/src/allocator.rs", "configures glibc's allocator"),
     ("crates/cloud/cloud/src/main.rs", "must allow it in `allocator.rs`"),
-    ("crates/cloud/backend/src/service_user.rs", "gives up root's capabilities"),
-    ("crates/cloud/backend/src/tether.rs", "sets a child's parent-death signal"),
-    ("crates/cloud/backend/src/lib.rs", "must allow it in those two"),
+    ("crates/cloud/installation/src/service_user.rs", "gives up root's capabilities"),
+    ("crates/cloud/installation/src/parent_death.rs", "sets a child's parent-death signal"),
+    ("crates/cloud/installation/src/lib.rs", "must allow it in those two"),
     (
         "crates/clients/cli/src/commands/migrate/rsa_aes.rs",
         "passes a mechanism to a PKCS#11 module",

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use casemate_recovery::histories::Claim;
+use casemate_restore_rules::histories::Claim;
 use futures_util::{StreamExt as _, stream};
 use tokio::runtime::Handle;
 

@@ -3,9 +3,9 @@
 //! An HSM keeps the cgroup and the limits of the process that started it. They still run after
 //! `init`, so that commands such as `account create` work before the service's first start.
 
-use casemate_backend::Backend;
-use casemate_backend::error::{Context as _, Result};
 use casemate_control_plane::driver;
+use casemate_installation::Backend;
+use casemate_installation::error::{Context as _, Result};
 
 const NOTE: &str = "hsms-of-init";
 

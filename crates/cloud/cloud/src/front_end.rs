@@ -5,21 +5,22 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Exit, Result};
-use casemate_backend::events::Events;
-use casemate_backend::front_ends::Presence;
-use casemate_backend::{Backend, schemas};
 use casemate_backup::Shipper;
 use casemate_control_plane::{ClusterHealth, start_up_pause};
 use casemate_database::Database;
 use casemate_health::observation::Phase;
+use casemate_installation::Backend;
+use casemate_installation::backup::{empty_database, shipper};
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::events::Events;
+use casemate_installation::front_ends::Presence;
 use casemate_monitor::Monitor;
 use casemate_monitor::{
     announcement, certificates, clients, listener, machines, polls, serving, socket,
 };
+use casemate_restore::schemas;
 use casemate_service::http::DRAIN_TIMEOUT;
-use casemate_shipping::{empty_database, shipper};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;

@@ -16,8 +16,8 @@ mod tagging;
 
 use std::process::ExitCode;
 
-use casemate_backend::error;
-use casemate_backend::service_user::forbid_core_dumps;
+use casemate_installation::error;
+use casemate_installation::service_user::forbid_core_dumps;
 use casemate_service::{Log, signals};
 
 const LOG: Log = Log { program: "casemate-cloud", variable: "CASEMATE_CLOUD_LOG" };

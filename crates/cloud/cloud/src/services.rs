@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_backend::Backend;
-use casemate_backend::error::{Context as _, Exit, Result};
-use casemate_backend::events::Events;
-use casemate_backend::kms_clusters::KmsClusters;
-use casemate_backend::usage_quotas::UsageQuotas;
 use casemate_control_plane::{CloudHsm, Ec2, ServiceAccess, TenantAccess};
 use casemate_database::Preloader;
 use casemate_events::tasks;
 use casemate_iam::{AccountLimiter, DefaultQuota, Gateway, Iam, Quota, Sts};
+use casemate_installation::Backend;
+use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::events::Events;
+use casemate_installation::kms_clusters::KmsClusters;
+use casemate_installation::usage_quotas::UsageQuotas;
 use casemate_kms::{Endpoints, Kms, Quotas};
 use casemate_oidc::Issuers;
 use casemate_trail::CloudTrail;

@@ -6,8 +6,8 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf, absolute};
 
-use casemate_backend::config;
 use casemate_control_plane::quoted;
+use casemate_installation::config;
 
 const PROGRAM: &str = "casemate-cloud ";
 

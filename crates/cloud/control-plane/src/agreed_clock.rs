@@ -11,8 +11,8 @@ use serde_json::json;
 
 use crate::clock::{Clocks, Mark, Verdict};
 use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER};
-use crate::site::Site;
-use crate::site::error::{Result, invalid};
+use crate::context::Context;
+use crate::context::error::{Result, invalid};
 
 const MARK_NOTE: &str = "clock";
 /// The time that is handed out is up to this old, so it errs on the safe side.
@@ -53,14 +53,18 @@ impl Watch {
 
 /// Compares the clocks, and notices when they jump.
 pub struct AgreedClock {
-    site: Arc<Site>,
+    context: Arc<Context>,
     clusters: Arc<Clusters>,
     watch: Mutex<Watch>,
 }
 
 impl AgreedClock {
-    pub(crate) fn new(site: &Arc<Site>, clusters: &Arc<Clusters>) -> Self {
-        Self { site: Arc::clone(site), clusters: Arc::clone(clusters), watch: Mutex::default() }
+    pub(crate) fn new(context: &Arc<Context>, clusters: &Arc<Clusters>) -> Self {
+        Self {
+            context: Arc::clone(context),
+            clusters: Arc::clone(clusters),
+            watch: Mutex::default(),
+        }
     }
 
     /// By how much this process's clock is slow. Add it to the end of a waiting period.
@@ -107,9 +111,9 @@ impl AgreedClock {
     pub(crate) fn read(&self) -> Result<Clocks> {
         let hsms = self.clusters.survey(FIRST_SERVICE_CLUSTER)?.1.clocks();
 
-        let database = &self.site.database;
+        let database = &self.context.database;
         let is_remote = database.engine() != Engine::Sqlite;
-        let database = is_remote.then(|| self.site.run(database.now())).transpose()?;
+        let database = is_remote.then(|| self.context.run(database.now())).transpose()?;
 
         Ok(Clocks { own: UnixMillis::now(), database, hsms })
     }
@@ -139,7 +143,7 @@ impl AgreedClock {
     }
 
     fn advance_mark(&self, watch: &mut Watch, now: UnixMillis) -> Result<Mark> {
-        let stored = self.site.run(self.site.database.note(MARK_NOTE))?;
+        let stored = self.context.run(self.context.database.note(MARK_NOTE))?;
         let stored = stored.and_then(|text| serde_json::from_str::<Mark>(&text).ok());
 
         let mark = stored.unwrap_or_else(|| Mark::at(now)).advance(now, watch.expected_time());
@@ -153,6 +157,6 @@ impl AgreedClock {
 
     fn store_mark(&self, mark: Mark) -> Result<()> {
         let text = serde_json::to_string(&mark).map_err(std::io::Error::other)?;
-        self.site.run(self.site.database.set_note(MARK_NOTE, Some(&text)))
+        self.context.run(self.context.database.set_note(MARK_NOTE, Some(&text)))
     }
 }

@@ -17,6 +17,9 @@ use crate::clusters::census::Census;
 use crate::clusters::hand_over::{self, HandOvers};
 use crate::clusters::{self, Clusters};
 use crate::config::HostingConfig;
+use crate::context::Context;
+use crate::context::credentials::LiveCredentials;
+use crate::context::error::{Result, invalid};
 use crate::credentials::ActiveCredentials;
 use crate::deletions::Deletions;
 use crate::deletions::abandoned::{self, AbandonedChains};
@@ -25,11 +28,8 @@ use crate::hosts::PoolHosts;
 use crate::maintenance::Maintenance;
 use crate::reconciler::passes::Passes;
 use crate::reconciler::{Parts, Reconciler};
-use crate::recovery::{Restorer, Salvage};
+use crate::restore::{Restorer, Salvage};
 use crate::rotation::{Recipients, Rotation};
-use crate::site::Site;
-use crate::site::credentials::LiveCredentials;
-use crate::site::error::{Result, invalid};
 
 /// The control plane's tables.
 pub const SCHEMAS: &[&Schema] = &[
@@ -45,7 +45,7 @@ pub const SCHEMAS: &[&Schema] = &[
 #[derive(Clone)]
 #[expect(missing_docs, reason = "each part's type describes it")]
 pub struct Installation {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     pub credentials: Arc<ActiveCredentials>,
     pub maintenance: Arc<Maintenance>,
     pub clusters: Arc<Clusters>,
@@ -88,9 +88,9 @@ impl Installation {
         let credentials = Arc::new(LiveCredentials::read(&config.credentials_file())?);
         database.use_record_keys(credentials.record_keys());
 
-        let site = Site { config, credentials, database, driver, runtime };
-        site.run(site.database.migrate_all(SCHEMAS))?;
-        Ok(Self::assemble(Arc::new(site)))
+        let context = Context { config, credentials, database, driver, runtime };
+        context.run(context.database.migrate_all(SCHEMAS))?;
+        Ok(Self::assemble(Arc::new(context)))
     }
 
     /// `holder` must be unique among the front ends, and the same after a restart.
@@ -99,36 +99,44 @@ impl Installation {
         Reconciler::start(Parts { passes, census, hosts, deletions, maintenance }, holder)
     }
 
-    fn assemble(site: Arc<Site>) -> Self {
-        let credentials = Arc::new(ActiveCredentials::new(&site));
-        let maintenance = Arc::new(Maintenance::new(&site));
+    fn assemble(context: Arc<Context>) -> Self {
+        let credentials = Arc::new(ActiveCredentials::new(&context));
+        let maintenance = Arc::new(Maintenance::new(&context));
 
-        let clusters = Arc::new(Clusters::new(&site));
-        let census = part!(Census { site, clusters });
-        let hand_overs = part!(HandOvers { site, clusters });
-        let hosts = part!(PoolHosts { site, clusters, maintenance });
+        let clusters = Arc::new(Clusters::new(&context));
+        let census = part!(Census { context, clusters });
+        let hand_overs = part!(HandOvers { context, clusters });
+        let hosts = part!(PoolHosts { context, clusters, maintenance });
 
-        let clock = Arc::new(AgreedClock::new(&site, &clusters));
-        let chains = part!(AbandonedChains { site });
-        let deletions = Arc::new(Deletions::new(&site, &clock, &chains));
+        let clock = Arc::new(AgreedClock::new(&context, &clusters));
+        let chains = part!(AbandonedChains { context });
+        let deletions = Arc::new(Deletions::new(&context, &clock, &chains));
 
-        let access = Arc::new(ServiceAccess::new(&site, &clusters));
-        let backups = Arc::new(Backups::new(&site, &clusters, &clock));
-        let histories = Arc::new(Histories::new(&site, &clusters));
-        let copies = Arc::new(Copies::new(&site, &clusters, &access, &histories));
+        let access = Arc::new(ServiceAccess::new(&context, &clusters));
+        let backups = Arc::new(Backups::new(&context, &clusters, &clock));
+        let histories = Arc::new(Histories::new(&context, &clusters));
+        let copies = Arc::new(Copies::new(&context, &clusters, &access, &histories));
 
-        let recipients = part!(Recipients { site, clusters });
-        let passes = part!(Passes { site, clusters, access, clock, backups, copies, hand_overs });
-        let restorer = part!(Restorer { site, clusters, census, histories, copies, passes });
+        let recipients = part!(Recipients { context, clusters });
+        let passes =
+            part!(Passes { context, clusters, access, clock, backups, copies, hand_overs });
+        let restorer = part!(Restorer { context, clusters, census, histories, copies, passes });
 
         Self {
-            tenant_access: Arc::new(TenantAccess::new(&site, &clusters)),
-            secrets_key: part!(SecretsKey { site, access }),
-            trail_key: part!(TrailKey { site, access, clock }),
-            rotation: part!(Rotation { site, clusters, census, hosts, access }),
-            salvage: part!(Salvage { site, credentials, clusters, access, recipients, restorer }),
+            tenant_access: Arc::new(TenantAccess::new(&context, &clusters)),
+            secrets_key: part!(SecretsKey { context, access }),
+            trail_key: part!(TrailKey { context, access, clock }),
+            rotation: part!(Rotation { context, clusters, census, hosts, access }),
+            salvage: part!(Salvage {
+                context,
+                credentials,
+                clusters,
+                access,
+                recipients,
+                restorer
+            }),
             service_access: access,
-            site,
+            context,
             credentials,
             maintenance,
             clusters,

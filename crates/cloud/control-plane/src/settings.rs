@@ -4,7 +4,7 @@ use casemate_aws_wire::Region;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use crate::driver::network_policy_objection;
+use crate::driver::network_policy_refusal_reason;
 use crate::network::Rule;
 
 /// Limits per account and region.
@@ -46,8 +46,8 @@ pub struct ApiSettings {
 impl ApiSettings {
     /// Why the driver could not enforce a security group's rule.
     #[must_use]
-    pub fn objection(&self, rule: &Rule) -> Option<String> {
-        network_policy_objection(rule).filter(|_| self.network_policies)
+    pub fn refusal_reason(&self, rule: &Rule) -> Option<String> {
+        network_policy_refusal_reason(rule).filter(|_| self.network_policies)
     }
 
     /// Whether the installation serves `region`.

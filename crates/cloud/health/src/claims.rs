@@ -28,12 +28,13 @@ impl std::fmt::Display for Verdict {
 fn by_design(seen: &Observation, claim: Claim) -> Option<(Answer, String)> {
     match claim {
         Claim::Safe if seen.is_copy => Some((Answer::No, "a staging copy has no backup".into())),
-        Claim::Survives => redundancy::objection(seen),
+        Claim::Survives => redundancy::limitation(seen),
         Claim::SurvivesZone => {
-            let objections = redundancy::objection(seen).into_iter().chain(zones::objection(seen));
-            objections.min_by_key(|(answer, _)| *answer)
+            let limitations =
+                redundancy::limitation(seen).into_iter().chain(zones::limitation(seen));
+            limitations.min_by_key(|(answer, _)| *answer)
         }
-        Claim::SurvivesTheft => secrets::objection(seen),
+        Claim::SurvivesTheft => secrets::limitation(seen),
         Claim::Served | Claim::Safe => None,
     }
 }
@@ -43,11 +44,12 @@ pub(crate) fn verdict(seen: &Observation, findings: &[Finding], claim: Claim) ->
     let denials = denials.map(|(_, answer, reason)| (*answer, reason.clone()));
     // These two only prove that writes work.
     let is_read_only = denials.clone().any(|(answer, _)| answer == Answer::ReadOnly);
-    let excused: &[_] = if is_read_only { &[evidence::COMMIT, evidence::MEMBERS] } else { &[] };
-    let doubt = evidence::lacking(seen, claim.basis(), excused)
+    let already_reported: &[_] =
+        if is_read_only { &[evidence::COMMIT, evidence::MEMBERS] } else { &[] };
+    let doubt = evidence::lacking(seen, claim.basis(), already_reported)
         .map(|what| (Answer::Unknown, format!("there is no recent {what}")));
-    let objections = by_design(seen, claim).into_iter().chain(denials).chain(doubt);
-    let Some((mut answer, reason)) = objections.min_by_key(|(answer, _)| *answer) else {
+    let limitations = by_design(seen, claim).into_iter().chain(denials).chain(doubt);
+    let Some((mut answer, reason)) = limitations.min_by_key(|(answer, _)| *answer) else {
         return Verdict { answer: Answer::Yes, reason: None };
     };
     let has_others = seen.front_ends.keys().any(|name| *name != seen.front_end);

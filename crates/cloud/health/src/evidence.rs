@@ -50,13 +50,14 @@ impl Evidence {
     }
 }
 
-/// Names evidence that a claim lacks. `excused` is what a finding has already reported.
+/// Names evidence that a claim lacks. `already_reported` is what a finding has already reported.
 pub(crate) fn lacking(
     seen: &Observation,
     claim: Claim,
-    excused: &[Evidence],
+    already_reported: &[Evidence],
 ) -> Option<&'static str> {
-    let mut needed = ALL.iter().filter(|it| it.claims.contains(&claim) && !excused.contains(it));
+    let mut needed =
+        ALL.iter().filter(|it| it.claims.contains(&claim) && !already_reported.contains(it));
     if let Some(stale) = needed.find(|it| !it.is_recent(seen)) {
         return Some(stale.what);
     }

@@ -21,7 +21,7 @@ enum State {
 }
 
 #[derive(Clone, Debug)]
-struct Site {
+struct Network {
     states: [State; 3],
     broken: Vec<[usize; 2]>,
     /// Whether the faults have lasted until `casemate-database` trusts its comparison of the views.
@@ -36,21 +36,21 @@ fn address(machine: usize) -> String {
     format!("10.0.0.{machine}")
 }
 
-fn sites() -> Vec<Site> {
+fn sites() -> Vec<Network> {
     let state = |digit: usize| [State::Running, State::Off, State::Locked][digit % 3];
     let mut sites = Vec::new();
     for number in 0..27 {
         for mask in 0..8_usize {
             let states = [number, number / 3, number / 9].map(state);
             let broken = (0..3).filter(|it| (mask >> it) & 1 == 1).map(|it| LINKS[it]);
-            let site = Site { states, broken: broken.collect(), has_settled: true };
-            sites.extend([Site { has_settled: false, ..site.clone() }, site]);
+            let network = Network { states, broken: broken.collect(), has_settled: true };
+            sites.extend([Network { has_settled: false, ..network.clone() }, network]);
         }
     }
     sites
 }
 
-impl Site {
+impl Network {
     fn running(&self) -> impl Iterator<Item = usize> {
         MACHINES.into_iter().filter(|it| self.states[*it] == State::Running)
     }
@@ -154,26 +154,26 @@ fn accuses(finding: &Finding) -> bool {
 
 #[test]
 fn each_machine_reports_only_what_it_can_know_and_names_a_link_that_a_third_machine_sees() {
-    for site in sites() {
-        for observer in site.running() {
-            let report = Report::of(&site.observation(observer));
-            let context = format!("on {}, {site:?}: {:#?}", name(observer), causes(&report));
+    for network in sites() {
+        for observer in network.running() {
+            let report = Report::of(&network.observation(observer));
+            let context = format!("on {}, {network:?}: {:#?}", name(observer), causes(&report));
 
             // A machine is accused if and only if it is reached, and known to be locked.
             let accusations = report.findings.iter().filter(|it| accuses(it));
             let accusations = Vec::from_iter(accusations.map(|it| it.summary.clone()));
-            let is_judged = site.has_settled && site.has_peer(observer);
-            let locked = MACHINES.into_iter().filter(|it| site.states[*it] == State::Locked);
-            let proven = locked.filter(|it| is_judged && site.reaches(observer, *it));
+            let is_judged = network.has_settled && network.has_peer(observer);
+            let locked = MACHINES.into_iter().filter(|it| network.states[*it] == State::Locked);
+            let proven = locked.filter(|it| is_judged && network.reaches(observer, *it));
             let proven = proven.map(|it| format!("The machine {} has a fault.", name(it)));
             assert_eq!(accusations, Vec::from_iter(proven), "{context}");
 
-            if site.leader().is_some() {
+            if network.leader().is_some() {
                 let denials = report.count("no_primary") + report.count("etcd_no_majority");
                 assert_eq!(denials, 0, "{context}");
             }
 
-            if let Some(([one, other], _)) = site.visible_link() {
+            if let Some(([one, other], _)) = network.visible_link() {
                 let link = report.findings.iter().find(|it| it.id == "link_broken").unwrap();
                 assert!(link.summary.contains(&format!("m{one} and m{other}")), "{context}");
                 assert_eq!(causes(&report), ["link_broken"], "{context}");

@@ -10,9 +10,9 @@ use crate::machines::{Etcd, Machine, Server};
 use crate::observation::{Layout, Observation};
 use crate::row::Answer;
 
-pub(crate) type Objection = Option<(Answer, String)>;
+pub(crate) type Limitation = Option<(Answer, String)>;
 /// A part is judged only while its evidence is recent.
-pub(crate) type Part = (Evidence, fn(&Observation) -> Objection);
+pub(crate) type Part = (Evidence, fn(&Observation) -> Limitation);
 
 const PARTS: &[Part] = &[
     (evidence::MEMBERS, service_clusters),
@@ -21,7 +21,7 @@ const PARTS: &[Part] = &[
     (evidence::FRONT_ENDS, front_ends),
 ];
 
-pub(crate) fn objection(seen: &Observation) -> Objection {
+pub(crate) fn limitation(seen: &Observation) -> Limitation {
     let layout = match seen.layout {
         Some(Layout::OneMachine) => Some((Answer::No, "all HSMs run on this machine".into())),
         Some(Layout::Kubernetes) => {
@@ -29,11 +29,11 @@ pub(crate) fn objection(seen: &Observation) -> Objection {
         }
         Some(Layout::Pool) | None => None,
     };
-    layout.into_iter().chain(first_objection(seen, PARTS)).min_by_key(|(answer, _)| *answer)
+    layout.into_iter().chain(first_limitation(seen, PARTS)).min_by_key(|(answer, _)| *answer)
 }
 
 /// The first of the strongest.
-pub(crate) fn first_objection(seen: &Observation, parts: &[Part]) -> Objection {
+pub(crate) fn first_limitation(seen: &Observation, parts: &[Part]) -> Limitation {
     let judged = parts.iter().filter(|(evidence, _)| evidence.is_recent(seen));
     judged.filter_map(|(_, part)| part(seen)).min_by_key(|(answer, _)| *answer)
 }
@@ -56,14 +56,14 @@ fn weakness(seen: &Observation, voters: &[Voter]) -> Option<String> {
     machines.iter().find(is_vital).map(|it| format!("would have no majority without {it}"))
 }
 
-fn service_clusters(seen: &Observation) -> Objection {
+fn service_clusters(seen: &Observation) -> Limitation {
     seen.service_clusters.iter().find_map(|(name, cluster)| match &cluster.members {
         Some(members) => Some((Answer::No, format!("{name} {}", weakness(seen, &members.voters)?))),
         None => Some((Answer::Unknown, format!("{name} has not been surveyed"))),
     })
 }
 
-fn database(seen: &Observation) -> Objection {
+fn database(seen: &Observation) -> Limitation {
     let Some(standbys) = &seen.standbys else {
         return Some((Answer::No, "the database is a file on this machine".into()));
     };
@@ -89,7 +89,7 @@ fn database(seen: &Observation) -> Objection {
     Some((answer, reason.into()))
 }
 
-fn failover(seen: &Observation) -> Objection {
+fn failover(seen: &Observation) -> Limitation {
     let all = seen.database_machines.as_ref()?;
     let mut standbys = all.machines.iter().filter(|it| it.server == Server::Replicating);
     let reason = match all.machines.iter().find(|it| it.etcd == Etcd::Healthy) {
@@ -107,7 +107,7 @@ fn failover(seen: &Observation) -> Objection {
     Some((Answer::No, reason))
 }
 
-fn front_ends(seen: &Observation) -> Objection {
+fn front_ends(seen: &Observation) -> Limitation {
     let hosts = BTreeSet::from_iter(seen.front_ends.keys().filter_map(|it| it.split('/').next()));
     (hosts.len() < 2).then(|| (Answer::No, "front ends run on fewer than two machines".into()))
 }

@@ -127,7 +127,7 @@ fn doubt(name: &str, secrets: Option<&Secrets>) -> Option<String> {
 }
 
 /// What keeps the claim from being yes without being a finding.
-pub(crate) fn objection(seen: &Observation) -> Option<(Answer, String)> {
+pub(crate) fn limitation(seen: &Observation) -> Option<(Answer, String)> {
     if seen.is_dev && !seen.secrets.as_ref().is_some_and(|it| it.is_disk_encrypted) {
         return Some((Answer::No, "a local cloud keeps its secrets in plaintext".into()));
     }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use crate::evidence;
 use crate::machines::{Etcd, Machine, Server};
 use crate::observation::Observation;
-use crate::redundancy::{self, Objection, Part};
+use crate::redundancy::{self, Limitation, Part};
 use crate::row::Answer::{No, Unknown};
 use crate::secrets::{self, Seal};
 
@@ -20,9 +20,9 @@ const PARTS: &[Part] = &[
 ];
 
 /// What a zone needs beyond the conditions for one machine. Those also answer for other drivers.
-pub(crate) fn objection(seen: &Observation) -> Objection {
+pub(crate) fn limitation(seen: &Observation) -> Limitation {
     seen.hosts.as_ref()?;
-    redundancy::first_objection(seen, PARTS)
+    redundancy::first_limitation(seen, PARTS)
 }
 
 fn zone_of(seen: &Observation, address: impl Into<IpAddr>) -> Option<char> {
@@ -36,7 +36,7 @@ fn zone_of_machine(seen: &Observation, machine: &Machine) -> Option<char> {
 
 /// The one rule: without any zone, `needed` of the working `members` must remain. A member is
 /// given as its zone, and one whose zone is unknown may be in any.
-fn vital_zone(members: &[Option<char>], needed: usize, loss: &str, unseen: &str) -> Objection {
+fn vital_zone(members: &[Option<char>], needed: usize, loss: &str, unseen: &str) -> Limitation {
     let zones = BTreeSet::from_iter(members.iter().flatten().copied());
     let inside = |zone: char| members.iter().filter(|it| **it == Some(zone)).count();
     if let Some(zone) = zones.iter().find(|it| members.len() - inside(**it) < needed) {
@@ -48,25 +48,25 @@ fn vital_zone(members: &[Option<char>], needed: usize, loss: &str, unseen: &str)
     (placed - largest < needed).then(|| (Unknown, format!("the zones of {unseen} are not visible")))
 }
 
-fn service_clusters(seen: &Observation) -> Objection {
-    let objections = seen.service_clusters.iter().filter_map(|(name, cluster)| {
+fn service_clusters(seen: &Observation) -> Limitation {
+    let limitations = seen.service_clusters.iter().filter_map(|(name, cluster)| {
         let voters = &cluster.members.as_ref()?.voters;
         let healthy = voters.iter().filter(|it| it.is_healthy);
         let zones = Vec::from_iter(healthy.map(|it| zone_of(seen, it.address)));
         let loss = format!("{name} would have no majority");
         vital_zone(&zones, voters.len() / 2 + 1, &loss, "the HSMs")
     });
-    objections.min_by_key(|(answer, _)| *answer)
+    limitations.min_by_key(|(answer, _)| *answer)
 }
 
-fn etcd(seen: &Observation) -> Objection {
+fn etcd(seen: &Observation) -> Limitation {
     let all = seen.database_machines.as_ref()?;
     let healthy = all.machines.iter().filter(|it| it.etcd == Etcd::Healthy);
     let zones = Vec::from_iter(healthy.map(|it| zone_of_machine(seen, it)));
     vital_zone(&zones, all.majority(), "etcd would have no majority", "etcd's members")
 }
 
-fn database(seen: &Observation) -> Objection {
+fn database(seen: &Observation) -> Limitation {
     const SERVERS: &str = "the database's servers";
     let Some(all) = &seen.database_machines else {
         return Some((Unknown, format!("the zones of {SERVERS} are not visible")));
@@ -85,13 +85,13 @@ fn database(seen: &Observation) -> Objection {
         .or_else(|| vital_zone(&zones(|_| true), 2, "commits would have no standby", SERVERS))
 }
 
-fn front_ends(seen: &Observation) -> Objection {
+fn front_ends(seen: &Observation) -> Limitation {
     let zones = Vec::from_iter(seen.front_ends.values().map(|it| it.zone));
     vital_zone(&zones, 1, "no front end would run", "the front ends")
 }
 
 /// A machine that boots while another zone is down must still get its key.
-fn seal(seen: &Observation, name: &str, own: Option<char>, seal: &Seal) -> Objection {
+fn seal(seen: &Observation, name: &str, own: Option<char>, seal: &Seal) -> Limitation {
     if seal.provider.as_deref() != Some("tang") {
         return None;
     }
@@ -104,7 +104,7 @@ fn seal(seen: &Observation, name: &str, own: Option<char>, seal: &Seal) -> Objec
     vital_zone(&zones, 1, &format!("{name} would stay locked after a reboot"), &servers)
 }
 
-fn seals(seen: &Observation) -> Objection {
+fn seals(seen: &Observation) -> Limitation {
     let of_front_ends = secrets::known(seen).filter_map(|(name, secrets)| {
         let own = seen.front_ends.get(name).and_then(|it| it.zone);
         seal(seen, name, own, secrets.seal.as_ref()?)

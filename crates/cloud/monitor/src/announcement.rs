@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_control_plane::pool::FRONT_END_LEASES;
 use casemate_database::Database;
 use casemate_health::observation::Announcement;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 use serde_json::json;
 
 use crate::monitor::Monitor;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::UnixSeconds;
-use casemate_backend::Backend;
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
 use casemate_backup::StoreConfig;
 use casemate_health::observation::Validity;
+use casemate_installation::Backend;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
 use casemate_trail::TrailConfig;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_backend::config::host_of;
-use casemate_backend::error::Result;
 use casemate_health::observation::Phase;
+use casemate_installation::config::host_of;
+use casemate_installation::error::Result;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
 };

@@ -55,8 +55,8 @@ impl ServerCertVerifier for AnyIssuer {
 }
 
 pub(crate) async fn in_time<T>(
-    work: impl Future<Output = casemate_backend::error::Result<T>>,
-) -> casemate_backend::error::Result<T> {
+    work: impl Future<Output = casemate_installation::error::Result<T>>,
+) -> casemate_installation::error::Result<T> {
     let late = |_| Err(format!("there was no answer within {TIMEOUT:?}").into());
     tokio::time::timeout(TIMEOUT, work).await.unwrap_or_else(late)
 }
@@ -64,7 +64,7 @@ pub(crate) async fn in_time<T>(
 pub(crate) async fn connect(
     stream: TcpStream,
     host: &str,
-) -> casemate_backend::error::Result<TlsStream<TcpStream>> {
+) -> casemate_installation::error::Result<TlsStream<TcpStream>> {
     let verifier = Arc::new(AnyIssuer(provider().signature_verification_algorithms));
     let builder =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
@@ -78,7 +78,7 @@ pub(crate) async fn connect(
 pub(crate) async fn certificates(
     stream: TcpStream,
     host: &str,
-) -> casemate_backend::error::Result<Vec<Vec<u8>>> {
+) -> casemate_installation::error::Result<Vec<Vec<u8>>> {
     let mut stream = connect(stream, host).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let chain = chain.iter().map(|it| it.to_vec()).collect();

@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_backend::error::Result;
 use casemate_health::evidence;
+use casemate_installation::error::Result;
 use ipnet::IpNet;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::UnixSeconds;
-use casemate_backend::error::{Context as _, Result};
 use casemate_health::{DatabaseMachines, evidence};
+use casemate_installation::error::{Context as _, Result};
 
 use crate::monitor::Monitor;
 

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::Timestamp;
-use casemate_backend::Backend;
-use casemate_backend::config::{Config, DriverKind};
-use casemate_backend::error::Result;
-use casemate_backend::events::Events;
 use casemate_database::Preloader;
 use casemate_health::evidence::{self, Evidence};
 use casemate_health::observation::{self, Backup, Layout, Observation, Phase, Stream};
 use casemate_health::secrets::Secrets;
+use casemate_installation::Backend;
+use casemate_installation::config::{Config, DriverKind};
+use casemate_installation::error::Result;
+use casemate_installation::events::Events;
 use casemate_kms::Kms;
 
 use crate::calls::CallCounter;

@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use casemate_aws_wire::Timestamp;
-use casemate_backend::Backend;
-use casemate_backend::config::{Config, DriverKind};
-use casemate_backend::error::{Error, Exit, Result, database_cause, exit_of};
 use casemate_backup::{Store, StoreConfig};
 use casemate_control_plane::RestoredCredentials;
 use casemate_control_plane::pool::Hosts;
 use casemate_database::Error as DatabaseError;
 use casemate_health::observation::{Observation, OpenFailure, OpenFault, Phase};
-use casemate_shipping::empty_database;
+use casemate_installation::Backend;
+use casemate_installation::backup::empty_database;
+use casemate_installation::config::{Config, DriverKind};
+use casemate_installation::error::{Error, Exit, Result, database_cause, exit_of};
 use tokio::runtime::Runtime;
 
 use crate::monitor::Monitor;

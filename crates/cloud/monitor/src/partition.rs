@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use casemate_backend::error::Result;
 use casemate_health::PartitionWatch;
+use casemate_installation::error::Result;
 
 use crate::monitor::{Monitor, lock};
 use crate::sources::Sources;

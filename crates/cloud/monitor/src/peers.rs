@@ -1,10 +1,10 @@
 //! Lists the front ends, and remembers them, so that one that disappears is noticed.
 
-use casemate_backend::error::Result;
-use casemate_backend::front_ends::LEASE_TERM;
 use casemate_control_plane::pool::FRONT_END_LEASES;
 use casemate_database::Database;
 use casemate_health::Roster;
+use casemate_installation::error::Result;
+use casemate_installation::front_ends::LEASE_TERM;
 
 use crate::announcement;
 use crate::monitor::Monitor;

@@ -7,11 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::UnixMillis;
-use casemate_backend::Backend;
-use casemate_backend::config::DriverKind;
-use casemate_backend::error::Result;
-use casemate_backend::events::Events;
-use casemate_backend::scratch_directories::left_by_merges;
 use casemate_control_plane::Failure;
 use casemate_control_plane::model::Cluster;
 use casemate_database::Conflict;
@@ -20,8 +15,13 @@ use casemate_health::evidence::{self, Evidence};
 use casemate_health::observation::{
     Backup, Checks, Job, Members, Observation, OpenTrusts, Queues, Stream, is_down,
 };
+use casemate_installation::Backend;
+use casemate_installation::backup::drills;
+use casemate_installation::config::DriverKind;
+use casemate_installation::error::Result;
+use casemate_installation::events::Events;
+use casemate_installation::scratch_directories::left_by_merges;
 use casemate_kms::KeyCheck;
-use casemate_shipping::drills;
 use serde_json::{Value, json};
 
 use self::Purpose::{Claim, Task};

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use casemate_aws_wire::UnixMillis;
-use casemate_backend::error::Result;
 use casemate_backup::{Archive, FILES, METADATA, Store, StoreConfig, own_generation};
-use casemate_custody::recovery_key;
 use casemate_database::Database;
 use casemate_health::observation::{Phase, Restorable, Stream};
-use casemate_shipping::shipper::READING_REQUEST;
+use casemate_installation::backup::shipper::READING_REQUEST;
+use casemate_installation::error::Result;
+use casemate_installation::recovery_key;
 use serde::{Deserialize, Serialize};
 
 use crate::monitor::Monitor;

@@ -1,9 +1,9 @@
 //! Examines how this machine keeps its secrets.
 
 use casemate_aws_wire::Timestamp;
-use casemate_backend::config::{Config, DriverKind};
 use casemate_control_plane::seal_report::SealReport;
 use casemate_health::secrets::{Seal, Secrets, Storage};
+use casemate_installation::config::{Config, DriverKind};
 use casemate_secrets::disks::{is_in_memory, unencrypted_swap};
 use casemate_secrets::{Sealing, exposures, has_host_seal};
 

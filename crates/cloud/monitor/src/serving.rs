@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use casemate_backend::Backend;
 use casemate_control_plane::ServiceAccess;
 use casemate_health::{CallWindow, RecentCalls, Report, evidence};
 use casemate_iam::Iam;
+use casemate_installation::Backend;
 use casemate_kms::{Kms, StoreHealth};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

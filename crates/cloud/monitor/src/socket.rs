@@ -9,8 +9,8 @@ use std::os::unix::net::{self, UnixListener, UnixStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_backend::config::Config;
 use casemate_health::observation::Observation;
+use casemate_installation::config::Config;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 

@@ -1,8 +1,8 @@
 //! Remembers the database's standbys, so that one that disappears is noticed.
 
-use casemate_backend::error::Result;
 use casemate_database::Database;
 use casemate_health::observation::Standbys;
+use casemate_installation::error::Result;
 
 use crate::monitor::{Monitor, lock};
 use crate::sources::Sources;

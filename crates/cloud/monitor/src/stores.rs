@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_backend::Backend;
 use casemate_backup::Store;
+use casemate_installation::Backend;
 use casemate_trail::TrailConfig;
 
 use crate::monitor::Monitor;

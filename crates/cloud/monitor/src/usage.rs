@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use casemate_aws_wire::{AccountId, Timestamp};
-use casemate_backend::error::Result;
 use casemate_health::{Usage, User};
 use casemate_iam::{DefaultQuota, Quota};
+use casemate_installation::error::Result;
 
 use crate::monitor::Monitor;
 use crate::sources::Sources;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
-use casemate_custody::key_files::KeyFiles;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
+use casemate_installation::recovery_key::key_files::KeyFiles;
 
 use crate::{host, scope, unlock};
 

@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use casemate_backend::error::{Context as _, Result};
 use casemate_crypto::{Hash, Secret, aes, kdf};
+use casemate_installation::error::{Context as _, Result};
 use casemate_keyfile::Passphrase;
 use casemate_local::{program, tpm};
 use serde::{Deserialize, Serialize};

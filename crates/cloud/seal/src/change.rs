@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use casemate_backend::error::{Context as _, Result};
 use casemate_control_plane::seal_report::SealReport;
 use casemate_crypto::Secret;
+use casemate_installation::error::{Context as _, Result};
 use casemate_secrets::exposures;
 use casemate_secrets::keys::{KEY_BYTES, SEAL_FILE};
 

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use casemate_backend::error::{Context as _, Result};
 use casemate_control_plane::HostingConfig;
 use casemate_crypto::Secret;
+use casemate_installation::error::{Context as _, Result};
 use casemate_local::tpm;
 use casemate_secrets::keys;
 use nix::unistd::Uid;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use casemate_backend::config::{Config, DriverKind};
-use casemate_backend::error::{Context as _, Result};
-use casemate_backend::files;
-use casemate_backend::service_user::as_root;
+use casemate_installation::config::{Config, DriverKind};
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::files;
+use casemate_installation::service_user::as_root;
 use casemate_secrets::{Kind, keys};
 
 use crate::binding::TPM_NAME;

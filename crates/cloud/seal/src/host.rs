@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use casemate_backend::config::{self, Config, DriverKind};
-use casemate_backend::error::{Context as _, Exit, Result};
-use casemate_backend::service_user::{as_root, check_root};
 use casemate_control_plane::seal_report::SealReport;
 use casemate_crypto::Secret;
+use casemate_installation::config::{self, Config, DriverKind};
+use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::service_user::{as_root, check_root};
 use casemate_local::tpm;
 use casemate_secrets::keys::{Protection, SERVICE_GROUP, tpm_key_file};
 use casemate_secrets::{Form, Kind, Sealing, disks};

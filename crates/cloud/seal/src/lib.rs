@@ -21,7 +21,7 @@ pub mod transfer;
 pub mod unlock;
 pub mod weakness;
 
-use casemate_backend::error::Result;
+use casemate_installation::error::Result;
 
 pub use self::memory::is_locked;
 pub use self::plaintext::plaintext_secrets;

@@ -7,10 +7,10 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, Perm
 use std::os::unix::fs::{fchown, symlink};
 use std::path::{Path, PathBuf};
 
-use casemate_backend::error::{Context as _, Result};
-use casemate_backend::files;
 use casemate_control_plane::seal_report::{HOSTS_REPORT_FILE, REPORT_FILE, SealReport};
 use casemate_crypto::Secret;
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::files;
 use casemate_keyfile::PendingFile;
 use casemate_local::program;
 use casemate_secrets::disks::is_in_ramfs;

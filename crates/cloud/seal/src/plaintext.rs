@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use casemate_backend::config::Config;
+use casemate_installation::config::Config;
 use casemate_secrets::disks::is_in_memory;
 use percent_encoding::percent_decode_str;
 

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use casemate_backend::config::{self, Config};
-use casemate_backend::error::Result;
+use casemate_installation::config::{self, Config};
+use casemate_installation::error::Result;
 use casemate_secrets::keys::{self, Protection, SEAL_FILE, SERVICE_GROUP};
 use casemate_secrets::{Form, exposures};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use casemate_backend::error::{Context as _, Result};
-use casemate_backend::files;
 use casemate_crypto::{Secret, aes};
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::files;
 use casemate_secrets::keys::{KEY_BYTES, SEAL_FILE};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;

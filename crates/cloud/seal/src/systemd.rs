@@ -1,6 +1,6 @@
 //! Runs `systemctl`.
 
-use casemate_backend::error::Result;
+use casemate_installation::error::Result;
 use casemate_local::program;
 
 const SECONDS: u32 = 300;

@@ -4,10 +4,10 @@ use std::io::Read as _;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
-use casemate_backend::service_user::{as_root, check_root};
 use casemate_control_plane::RestoredCredentials;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
+use casemate_installation::service_user::{as_root, check_root};
 use casemate_secrets::Kind;
 use casemate_secrets::exposures::{self, Exposed};
 use zeroize::Zeroizing;

@@ -7,12 +7,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::UnixSeconds;
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
-use casemate_backend::service_user::as_root;
 use casemate_control_plane::seal_report::SealReport;
 use casemate_crypto::{Secret, hybrid};
-use casemate_custody::key_files::KeyFiles;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
+use casemate_installation::recovery_key::key_files::KeyFiles;
+use casemate_installation::service_user::as_root;
 use casemate_keyfile::Passphrase;
 use casemate_secrets::{SEAL_FILE, exposures};
 use casemate_service::signals;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 
-use casemate_backend::error::Result;
+use casemate_installation::error::Result;
 use casemate_keyfile::Passphrase;
 use casemate_secrets::exposures::{self, Exposed};
 use casemate_secrets::passphrase::is_trivial;

@@ -5,7 +5,7 @@
 
 use casemate_aws_wire::UnixMillis;
 use casemate_database::{Branch, Position};
-use casemate_recovery::histories::{Line, Verdict};
+use casemate_restore_rules::histories::{Line, Verdict};
 
 use super::StoredHistory;
 use super::memory::Memory;
@@ -51,7 +51,7 @@ pub(super) fn is_open(branch: &Branch, memory: &Memory) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use casemate_recovery::histories::{Ancestry, DatabaseHistory, Tree};
+    use casemate_restore_rules::histories::{Ancestry, DatabaseHistory, Tree};
     use serde_json::json;
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use casemate_aws_wire::UnixMillis;
 use casemate_database::{Ledger, Record};
-use casemate_recovery::histories::{Ancestry, Mark, Tree, Verdict};
+use casemate_restore_rules::histories::{Ancestry, Mark, Tree, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::branches;

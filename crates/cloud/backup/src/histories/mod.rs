@@ -1,5 +1,5 @@
 //! Compares a database with the store's histories, and records the result in both. The verdicts
-//! come from [`casemate_recovery::histories`].
+//! come from [`casemate_restore_rules::histories`].
 
 mod branches;
 pub(crate) mod memory;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_database::{Branch, Database, Ledger, LostWrites, Position, Record as _};
-use casemate_recovery::histories::{Ancestry, DatabaseHistory, Line, Tree, Verdict};
+use casemate_restore_rules::histories::{Ancestry, DatabaseHistory, Line, Tree, Verdict};
 use tokio::runtime::Handle;
 
 use self::memory::Memory;

@@ -1,7 +1,7 @@
 //! Reads the store's tree of histories, and finds a database in it.
 
 use casemate_database::{Database, Position};
-use casemate_recovery::histories::{Ancestry, DatabaseHistory, Line, Mark, Tree};
+use casemate_restore_rules::histories::{Ancestry, DatabaseHistory, Line, Mark, Tree};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use casemate_aws_wire::UnixMillis;
 use casemate_database::{Base, Comparison, Database, Entry, Fork, Ledger, Merge, Position};
-use casemate_recovery::histories::{Ancestry, DatabaseHistory, Tree};
+use casemate_restore_rules::histories::{Ancestry, DatabaseHistory, Tree};
 use futures_util::{StreamExt as _, stream};
 
 use super::walk::Object;

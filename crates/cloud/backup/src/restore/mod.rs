@@ -19,7 +19,7 @@ use casemate_aws_wire::UnixMillis;
 use casemate_crypto::hybrid;
 use casemate_database::Position;
 use casemate_keyfile::PendingFile;
-use casemate_recovery::histories::{Ancestry, Move};
+use casemate_restore_rules::histories::{Ancestry, Move};
 use casemate_sdk::admin::backup::RecoveryKey;
 use futures_util::{StreamExt as _, stream};
 pub use import::import_metadata;

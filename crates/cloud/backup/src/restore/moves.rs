@@ -4,7 +4,7 @@
 //! was copied to its successor. While both stores have the mark, the copy is the older one.
 
 use casemate_aws_wire::UnixMillis;
-use casemate_recovery::histories::Move;
+use casemate_restore_rules::histories::Move;
 
 use super::{Archive, RestoreError, Result, Selection};
 use crate::Error;

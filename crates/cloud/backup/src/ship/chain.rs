@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use casemate_aws_wire::UnixMillis;
 use casemate_database::Database;
-use casemate_recovery::histories::Claim;
+use casemate_restore_rules::histories::Claim;
 use zeroize::Zeroizing;
 
 use super::permit::Permit;

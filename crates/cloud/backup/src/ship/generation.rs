@@ -7,7 +7,7 @@ use bytes::Bytes;
 use casemate_aws_wire::Timestamp;
 use casemate_crypto::Secret;
 use casemate_database::Database;
-use casemate_recovery::histories::Claim;
+use casemate_restore_rules::histories::Claim;
 
 use super::chain::Writer;
 use crate::catalog::{Catalog, Claims};

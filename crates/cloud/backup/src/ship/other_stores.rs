@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use casemate_recovery::histories::{Claim, KnownStore, Successor};
+use casemate_restore_rules::histories::{Claim, KnownStore, Successor};
 
 use super::Settings;
 use super::term::{TICK, Term, WATCH_INTERVAL};

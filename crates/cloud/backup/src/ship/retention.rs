@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use casemate_aws_wire::UnixMillis;
-use casemate_recovery::histories::Spared;
+use casemate_restore_rules::histories::KeptGenerations;
 
 use crate::catalog::{Catalog, has_gap};
 use crate::contents::Reference;
@@ -26,7 +26,7 @@ pub(crate) struct Retention<'a> {
     /// The folders of chains that never expire.
     pub(crate) kept: &'a [String],
     /// What a merge may still need.
-    pub(crate) spared: Spared,
+    pub(crate) spared: KeptGenerations,
 }
 
 impl Retention<'_> {

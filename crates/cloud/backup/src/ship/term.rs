@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use casemate_recovery::histories::Claim;
+use casemate_restore_rules::histories::Claim;
 
 use super::board::Board;
 use super::chain::Writer;

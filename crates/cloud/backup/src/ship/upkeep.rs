@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::UnixMillis;
-use casemate_recovery::histories::Claim;
+use casemate_restore_rules::histories::Claim;
 
 use super::read_back::Reader;
 use super::retention::Retention;

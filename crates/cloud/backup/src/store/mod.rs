@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use casemate_aws_wire::UnixMillis;
-use casemate_recovery::histories::Address;
+use casemate_restore_rules::histories::Address;
 use config::Location;
 pub use config::StoreConfig;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use casemate_database::Database;
-use casemate_recovery::histories::{Fate, KnownStore, Stores, Successor};
+use casemate_restore_rules::histories::{KnownStore, Retirement, Stores, Successor};
 
 use super::mark::{self, Marked};
 use super::{change, present_claims, read};
@@ -85,8 +85,8 @@ fn leave(
         mark::write(&writer, &claims, Some(&mark.to), mark.time)?;
     }
 
-    let fate = Fate::moved(mark.to.clone(), runtime.block_on(database.now())?);
-    runtime.block_on(change(database, |stores| stores.settle(known, &fate)))?;
+    let retirement = Retirement::moved(mark.to.clone(), runtime.block_on(database.now())?);
+    runtime.block_on(change(database, |stores| stores.settle(known, &retirement)))?;
     Ok(Departure::Marked(mark.to.to_string()))
 }
 

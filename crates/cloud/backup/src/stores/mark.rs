@@ -1,7 +1,7 @@
 //! The signed mark with which a store names its successor.
 
 use casemate_aws_wire::UnixMillis;
-use casemate_recovery::histories::{Address, Move, Successor};
+use casemate_restore_rules::histories::{Address, Move, Successor};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, Claims};

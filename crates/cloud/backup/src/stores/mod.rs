@@ -1,11 +1,11 @@
 //! Recognizes the store of yesterday, and accounts for the others that the database has used. The
-//! rules are those of [`casemate_recovery::histories::Stores`].
+//! rules are those of [`casemate_restore_rules::histories::Stores`].
 
 mod leaving;
 pub(crate) mod mark;
 
 use casemate_database::{Database, Ledger, Record};
-use casemate_recovery::histories::{Claim, KnownStore, Line, Stores};
+use casemate_restore_rules::histories::{Claim, KnownStore, Line, Stores};
 use serde::{Deserialize, Serialize};
 
 pub use self::leaving::Departure;
@@ -103,7 +103,8 @@ pub(crate) fn remember(catalog: &Catalog, database: &Database, claim: &Claim) ->
     }
     let (present, incarnation) =
         (present_claims(catalog, &stores)?, runtime.block_on(database.incarnation())?);
-    let store = KnownStore { url, endpoint, incarnation, claims: vec![claim.clone()], fate: None };
+    let store =
+        KnownStore { url, endpoint, incarnation, claims: vec![claim.clone()], retirement: None };
     runtime.block_on(change(database, |stores| stores.enter(store, &present)))
 }
 

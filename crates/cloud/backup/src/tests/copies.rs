@@ -4,7 +4,7 @@ use std::fs;
 
 use casemate_aws_wire::UnixMillis;
 
-use super::{CLUSTER, Site};
+use super::{CLUSTER, Fixture};
 use crate::{Archive, FILES, METADATA, Selection};
 
 /// The generation and content of each copy, and the number of damaged objects.
@@ -22,14 +22,14 @@ fn read(archive: &mut Archive, selection: Selection) -> (Vec<(u64, String)>, usi
 
 #[test]
 fn each_generation_offers_its_newest_copy_even_if_the_stream_has_ended() {
-    let mut site = Site::new();
-    let early = site.write(CLUSTER, "a");
-    site.write(CLUSTER, "b");
-    site.start_generation();
-    site.write(CLUSTER, "c");
-    site.followers.get_mut(CLUSTER).unwrap().end().unwrap();
-    site.start_generation_of(&[FILES, METADATA]);
-    let (mut archive, all) = (site.archive(), Selection::default());
+    let mut fixture = Fixture::new();
+    let early = fixture.write(CLUSTER, "a");
+    fixture.write(CLUSTER, "b");
+    fixture.start_generation();
+    fixture.write(CLUSTER, "c");
+    fixture.followers.get_mut(CLUSTER).unwrap().end().unwrap();
+    fixture.start_generation_of(&[FILES, METADATA]);
+    let (mut archive, all) = (fixture.archive(), Selection::default());
     assert_eq!(read(&mut archive, all), (vec![(2, "abc".into()), (1, "ab".into())], 0));
     assert_eq!(read(&mut archive, Selection { generation: Some(1), ..all }).0, [(1, "ab".into())]);
     assert_eq!(
@@ -42,20 +42,20 @@ fn each_generation_offers_its_newest_copy_even_if_the_stream_has_ended() {
 
 #[test]
 fn a_front_end_reads_a_customers_chain_up_to_its_damage_and_nothing_else() {
-    let mut site = Site::new();
-    site.write(CLUSTER, "a");
-    site.write(CLUSTER, "b");
-    let (store, signer) = (site.writer.catalog.store.clone(), site.writer.catalog.signer);
-    let mut archive = Archive::new(store, site.runtime.handle().clone(), signer, &[]).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.write(CLUSTER, "a");
+    fixture.write(CLUSTER, "b");
+    let (store, signer) = (fixture.writer.catalog.store.clone(), fixture.writer.catalog.signer);
+    let mut archive = Archive::new(store, fixture.runtime.handle().clone(), signer, &[]).unwrap();
     let all = Selection::default();
     let is_locked =
         |archive: &Archive, name| archive.copies(name, all).unwrap().copies[0].is_locked;
     assert!(is_locked(&archive, CLUSTER));
-    archive.read_as(&site.writer.identity);
+    archive.read_as(&fixture.writer.identity);
     assert!(!is_locked(&archive, CLUSTER));
     assert!(is_locked(&archive, FILES) && is_locked(&archive, METADATA));
 
-    let last = site.root().join(site.object(CLUSTER, 1, 2));
+    let last = fixture.root().join(fixture.object(CLUSTER, 1, 2));
     fs::write(&last, fs::read(&last).unwrap().split_last().unwrap().1).unwrap();
     assert_eq!(read(&mut archive, all), (vec![(1, "a".into())], 1));
 }

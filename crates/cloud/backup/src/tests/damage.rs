@@ -3,27 +3,27 @@
 use std::fs;
 use std::path::Path;
 
-use super::{CLUSTER, Site};
+use super::{CLUSTER, Fixture};
 use crate::{METADATA, RestoreError, Selection};
 
 /// Three keys, each with its material first: objects 1 to 3 of both streams.
-fn three_keys() -> Site {
-    let mut site = Site::new();
+fn three_keys() -> Fixture {
+    let mut fixture = Fixture::new();
     for key in ["a", "b", "c"] {
-        site.write(CLUSTER, key);
-        site.write(METADATA, key);
+        fixture.write(CLUSTER, key);
+        fixture.write(METADATA, key);
     }
-    site
+    fixture
 }
 
 /// The message, and what the offered point restores.
-fn diagnose(site: &Site) -> (String, Option<[String; 2]>) {
-    let Err(RestoreError::Damaged { damage, consistent }) = site.restore(Selection::default())
+fn diagnose(fixture: &Fixture) -> (String, Option<[String; 2]>) {
+    let Err(RestoreError::Damaged { damage, consistent }) = fixture.restore(Selection::default())
     else {
         panic!("no damage was reported");
     };
-    assert!(site.at(site.now()).is_err(), "a time after the damage does not hide it");
-    (damage[0].to_string(), consistent.map(|point| site.restore(point).unwrap()))
+    assert!(fixture.at(fixture.now()).is_err(), "a time after the damage does not hide it");
+    (damage[0].to_string(), consistent.map(|point| fixture.restore(point).unwrap()))
 }
 
 fn flip(path: &Path, at: fn(usize) -> usize) {
@@ -46,13 +46,13 @@ fn each_kind_of_damage_is_named_with_the_last_consistent_point() {
     for (stream, (spoil, text)) in
         [CLUSTER, METADATA].map(|it| kinds.map(|kind| (it, kind))).concat()
     {
-        let site = three_keys();
-        let object = site.object(stream, 1, 2);
-        spoil(&site.root().join(&object));
-        let (message, offered) = diagnose(&site);
+        let fixture = three_keys();
+        let object = fixture.object(stream, 1, 2);
+        spoil(&fixture.root().join(&object));
+        let (message, offered) = diagnose(&fixture);
         assert!(message.starts_with(&format!("{object} {text}")), "{message}");
         assert_eq!(offered.unwrap(), ["a", "a"]);
-        let partial = site.restore(Selection { partial: true, ..Selection::default() }).unwrap();
+        let partial = fixture.restore(Selection { partial: true, ..Selection::default() }).unwrap();
         assert_eq!(partial, if stream == CLUSTER { ["abc", "a"] } else { ["a", "abc"] });
     }
 }
@@ -60,14 +60,14 @@ fn each_kind_of_damage_is_named_with_the_last_consistent_point() {
 #[test]
 fn an_object_that_is_missing_from_the_end_is_noticed_through_the_other_stream() {
     for stream in [CLUSTER, METADATA] {
-        let mut site = three_keys();
+        let mut fixture = three_keys();
         if stream == METADATA {
-            site.write(CLUSTER, "d");
+            fixture.write(CLUSTER, "d");
         }
-        let object = site.object(stream, 1, 3);
-        fs::remove_file(site.root().join(&object)).unwrap();
+        let object = fixture.object(stream, 1, 3);
+        fs::remove_file(fixture.root().join(&object)).unwrap();
         assert_eq!(
-            diagnose(&site),
+            diagnose(&fixture),
             (format!("{object} is missing"), Some(["ab".into(), "ab".into()]))
         );
     }
@@ -75,40 +75,40 @@ fn an_object_that_is_missing_from_the_end_is_noticed_through_the_other_stream() 
 
 #[test]
 fn a_lost_stream_leaves_no_consistent_point() {
-    let site = three_keys();
-    fs::remove_dir_all(site.root().join("backups/0000000001").join(CLUSTER)).unwrap();
-    assert_eq!(diagnose(&site), (format!("{} is missing", site.object(CLUSTER, 1, 0)), None));
+    let fixture = three_keys();
+    fs::remove_dir_all(fixture.root().join("backups/0000000001").join(CLUSTER)).unwrap();
+    assert_eq!(diagnose(&fixture), (format!("{} is missing", fixture.object(CLUSTER, 1, 0)), None));
 }
 
 #[test]
 fn a_damaged_full_backup_falls_back_only_when_asked() {
-    let mut site = three_keys();
-    site.log(CLUSTER).overflowed = true;
-    site.write(CLUSTER, "d");
-    flip(&site.root().join(site.object(CLUSTER, 2, 0)), |length| length - 1);
-    assert_eq!(diagnose(&site).1.unwrap(), ["abc", "abc"]);
+    let mut fixture = three_keys();
+    fixture.log(CLUSTER).overflowed = true;
+    fixture.write(CLUSTER, "d");
+    flip(&fixture.root().join(fixture.object(CLUSTER, 2, 0)), |length| length - 1);
+    assert_eq!(diagnose(&fixture).1.unwrap(), ["abc", "abc"]);
 }
 
 #[test]
 fn a_damaged_chain_of_a_later_generation_does_not_stop_a_restore_of_an_earlier_time() {
-    let mut site = three_keys();
-    let before = site.now();
-    site.start_generation();
+    let mut fixture = three_keys();
+    let before = fixture.now();
+    fixture.start_generation();
     for key in ["d", "e"] {
-        site.log(CLUSTER).overflowed = true;
-        site.write(CLUSTER, key);
+        fixture.log(CLUSTER).overflowed = true;
+        fixture.write(CLUSTER, key);
     }
-    fs::write(site.root().join(site.object(CLUSTER, 2, 0)), "").unwrap();
-    assert_eq!(site.at(before).unwrap(), ["abc", "abc"]);
+    fs::write(fixture.root().join(fixture.object(CLUSTER, 2, 0)), "").unwrap();
+    assert_eq!(fixture.at(before).unwrap(), ["abc", "abc"]);
 }
 
 #[test]
 fn a_partial_restore_passes_over_a_generation_that_has_lost_its_metadata() {
-    let mut site = three_keys();
-    site.start_generation();
-    site.write(METADATA, "d");
-    fs::remove_file(site.root().join(site.object(METADATA, 1, 0))).unwrap();
-    assert!(matches!(site.restore(Selection::default()), Err(RestoreError::Damaged { .. })));
-    let partial = site.restore(Selection { partial: true, ..Selection::default() });
+    let mut fixture = three_keys();
+    fixture.start_generation();
+    fixture.write(METADATA, "d");
+    fs::remove_file(fixture.root().join(fixture.object(METADATA, 1, 0))).unwrap();
+    assert!(matches!(fixture.restore(Selection::default()), Err(RestoreError::Damaged { .. })));
+    let partial = fixture.restore(Selection { partial: true, ..Selection::default() });
     assert_eq!(partial.unwrap(), ["abc", "abc"]);
 }

@@ -78,7 +78,7 @@ impl Source for LogSource {
     }
 }
 
-struct Site {
+struct Fixture {
     directory: TempDir,
     runtime: Runtime,
     key: RecoveryKey,
@@ -90,7 +90,7 @@ struct Site {
     followers: BTreeMap<&'static str, Follower>,
 }
 
-impl Site {
+impl Fixture {
     /// Has shipped the files, an empty cluster and empty metadata.
     fn new() -> Self {
         let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
@@ -110,10 +110,10 @@ impl Site {
             claim: Mutex::default(),
         });
         let (sources, followers) = Default::default();
-        let mut site =
+        let mut fixture =
             Self { directory, runtime, key, writer, clock, generation: 0, sources, followers };
-        site.start_generation();
-        site
+        fixture.start_generation();
+        fixture
     }
 
     fn start_generation(&mut self) {

@@ -6,7 +6,7 @@ use super::*;
 use crate::layout;
 use crate::ship::generation;
 
-impl Site {
+impl Fixture {
     fn write_as(&mut self, secret: &[u8], retired: &[&[u8]], is_succeeding: bool) {
         let retired = Vec::from_iter(retired.iter().map(|it| Secret::from_slice(it)));
         let identity =
@@ -37,12 +37,12 @@ impl Site {
 
     /// Has written `a` and `b`, rotated and written `c`. Returns the times of `a` and `b`.
     fn rotated() -> (Self, [i64; 2]) {
-        let mut site = Self::new();
-        site.claim(1);
-        let times = ["a", "b"].map(|text| site.write(METADATA, text));
-        site.rotate(b"second", &[b"secret"]);
-        site.write(METADATA, "c");
-        (site, times)
+        let mut fixture = Self::new();
+        fixture.claim(1);
+        let times = ["a", "b"].map(|text| fixture.write(METADATA, text));
+        fixture.rotate(b"second", &[b"secret"]);
+        fixture.write(METADATA, "c");
+        (fixture, times)
     }
 
     /// Appends to the first generation's metadata with the retired key, dated `time`.
@@ -64,69 +64,70 @@ fn assert_refused(result: std::result::Result<[String; 2], RestoreError>) {
 
 #[test]
 fn backups_from_before_several_rotations_restore() {
-    let (mut site, [first, second]) = Site::rotated();
-    let third = site.now();
-    site.rotate(b"third", &[b"second", b"secret"]);
-    let texts = [first, second, third, site.now()].map(|time| site.at(time).unwrap()[0].clone());
+    let (mut fixture, [first, second]) = Fixture::rotated();
+    let third = fixture.now();
+    fixture.rotate(b"third", &[b"second", b"secret"]);
+    let texts =
+        [first, second, third, fixture.now()].map(|time| fixture.at(time).unwrap()[0].clone());
     assert_eq!(texts, ["a", "ab", "abc", "abc"]);
 }
 
 #[test]
 fn a_backdated_object_at_the_end_of_an_old_chain_is_refused() {
-    let (mut site, [_, last]) = Site::rotated();
-    site.forge(last);
-    assert_refused(site.at(last + 1));
-    assert_eq!([&site.at(last).unwrap()[0], &site.latest()[0]], ["ab", "abc"]);
+    let (mut fixture, [_, last]) = Fixture::rotated();
+    fixture.forge(last);
+    assert_refused(fixture.at(last + 1));
+    assert_eq!([&fixture.at(last).unwrap()[0], &fixture.latest()[0]], ["ab", "abc"]);
     // The next rotation does not adopt it either.
-    site.generation = 2;
-    site.clock.store(1_000, Ordering::Relaxed);
-    site.rotate(b"third", &[b"second", b"secret"]);
-    assert_refused(site.at(last + 1));
+    fixture.generation = 2;
+    fixture.clock.store(1_000, Ordering::Relaxed);
+    fixture.rotate(b"third", &[b"second", b"secret"]);
+    assert_refused(fixture.at(last + 1));
 }
 
 #[test]
 fn an_old_chain_that_was_cut_and_continued_is_refused() {
-    let (mut site, [first, last]) = Site::rotated();
-    site.generation = 1;
-    fs::remove_file(site.root().join(site.object(METADATA, 1, 2))).unwrap();
-    site.forge(first);
-    assert_refused(site.at(last));
+    let (mut fixture, [first, last]) = Fixture::rotated();
+    fixture.generation = 1;
+    fs::remove_file(fixture.root().join(fixture.object(METADATA, 1, 2))).unwrap();
+    fixture.forge(first);
+    assert_refused(fixture.at(last));
 }
 
 #[test]
 fn a_generation_of_the_retired_signer_is_ignored() {
-    let (mut site, _) = Site::rotated();
-    site.write_as(b"secret", &[], false);
-    site.claim(3);
-    site.start_generation();
-    site.write(METADATA, "forged");
-    site.write_as(b"second", &[b"secret"], false);
-    assert_eq!(site.latest()[0], "abc");
-    assert_eq!(site.archive().disowned_generations().unwrap(), [3]);
-    let copies = site.archive().copies(CLUSTER, Selection::default()).unwrap();
+    let (mut fixture, _) = Fixture::rotated();
+    fixture.write_as(b"secret", &[], false);
+    fixture.claim(3);
+    fixture.start_generation();
+    fixture.write(METADATA, "forged");
+    fixture.write_as(b"second", &[b"secret"], false);
+    assert_eq!(fixture.latest()[0], "abc");
+    assert_eq!(fixture.archive().disowned_generations().unwrap(), [3]);
+    let copies = fixture.archive().copies(CLUSTER, Selection::default()).unwrap();
     assert!(copies.damage.is_empty() && copies.copies[0].generation == 2);
-    assert_refused(site.restore(Selection { generation: Some(3), ..Selection::default() }));
+    assert_refused(fixture.restore(Selection { generation: Some(3), ..Selection::default() }));
 }
 
 #[test]
 fn a_deleted_claim_does_not_make_a_finished_rotation_vouch_again() {
-    let (mut site, [_, last]) = Site::rotated();
-    fs::remove_file(site.root().join(layout::claim(2))).unwrap();
-    site.forge(last);
-    site.claim(3);
-    assert!(matches!(site.at(last + 1), Err(RestoreError::Foreign(_))));
+    let (mut fixture, [_, last]) = Fixture::rotated();
+    fs::remove_file(fixture.root().join(layout::claim(2))).unwrap();
+    fixture.forge(last);
+    fixture.claim(3);
+    assert!(matches!(fixture.at(last + 1), Err(RestoreError::Foreign(_))));
 }
 
 #[test]
 fn a_front_end_reads_customers_chains_under_retired_reader_keys() {
-    let (site, _) = Site::rotated();
-    let Catalog { store, runtime, signer, .. } = site.writer.catalog.clone();
+    let (fixture, _) = Fixture::rotated();
+    let Catalog { store, runtime, signer, .. } = fixture.writer.catalog.clone();
     let mut archive = Archive::new(store, runtime, signer, &[]).unwrap();
     let mut locked = |identity: &Identity| {
         archive.read_as(identity);
         let copies = archive.copies(CLUSTER, Selection::default()).unwrap().copies;
         Vec::from_iter(copies.iter().map(|it| it.is_locked))
     };
-    assert_eq!(locked(&site.writer.identity), [false, false]);
+    assert_eq!(locked(&fixture.writer.identity), [false, false]);
     assert_eq!(locked(&Identity::new(b"secret", Vec::new())), [true, false]);
 }

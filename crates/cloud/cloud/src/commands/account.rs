@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use casemate_aws_wire::{AccountId, Timestamp, UnixMillis, ids};
-use casemate_backend::error::Result;
-use casemate_backend::{Backend, START_TIMEOUT};
 use casemate_iam::{Account, AccountState, Credentials, EndedByAccount};
+use casemate_installation::error::Result;
+use casemate_installation::{Backend, START_TIMEOUT};
 use casemate_kms::PolicyRepair;
 use casemate_monitor::socket;
 use serde_json::{Value, json};

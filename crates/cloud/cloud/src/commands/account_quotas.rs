@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use casemate_aws_wire::AccountId;
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
-use casemate_backend::usage_quotas::UsageQuotas;
 use casemate_iam::{DefaultQuota, Quota, limits};
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
+use casemate_installation::usage_quotas::UsageQuotas;
 use serde_json::{Value, json};
 
 #[derive(clap::Args)]

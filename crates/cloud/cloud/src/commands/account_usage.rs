@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use casemate_aws_wire::{AccountId, Timestamp};
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_control_plane::Holdings;
 use casemate_health::User;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 use casemate_monitor::socket;
 use serde_json::{Value, json};
 

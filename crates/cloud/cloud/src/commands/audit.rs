@@ -5,10 +5,10 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
 use casemate_events::EventLog;
 use casemate_iam::Activity;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 use serde_json::{Map, Value, json};

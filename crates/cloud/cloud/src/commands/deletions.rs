@@ -1,10 +1,10 @@
 //! `deletions`.
 
 use casemate_aws_wire::{Timestamp, UnixMillis};
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_control_plane::Deletions;
 use casemate_database::Database;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 use casemate_kms::{CalledKey, ExpiringKey};
 
 use super::arguments::Configured;

@@ -5,11 +5,11 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
-use casemate_backend::Backend;
-use casemate_backend::error::{Context as _, Result};
 use casemate_control_plane::network::{SecurityGroup, Subnet};
 use casemate_database::{Database, Record as _};
 use casemate_iam::Activity;
+use casemate_installation::Backend;
+use casemate_installation::error::{Context as _, Result};
 use serde_json::json;
 
 #[derive(clap::Args)]

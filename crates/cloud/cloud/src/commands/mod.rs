@@ -31,10 +31,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Exit, Result};
-use casemate_backend::service_user::Access;
-use casemate_backend::{error, service_user};
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::service_user::Access;
+use casemate_installation::{error, service_user};
 use casemate_seal::scope::{self, Origin};
 
 use self::arguments::Configured;
@@ -216,7 +216,7 @@ impl Command {
                     ..
                 })
         ) {
-            casemate_procedures::scratch::signals().thread_block()?;
+            casemate_restore::scratch::signals().thread_block()?;
         }
         audit::record(invocation, || self.dispatch())
     }

@@ -5,12 +5,12 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_control_plane::PoolHosts;
 use casemate_control_plane::driver::HostReport;
 use casemate_control_plane::network::{Subnet, bound_subnets};
 use casemate_control_plane::pool::Hosts;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 use casemate_relay::{Link, LinkName};
 use casemate_seal::transfer;
 

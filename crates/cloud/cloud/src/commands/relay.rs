@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use casemate_backend::config;
-use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_installation::config;
+use casemate_installation::error::{Context as _, Exit, Result};
 use casemate_relay::RelayConfig;
 use tokio::runtime::Runtime;
 

@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_control_plane::ChainState;
 use casemate_control_plane::copies::format_time;
 use casemate_database::Conflict;
-use casemate_procedures::{deleted_key, discard, merge, restore};
-use casemate_recovery::Operation;
-use casemate_recovery::histories::Verdict;
-use casemate_recovery::restore::Scope;
-use casemate_shipping::histories;
+use casemate_installation::Backend;
+use casemate_installation::backup::histories;
+use casemate_installation::error::Result;
+use casemate_restore::{deleted_key, discard, merge, restore};
+use casemate_restore_rules::Operation;
+use casemate_restore_rules::histories::Verdict;
+use casemate_restore_rules::restore::Scope;
 use serde_json::{Value, json};
 
 use super::arguments::{Configured, OriginArguments, SourceArguments};

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use casemate_backend::error::Result;
-use casemate_backend::{Backend, files};
+use casemate_installation::error::Result;
+use casemate_installation::{Backend, files};
 
 use super::arguments::ConfigFile;
 use crate::front_end::{self, Transport};

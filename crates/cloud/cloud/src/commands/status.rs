@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use casemate_backend::config::{Config, is_from_playbook};
-use casemate_backend::error::{Error, Exit, Result};
 use casemate_health::observation::{Observation, OpenFault};
 use casemate_health::{Report, Severity};
+use casemate_installation::config::{Config, is_from_playbook};
+use casemate_installation::error::{Error, Exit, Result};
 use casemate_monitor::{offline, socket};
 use casemate_secrets::has_host_seal;
 use serde_json::{Value, json};

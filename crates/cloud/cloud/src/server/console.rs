@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use casemate_aws_wire::limits::BODY_BYTES;
 use casemate_aws_wire::{Region, Result};
-use casemate_backend::Backend;
-use casemate_backend::config::Config;
 use casemate_console::{Console, KeyType, Services, Sessions};
 use casemate_control_plane::ApiSettings;
 use casemate_iam::policy::ActionScope;
 use casemate_iam::{Call, CallLog, Federation, Gateway, Origin, Reply};
+use casemate_installation::Backend;
+use casemate_installation::config::Config;
 use casemate_service::http::{Content, read_body};
 use casemate_service::with_request_id;
 use http::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};

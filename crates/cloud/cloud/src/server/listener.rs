@@ -4,9 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_backend::Backend;
-use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Exit, Result};
+use casemate_installation::Backend;
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Exit, Result};
 use casemate_service::{http, socket};
 use ipnet::IpNet;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use casemate_backend::error::Result;
+use casemate_installation::error::Result;
 use proxy_header::{ParseConfig, ProxyHeader};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 

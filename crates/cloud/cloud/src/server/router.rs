@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use casemate_aws_wire::sigv4::normalized_path;
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_console::Console;
 use casemate_iam::Gateway;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 use casemate_monitor::Monitor;
 use http::Method;
 use tokio::sync::SetOnce;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use casemate_aws_wire::UnixSeconds;
-use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Result};
-use casemate_backend::files;
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::files;
 use casemate_keyfile::{Identity, Reader};
 use casemate_secrets::Kind;
 use casemate_service::tls::{self, PrivateCa};

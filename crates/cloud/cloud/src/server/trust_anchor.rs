@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use casemate_backend::config::Config;
+use casemate_installation::config::Config;
 use casemate_keyfile::{certificates_to_pem, is_self_issued, read_certificates};
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;

@@ -9,11 +9,11 @@ use casemate_sdk::{Client, Config, Credentials, MechanismType, Refusal, SecretKe
 use zeroize::Zeroizing;
 
 use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER, ServiceCluster, not_set_up};
+use crate::context::Context;
+use crate::context::credentials::Logins;
+use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::record::Deployment;
 use crate::driver::CLIENT_PORT;
-use crate::site::Site;
-use crate::site::credentials::Logins;
-use crate::site::error::{HostingError, Result, invalid};
 
 /// Separate users, so that KMS cannot reach the control plane's keys.
 pub(crate) const CONTROL_PLANE_USER: &str = "control-plane";
@@ -47,7 +47,7 @@ pub(crate) const fn refusal_of<T>(result: &Result<T>) -> Option<Refusal> {
 
 /// Logs in to the service clusters, and keeps the control plane's own login.
 pub struct ServiceAccess {
-    site: Arc<Site>,
+    context: Arc<Context>,
     clusters: Arc<Clusters>,
     session: Mutex<Option<Arc<Session>>>,
     names: LastKnown<Vec<String>>,
@@ -55,20 +55,20 @@ pub struct ServiceAccess {
 }
 
 impl ServiceAccess {
-    pub(crate) fn new(site: &Arc<Site>, clusters: &Arc<Clusters>) -> Self {
+    pub(crate) fn new(context: &Arc<Context>, clusters: &Arc<Clusters>) -> Self {
         Self {
-            site: Arc::clone(site),
+            context: Arc::clone(context),
             clusters: Arc::clone(clusters),
             session: Mutex::default(),
-            names: LastKnown::new(&site.database),
-            routes: LastKnown::new(&site.database),
+            names: LastKnown::new(&context.database),
+            routes: LastKnown::new(&context.database),
         }
     }
 
     /// Like [`Clusters::service_clusters`], but repeats its last answer while the database is down.
     pub fn known_clusters(&self) -> Result<Vec<String>> {
-        self.site.run(self.names.read("", async {
-            let all = self.site.database.all::<ServiceCluster>().await?;
+        self.context.run(self.names.read("", async {
+            let all = self.context.database.all::<ServiceCluster>().await?;
             Ok(all.into_iter().map(|cluster| cluster.name).collect())
         }))
     }
@@ -79,8 +79,8 @@ impl ServiceAccess {
     }
 
     fn route(&self, name: &str) -> Result<Route> {
-        let database = &self.site.database;
-        let route = self.site.run(self.routes.read(name, async {
+        let database = &self.context.database;
+        let route = self.context.run(self.routes.read(name, async {
             let Some(cluster) = database.get(name).await? else { return Ok(None) };
             Ok(Some((cluster, addresses(&database.get(name).await?.unwrap_or_default()))))
         }))?;
@@ -95,7 +95,7 @@ impl ServiceAccess {
     /// A client keeps the roots with which it was made, so replace it when this number changes.
     #[must_use]
     pub fn login_epoch(&self) -> usize {
-        self.site.credentials.login_epoch()
+        self.context.credentials.login_epoch()
     }
 
     /// Waits until the first service cluster accepts a login. A reconciler must be running.
@@ -116,9 +116,9 @@ impl ServiceAccess {
     }
 
     fn config_at(&self, cluster: &ServiceCluster, hsms: &[Ipv4Addr]) -> Result<Config> {
-        self.site.driver.inventory().inspect(|pool| pool.introduce(hsms));
+        self.context.driver.inventory().inspect(|pool| pool.introduce(hsms));
 
-        let accepted = self.site.credentials.accepted();
+        let accepted = self.context.credentials.accepted();
         let roots = accepted.iter().map(|it| it.service_root.certificate_der());
         let trust = Trust {
             cluster: cluster.cluster_id.parse().map_err(std::io::Error::other)?,
@@ -137,7 +137,7 @@ impl ServiceAccess {
     }
 
     pub(crate) fn password(&self, cluster: &ServiceCluster, user: &str) -> Zeroizing<String> {
-        self.site.credentials.current().password(&cluster.name, user)
+        self.context.credentials.current().password(&cluster.name, user)
     }
 
     pub(crate) fn log_in(&self, cluster: &ServiceCluster, user: &str) -> Result<Client> {
@@ -155,12 +155,12 @@ impl ServiceAccess {
         self.with_accepted_logins(attempt).map(|()| client)
     }
 
-    /// During a rotation, a cluster may have the passwords of either generation.
+    /// During a rotation, a cluster may have the passwords of either version.
     pub(crate) fn with_accepted_logins<T>(
         &self,
         attempt: impl Fn(Logins<'_>) -> Result<T>,
     ) -> Result<T> {
-        let accepted = self.site.credentials.accepted();
+        let accepted = self.context.credentials.accepted();
         let mut result = Err(invalid("the credentials have no login"));
         for &logins in &accepted {
             result = attempt(logins);
@@ -212,13 +212,13 @@ impl ServiceAccess {
 
     pub(crate) fn service_passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
         let label = format!("passphrase/{instance}");
-        self.site.credentials.passphrases(|logins| Ok(logins.derive(&label)))
+        self.context.credentials.passphrases(|logins| Ok(logins.derive(&label)))
     }
 
     /// Derived rather than stored, so that restoring an old database locks no HSM out. After a
     /// rotation it depends on the new secret too, so an earlier login could not compute it.
     pub(crate) fn tenant_passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
-        self.site.credentials.passphrases(|logins| {
+        self.context.credentials.passphrases(|logins| {
             let input = match logins.number {
                 0 => instance.to_owned().into(),
                 _ => logins.derive(&format!("tenant-passphrase/{instance}")),

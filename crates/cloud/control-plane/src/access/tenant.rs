@@ -10,27 +10,27 @@ use casemate_x509::{from_pem, parse_all};
 use rcgen::{ExtendedKeyUsagePurpose, KeyPair};
 
 use crate::clusters::Clusters;
+use crate::context::Context;
+use crate::context::error::{Result, invalid};
+use crate::context::pki::DAEMON_VALIDITY;
 use crate::driver::CLIENT_PORT;
 use crate::hosts::reachability::placed_hsms;
 use crate::model::{Cluster, Hsm};
-use crate::site::Site;
-use crate::site::error::{Result, invalid};
-use crate::site::pki::DAEMON_VALIDITY;
 
 /// The pool's hosts, by cluster and by the address of the network interface that leads to each.
 type InterfaceHosts = Arc<Mutex<BTreeMap<(String, Ipv4Addr), Ipv4Addr>>>;
 
 /// Gives KMS's clients of customers' clusters their certificate and their route.
 pub struct TenantAccess {
-    site: Arc<Site>,
+    context: Arc<Context>,
     clusters: Arc<Clusters>,
     interface_hosts: InterfaceHosts,
 }
 
 impl TenantAccess {
-    pub(crate) fn new(site: &Arc<Site>, clusters: &Arc<Clusters>) -> Self {
+    pub(crate) fn new(context: &Arc<Context>, clusters: &Arc<Clusters>) -> Self {
         Self {
-            site: Arc::clone(site),
+            context: Arc::clone(context),
             clusters: Arc::clone(clusters),
             interface_hosts: Arc::default(),
         }
@@ -39,7 +39,7 @@ impl TenantAccess {
     /// Issues a certificate under `kms-client-root.crt` that names a custom key store. Its chain
     /// also leads to that root's predecessors, which customers may still have registered.
     pub fn kms_identity(&self, store_id: &str) -> Result<ClientIdentity> {
-        let credentials = &**self.site.credentials;
+        let credentials = &**self.context.credentials;
         let root = &credentials.kms_client_root;
         let issued = root.issue(store_id, ExtendedKeyUsagePurpose::ClientAuth, DAEMON_VALIDITY)?;
 
@@ -53,7 +53,7 @@ impl TenantAccess {
 
     /// Reads which hosts a pool's HSMs are on, so that clients find them while the database is down.
     pub fn remember_routes(&self) -> Result<()> {
-        if self.site.driver.inventory().is_some() {
+        if self.context.driver.inventory().is_some() {
             let hsms = self.clusters.deployments()?.into_iter().flat_map(placed_hsms);
             let hosts =
                 hsms.filter_map(|it| Some(((it.cluster?, it.interface?.ip), it.host))).collect();
@@ -65,8 +65,8 @@ impl TenantAccess {
     /// Has a client of a pool's cluster dial its hosts, and never an address of the customer's subnets.
     #[must_use]
     pub fn through_provider_network(&self, cluster: &Cluster, client: Client) -> Client {
-        let Some(pool) = self.site.driver.inventory() else { return client };
-        let network = self.site.config.network;
+        let Some(pool) = self.context.driver.inventory() else { return client };
+        let network = self.context.config.network;
         let own_hosts = cluster.hsms.iter().map(Hsm::host).filter(|it| network.contains(it));
         pool.introduce(&Vec::from_iter(own_hosts));
 

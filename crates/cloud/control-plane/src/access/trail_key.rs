@@ -7,9 +7,9 @@ use casemate_sdk::{AttributeType, Attributes, KeyPairSpec, MechanismType, Object
 
 use super::service::{ServiceAccess, Session};
 use crate::agreed_clock::AgreedClock;
-use crate::site::Site;
-use crate::site::credentials::Logins;
-use crate::site::error::{Result, invalid};
+use crate::context::Context;
+use crate::context::credentials::Logins;
+use crate::context::error::{Result, invalid};
 
 /// If the key is destroyed, the next digest generates another.
 const LABEL: &str = "trail-digests";
@@ -37,23 +37,23 @@ fn generate(session: &Session, logins: Logins<'_>) -> Result<Object> {
 
 /// Signs and dates the trail's digests.
 pub struct TrailKey {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     pub(crate) access: Arc<ServiceAccess>,
     pub(crate) clock: Arc<AgreedClock>,
 }
 
 impl TrailKey {
-    /// The key of the newest generation that has one. So front ends at different stages of a
+    /// The key of the newest version that has one. So front ends at different stages of a
     /// rotation change keys at the same moment.
     fn find_newest(&self, session: &Session) -> Result<Option<Object>> {
-        let mut accepted = self.site.credentials.accepted();
+        let mut accepted = self.context.credentials.accepted();
         accepted.sort_by_key(|it| it.number);
         accepted.into_iter().rev().find_map(|it| find(session, it).transpose()).transpose()
     }
 
     /// The key's `SubjectPublicKeyInfo`. It generates the key if there is none.
     pub fn public_key(&self) -> Result<Vec<u8>> {
-        let credentials = &**self.site.credentials;
+        let credentials = &**self.context.credentials;
         // Only a rotation generates the next key, once the old login has ended.
         let oldest = credentials.accepted().into_iter().min_by_key(|it| it.number);
 
@@ -69,7 +69,7 @@ impl TrailKey {
     /// Generates the key of the current credentials, which signs the next digest. Earlier digests
     /// stay verifiable, because the database keeps every public key. It can be repeated.
     pub fn replace(&self) -> Result<()> {
-        let current = self.site.credentials.current();
+        let current = self.context.credentials.current();
         self.access.with_session(|session| match find(session, current)? {
             Some(_) => Ok(()),
             None => generate(session, current).map(drop),

@@ -13,13 +13,13 @@ use super::clusters::require_not_deleted;
 use super::input::{check_quota, invalid, not_found};
 use super::output::Shape;
 use super::{CloudHsm, output};
+use crate::context::error::HostingError;
 use crate::deployment::plan::host_of_redundant_witness;
 use crate::driver::{Machines, Vacancy};
 use crate::limits::HSMS_PER_CLUSTER;
 use crate::model::{Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{self, Addressing, Subnet};
 use crate::settings::ApiSettings;
-use crate::site::error::HostingError;
 
 casemate_aws_wire::input! {
     struct Create {

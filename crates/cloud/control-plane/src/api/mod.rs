@@ -92,8 +92,8 @@ impl CloudHsm {
             shares: Views::new(&database, 1),
             database,
             settings,
-            driver: Arc::clone(&installation.site.driver),
-            probes: Probes::new(Arc::clone(&installation.site), Arc::clone(&installation.clock)),
+            driver: Arc::clone(&installation.context.driver),
+            probes: Probes::new(Arc::clone(&installation.context), Arc::clone(&installation.clock)),
         }
     }
 }

@@ -9,9 +9,9 @@ use casemate_aws_wire::{Error, Result};
 use casemate_sdk::provider::Health;
 
 use crate::agreed_clock::AgreedClock;
+use crate::context::Context;
 use crate::deployment::monitor::own_status;
 use crate::deployment::record::Instance;
-use crate::site::Site;
 
 /// However many clients watch, a daemon is asked at most this often.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -51,14 +51,14 @@ impl Observation {
 
 #[derive(Clone)]
 pub(super) struct Probes {
-    site: Arc<Site>,
+    context: Arc<Context>,
     clock: Arc<AgreedClock>,
     by_instance: Arc<Mutex<BTreeMap<String, Observation>>>,
 }
 
 impl Probes {
-    pub(super) fn new(site: Arc<Site>, clock: Arc<AgreedClock>) -> Self {
-        Self { site, clock, by_instance: Arc::default() }
+    pub(super) fn new(context: Arc<Context>, clock: Arc<AgreedClock>) -> Self {
+        Self { context, clock, by_instance: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Observation>> {
@@ -94,7 +94,7 @@ impl Probes {
         observation.pending = true;
         let (probes, instance) = (self.clone(), instance.clone());
         Some(tokio::task::spawn_blocking(move || {
-            let connection = instance.connect(&probes.site).ok();
+            let connection = instance.connect(&probes.context).ok();
             let health = connection.and_then(|mut it| it.health().ok());
             probes.lock().entry(instance.name).or_default().record(health, Instant::now());
         }))

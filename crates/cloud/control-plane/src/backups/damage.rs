@@ -9,9 +9,9 @@ use serde_json::json;
 
 use super::Backups;
 use crate::clusters::is_service_cluster;
+use crate::context::error::Result;
 use crate::deployment::record::Deployment;
 use crate::model::{BackupState, BackupSummary};
-use crate::site::error::Result;
 
 /// A note, because the damage is a property of this copy of the database.
 const NOTE: &str = "damaged-backups";
@@ -21,8 +21,9 @@ const LISTED_MAX: usize = 1000;
 impl Backups {
     /// By account, the ids of the damaged backups that are still listed as `READY`.
     pub fn damaged(&self) -> Result<BTreeMap<AccountId, Vec<String>>> {
-        let site = &self.site;
-        let backups = site.run(site.database.get_many::<BackupSummary>(&self.damaged_ids()?))?;
+        let context = &self.context;
+        let backups =
+            context.run(context.database.get_many::<BackupSummary>(&self.damaged_ids()?))?;
 
         let mut accounts = BTreeMap::<_, Vec<_>>::new();
         for backup in backups.into_iter().filter(|it| it.state == BackupState::Ready) {
@@ -34,15 +35,15 @@ impl Backups {
     /// The records whose content the database lacks. It lists those backups as damaged, and tells
     /// their owners. Nobody may write meanwhile.
     pub fn review_contents(&self) -> Result<Vec<Gap>> {
-        let site = &self.site;
-        let stored = site.run(site.database.blob_sizes())?;
+        let context = &self.context;
+        let stored = context.run(context.database.blob_sizes())?;
         let gap = |table: &str, id: &str, name: &str| {
             Gap::new(table, id, format!("its content {name} is missing"))
         };
 
         let mut gaps = Vec::new();
         let mut damaged = BTreeSet::new();
-        site.run(site.database.visit_unverified(
+        context.run(context.database.visit_unverified(
             |BackupSummary { id, state, content, .. }| {
                 let is_usable = matches!(state, BackupState::Ready | BackupState::PendingDeletion);
                 if is_usable && !stored.contains_key(&content) {
@@ -54,7 +55,7 @@ impl Backups {
             },
         ))?;
 
-        site.run(site.database.visit_unverified(|Deployment { id, backup, .. }| {
+        context.run(context.database.visit_unverified(|Deployment { id, backup, .. }| {
             let last = backup.filter(|_| !is_service_cluster(&id)).map(|it| it.content);
             let missing = last.filter(|name| !stored.contains_key(name));
             gaps.extend(missing.map(|name| gap(Deployment::TABLE, &id, &name)));
@@ -67,7 +68,7 @@ impl Backups {
     /// Lists each backup that has this content, and tells its owner in an event.
     pub(crate) fn note_damaged_content(&self, content: &str) -> Result<()> {
         let _writer = self.noting_damage.lock().unwrap_or_else(PoisonError::into_inner);
-        let backups = self.site.run(self.table.read())?;
+        let backups = self.context.run(self.table.read())?;
         let mut ids = self.damaged_ids()?;
         ids.retain(|id| backups.get(id).is_some());
 
@@ -79,11 +80,11 @@ impl Backups {
         }
 
         ids.truncate(LISTED_MAX);
-        self.site.run(self.site.database.set_note(NOTE, Some(&json!(ids).to_string())))
+        self.context.run(self.context.database.set_note(NOTE, Some(&json!(ids).to_string())))
     }
 
     fn damaged_ids(&self) -> Result<Vec<String>> {
-        let stored = self.site.run(self.site.database.note(NOTE))?;
+        let stored = self.context.run(self.context.database.note(NOTE))?;
         Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
     }
 }

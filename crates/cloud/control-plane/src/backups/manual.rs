@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use super::Backups;
 use super::lineage::Position;
 use crate::clusters::MAJORITY_DELAY;
+use crate::context::error::Result;
 use crate::deployment::take_backup;
 use crate::files;
-use crate::site::error::Result;
 
 /// What [`Backups::back_up`] wrote.
 pub struct WrittenBackup {

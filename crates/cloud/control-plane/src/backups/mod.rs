@@ -21,15 +21,15 @@ use self::service::BackupFiles;
 pub use self::usage::Holdings;
 use crate::agreed_clock::AgreedClock;
 use crate::clusters::Clusters;
+use crate::context::Context;
+use crate::context::error::{Result, invalid};
 use crate::files;
 use crate::mirror::Mirror;
 use crate::model::BackupSummary;
-use crate::site::Site;
-use crate::site::error::{Result, invalid};
 
 /// Takes, lists and checks the backups that the installation keeps itself.
 pub struct Backups {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     clusters: Arc<Clusters>,
     clock: Arc<AgreedClock>,
     /// The customers' backups.
@@ -40,22 +40,22 @@ pub struct Backups {
 
 impl Backups {
     pub(crate) fn new(
-        site: &Arc<Site>,
+        context: &Arc<Context>,
         clusters: &Arc<Clusters>,
         clock: &Arc<AgreedClock>,
     ) -> Self {
         Self {
-            site: Arc::clone(site),
+            context: Arc::clone(context),
             clusters: Arc::clone(clusters),
             clock: Arc::clone(clock),
-            table: Mirror::new(&site.database),
+            table: Mirror::new(&context.database),
             noting_damage: Mutex::default(),
         }
     }
 
     /// A service cluster's intact files in `backups/` with their last links, the newest first.
     pub fn files(&self, cluster: &str) -> Result<Vec<(PathBuf, Link)>> {
-        let listed = BackupFiles::of(&self.site, cluster).list(None)?;
+        let listed = BackupFiles::of(&self.context, cluster).list(None)?;
         let read = |(path, _): (PathBuf, _)| last_link_of(&path).ok().map(|link| (path, link));
 
         let mut files: Vec<_> = listed.into_iter().filter_map(read).collect();

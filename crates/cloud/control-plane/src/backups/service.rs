@@ -9,9 +9,9 @@ use casemate_sdk::backup_chain::Link;
 use serde_json::json;
 
 use super::lineage::Position;
+use crate::context::Context;
+use crate::context::error::Result;
 use crate::files;
-use crate::site::Site;
-use crate::site::error::Result;
 
 const KEPT: usize = 48;
 
@@ -47,8 +47,8 @@ pub(crate) struct BackupFiles<'a> {
 }
 
 impl<'a> BackupFiles<'a> {
-    pub(crate) fn of(site: &Site, cluster: &'a str) -> Self {
-        Self { directory: site.config.directory.join("backups"), cluster }
+    pub(crate) fn of(context: &Context, cluster: &'a str) -> Self {
+        Self { directory: context.config.directory.join("backups"), cluster }
     }
 
     /// Release 0.3.0 recorded an absolute path during a recovery, which this accepts.

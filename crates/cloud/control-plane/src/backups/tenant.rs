@@ -7,11 +7,11 @@ use std::time::Duration;
 use casemate_database::Record as _;
 
 use super::Backups;
+use crate::context::Context;
+use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::record::Deployment;
 use crate::files;
 use crate::model::Backup;
-use crate::site::Site;
-use crate::site::error::{HostingError, Result, invalid};
 
 impl Backups {
     /// Dates a new record so that it sorts after its cluster's other backups.
@@ -23,23 +23,25 @@ impl Backups {
         }
 
         // A fast clock dated these, and they would sort after the newest.
-        let site = &self.site;
+        let context = &self.context;
         let is_future =
             |it: &Backup| it.cluster_id == record.cluster_id && it.created > record.created;
-        for backup in site.run(site.database.list(&record.scope()))?.into_iter().filter(is_future) {
+        for backup in
+            context.run(context.database.list(&record.scope()))?.into_iter().filter(is_future)
+        {
             let date_back =
                 |it: &mut Backup| it.created = record.created - Duration::from_millis(1);
-            site.run(site.database.update(&backup.id, date_back))?;
+            context.run(context.database.update(&backup.id, date_back))?;
         }
         Ok(record)
     }
 }
 
 /// Stores a new record together with its content, and returns the name of that.
-pub(crate) fn store(site: &Site, record: &Backup, content: File) -> Result<String> {
-    site.run(async {
+pub(crate) fn store(context: &Context, record: &Backup, content: File) -> Result<String> {
+    context.run(async {
         // Nobody knows the record yet, so the account's calls need not wait for its content.
-        let mut transaction = site.database.begin_named(&record.id).await?;
+        let mut transaction = context.database.begin_named(&record.id).await?;
         transaction.put_blob_from(&record.content, content).await?;
         transaction.put(record).await?;
         transaction.commit().await.map(|()| record.content.clone())
@@ -47,9 +49,9 @@ pub(crate) fn store(site: &Site, record: &Backup, content: File) -> Result<Strin
 }
 
 /// Stores a new record that names the content of its cluster's last backup.
-pub(crate) fn store_sharing(site: &Site, record: &Backup) -> Result<()> {
-    site.runtime.block_on(async {
-        let mut transaction = site.database.begin_for(&record.account).await?;
+pub(crate) fn store_sharing(context: &Context, record: &Backup) -> Result<()> {
+    context.runtime.block_on(async {
+        let mut transaction = context.database.begin_for(&record.account).await?;
 
         // As long as the deployment names the content, retention cannot have destroyed it.
         let last =
@@ -64,9 +66,9 @@ pub(crate) fn store_sharing(site: &Site, record: &Backup) -> Result<()> {
 }
 
 /// Copies the content into a temporary file.
-pub(crate) fn open(site: &Site, name: &str) -> Result<File> {
-    let mut file = files::temporary(&site.config.directory)?;
-    if !site.run(site.database.get_blob_into(name, &mut file))? {
+pub(crate) fn open(context: &Context, name: &str) -> Result<File> {
+    let mut file = files::temporary(&context.config.directory)?;
+    if !context.run(context.database.get_blob_into(name, &mut file))? {
         return Err(invalid(format!("the content of {name} is missing")));
     }
     file.rewind()?;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use casemate_aws_wire::AccountId;
 
 use super::Backups;
+use crate::context::error::Result;
 use crate::model::{BackupState, ClusterState};
-use crate::site::error::Result;
 
 /// An account's resources in all regions.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,18 +24,18 @@ pub struct Holdings {
 impl Backups {
     /// By account. One that has nothing is absent.
     pub fn holdings(&self) -> Result<BTreeMap<AccountId, Holdings>> {
-        let site = &self.site;
+        let context = &self.context;
         let mut accounts = BTreeMap::<AccountId, Holdings>::new();
 
-        let clusters = site.run(self.clusters.cluster_table.read())?;
+        let clusters = context.run(self.clusters.cluster_table.read())?;
         for cluster in clusters.records().filter(|it| it.state != ClusterState::Deleted) {
             let holdings = accounts.entry(cluster.account.clone()).or_default();
             holdings.clusters += 1;
             holdings.hsms += cluster.hsms.len() as u64;
         }
 
-        let backups = site.run(self.table.read())?;
-        let sizes = site.run(site.database.blob_sizes())?;
+        let backups = context.run(self.table.read())?;
+        let sizes = context.run(context.database.blob_sizes())?;
         let mut counted = BTreeSet::new();
         for backup in backups.records().filter(|it| it.state != BackupState::Deleted) {
             let holdings = accounts.entry(backup.account.clone()).or_default();

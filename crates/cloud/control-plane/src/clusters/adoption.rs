@@ -8,6 +8,8 @@ use ipnet::Ipv4Net;
 
 use super::census::Census;
 use super::is_service_cluster;
+use crate::context::Context;
+use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::claim_addresses;
 use crate::deployment::observation::Unknown;
 use crate::deployment::record::{Deployment, Instance, Slot};
@@ -18,8 +20,6 @@ use crate::model::{
 use crate::network::{
     self, Cidr, NetworkInterface, PROVIDER_POOL, Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc,
 };
-use crate::site::Site;
-use crate::site::error::{HostingError, Result, invalid};
 
 /// The operator's order to make unknown daemons the members of a cluster.
 pub struct Adoption<'a> {
@@ -39,23 +39,23 @@ impl Census {
     /// Returns the names of the adopted daemons. Those that the cluster had are stopped and keep
     /// their data. Front ends may be running.
     pub fn adopt(&self, request: &Adoption<'_>) -> Result<Vec<String>> {
-        let site = &self.site;
+        let context = &self.context;
         let id = request.cluster;
         if self.clusters.has_majority(id) {
             return Err(invalid(format!("{id} has a majority, and adopts its members by itself")));
         }
 
         let daemons = self.daemons_to_adopt(request)?;
-        let release = site.driver.release()?;
-        site.suspend_deletions(&format!("the database was older than the daemons of {id}"))?;
-        let clients = admitted_clients(site, &daemons)?;
+        let release = context.driver.release()?;
+        context.suspend_deletions(&format!("the database was older than the daemons of {id}"))?;
+        let clients = admitted_clients(context, &daemons)?;
 
-        let old = site.runtime.block_on(async {
-            let mut transaction = site.database.begin().await?;
+        let old = context.runtime.block_on(async {
+            let mut transaction = context.database.begin().await?;
             let mut cluster = None;
             if !is_service_cluster(id) {
                 cluster =
-                    Some(enlist_all(site, &mut transaction, request, &daemons, &clients).await?);
+                    Some(enlist_all(context, &mut transaction, request, &daemons, &clients).await?);
             }
 
             let old = transaction.get::<Deployment>(id).await?.unwrap_or_default();
@@ -68,13 +68,13 @@ impl Census {
             let members = daemons.iter().map(member).collect();
             let mut next = Deployment { id: id.to_owned(), ..old.taken_over_by(members) };
 
-            claim_addresses(site, &mut transaction, (&old, &mut next), &[]).await?;
+            claim_addresses(context, &mut transaction, (&old, &mut next), &[]).await?;
             transaction.put(&next).await?;
             transaction.commit().await?;
             Ok::<_, HostingError>(old)
         })?;
 
-        old.instances.iter().try_for_each(|it| site.driver.stop(&it.name))?;
+        old.instances.iter().try_for_each(|it| context.driver.stop(&it.name))?;
         Ok(daemons.into_iter().map(|it| it.name).collect())
     }
 
@@ -101,10 +101,10 @@ impl Census {
 }
 
 /// The clients of a pool's running HSMs, which must not be shut out because their rules were lost.
-fn admitted_clients(site: &Site, daemons: &[Unknown]) -> Result<BTreeSet<Ipv4Net>> {
+fn admitted_clients(context: &Context, daemons: &[Unknown]) -> Result<BTreeSet<Ipv4Net>> {
     let hsm =
         daemons.iter().filter(|it| !it.is_witness()).max_by_key(|it| it.reading.has_majority());
-    let Some((pool, hsm)) = site.driver.inventory().zip(hsm) else { return Ok(BTreeSet::new()) };
+    let Some((pool, hsm)) = context.driver.inventory().zip(hsm) else { return Ok(BTreeSet::new()) };
     Ok(pool.admitted(&hsm.name, hsm.addresses.provider_ip)?.into_iter().collect())
 }
 
@@ -130,7 +130,7 @@ fn check(cluster: &str, daemons: &[Unknown]) -> std::result::Result<(), String> 
 }
 
 async fn enlist_all(
-    site: &Site,
+    context: &Context,
     transaction: &mut Transaction,
     request: &Adoption<'_>,
     daemons: &[Unknown],
@@ -141,7 +141,7 @@ async fn enlist_all(
         None => new_cluster(transaction, request, daemons, clients).await?,
     };
     for daemon in daemons.iter().filter(|it| !it.is_witness()) {
-        add_hsm(site, transaction, &mut cluster, daemon).await?;
+        add_hsm(context, transaction, &mut cluster, daemon).await?;
     }
 
     cluster.trust_anchor = cluster.trust_anchor.or_else(|| request.trust_anchor.clone());
@@ -220,11 +220,11 @@ async fn new_cluster(
 }
 
 /// Adds the HSM of a daemon that its cluster has vouched for.
-pub(crate) fn enlist(site: &Site, cluster: &str, daemon: &Unknown) -> Result<()> {
-    site.runtime.block_on(async {
-        let mut transaction = site.database.begin().await?;
+pub(crate) fn enlist(context: &Context, cluster: &str, daemon: &Unknown) -> Result<()> {
+    context.runtime.block_on(async {
+        let mut transaction = context.database.begin().await?;
         if let Some(mut cluster) = transaction.get::<Cluster>(cluster).await? {
-            add_hsm(site, &mut transaction, &mut cluster, daemon).await?;
+            add_hsm(context, &mut transaction, &mut cluster, daemon).await?;
             transaction.put(&cluster).await?;
         }
         Ok(transaction.commit().await?)
@@ -233,7 +233,7 @@ pub(crate) fn enlist(site: &Site, cluster: &str, daemon: &Unknown) -> Result<()>
 
 /// The HSM keeps its id and address, and gets a new network interface unless that is its host's.
 async fn add_hsm(
-    site: &Site,
+    context: &Context,
     transaction: &mut Transaction,
     cluster: &mut Cluster,
     daemon: &Unknown,
@@ -250,7 +250,7 @@ async fn add_hsm(
     let address =
         daemon.addresses.client_ip.ok_or_else(|| invalid(format!("{name} is a witness")))?;
     let subnet = transaction.get::<Subnet>(cluster.subnets.get(zone).map_or("", |id| id)).await?;
-    let is_shared = site.config.network.contains(&address);
+    let is_shared = context.config.network.contains(&address);
     let subnet =
         subnet.filter(|it| is_shared || it.cidr.0.contains(&address)).ok_or_else(|| {
             invalid(format!(
@@ -263,7 +263,7 @@ async fn add_hsm(
     let interface =
         NetworkInterface::new(&subnet, address, groups, cluster.interface_description());
     let has_interface =
-        site.driver.inventory().is_none() || address != daemon.addresses.provider_ip;
+        context.driver.inventory().is_none() || address != daemon.addresses.provider_ip;
     if has_interface {
         let pool = if is_shared { PROVIDER_POOL } else { &interface.subnet_id };
         network::reserve_address(transaction, pool, &interface.id, address).await?;

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Clusters;
+use crate::context::Context;
+use crate::context::error::Result;
 use crate::deployment::monitor::reading;
 use crate::deployment::observation::{Unknown, View, peer_ip};
 use crate::deployment::remedy::Remedy;
 use crate::driver::Addresses;
 use crate::model::{Cluster, ClusterState};
 use crate::network::reserve_for_unknown_daemons;
-use crate::site::Site;
-use crate::site::error::Result;
 
 /// A daemon that no cluster's record names.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub struct UnknownDaemon {
 
 /// Compares the driver's daemons with the database's.
 pub struct Census {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     pub(crate) clusters: Arc<Clusters>,
 }
 
@@ -40,14 +40,14 @@ impl Census {
     /// Like [`Self::unknown_daemons`], with those that were set aside.
     pub fn unrecorded_daemons(&self) -> Result<Vec<UnknownDaemon>> {
         // In this order, because a daemon is recorded before it exists.
-        let names = self.site.driver.list()?;
+        let names = self.context.driver.list()?;
         let records = self.clusters.deployments()?;
         let known: BTreeSet<_> =
             records.iter().flat_map(|it| &it.instances).map(|it| &it.name).collect();
 
         let mut daemons = Vec::new();
         for name in names.into_iter().filter(|name| !known.contains(name)) {
-            if let Some(addresses) = self.site.driver.address(&name)? {
+            if let Some(addresses) = self.context.driver.address(&name)? {
                 let set_aside = records.iter().any(|it| it.abandoned.contains(&name));
                 daemons.push(UnknownDaemon { name, addresses, set_aside });
             }
@@ -70,7 +70,7 @@ impl Census {
         let UnknownDaemon { name, addresses, .. } = daemon;
         let Some(id) = &addresses.cluster else { return Ok(None) };
 
-        let owner = self.site.run(self.site.database.get::<Cluster>(id))?;
+        let owner = self.context.run(self.context.database.get::<Cluster>(id))?;
         let is_deleted = owner.is_some_and(|it| it.state == ClusterState::Deleted);
         let is_empty = self.clusters.deployment(id)?.instances.is_empty();
         let has_hsm = all.iter().any(|it| {
@@ -89,7 +89,7 @@ impl Census {
             return Ok(None);
         }
 
-        Ok(Some(match self.site.driver.inventory() {
+        Ok(Some(match self.context.driver.inventory() {
             Some(_) => Remedy::run(&["pool", "release", &host.to_string(), "--daemon", name]),
             None => Remedy::RepairDaemon { daemon: name.clone() },
         }))
@@ -102,11 +102,11 @@ impl Census {
         let mut addresses = BTreeMap::new();
         for UnknownDaemon { name, addresses: own, .. } in &daemons {
             addresses.insert(name.clone(), own.provider_ip);
-            let client_ip = own.client_ip.filter(|ip| self.site.config.network.contains(ip));
+            let client_ip = own.client_ip.filter(|ip| self.context.config.network.contains(ip));
             addresses.extend(client_ip.map(|ip| (format!("{name}/client"), ip)));
         }
 
-        self.site.run(reserve_for_unknown_daemons(&self.site.database, &addresses))?;
+        self.context.run(reserve_for_unknown_daemons(&self.context.database, &addresses))?;
         Ok(daemons)
     }
 
@@ -115,20 +115,20 @@ impl Census {
         Ok(self.reserve_unknown()?.into_iter().map(|it| self.examine(it)).collect())
     }
 
-    /// Tries each generation of the installation CA, the newest first.
+    /// Tries each version of the installation CA, the newest first.
     pub(super) fn examine(&self, UnknownDaemon { name, addresses, .. }: UnknownDaemon) -> Unknown {
-        let site = &self.site;
-        let silent = reading(site, &name, None);
+        let context = &self.context;
+        let silent = reading(context, &name, None);
 
-        let ask = |generation| {
-            let mut connection = site.connect(&name, addresses.provider_ip, generation).ok()?;
-            Some((generation, reading(site, &name, Some(Ok(connection.health().ok()?)))))
+        let ask = |ca_version| {
+            let mut connection = context.connect(&name, addresses.provider_ip, ca_version).ok()?;
+            Some((ca_version, reading(context, &name, Some(Ok(connection.health().ok()?)))))
         };
-        let generations = 0..site.credentials.trusted_authorities().end;
-        let answer = generations.rev().filter(|_| silent.may_run()).find_map(ask);
+        let ca_versions = 0..context.credentials.trusted_authorities().end;
+        let answer = ca_versions.rev().filter(|_| silent.may_run()).find_map(ask);
 
         let (authority, reading) =
-            answer.unwrap_or_else(|| (site.credentials.generation(), silent));
+            answer.unwrap_or_else(|| (context.credentials.ca_version(), silent));
         Unknown { name, addresses, reading, authority }
     }
 }

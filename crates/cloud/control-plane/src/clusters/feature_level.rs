@@ -5,11 +5,11 @@ use casemate_sdk::provider::{Status, level_of_version};
 use serde_json::json;
 
 use super::{Clusters, FIRST_SERVICE_CLUSTER};
+use crate::context::error::{Result, invalid};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::own_status;
 use crate::deployment::record::{Instance, Phase};
 use crate::model::Cluster;
-use crate::site::error::{Result, invalid};
 
 impl Clusters {
     /// The first service cluster's feature level. No release below it can be installed again.
@@ -20,11 +20,11 @@ impl Clusters {
     /// Raises a cluster's feature level as far as its HSMs allow. Returns the level before and after.
     /// It fails unless every member is healthy on the installed release.
     pub fn raise_feature_level(&self, cluster: &str) -> Result<(u32, u32)> {
-        let site = &self.site;
+        let context = &self.context;
         let record = self.deployment(cluster)?;
-        let seen = Monitor::default().poll(site, &record)?;
+        let seen = Monitor::default().poll(context, &record)?;
 
-        let release = site.driver.release()?;
+        let release = context.driver.release()?;
         let is_upgraded = |it: &Instance| it.release == release && !it.upgrading;
         for member in record.instances.iter().filter(|it| it.phase == Phase::Member) {
             if let Some(complaint) = seen.complaint(member) {
@@ -42,11 +42,11 @@ impl Clusters {
         if level <= current {
             return Ok((current, current));
         }
-        view.from.connect(site)?.raise_feature_level(level)?;
+        view.from.connect(context)?.raise_feature_level(level)?;
 
         let details = json!({ "featureLevel": level, "clusterId": cluster });
         let mut event = Activity::service("cloudhsm", "RaiseFeatureLevel").details(details);
-        if let Some(owner) = site.run(site.database.get::<Cluster>(cluster))? {
+        if let Some(owner) = context.run(context.database.get::<Cluster>(cluster))? {
             event = event.account(&owner.account).region(&owner.region);
         }
         event.record();

@@ -9,8 +9,8 @@ use casemate_sdk::provider::ProviderError;
 use serde::{Deserialize, Serialize};
 
 use super::{Clusters, is_service_cluster};
-use crate::site::Site;
-use crate::site::error::{Result, invalid};
+use crate::context::Context;
+use crate::context::error::{Result, invalid};
 
 pub(crate) const SCHEMA: Schema =
     Schema { component: "hand-over", migrations: &[Migration::Tables(&[HandOver::TABLE])] };
@@ -56,13 +56,13 @@ impl Record for HandOver {
 
 /// Takes the installation through the stages of a hand-over.
 pub struct HandOvers {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     pub(crate) clusters: Arc<Clusters>,
 }
 
 impl HandOvers {
     fn record(&self) -> Result<Option<HandOver>> {
-        self.site.run(self.site.database.get(ID))
+        self.context.run(self.context.database.get(ID))
     }
 
     /// The hand-over that keeps this installation from serving.
@@ -72,19 +72,19 @@ impl HandOvers {
 
     /// Begins, advances or ends a hand-over.
     pub fn set_stage(&self, stage: HandOverStage) -> Result<HandOver> {
-        let site = &self.site;
+        let context = &self.context;
         let hosted = self.clusters.hosted()?.into_iter().map(|it| it.id);
         // Only front ends write to a service cluster.
         let paused = hosted.filter(|id| !is_service_cluster(id)).collect();
 
-        let record = HandOver { stage, time: site.run(site.database.now())?, paused };
-        site.run(site.database.put(&record))?;
+        let record = HandOver { stage, time: context.run(context.database.now())?, paused };
+        context.run(context.database.put(&record))?;
         Ok(record)
     }
 
     /// Makes a cluster refuse its users' writes and its activation.
     pub fn pause_writes(&self, cluster: &str) -> Result<()> {
-        match self.clusters.view_of(cluster)?.from.connect(&self.site)?.pause_writes(true) {
+        match self.clusters.view_of(cluster)?.from.connect(&self.context)?.pause_writes(true) {
             Err(ProviderError::Refused(Refusal::FeatureLevel | Refusal::UnknownRequest)) => {
                 Err(invalid("that needs feature level 5: cancel, and finish the upgrade first"))
             }
@@ -94,7 +94,7 @@ impl HandOvers {
 
     /// Lets a cluster write again, if a hand-over has paused it and has ended.
     pub(crate) fn resume_writes(&self, cluster: &str) -> Result<()> {
-        let site = &self.site;
+        let context = &self.context;
         let is_due = |it: &HandOver| {
             it.stage == HandOverStage::Ended && it.paused.iter().any(|id| id == cluster)
         };
@@ -102,14 +102,14 @@ impl HandOvers {
             return Ok(());
         }
 
-        match self.clusters.view_of(cluster)?.from.connect(site)?.pause_writes(false) {
+        match self.clusters.view_of(cluster)?.from.connect(context)?.pause_writes(false) {
             // Such a cluster was never paused.
             Err(ProviderError::Refused(Refusal::FeatureLevel | Refusal::UnknownRequest)) => {}
             resumed => resumed?,
         }
 
-        site.run(async {
-            let mut transaction = site.database.begin().await?;
+        context.run(async {
+            let mut transaction = context.database.begin().await?;
             if let Some(mut record) = transaction.get::<HandOver>(ID).await?.filter(is_due) {
                 record.paused.retain(|id| id != cluster);
                 transaction.put(&record).await?;

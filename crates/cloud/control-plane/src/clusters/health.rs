@@ -9,10 +9,10 @@ use casemate_sdk::admin::MemberHealth;
 use serde::{Deserialize, Serialize};
 
 use super::Clusters;
+use crate::context::error::Result;
+use crate::context::pki::DAEMON_VALIDITY;
 use crate::deployment::observation::{Observation, member_health, member_id, own_status};
 use crate::deployment::record::{Deployment, Instance, Phase};
-use crate::site::error::Result;
-use crate::site::pki::DAEMON_VALIDITY;
 
 /// A member that counts toward its cluster's majority.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -67,7 +67,7 @@ impl Clusters {
                 let mut known = self.service_hsms.lock().unwrap_or_else(PoisonError::into_inner);
                 known.insert(name.clone(), hsms.collect());
             }
-            let wanted = self.site.config.service_hsms.into();
+            let wanted = self.context.config.service_hsms.into();
             Ok(summarize(ready.contains(&name), wanted, &Deployment { id: name, ..record }, &seen))
         };
         self.wanted_service_clusters()?.into_iter().map(health).collect()
@@ -78,7 +78,7 @@ impl Clusters {
     pub fn count_in_majority(&self) -> BTreeMap<String, usize> {
         let known = self.service_hsms.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let is_in_majority = |hsm: &Instance| {
-            let health = hsm.connect(&self.site).ok().and_then(|mut it| it.health().ok());
+            let health = hsm.connect(&self.context).ok().and_then(|mut it| it.health().ok());
             health.is_some_and(|it| it.has_majority)
         };
 

@@ -17,14 +17,14 @@ use casemate_database::{Migration, Record, Schema};
 use casemate_sdk::provider::{Connection, Health};
 use serde::{Deserialize, Serialize};
 
+use crate::context::Context;
+use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Observation, View};
 use crate::deployment::plan::ClusterKind;
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::mirror::Mirror;
 use crate::model::{Cluster, Custody};
-use crate::site::Site;
-use crate::site::error::{HostingError, Result, invalid};
 
 pub(crate) const SCHEMA: Schema = Schema {
     component: "maintenance",
@@ -91,7 +91,7 @@ pub(crate) fn not_set_up(name: &str) -> HostingError {
 
 /// The service clusters and the customers' clusters.
 pub struct Clusters {
-    site: Arc<Site>,
+    context: Arc<Context>,
     /// The customers' clusters, as the API shows them.
     pub(crate) cluster_table: Mirror<Cluster>,
     pub(crate) deployment_table: Mirror<Deployment>,
@@ -102,11 +102,11 @@ pub struct Clusters {
 }
 
 impl Clusters {
-    pub(crate) fn new(site: &Arc<Site>) -> Self {
+    pub(crate) fn new(context: &Arc<Context>) -> Self {
         Self {
-            site: Arc::clone(site),
-            cluster_table: Mirror::new(&site.database),
-            deployment_table: Mirror::new(&site.database),
+            context: Arc::clone(context),
+            cluster_table: Mirror::new(&context.database),
+            deployment_table: Mirror::new(&context.database),
             surveys: Mutex::default(),
             service_hsms: Mutex::default(),
         }
@@ -114,24 +114,25 @@ impl Clusters {
 
     /// Names the service clusters that are ready for use.
     pub fn service_clusters(&self) -> Result<Vec<String>> {
-        let all = self.site.run(self.site.database.all::<ServiceCluster>())?;
+        let all = self.context.run(self.context.database.all::<ServiceCluster>())?;
         Ok(all.into_iter().map(|cluster| cluster.name).collect())
     }
 
     /// The configured service clusters, and any further ones that exist.
     pub(crate) fn wanted_service_clusters(&self) -> Result<BTreeSet<String>> {
-        let configured = (1..=self.site.config.service_clusters).map(|it| format!("service-{it}"));
+        let configured =
+            (1..=self.context.config.service_clusters).map(|it| format!("service-{it}"));
         Ok(configured.chain(self.service_clusters()?).collect())
     }
 
     pub(crate) fn service_cluster(&self, name: &str) -> Result<ServiceCluster> {
-        let found = self.site.run(self.site.database.get(name))?;
+        let found = self.context.run(self.context.database.get(name))?;
         found.ok_or_else(|| not_set_up(name))
     }
 
     /// The clusters that have a member, service clusters first. It reads only the database.
     pub fn hosted(&self) -> Result<Vec<HostedCluster>> {
-        let clusters = self.site.run(self.cluster_table.read())?;
+        let clusters = self.context.run(self.cluster_table.read())?;
         let kind_of = |id: &str| match clusters.get(id).map(|it| it.custody) {
             _ if is_service_cluster(id) => ClusterKind::Service,
             Some(Custody::Managed) => ClusterKind::Managed,
@@ -169,12 +170,12 @@ impl Clusters {
 
     /// An unknown cluster has an empty record.
     pub(crate) fn deployment(&self, id: &str) -> Result<Deployment> {
-        Ok(self.site.run(self.site.database.get(id))?.unwrap_or_default())
+        Ok(self.context.run(self.context.database.get(id))?.unwrap_or_default())
     }
 
     /// Those of service clusters come first.
     pub(crate) fn deployments(&self) -> Result<Vec<Deployment>> {
-        let table = self.site.run(self.deployment_table.read())?;
+        let table = self.context.run(self.deployment_table.read())?;
         let mut records = Vec::from_iter(table.records().cloned());
         records.sort_by_key(|it| !is_service_cluster(&it.id));
         Ok(records)
@@ -192,13 +193,13 @@ impl Clusters {
         if !view.is_active() || view.status.backup_recipients.is_empty() {
             return Ok(None);
         }
-        Ok(Some((view.from.connect(&self.site)?, view.health)))
+        Ok(Some((view.from.connect(&self.context)?, view.health)))
     }
 
     /// Connects to an HSM that holds the escrow key and has its majority.
     pub(crate) fn escrow_holder(&self) -> Result<(Connection, Health)> {
         for instance in self.deployment(FIRST_SERVICE_CLUSTER)?.instances {
-            let mut connection = instance.connect(&self.site)?;
+            let mut connection = instance.connect(&self.context)?;
             if let Some(health) = connection.health().ok().filter(|health| health.has_majority) {
                 return Ok((connection, health));
             }
@@ -209,7 +210,7 @@ impl Clusters {
     /// Polls a cluster over new connections.
     pub(crate) fn view_of(&self, id: &str) -> Result<View> {
         let record = self.deployment(id)?;
-        let view = Monitor::default().poll(&self.site, &record)?.view;
+        let view = Monitor::default().poll(&self.context, &record)?.view;
         view.ok_or_else(|| invalid(format!("no HSM of {id} answers")))
     }
 
@@ -217,7 +218,7 @@ impl Clusters {
     pub(crate) fn survey(&self, name: &str) -> Result<(Deployment, Observation)> {
         let record = self.deployment(name)?;
         let mut monitors = self.surveys.lock().unwrap_or_else(PoisonError::into_inner);
-        let seen = monitors.entry(name.to_owned()).or_default().poll(&self.site, &record)?;
+        let seen = monitors.entry(name.to_owned()).or_default().poll(&self.context, &record)?;
         Ok((record, seen))
     }
 }

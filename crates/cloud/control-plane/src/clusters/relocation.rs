@@ -3,25 +3,25 @@
 use casemate_database::Transaction;
 
 use super::Clusters;
+use crate::context::error::{Result, invalid};
 use crate::model::Cluster;
 use crate::network::{self, Addressing, PROVIDER_POOL, Subnet};
-use crate::site::error::{Result, invalid};
 
 impl Clusters {
     /// Keeps each HSM's id and zone. Call it before [`crate::Restorer::prepare`]; it can be repeated.
     pub fn relocate_hsms(&self, private_networks: bool) -> Result<()> {
-        let site = &self.site;
-        let on_hosts = site.driver.inventory().is_some();
-        let addressing = Addressing::of(on_hosts, private_networks, site.config.network);
+        let context = &self.context;
+        let on_hosts = context.driver.inventory().is_some();
+        let addressing = Addressing::of(on_hosts, private_networks, context.config.network);
 
         // On a pool a daemon owns its address, and elsewhere its slot does.
         let instances = self.deployments()?.into_iter().flat_map(|it| it.instances);
         let foreign: Vec<_> =
             instances.map(|it| if on_hosts { it.slot.id } else { it.name }).collect();
-        let clusters = site.run(site.database.all::<Cluster>())?;
+        let clusters = context.run(context.database.all::<Cluster>())?;
 
-        site.runtime.block_on(async {
-            let mut transaction = site.database.begin().await?;
+        context.runtime.block_on(async {
+            let mut transaction = context.database.begin().await?;
             for owner in &foreign {
                 network::release_address(&mut transaction, PROVIDER_POOL, owner).await?;
             }

@@ -2,8 +2,8 @@
 
 use casemate_crypto::Secret;
 
-use crate::site::credentials::{Credentials, KeyForm};
-use crate::site::error::{Result, invalid};
+use crate::context::credentials::{Credentials, KeyForm};
+use crate::context::error::{Result, invalid};
 
 /// The installation's keys for a backup store.
 pub struct BackupKeys {
@@ -20,9 +20,9 @@ pub struct BackupKeys {
 }
 
 impl BackupKeys {
-    /// A generation signs as soon as it is announced.
+    /// A version signs as soon as it is announced.
     pub(super) fn of(credentials: &Credentials) -> Result<Self> {
-        let mut seeds = credentials.generations().map(|it| it.derive_key("backup-signer"));
+        let mut seeds = credentials.versions().map(|it| it.derive_key("backup-signer"));
         Ok(Self {
             signing_seed: seeds.next().ok_or_else(|| invalid("the credentials have no secret"))?,
             retired_seeds: seeds.collect(),

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use super::BackupKeys;
 use crate::config::HostingConfig;
+use crate::context::credentials::{Credentials, KeyForm};
+use crate::context::error::{HostingError, Result, invalid};
 use crate::files;
-use crate::site::credentials::{Credentials, KeyForm};
-use crate::site::error::{HostingError, Result, invalid};
 
 /// The content of the credentials file. Changes take effect with [`Self::write`].
 pub struct CredentialsFile(Credentials);

@@ -13,10 +13,10 @@ use casemate_database::Database;
 pub use self::backup_keys::BackupKeys;
 pub use self::file::CredentialsFile;
 pub use self::restored::RestoredCredentials;
+use crate::context::Context;
+use crate::context::credentials::{LiveCredentials, RotationStage};
+use crate::context::error::Result;
 use crate::driver::Driver;
-use crate::site::Site;
-use crate::site::credentials::{LiveCredentials, RotationStage};
-use crate::site::error::Result;
 
 /// The credentials that this process uses. It keeps the database's record keys, the driver and
 /// the public roots in step with them.
@@ -30,13 +30,13 @@ pub struct ActiveCredentials {
 }
 
 impl ActiveCredentials {
-    pub(crate) fn new(site: &Site) -> Self {
+    pub(crate) fn new(context: &Context) -> Self {
         Self {
-            live: Arc::clone(&site.credentials),
-            file: site.config.credentials_file(),
-            directory: site.config.directory.clone(),
-            database: site.database.clone(),
-            driver: Arc::clone(&site.driver),
+            live: Arc::clone(&context.credentials),
+            file: context.config.credentials_file(),
+            directory: context.config.directory.clone(),
+            database: context.database.clone(),
+            driver: Arc::clone(&context.driver),
         }
     }
 
@@ -107,7 +107,7 @@ impl ActiveCredentials {
         self.live.accept_retired_logins(&self.file)
     }
 
-    /// Lets this process read a database from the time when generation `oldest` of the credentials
+    /// Lets this process read a database from the time when version `oldest` of the credentials
     /// was in use. `has_macs` is whether its records were verified then.
     pub fn accept_retired_records(&self, oldest: usize, has_macs: bool) {
         let mut keys = self.live.record_keys_since(oldest.min(self.live.oldest_in_use()));

@@ -6,8 +6,8 @@
 use zeroize::Zeroizing;
 
 use super::BackupKeys;
-use crate::site::credentials::Credentials;
-use crate::site::error::{Result, invalid};
+use crate::context::credentials::Credentials;
+use crate::context::error::{Result, invalid};
 
 /// The content of a `credentials.json` from a backup.
 pub struct RestoredCredentials(Credentials);
@@ -36,7 +36,7 @@ impl RestoredCredentials {
             return Err(invalid("these are the credentials of another installation"));
         }
         if new.progress() < old.progress()
-            || new.generation() < old.generation()
+            || new.ca_version() < old.ca_version()
             || old.retired_recovery_keys()?.contains(&new.recovery_key()?)
         {
             return Err(invalid("these credentials are older than the present ones"));
@@ -54,7 +54,7 @@ impl RestoredCredentials {
         self.0.recovery_keys()
     }
 
-    /// The oldest generation of the secrets that the database and the service clusters may be in.
+    /// The oldest version of the secrets that the database and the service clusters may be in.
     #[must_use]
     pub fn oldest_in_use(&self) -> usize {
         self.0.oldest_in_use()

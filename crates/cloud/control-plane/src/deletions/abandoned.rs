@@ -9,8 +9,8 @@ use casemate_iam::Activity;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::site::Site;
-use crate::site::error::Result;
+use crate::context::Context;
+use crate::context::error::Result;
 
 pub(crate) const SCHEMA: Schema =
     Schema { component: "abandoned", migrations: &[Migration::Tables(&[AbandonedChain::TABLE])] };
@@ -63,13 +63,13 @@ impl Record for AbandonedChain {
 
 /// The database's list of abandoned chains.
 pub struct AbandonedChains {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
 }
 
 impl AbandonedChains {
     /// In every state.
     pub fn all(&self) -> Result<Vec<AbandonedChain>> {
-        self.site.run(self.site.database.all())
+        self.context.run(self.context.database.all())
     }
 
     /// Those that await a merge.
@@ -80,18 +80,18 @@ impl AbandonedChains {
 
     /// Records a chain, unless it is known.
     pub fn abandon(&self, chain: &AbandonedChain) -> Result<()> {
-        let site = &self.site;
+        let context = &self.context;
         let AbandonedChain { stream, folder, .. } = chain;
-        if site.run(site.database.get::<AbandonedChain>(&chain.id()))?.is_some() {
+        if context.run(context.database.get::<AbandonedChain>(&chain.id()))?.is_some() {
             return Ok(());
         }
 
         // This holds back front ends of earlier releases too. Older credentials often last only
         // until their rollout ends, which should leave nothing to resume.
         if chain.version.is_none() {
-            site.suspend_deletions(&format!("{stream} lost writes"))?;
+            context.suspend_deletions(&format!("{stream} lost writes"))?;
         }
-        site.run(site.database.put(chain))?;
+        context.run(context.database.put(chain))?;
 
         tracing::error!(stream, folder, "the backup store has writes that their source lacks");
         let event = Activity::service("casemate", "AbandonBackupChain").resource(folder);
@@ -101,8 +101,8 @@ impl AbandonedChains {
 
     /// Closes a chain as far as `chain.time`.
     pub fn settle(&self, chain: &AbandonedChain, state: ChainState) -> Result<()> {
-        self.site.run(async {
-            let mut tx = self.site.database.begin().await?;
+        self.context.run(async {
+            let mut tx = self.context.database.begin().await?;
             let mut known = tx.list::<AbandonedChain>(&chain.stream).await?;
             known.retain(|it| it.state != ChainState::Kept);
             known.sort_by_key(|it| std::cmp::Reverse(it.time));

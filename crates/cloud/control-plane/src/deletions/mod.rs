@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use self::abandoned::{AbandonedChain, AbandonedChains};
 use crate::agreed_clock::AgreedClock;
-use crate::site::Site;
-use crate::site::error::{Result, invalid};
+use crate::context::Context;
+use crate::context::error::{Result, invalid};
 
 /// What holds scheduled deletions back.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -50,7 +50,7 @@ fn describe(lost: &LostWrites) -> String {
 
 /// Decides whether scheduled deletions may run, and by which time.
 pub struct Deletions {
-    site: Arc<Site>,
+    context: Arc<Context>,
     clock: Arc<AgreedClock>,
     chains: Arc<AbandonedChains>,
     shipping_lag: OnceLock<ShippingLag>,
@@ -58,12 +58,12 @@ pub struct Deletions {
 
 impl Deletions {
     pub(crate) fn new(
-        site: &Arc<Site>,
+        context: &Arc<Context>,
         clock: &Arc<AgreedClock>,
         chains: &Arc<AbandonedChains>,
     ) -> Self {
         Self {
-            site: Arc::clone(site),
+            context: Arc::clone(context),
             clock: Arc::clone(clock),
             chains: Arc::clone(chains),
             shipping_lag: OnceLock::new(),
@@ -79,7 +79,7 @@ impl Deletions {
         let may_delete = self.is_history_confirmed()
             && self.lost_writes()?.is_none()
             && self.chains.open()?.is_empty()
-            && self.site.suspension()?.is_none();
+            && self.context.suspension()?.is_none();
         Ok(time.filter(|_| may_delete))
     }
 
@@ -95,7 +95,7 @@ impl Deletions {
 
         Ok(DeletionState {
             clock_alarm,
-            suspended: self.site.suspension()?,
+            suspended: self.context.suspension()?,
             lost_writes: lost.as_ref().map(describe),
             were_concurrent: lost.as_ref().is_some_and(is_concurrent),
             abandoned: self.chains.open()?,
@@ -104,7 +104,7 @@ impl Deletions {
 
     /// Holds back scheduled deletions, on all front ends and across restarts.
     pub fn suspend(&self, reason: &str) -> Result<()> {
-        self.site.suspend_deletions(reason)
+        self.context.suspend_deletions(reason)
     }
 
     /// [`Self::suspend`], with the reason that the database has lost writes.
@@ -131,7 +131,7 @@ impl Deletions {
         }
 
         self.clock.accept_jump()?;
-        self.site.resume_deletions()
+        self.context.resume_deletions()
     }
 
     /// From now on, KMS destroys material only after its deletion has reached the backup store,
@@ -150,14 +150,14 @@ impl Deletions {
     /// connected to it.
     fn is_history_confirmed(&self) -> bool {
         // This is read first, so that the time for reading the lag counts against the lag.
-        let Some(continuous) = self.site.database.continuous_for() else { return false };
+        let Some(continuous) = self.context.database.continuous_for() else { return false };
         self.shipping_lag.get().is_none_or(|lag| lag().is_some_and(|lag| lag < continuous))
     }
 
     /// Also suspends deletions if there is a loss, which outlasts the loss's record and holds back
     /// front ends of earlier releases.
     fn lost_writes(&self) -> Result<Option<LostWrites>> {
-        let lost = self.site.run(self.site.database.lost_writes())?;
+        let lost = self.context.run(self.context.database.lost_writes())?;
         if lost.is_some() {
             self.suspend_for_lost_writes()?;
         }

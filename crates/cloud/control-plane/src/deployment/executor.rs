@@ -18,19 +18,19 @@ use zeroize::Zeroizing;
 use super::monitor::Monitor;
 use super::observation::{Observation, View};
 use super::placement::claim_addresses;
-use super::plan::{ClusterKind, Custodian, Plan};
+use super::plan::{ClusterKind, ClusterResources, Plan};
 use super::record::{Deployment, Instance, LastBackup, Phase};
 use super::step::{Action, Step};
 use crate::config::HostingConfig;
+use crate::context::Context;
+use crate::context::error::{HostingError, Result, invalid, waiting};
 use crate::driver::{Bootstrap, CLIENT_PORT, Launch, PEER_PORT, Vacancy};
 use crate::files;
-use crate::site::Site;
-use crate::site::error::{HostingError, Result, invalid, waiting};
 
 pub(super) struct Executor<'a> {
-    pub(super) site: &'a Site,
+    pub(super) context: &'a Context,
     pub(super) plan: &'a Plan,
-    pub(super) custodian: &'a dyn Custodian,
+    pub(super) resources: &'a dyn ClusterResources,
     pub(super) monitor: &'a mut Monitor,
     pub(super) seen: &'a Observation,
     pub(super) record: Deployment,
@@ -56,8 +56,8 @@ impl<'a> Executor<'a> {
         if self.monitor.lease.as_ref().is_some_and(|lease| lease.left().is_zero()) {
             return Err(HostingError::Superseded);
         }
-        let site = self.site;
-        let (driver, credentials) = (&site.driver, &site.credentials);
+        let context = self.context;
+        let (driver, credentials) = (&context.driver, &context.credentials);
         match action {
             Action::Save(next) => {
                 self.save(Deployment { backup: self.record.backup.clone(), ..next.clone() })?;
@@ -71,11 +71,11 @@ impl<'a> Executor<'a> {
             Action::EndBootstrap(name) => driver.end_bootstrap(name)?,
             Action::Destroy(instance) => self.destroy(instance)?,
             Action::PrepareAdoption(name) => self.prepare_adoption(name)?,
-            Action::Enlist(daemon) => self.custodian.enlist(daemon)?,
+            Action::Enlist(daemon) => self.resources.enlist(daemon)?,
             Action::Bind { via } => {
                 let binding = Bind {
                     authority: credentials.newest_authority()?.public_key().to_vec(),
-                    escrow_key: self.custodian.escrow_key()?,
+                    escrow_key: self.resources.escrow_key()?,
                     managed: self.plan.kind != ClusterKind::CustomerCustody,
                     service: self.plan.kind == ClusterKind::Service,
                 };
@@ -86,7 +86,7 @@ impl<'a> Executor<'a> {
                 self.connection(via)?.rotate_authority(&pinned, &newest)?;
             }
             Action::RotateRecipient { via, key } => {
-                if self.custodian.escrow_key()? != *key {
+                if self.resources.escrow_key()? != *key {
                     return Err(invalid("the escrow key has changed again"));
                 }
                 let pinned = self.pinned()?;
@@ -111,7 +111,7 @@ impl<'a> Executor<'a> {
     }
 
     fn connection(&mut self, to: &Instance) -> Result<&mut Connection> {
-        self.monitor.connection(self.site, to)
+        self.monitor.connection(self.context, to)
     }
 
     fn view(&self) -> Result<&'a View> {
@@ -124,7 +124,7 @@ impl<'a> Executor<'a> {
     }
 
     fn pinned(&self) -> Result<casemate_sdk::provider::Authority> {
-        self.site.credentials.pinned_authority(&self.view()?.health.authority)
+        self.context.credentials.pinned_authority(&self.view()?.health.authority)
     }
 
     fn record_event(
@@ -148,16 +148,16 @@ impl<'a> Executor<'a> {
     }
 
     fn save_on(&mut self, mut next: Deployment, vacancies: &[Vacancy]) -> Result<()> {
-        let (site, before) = (self.site, &self.record);
+        let (context, before) = (self.context, &self.record);
         next.revision = before.revision + 1;
-        site.runtime.block_on(async {
-            let mut transaction = site.database.begin().await?;
+        context.runtime.block_on(async {
+            let mut transaction = context.database.begin().await?;
             // A restored database can repeat a revision, so the whole record is compared.
             let stored = transaction.get::<Deployment>(&next.id).await?;
             if stored.map_or(before.revision != 0, |stored| stored != *before) {
                 return Err(HostingError::Superseded);
             }
-            claim_addresses(site, &mut transaction, (before, &mut next), vacancies).await?;
+            claim_addresses(context, &mut transaction, (before, &mut next), vacancies).await?;
             transaction.put(&next).await?;
             Ok(transaction.commit().await?)
         })?;
@@ -171,7 +171,7 @@ impl<'a> Executor<'a> {
         if let Some(cause) = self.seen.reading(instance).failure() {
             tracing::info!(instance = %instance.name, cause, "a daemon is not running");
         }
-        let ca = self.site.credentials.ca(instance.authority)?;
+        let ca = self.context.credentials.ca(instance.authority)?;
         let mut attested = self.terms();
         if let Some(terms) = attested.as_mut().filter(|_| instance.phase == Phase::Creating) {
             // An earlier first HSM was deleted before activation.
@@ -179,11 +179,11 @@ impl<'a> Executor<'a> {
         }
         let passphrase = match attested {
             Some(_) => Zeroizing::default(),
-            None => self.custodian.passphrase(&instance.name)?,
+            None => self.resources.passphrase(&instance.name)?,
         };
         let others = self.record.instances.iter().filter(|it| it.name != instance.name);
         let others = others.filter(|it| instance.moved && it.phase != Phase::Destroying);
-        Ok(self.site.driver.start(&Launch {
+        Ok(self.context.driver.start(&Launch {
             name: instance.name.clone(),
             cluster: self.plan.id.clone(),
             account: self.plan.account.clone(),
@@ -191,7 +191,7 @@ impl<'a> Executor<'a> {
             provider_ip: instance.provider_ip,
             interface: instance.slot.interface.clone(),
             witness: instance.slot.witness,
-            bootstrap: bootstrap(&self.site.config, self.plan, instance),
+            bootstrap: bootstrap(&self.context.config, self.plan, instance),
             peer_hints: others.map(|it| format!("{}:{PEER_PORT}", it.provider_ip)).collect(),
             tls: ca.daemon_identity(&instance.name)?,
             passphrase,
@@ -212,10 +212,10 @@ impl<'a> Executor<'a> {
                 Err(error) => tracing::warn!(instance = %name, %error, "cannot zeroize"),
             }
         }
-        match self.site.driver.inventory().filter(|_| zeroized) {
+        match self.context.driver.inventory().filter(|_| zeroized) {
             // A pool host deletes its data itself, and is now restarting.
             Some(pool) => pool.await_standby(name, instance.provider_ip),
-            None => self.site.driver.destroy(name)?,
+            None => self.context.driver.destroy(name)?,
         }
         let details = json!({ "hsmId": instance.slot.id, "zeroized": zeroized });
         self.record_event("DestroyHsmData", instance, details);
@@ -223,11 +223,11 @@ impl<'a> Executor<'a> {
     }
 
     fn prepare_adoption(&mut self, name: &str) -> Result<()> {
-        if self.site.driver.address(name)?.is_none() {
+        if self.context.driver.address(name)?.is_none() {
             self.monitor.unknown.retain(|it| it.name != name);
             return Err(invalid(format!("{name} no longer exists")));
         }
-        self.site.suspend_deletions(&format!("the database is older than the daemon {name}"))
+        self.context.suspend_deletions(&format!("the database is older than the daemon {name}"))
     }
 
     fn remove(&mut self, via: &Instance, member: &str, leaving: Option<&Instance>) -> Result<()> {
@@ -244,17 +244,17 @@ impl<'a> Executor<'a> {
 
     /// Verifies the stored copy too.
     fn back_up(&mut self) -> Result<()> {
-        let (site, taken) = (self.site, UnixMillis::now());
-        let view = most_advanced(site, &self.record, self.seen);
+        let (context, taken) = (self.context, UnixMillis::now());
+        let view = most_advanced(context, &self.record, self.seen);
         let view = view.ok_or_else(|| invalid("no HSM answers"))?;
         if let Some(last) = self.unchanged_backup(&view)? {
-            self.custodian.repeat_backup(&last.content, &view.health)?;
+            self.resources.repeat_backup(&last.content, &view.health)?;
             let backup = Some(LastBackup { taken, ..last });
             return self.save(Deployment { backup, ..self.record.clone() });
         }
         let (file, link) =
-            take_backup(&site.config.directory, self.connection(&view.from)?, &view.health)?;
-        let content = self.custodian.store_backup(file, &link, &view.health)?;
+            take_backup(&context.config.directory, self.connection(&view.from)?, &view.health)?;
+        let content = self.resources.store_backup(file, &link, &view.health)?;
         self.verify_stored(&content, &view.health)?;
         let backup = LastBackup {
             content,
@@ -264,14 +264,14 @@ impl<'a> Executor<'a> {
             covers: view.coverage(),
         };
         self.save(Deployment { backup: Some(backup), ..self.record.clone() })?;
-        self.custodian.prune_backups(&link)
+        self.resources.prune_backups(&link)
     }
 
     fn verify_stored(&self, content: &str, health: &Health) -> Result<Link> {
-        let link = self.custodian.open_backup(content).and_then(|file| verify(&file, health));
+        let link = self.resources.open_backup(content).and_then(|file| verify(&file, health));
         // A failure of the database or of the temporary file says nothing about the content.
         if matches!(link, Err(HostingError::Invalid(_) | HostingError::Provider(_))) {
-            self.custodian.note_damage(content)?;
+            self.resources.note_damage(content)?;
         }
         link
     }
@@ -305,10 +305,10 @@ impl<'a> Executor<'a> {
 
     fn restore(&mut self, target: &Instance, identity: &JoinRequest) -> Result<()> {
         let last = self.record.backup.as_ref().ok_or_else(|| invalid("there is no backup"))?;
-        let mut file = self.custodian.open_backup(&last.content)?;
+        let mut file = self.resources.open_backup(&last.content)?;
         let link = Link::read(&file).map_err(ProviderError::from)?;
         file.rewind()?;
-        let key = self.custodian.unlock_backup(link.header(), identity)?;
+        let key = self.resources.unlock_backup(link.header(), identity)?;
         let needs_customer = key.is_none();
         match self.connection(target)?.restore_chain([Ok(BufReader::new(file))], key) {
             Err(ProviderError::Refused(Refusal::BackupUnknown)) if needs_customer => {
@@ -353,7 +353,11 @@ fn bootstrap(config: &HostingConfig, plan: &Plan, instance: &Instance) -> Bootst
 
 /// The view to take a backup from. Survivors with the same index can differ in the writes that they
 /// hold without knowing that these were committed, and only the start of a backup tells.
-pub(crate) fn most_advanced(site: &Site, record: &Deployment, seen: &Observation) -> Option<View> {
+pub(crate) fn most_advanced(
+    context: &Context,
+    record: &Deployment,
+    seen: &Observation,
+) -> Option<View> {
     let best = seen.view.clone()?;
     let is_equal = |it: &&Instance| {
         let status = seen.reading(it).status();
@@ -366,7 +370,7 @@ pub(crate) fn most_advanced(site: &Site, record: &Deployment, seen: &Observation
         return Some(best);
     }
     let position = |it: &&Instance| {
-        let mut hsm = it.connect(site).ok()?;
+        let mut hsm = it.connect(context).ok()?;
         let download = hsm.start_backup(Source::Replica).ok()?;
         Some((download.link().index(), download.link().unconfirmed()))
     };

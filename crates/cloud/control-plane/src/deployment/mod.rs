@@ -36,16 +36,16 @@ pub(crate) use executor::{most_advanced, take_backup};
 use monitor::Monitor;
 use observation::Observation;
 pub(crate) use placement::claim_addresses;
-use plan::{Custodian, Plan};
+use plan::{ClusterResources, Plan};
 use planner::{Decision, RULES, Setting, Situation};
 use reason::Reason;
 use record::{Deployment, Phase};
 use report::{Problem, Report};
 
 use self::executor::Executor;
+use crate::context::Context;
+use crate::context::error::{HostingError, Result};
 use crate::pool::drains;
-use crate::site::Site;
-use crate::site::error::{HostingError, Result};
 
 /// What the database has about one cluster's daemons.
 pub(crate) struct Stored {
@@ -55,13 +55,13 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    pub(crate) fn read(site: &Site, id: &str) -> Result<Self> {
-        let found = site.run(site.database.get::<Deployment>(id))?;
+    pub(crate) fn read(context: &Context, id: &str) -> Result<Self> {
+        let found = context.run(context.database.get::<Deployment>(id))?;
         let record = Deployment { id: id.to_owned(), ..found.unwrap_or_default() };
 
         let hosts = record.instances.iter().map(|it| it.provider_ip);
-        let drained = match site.driver.inventory() {
-            Some(_) => site.run(drains::among(&site.database, hosts.collect()))?,
+        let drained = match context.driver.inventory() {
+            Some(_) => context.run(drains::among(&context.database, hosts.collect()))?,
             None => BTreeSet::new(),
         };
         Ok(Self { record, drained })
@@ -70,17 +70,17 @@ impl Stored {
 
 /// Runs one pass. A step that fails is reported and does not hold up the later ones.
 pub(crate) fn reconcile(
-    site: &Site,
+    context: &Context,
     plan: &Plan,
-    custodian: &dyn Custodian,
+    resources: &dyn ClusterResources,
     monitor: &mut Monitor,
 ) -> Result<Report> {
-    let stored = Stored::read(site, &plan.id)?;
-    let (seen, setting) = observe(site, plan, custodian, &stored, monitor)?;
+    let stored = Stored::read(context, &plan.id)?;
+    let (seen, setting) = observe(context, plan, resources, &stored, monitor)?;
     let record = stored.record;
 
-    let mut problem = protect(site, plan, &record, &seen).err().map(Problem::in_step("protect"));
-    let mut executor = Executor { site, plan, custodian, monitor, seen: &seen, record };
+    let mut problem = protect(context, plan, &record, &seen).err().map(Problem::in_step("protect"));
+    let mut executor = Executor { context, plan, resources, monitor, seen: &seen, record };
     let (mut acted, mut blocked) = (false, Vec::new());
     for &(name, rule) in RULES {
         let situation = Situation::new(plan, &executor.record, &seen, &setting);
@@ -110,13 +110,13 @@ pub(crate) fn reconcile(
 /// The report of a pass that has no step to take, or else `None`. It takes none, so `stored` may
 /// be outdated.
 pub(crate) fn inspect(
-    site: &Site,
+    context: &Context,
     plan: &Plan,
-    custodian: &dyn Custodian,
+    resources: &dyn ClusterResources,
     stored: &Stored,
     monitor: &mut Monitor,
 ) -> Result<Option<Report>> {
-    let (seen, setting) = observe(site, plan, custodian, stored, monitor)?;
+    let (seen, setting) = observe(context, plan, resources, stored, monitor)?;
     let situation = Situation::new(plan, &stored.record, &seen, &setting);
 
     let mut blocked = Vec::new();
@@ -128,54 +128,59 @@ pub(crate) fn inspect(
         }
     }
 
-    let problem = protect(site, plan, &stored.record, &seen).err().map(Problem::in_step("protect"));
+    let problem =
+        protect(context, plan, &stored.record, &seen).err().map(Problem::in_step("protect"));
     Ok(Some(Report::of(&situation, false, blocked, problem)))
 }
 
 fn observe(
-    site: &Site,
+    context: &Context,
     plan: &Plan,
-    custodian: &dyn Custodian,
+    resources: &dyn ClusterResources,
     stored: &Stored,
     monitor: &mut Monitor,
 ) -> Result<(Observation, Setting)> {
     let record = &stored.record;
-    let seen = monitor.poll(site, record)?;
+    let seen = monitor.poll(context, record)?;
     monitor.log_failures(record, &seen);
 
-    let mut setting = setting(site, custodian, stored, &seen)?;
+    let mut setting = setting(context, resources, stored, &seen)?;
     if setting.on_hosts && Situation::new(plan, record, &seen, &setting).needs_vacancies() {
-        placement::add_vacancies(site, &mut setting.pool, seen.terms().or(plan.attested.as_ref()))?;
+        placement::add_vacancies(
+            context,
+            &mut setting.pool,
+            seen.terms().or(plan.attested.as_ref()),
+        )?;
     }
     Ok((seen, setting))
 }
 
 fn setting(
-    site: &Site,
-    custodian: &dyn Custodian,
+    context: &Context,
+    resources: &dyn ClusterResources,
     stored: &Stored,
     seen: &Observation,
 ) -> Result<Setting> {
-    let pool = site.driver.inventory().map(|it| placement::describe_pool(it, stored));
+    let pool = context.driver.inventory().map(|it| placement::describe_pool(it, stored));
     let view = seen.view.as_ref();
     let may_raise =
         view.is_some_and(|it| it.status.possible_feature_level > it.status.feature_level);
     Ok(Setting {
-        release: site.driver.release()?.to_owned(),
-        generation: site.credentials.generation(),
-        authority: site.credentials.newest_authority()?.public_key().to_vec(),
-        network: site.config.network,
+        release: context.driver.release()?.to_owned(),
+        ca_version: context.credentials.ca_version(),
+        authority: context.credentials.newest_authority()?.public_key().to_vec(),
+        network: context.config.network,
         on_hosts: pool.is_some(),
         pool: pool.unwrap_or_default(),
-        grace: Duration::from_secs(site.config.grace_seconds),
+        grace: Duration::from_secs(context.config.grace_seconds),
         now: UnixMillis::now(),
-        agreed_time: may_raise.then(|| custodian.agreed_time()).flatten(),
+        agreed_time: may_raise.then(|| resources.agreed_time()).flatten(),
         suffix: ids::base32("", 6),
     })
 }
 
 /// Tells the driver how many votes may count.
-fn protect(site: &Site, plan: &Plan, record: &Deployment, seen: &Observation) -> Result<()> {
+fn protect(context: &Context, plan: &Plan, record: &Deployment, seen: &Observation) -> Result<()> {
     let members = record.instances.iter().filter(|it| match it.phase {
         Phase::Member | Phase::Leaving | Phase::Removed => true,
         Phase::Joining => seen.view.as_ref().is_some_and(|view| view.member(it).is_some()),
@@ -183,6 +188,6 @@ fn protect(site: &Site, plan: &Plan, record: &Deployment, seen: &Observation) ->
     });
     match members.count() {
         0 => Ok(()),
-        members => Ok(site.driver.protect(&plan.id, plan.account.as_ref(), members)?),
+        members => Ok(context.driver.protect(&plan.id, plan.account.as_ref(), members)?),
     }
 }

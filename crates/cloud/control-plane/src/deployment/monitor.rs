@@ -12,8 +12,8 @@ use rustls::CertificateError;
 pub(crate) use super::observation::own_status;
 use super::observation::{ConditionTimers, Observation, Reading, Unknown};
 use super::record::{Deployment, Instance};
-use crate::site::Site;
-use crate::site::error::Result;
+use crate::context::Context;
+use crate::context::error::Result;
 
 /// When this front end's lease ends, by its own monotonic clock.
 #[derive(Default)]
@@ -74,20 +74,20 @@ fn is_out_of_date(error: &ProviderError) -> bool {
 }
 
 /// Completes a daemon's answer with what the driver knows.
-pub(crate) fn reading(site: &Site, name: &str, answer: Option<Answer>) -> Reading {
+pub(crate) fn reading(context: &Context, name: &str, answer: Option<Answer>) -> Reading {
     let is_untrusted = answer.as_ref().and_then(|it| it.as_ref().err()).is_some_and(is_out_of_date);
     let health = answer.and_then(std::result::Result::ok);
     let is_unclear = health.as_ref().is_none_or(|it| it.stage() == Stage::Starting);
-    let presence = is_unclear.then(|| site.driver.find(name)).and_then(|found| {
+    let presence = is_unclear.then(|| context.driver.find(name)).and_then(|found| {
         found.inspect_err(|error| tracing::debug!(instance = name, %error, "cannot find it")).ok()
     });
     Reading { health, presence, is_untrusted, moved_to: None }
 }
 
 /// The address at which a pool host has the daemon, if that is not the recorded one.
-fn new_host(site: &Site, instance: &Instance) -> Option<Ipv4Addr> {
-    site.driver.inventory()?;
-    let found = site.driver.address(&instance.name).ok()??;
+fn new_host(context: &Context, instance: &Instance) -> Option<Ipv4Addr> {
+    context.driver.inventory()?;
+    let found = context.driver.address(&instance.name).ok()??;
     Some(found.provider_ip).filter(|it| *it != instance.provider_ip)
 }
 
@@ -96,28 +96,32 @@ impl Monitor {
         self.created.elapsed()
     }
 
-    pub(crate) fn connection(&mut self, site: &Site, to: &Instance) -> Result<&mut Connection> {
+    pub(crate) fn connection(
+        &mut self,
+        context: &Context,
+        to: &Instance,
+    ) -> Result<&mut Connection> {
         Ok(match self.connections.entry((to.name.clone(), to.provider_ip)) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(to.connect(site)?),
+            Entry::Vacant(entry) => entry.insert(to.connect(context)?),
         })
     }
 
     /// Asks every daemon for its health.
-    pub(crate) fn poll(&mut self, site: &Site, record: &Deployment) -> Result<Observation> {
+    pub(crate) fn poll(&mut self, context: &Context, record: &Deployment) -> Result<Observation> {
         self.connections.retain(|(name, address), _| {
             record.instances.iter().any(|it| it.name == *name && it.provider_ip == *address)
         });
         let mut readings = BTreeMap::new();
         for instance in &record.instances {
-            let health = self.connection(site, instance)?.health();
+            let health = self.connection(context, instance)?.health();
             if let Err(error) = &health {
                 tracing::debug!(instance = instance.name, %error, "health check failed");
                 self.connections.remove(&(instance.name.clone(), instance.provider_ip));
             }
-            let mut reading = reading(site, &instance.name, Some(health));
+            let mut reading = reading(context, &instance.name, Some(health));
             if reading.health.is_none() && reading.presence.is_some() {
-                reading.moved_to = new_host(site, instance);
+                reading.moved_to = new_host(context, instance);
             }
             readings.insert(instance.name.clone(), reading);
         }

@@ -100,7 +100,7 @@ pub(crate) struct Unknown {
     pub(crate) name: String,
     pub(crate) addresses: Addresses,
     pub(crate) reading: Reading,
-    /// The generation of the installation CA under which it answered.
+    /// The version of the installation CA under which it answered.
     pub(crate) authority: usize,
 }
 

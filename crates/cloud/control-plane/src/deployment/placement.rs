@@ -8,13 +8,13 @@ use casemate_sdk::provider::Custody;
 use super::Stored;
 use super::planner::Pool;
 use super::record::{Deployment, Instance, Slot};
+use crate::context::Context;
+use crate::context::error::{HostingError, Result, invalid};
 use crate::driver::{Inventory, Vacancy};
 use crate::network::{
     PROVIDER_POOL, allocate_address, allocations, lock_allocations, release_address,
     reserve_address,
 };
-use crate::site::Site;
-use crate::site::error::{HostingError, Result, invalid};
 
 /// The zones of a cluster's hosts, and which of them are drained. It asks no host.
 pub(super) fn describe_pool(inventory: &dyn Inventory, stored: &Stored) -> Pool {
@@ -28,11 +28,15 @@ pub(super) fn describe_pool(inventory: &dyn Inventory, stored: &Stored) -> Pool 
 }
 
 /// Adds the hosts that a cluster with these terms could take.
-pub(super) fn add_vacancies(site: &Site, pool: &mut Pool, terms: Option<&Custody>) -> Result<()> {
-    if let Some(inventory) = site.driver.inventory() {
+pub(super) fn add_vacancies(
+    context: &Context,
+    pool: &mut Pool,
+    terms: Option<&Custody>,
+) -> Result<()> {
+    if let Some(inventory) = context.driver.inventory() {
         pool.standby = inventory.vacancies(terms);
         pool.outdated = inventory.outdated_vacancies(terms.is_some());
-        pool.allocated = site.run(allocations(&site.database, PROVIDER_POOL))?;
+        pool.allocated = context.run(allocations(&context.database, PROVIDER_POOL))?;
     }
     Ok(())
 }
@@ -40,12 +44,12 @@ pub(super) fn add_vacancies(site: &Site, pool: &mut Pool, terms: Option<&Custody
 /// Makes the provider's address pool follow a change of a record, and fills in unspecified
 /// addresses. On a pool of hosts those come from `vacancies`.
 pub(crate) async fn claim_addresses(
-    site: &Site,
+    context: &Context,
     transaction: &mut Transaction,
     (before, next): (&Deployment, &mut Deployment),
     vacancies: &[Vacancy],
 ) -> Result<()> {
-    let on_hosts = site.driver.inventory().is_some();
+    let on_hosts = context.driver.inventory().is_some();
     // A successor inherits its slot's address, except that it needs a host of its own.
     let owner = |it: &Instance| if on_hosts { it.name.clone() } else { it.slot.id.clone() };
     for old in &before.instances {
@@ -64,7 +68,7 @@ pub(crate) async fn claim_addresses(
             instance.provider_ip = if on_hosts {
                 take_host(transaction, &instance.slot, vacancies).await?
             } else {
-                let (network, owner) = (site.config.network, &instance.slot.id);
+                let (network, owner) = (context.config.network, &instance.slot.id);
                 release_address(transaction, PROVIDER_POOL, owner).await?;
                 let address = allocate_address(transaction, PROVIDER_POOL, network, owner).await?;
                 address.ok_or_else(|| invalid(format!("{network} has no free address")))?

@@ -13,10 +13,10 @@ use zeroize::Zeroizing;
 
 use super::observation::Unknown;
 use super::record::Slot;
+use crate::context::credentials::Credentials;
+use crate::context::error::Result;
 use crate::driver::Interface;
 use crate::model::Hsm;
-use crate::site::credentials::Credentials;
-use crate::site::error::Result;
 
 /// Whose cluster it is, and who can open its backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ pub(crate) fn with_witness(cluster: &str, mut slots: Vec<Slot>, zones: &[String]
 }
 
 /// What a cluster needs from its installation, such as its secrets and a place for backups.
-pub(crate) trait Custodian {
+pub(crate) trait ClusterResources {
     /// The passphrase that seals an instance at rest.
     fn passphrase(&self, instance: &str) -> Result<Zeroizing<String>>;
     /// The backup recipient under managed custody.

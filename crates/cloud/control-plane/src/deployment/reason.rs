@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{ClusterKind, Plan};
 use super::remedy::Remedy;
-use crate::site::error::HostingError;
+use crate::context::error::HostingError;
 
 pub(crate) const NO_MAJORITY: &str = "No majority of the HSMs is reachable, so writes are \
     rejected. Nothing is replaced or rolled back automatically.";
@@ -18,7 +18,7 @@ const UNLISTED: &str =
 
 /// A daemon that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Culprit {
+pub(crate) struct FaultyDaemon {
     /// What its customer calls it: an HSM's id, or "the witness".
     pub(crate) label: String,
     pub(crate) daemon: String,
@@ -28,7 +28,7 @@ pub(crate) struct Culprit {
     pub(crate) complaint: String,
 }
 
-impl Culprit {
+impl FaultyDaemon {
     fn remedy(&self) -> Remedy {
         self.silent_host.map_or_else(
             || Remedy::RepairDaemon { daemon: self.daemon.clone() },
@@ -39,7 +39,7 @@ impl Culprit {
 
 /// What lets a cluster survive the loss of any one zone again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cure {
+pub(crate) enum ZoneRemedy {
     /// A member is being added, repaired or moved.
     Pending,
     AddHost(char),
@@ -66,7 +66,7 @@ pub(crate) enum Reason {
     /// The final backup is better taken with a majority, which may yet return.
     AwaitsMajority,
     /// The final backup needs every copy.
-    AwaitsCopy(Culprit),
+    AwaitsCopy(FaultyDaemon),
     NoCapacity {
         zone: String,
         for_unlisted: bool,
@@ -82,7 +82,7 @@ pub(crate) enum Reason {
     /// An unknown daemon has an address that a member needs, and nothing to adopt.
     AddressTaken(String),
     /// There is no majority, and these daemons might restore it.
-    MembersSilent(Vec<Culprit>),
+    MembersSilent(Vec<FaultyDaemon>),
     /// Every copy answers, and there is still no majority.
     MajorityLost {
         /// The hosts that need a new configuration before a service cluster can be recovered.
@@ -92,13 +92,13 @@ pub(crate) enum Reason {
     RecoveryInterrupted {
         outdated: Vec<Ipv4Addr>,
     },
-    UpgradeHalted(Culprit),
+    UpgradeHalted(FaultyDaemon),
     /// A daemon makes no progress, and a replacement is not justified.
-    Stuck(Culprit),
+    Stuck(FaultyDaemon),
     /// The loss of this zone would stop the cluster.
     Exposed {
         zone: char,
-        cure: Cure,
+        zone_remedy: ZoneRemedy,
     },
 }
 
@@ -147,7 +147,7 @@ impl Reason {
                  remove it with casemate cluster remove-hsm"
             ),
             Self::AwaitsMajority => "Waiting for a majority before the final backup.".into(),
-            Self::AwaitsCopy(Culprit { label, .. }) => {
+            Self::AwaitsCopy(FaultyDaemon { label, .. }) => {
                 format!(
                     "The last HSMs are deleted only after a backup, and {label} is unreachable."
                 )
@@ -162,8 +162,8 @@ impl Reason {
             Self::NeedsAdoption { .. } | Self::AddressTaken(_) => {
                 "Waiting for the operator to repair its records of the HSMs.".into()
             }
-            Self::MembersSilent(culprits) => {
-                let labels: Vec<_> = culprits.iter().map(|it| it.label.as_str()).collect();
+            Self::MembersSilent(faulty_daemons) => {
+                let labels: Vec<_> = faulty_daemons.iter().map(|it| it.label.as_str()).collect();
                 format!("{NO_MAJORITY} Waiting for {}.", labels.join(", "))
             }
             Self::RecoveryInterrupted { .. } => "Waiting for the operator's recovery key.".into(),
@@ -171,10 +171,10 @@ impl Reason {
                 "{NO_MAJORITY} To continue from the most advanced copy, delete all HSMs and \
                  create new ones."
             ),
-            Self::UpgradeHalted(Culprit { label, .. }) => {
+            Self::UpgradeHalted(FaultyDaemon { label, .. }) => {
                 format!("The upgrade is halted, because {label} has not come back.")
             }
-            Self::Stuck(Culprit { label, .. }) => {
+            Self::Stuck(FaultyDaemon { label, .. }) => {
                 format!("Waiting for the operator to repair {label}.")
             }
             Self::Exposed { zone, .. } => {
@@ -212,8 +212,8 @@ impl Reason {
                 "address_taken",
                 format!("{daemon}, which the database does not know, is in the way"),
             ),
-            Self::MembersSilent(culprits) => {
-                let all: Vec<_> = culprits.iter().map(|it| it.complaint.as_str()).collect();
+            Self::MembersSilent(faulty_daemons) => {
+                let all: Vec<_> = faulty_daemons.iter().map(|it| it.complaint.as_str()).collect();
                 ("members_silent", format!("the cluster has no majority: {}", all.join("; ")))
             }
             Self::RecoveryInterrupted { .. } => (
@@ -238,7 +238,7 @@ impl Reason {
     fn repair(&self, plan: &Plan) -> (String, Vec<Remedy>) {
         match self {
             Self::AwaitsCopy(it) => revive(std::slice::from_ref(it)),
-            Self::MembersSilent(culprits) => revive(culprits),
+            Self::MembersSilent(faulty_daemons) => revive(faulty_daemons),
             Self::NoCapacity { outdated, .. } if !outdated.is_empty() => configure(outdated),
             Self::NoCapacity { zone, .. } => add_host(letter(zone)),
             Self::NeedsAdoption { cluster, daemons } => {
@@ -267,7 +267,7 @@ impl Reason {
             Self::Stuck(it) => {
                 (format!("Fix the cause; see the log of {}.", it.daemon), vec![it.remedy()])
             }
-            Self::Exposed { cure, .. } => spread(*cure),
+            Self::Exposed { zone_remedy, .. } => spread(*zone_remedy),
             _ => ("Restore the cluster onto a pool with attested hosts.".into(), Vec::new()),
         }
     }
@@ -309,16 +309,17 @@ fn recover(introduction: &str, outdated: &[Ipv4Addr]) -> (String, Vec<Remedy>) {
     (text, steps)
 }
 
-fn revive(culprits: &[Culprit]) -> (String, Vec<Remedy>) {
-    let name = |it: &Culprit| it.silent_host.map_or_else(|| it.daemon.clone(), |it| it.to_string());
-    let names: Vec<_> = culprits.iter().map(name).collect();
-    let give_up = if culprits.iter().any(|it| it.silent_host.is_some()) {
+fn revive(faulty_daemons: &[FaultyDaemon]) -> (String, Vec<Remedy>) {
+    let name =
+        |it: &FaultyDaemon| it.silent_host.map_or_else(|| it.daemon.clone(), |it| it.to_string());
+    let names: Vec<_> = faulty_daemons.iter().map(name).collect();
+    let give_up = if faulty_daemons.iter().any(|it| it.silent_host.is_some()) {
         "Take a host that is gone for good out of `pool.hosts`."
     } else {
         "To give up a daemon's data, stop it and move its `data` directory away."
     };
     let text = format!("Bring back {}. {give_up}", names.join(", "));
-    (text, culprits.iter().map(Culprit::remedy).collect())
+    (text, faulty_daemons.iter().map(FaultyDaemon::remedy).collect())
 }
 
 /// A tenant replaces their HSMs themselves.
@@ -340,12 +341,14 @@ fn rebuild(plan: &Plan) -> (String, Vec<Remedy>) {
     (text, steps)
 }
 
-fn spread(cure: Cure) -> (String, Vec<Remedy>) {
-    match cure {
-        Cure::Pending => ("Wait: a member is being added, repaired or moved.".into(), Vec::new()),
-        Cure::AddHost(zone) => add_host(zone),
-        Cure::Configure(host) => configure(&[host]),
-        Cure::Drain(host) => {
+fn spread(zone_remedy: ZoneRemedy) -> (String, Vec<Remedy>) {
+    match zone_remedy {
+        ZoneRemedy::Pending => {
+            ("Wait: a member is being added, repaired or moved.".into(), Vec::new())
+        }
+        ZoneRemedy::AddHost(zone) => add_host(zone),
+        ZoneRemedy::Configure(host) => configure(&[host]),
+        ZoneRemedy::Drain(host) => {
             let drain = Remedy::run(&["pool", "drain", &host.to_string()]);
             let undrain = Remedy::run(&["pool", "undrain", &host.to_string()]);
             let text = format!(
@@ -354,7 +357,7 @@ fn spread(cure: Cure) -> (String, Vec<Remedy>) {
             );
             (text, vec![drain, undrain])
         }
-        Cure::MoreHsms => {
+        ZoneRemedy::MoreHsms => {
             ("Set `hsms.service_hsms` to 3, with a host in each of three zones.".into(), Vec::new())
         }
     }

@@ -7,9 +7,9 @@ use casemate_database::Record;
 use casemate_sdk::provider::Connection;
 use serde::{Deserialize, Serialize};
 
+use crate::context::Context;
+use crate::context::error::Result;
 use crate::driver::Interface;
-use crate::site::Site;
-use crate::site::error::Result;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Deployment {
@@ -114,7 +114,7 @@ pub(crate) struct Instance {
     /// The id by which the cluster knows it, once the daemon has reported one. A member without
     /// it was adopted and has yet to show that it belongs.
     pub(crate) member_id: Option<String>,
-    /// The driver's release, the CA generation and the time of its last start.
+    /// The driver's release, the CA version and the time of its last start.
     pub(crate) release: String,
     pub(crate) authority: usize,
     pub(crate) started: UnixMillis,
@@ -169,7 +169,7 @@ impl Instance {
         self.provider_ip == address || self.client_ip() == address
     }
 
-    pub(crate) fn connect(&self, site: &Site) -> Result<Connection> {
-        site.connect(&self.name, self.provider_ip, self.authority)
+    pub(crate) fn connect(&self, context: &Context) -> Result<Connection> {
+        context.connect(&self.name, self.provider_ip, self.authority)
     }
 }

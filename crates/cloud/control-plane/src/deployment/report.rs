@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::observation::View;
 use super::planner::Situation;
-use super::reason::{Cure, Obstacle, Reason};
+use super::reason::{Obstacle, Reason, ZoneRemedy};
 use super::record::{Instance, LastBackup, Phase};
-use crate::site::error::{HostingError, invalid};
+use crate::context::error::{HostingError, invalid};
 
 /// Elections and restarts that are shorter than this do not show in the API.
 const TOLERANCE: Duration = Duration::from_secs(3);
@@ -150,7 +150,7 @@ impl Report {
         let exposure = situation.exposure();
         let lasting = exposure
             .as_ref()
-            .filter(|it| !matches!(it, Reason::Exposed { cure: Cure::Pending, .. }));
+            .filter(|it| !matches!(it, Reason::Exposed { zone_remedy: ZoneRemedy::Pending, .. }));
         let message = blocked.first().or(lasting).map(Reason::state_message);
         // While a daemon is being replaced, its slot shows the new one, unless only the old one serves.
         let mut shown: Vec<_> = instances.iter().collect();

@@ -16,7 +16,7 @@ pub use casemate_local::Bootstrap;
 use casemate_sdk::provider::Custody;
 pub use inventory::{HostReport, HostState, Inventory, Vacancy};
 pub use kubernetes::KubernetesConfig;
-pub(crate) use kubernetes::network_policy_objection;
+pub(crate) use kubernetes::network_policy_refusal_reason;
 pub use machines::Machines;
 pub use netns::{Endpoint, Fabric, NetnsDriver};
 pub use process::ProcessDriver;

@@ -41,7 +41,7 @@ pub struct ProcessDriver {
     /// Computed at first use, because most commands do not need it.
     release: OnceLock<String>,
     passphrase_rounds: Option<u32>,
-    tether: fn(&mut Command),
+    end_with_parent: fn(&mut Command),
 }
 
 impl ProcessDriver {
@@ -59,15 +59,15 @@ impl ProcessDriver {
             opened,
             release: OnceLock::new(),
             passphrase_rounds: config.passphrase_rounds,
-            tether: |_| {},
+            end_with_parent: |_| {},
         })
     }
 
-    /// For daemons that end with this process, which `tether` arranges in the command of each. None
+    /// For daemons that end with this process, which `end_with_parent` arranges in the command of each. None
     /// can be left from another release, so the start does not wait for a hash of the program.
     #[must_use]
-    pub fn tethered(self, tether: fn(&mut Command)) -> Self {
-        Self { tether, release: String::from("tethered").into(), ..self }
+    pub fn in_foreground(self, end_with_parent: fn(&mut Command)) -> Self {
+        Self { end_with_parent, release: String::from("tethered").into(), ..self }
     }
 
     /// Starts a daemon that serves applications on `listen`. `command` gets the daemon's prepared
@@ -89,7 +89,7 @@ impl ProcessDriver {
         let input = File::from(OwnedFd::from(input));
         // The daemon reopens the pipe as /dev/stdin, possibly under another uid.
         input.set_permissions(Permissions::from_mode(0o644))?;
-        (self.tether)(command.stdin(input));
+        (self.end_with_parent)(command.stdin(input));
         daemon.start_with(|_| command).map_err(io::Error::other)?;
         // Sent only after the pid is recorded. If the front end dies before that, the daemon reads
         // no passphrase and exits, so it cannot become an orphan.

@@ -178,7 +178,7 @@ pub(super) async fn save(store: &mut Transaction, group: &SecurityGroup) -> Resu
 
 /// Adds a rule that the group does not have yet, and that the driver can enforce.
 pub(super) fn insert(request: &Request<'_>, group: &mut SecurityGroup, rule: Rule) -> Result<()> {
-    if let Some(reason) = request.settings.objection(&rule) {
+    if let Some(reason) = request.settings.refusal_reason(&rule) {
         return Err(Error::new(Code::InvalidParameterValue, reason));
     }
     if position(group, &rule).is_some() {

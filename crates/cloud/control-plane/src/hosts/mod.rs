@@ -8,17 +8,17 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use crate::clusters::{Clusters, is_service_cluster};
+use crate::context::Context;
+use crate::context::error::{Result, invalid};
 use crate::deployment::record::Phase;
 use crate::driver::{HostReport, HostState};
 use crate::maintenance::Maintenance;
 use crate::model::Cluster;
 use crate::pool::drains;
-use crate::site::Site;
-use crate::site::error::{Result, invalid};
 
 /// The hosts of a pool, and the network that leads to them.
 pub struct PoolHosts {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     pub(crate) clusters: Arc<Clusters>,
     pub(crate) maintenance: Arc<Maintenance>,
 }
@@ -26,7 +26,7 @@ pub struct PoolHosts {
 impl PoolHosts {
     /// Asks every host of the pool. `None` for the other drivers.
     pub fn reports(&self) -> Result<Option<Vec<HostReport>>> {
-        let Some(pool) = self.site.driver.inventory() else { return Ok(None) };
+        let Some(pool) = self.context.driver.inventory() else { return Ok(None) };
         let mut hosts = pool.hosts()?;
 
         let records = self.clusters.deployments()?;
@@ -39,7 +39,7 @@ impl PoolHosts {
 
     /// Has the reconciler move a host's daemon elsewhere, and keeps new ones off the host.
     pub fn drain(&self, address: Ipv4Addr) -> Result<()> {
-        if self.site.driver.inventory().and_then(|pool| pool.zone(address)).is_none() {
+        if self.context.driver.inventory().and_then(|pool| pool.zone(address)).is_none() {
             return Err(invalid(format!("{address} is not in `pool.hosts`")));
         }
 
@@ -54,16 +54,16 @@ impl PoolHosts {
             }
         }
 
-        self.site.run(drains::set(&self.site.database, address, true))
+        self.context.run(drains::set(&self.context.database, address, true))
     }
 
     /// Ends [`Self::drain`], also for a host that has left the inventory.
     pub fn undrain(&self, address: Ipv4Addr) -> Result<()> {
-        let site = &self.site;
-        if site.run(drains::among(&site.database, vec![address]))?.is_empty() {
+        let context = &self.context;
+        if context.run(drains::among(&context.database, vec![address]))?.is_empty() {
             return Err(invalid(format!("{address} is not drained")));
         }
-        site.run(drains::set(&site.database, address, false))
+        context.run(drains::set(&context.database, address, false))
     }
 
     /// Says what a drained host still has, and what that waits for. `None` once it is empty.
@@ -79,7 +79,7 @@ impl PoolHosts {
                 .blocked
                 .into_iter()
                 .find(|it| it.cluster == record.id);
-            let cluster = self.site.run(self.site.database.get::<Cluster>(&record.id))?;
+            let cluster = self.context.run(self.context.database.get::<Cluster>(&record.id))?;
             let why = obstacle.map(|it| format!("Blocked: {}. {}", it.message, it.action));
             let why = why.or_else(|| cluster.map(|it| it.state_message)).unwrap_or_default();
             return Ok(Some(
@@ -106,7 +106,7 @@ impl PoolHosts {
     /// Zeroizes a daemon that belongs to no cluster's record, which frees its host.
     pub fn release(&self, address: Ipv4Addr, daemon: &str) -> Result<()> {
         let pool =
-            self.site.driver.inventory().ok_or_else(|| invalid("the driver is not `pool`"))?;
+            self.context.driver.inventory().ok_or_else(|| invalid("the driver is not `pool`"))?;
 
         let records = self.clusters.deployments()?;
         if let Some(record) =
@@ -134,7 +134,7 @@ impl PoolHosts {
     /// Deals with the hosts that have come back. A removed member's copy is kept while its cluster
     /// has no majority, because it may be the last one.
     pub(crate) fn catch_up(&self) -> Result<()> {
-        let Some(pool) = self.site.driver.inventory() else { return Ok(()) };
+        let Some(pool) = self.context.driver.inventory() else { return Ok(()) };
         let is_safe = |cluster: &str| {
             let record = self.clusters.deployment(cluster);
             let has_ended =

@@ -5,10 +5,10 @@ use casemate_relay::Link;
 
 use super::PoolHosts;
 use crate::clusters::is_service_cluster;
+use crate::context::error::{Result, invalid};
 use crate::deployment::record::{Deployment, Phase};
 use crate::driver::{NetworkReport, PlacedHsm};
 use crate::network::{self, Subnet};
-use crate::site::error::{Result, invalid};
 
 /// A note, not a record: the reconciler derives it again.
 const NOTE: &str = "pool-network";
@@ -37,12 +37,15 @@ pub(crate) async fn read_report(
 impl PoolHosts {
     /// Reads what the holder of the reconciler's lease has stored. `None` without a pool.
     pub fn network_report(&self) -> Result<Option<NetworkReport>> {
-        let site = &self.site;
-        site.driver.inventory().map_or(Ok(None), |_| site.run(read_report(&site.database)))
+        let context = &self.context;
+        context
+            .driver
+            .inventory()
+            .map_or(Ok(None), |_| context.run(read_report(&context.database)))
     }
 
     pub(crate) fn publish_network(&self) -> Result<()> {
-        let Some(pool) = self.site.driver.inventory() else { return Ok(()) };
+        let Some(pool) = self.context.driver.inventory() else { return Ok(()) };
         let hsms = self.clusters.deployments()?.into_iter().flat_map(placed_hsms);
         let report = pool.publish(hsms.collect())?;
 
@@ -50,27 +53,32 @@ impl PoolHosts {
             return Ok(());
         }
         let text = serde_json::to_string(&report).map_err(std::io::Error::other)?;
-        self.site.run(self.site.database.set_note(NOTE, Some(&text)))
+        self.context.run(self.context.database.set_note(NOTE, Some(&text)))
     }
 
     /// Gives the HSMs that are created in a subnet from now on an address on `link`, or ends that.
     pub fn bind_subnet(&self, id: &str, link: Option<Link>) -> Result<Subnet> {
-        let site = &self.site;
-        site.runtime.block_on(async {
-            let mut transaction = site.database.begin().await?;
+        let context = &self.context;
+        context.runtime.block_on(async {
+            let mut transaction = context.database.begin().await?;
             let subnet: Subnet = transaction
                 .get(id)
                 .await?
                 .ok_or_else(|| invalid(format!("{id} does not exist")))?;
 
             if link.is_some()
-                && !site.driver.inventory().is_some_and(|it| it.has_relay(&subnet.zone))
+                && !context.driver.inventory().is_some_and(|it| it.has_relay(&subnet.zone))
             {
                 return Err(invalid(format!("`pool.relays` has no relay for {}", subnet.zone)));
             }
 
-            match network::bind_subnet(&mut transaction, subnet.clone(), link, site.config.network)
-                .await?
+            match network::bind_subnet(
+                &mut transaction,
+                subnet.clone(),
+                link,
+                context.config.network,
+            )
+            .await?
             {
                 Some(reason) => Err(invalid(reason)),
                 None => Ok(transaction.commit().await.map(|()| subnet)?),

@@ -10,9 +10,9 @@ use casemate_aws_wire::UnixMillis;
 use serde::Serialize;
 
 pub use self::obstacles::Obstacles;
+use crate::context::Context;
 use crate::deployment::monitor::Lease;
 use crate::deployment::report::BLOCKED;
-use crate::site::Site;
 
 /// What the reconciler of this front end is doing.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -55,7 +55,7 @@ impl Failure {
 
 /// The reconciler's lease, and the results of its last passes.
 pub struct Maintenance {
-    site: Arc<Site>,
+    context: Arc<Context>,
     pub(crate) lease: Arc<Lease>,
     jobs: Mutex<BTreeMap<String, JobState>>,
     /// By cluster.
@@ -63,9 +63,9 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    pub(crate) fn new(site: &Arc<Site>) -> Self {
+    pub(crate) fn new(context: &Arc<Context>) -> Self {
         Self {
-            site: Arc::clone(site),
+            context: Arc::clone(context),
             lease: Arc::default(),
             jobs: Mutex::default(),
             obstacles: Mutex::default(),

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Maintenance, lock};
+use crate::context::error::Result;
 use crate::deployment::reason::Obstacle;
 use crate::deployment::report::Report;
-use crate::site::error::Result;
 
 /// A note, not a record: the reconciler derives it again, so backups do not need it.
 const NOTE: &str = "obstacles";
@@ -27,7 +27,7 @@ pub struct Obstacles {
 impl Maintenance {
     /// Reads what the holder of the reconciler's lease has stored.
     pub fn obstacles(&self) -> Result<Obstacles> {
-        let stored = self.site.run(self.site.database.note(NOTE))?;
+        let stored = self.context.run(self.context.database.note(NOTE))?;
         Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
     }
 
@@ -72,6 +72,6 @@ impl Maintenance {
             return Ok(());
         }
         let text = serde_json::to_string(&next).map_err(std::io::Error::other)?;
-        self.site.run(self.site.database.set_note(NOTE, Some(&text)))
+        self.context.run(self.context.database.set_note(NOTE, Some(&text)))
     }
 }

@@ -32,7 +32,7 @@ impl Backups {
             names.extend(lost.filter(|it| Some(it) != base.as_ref()));
         }
 
-        let stored = self.site.database.blob_sizes().await?;
+        let stored = self.context.database.blob_sizes().await?;
         names.retain(|name| !stored.contains_key(name));
         Ok(names)
     }

@@ -8,7 +8,7 @@ use ipnet::Ipv4Net;
 
 use crate::model::{Cluster, ClusterState};
 use crate::network::{
-    Allocation, GATEWAY, NetworkInterface, SecurityGroup, Subnet, Vpc, binding_objection,
+    Allocation, GATEWAY, NetworkInterface, SecurityGroup, Subnet, Vpc, binding_refusal_reason,
 };
 
 const VPC: Shape = Shape { sets: &["tags", "attributes"], ..Shape::PLAIN };
@@ -75,7 +75,7 @@ fn plan_subnet(draft: &mut Draft<'_>, mut merged: Merged<Subnet>, provider: Ipv4
         let before = Subnet { link, ..subnet.clone() };
         let (all, interfaces) = (draft.list(None)?, draft.list(Some(&subnet.scope()))?);
         if let Some(reason) =
-            binding_objection(&before, subnet.link.as_ref(), &all, &interfaces, provider)
+            binding_refusal_reason(&before, subnet.link.as_ref(), &all, &interfaces, provider)
         {
             *subnet = before;
             merged.flag(reason);

@@ -15,7 +15,7 @@ pub async fn bound_subnets(database: &Database) -> Result<Vec<Subnet>> {
 }
 
 /// Why `subnet` cannot get `link`, or cannot do without one. `all` are the subnets of every account.
-pub(crate) fn objection(
+pub(crate) fn refusal_reason(
     subnet: &Subnet,
     link: Option<&Link>,
     all: &[Subnet],
@@ -50,7 +50,7 @@ pub(crate) async fn bind_subnet(
     provider: Ipv4Net,
 ) -> Result<Option<String>> {
     let (all, interfaces) = (transaction.all().await?, transaction.list(&subnet.scope()).await?);
-    if let Some(reason) = objection(&subnet, link.as_ref(), &all, &interfaces, provider) {
+    if let Some(reason) = refusal_reason(&subnet, link.as_ref(), &all, &interfaces, provider) {
         return Ok(Some(reason));
     }
     match link.as_ref().and_then(|it| it.gateway) {
@@ -88,7 +88,8 @@ mod tests {
         });
         let hsm = [NetworkInterface::new(&own, [10, 1, 0, 4].into(), vec![], String::new())];
         let refuses = |link: Option<Link>, bound: &Subnet, provider| {
-            objection(&own, link.as_ref(), std::slice::from_ref(bound), &hsm, provider).is_some()
+            refusal_reason(&own, link.as_ref(), std::slice::from_ref(bound), &hsm, provider)
+                .is_some()
         };
         assert!(!refuses(Some(link("10.1.0.254")), &own, provider));
         assert!(refuses(Some(link("")), &other, provider) && refuses(Some(link("")), &own, block));

@@ -23,7 +23,7 @@ pub use self::addresses::{
 pub(crate) use self::addressing::Addressing;
 pub use self::bindings::bound_subnets;
 pub(crate) use self::bindings::{
-    GATEWAY, bind_subnet, objection as binding_objection, release_gateway,
+    GATEWAY, bind_subnet, refusal_reason as binding_refusal_reason, release_gateway,
 };
 pub use self::records::{Cidr, NetworkInterface, Peer, Rule, SecurityGroup, Subnet, Traffic, Vpc};
 pub(crate) use self::sources::{admitted_sources, range_of};

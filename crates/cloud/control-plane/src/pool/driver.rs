@@ -11,9 +11,9 @@ use casemate_sdk::provider::{Admission, Claim, Host};
 use super::PoolDriver;
 use super::hosts::{claim_named, takes_passphrase_lists};
 use super::orders::{Order, Task};
+use crate::context::credentials::current_passphrase;
 use crate::driver::{Addresses, Bootstrap, Driver, Inventory, Launch, PlacedHsm, Presence};
 use crate::network::{PROVIDER_POOL, allocations};
-use crate::site::credentials::current_passphrase;
 
 /// A daemon finishes its requests, and its service manager starts the next process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);

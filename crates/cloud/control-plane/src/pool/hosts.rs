@@ -11,9 +11,9 @@ use zeroize::Zeroizing;
 
 use super::config::{HostEntry, PoolConfig};
 use crate::config::HostingConfig;
+use crate::context::credentials::LiveCredentials;
+use crate::context::error::{Result, invalid};
 use crate::driver::{CLIENT_PORT, PEER_PORT, PROVIDER_PORT, TlsFiles};
-use crate::site::credentials::LiveCredentials;
-use crate::site::error::{Result, invalid};
 
 /// However many callers need them, the hosts are asked at most this often.
 const SURVEY_AGE_MAX: Duration = Duration::from_millis(500);
@@ -28,8 +28,8 @@ pub(super) type Survey = Vec<(HostEntry, std::result::Result<Host, String>)>;
 pub struct Hosts {
     pub(super) config: PoolConfig,
     pub(super) credentials: LiveCredentials,
-    /// By host, the generation of the installation CA under which it last answered.
-    generations: Mutex<BTreeMap<Ipv4Addr, usize>>,
+    /// By host, the version of the installation CA under which it last answered.
+    ca_versions: Mutex<BTreeMap<Ipv4Addr, usize>>,
     survey: Mutex<Option<(Instant, Arc<Survey>)>>,
 }
 
@@ -81,7 +81,7 @@ impl Hosts {
     /// Reads the credentials. It contacts no host.
     pub fn new(config: PoolConfig, hosting: &HostingConfig) -> Result<Self> {
         let credentials = LiveCredentials::read(&hosting.credentials_file())?;
-        Ok(Self { config, credentials, generations: Mutex::default(), survey: Mutex::default() })
+        Ok(Self { config, credentials, ca_versions: Mutex::default(), survey: Mutex::default() })
     }
 
     /// The configuration of a host, with a new key for its provider port. An appliance gets only
@@ -102,7 +102,7 @@ impl Hosts {
 
     /// Completes a `[provider]` table with a new key and a certificate for `name`.
     pub(super) fn with_identity(&self, head: &str, name: &str) -> Result<Zeroizing<String>> {
-        let authority = self.credentials.ca(self.credentials.generation())?;
+        let authority = self.credentials.ca(self.credentials.ca_version())?;
         let TlsFiles { ca, certificate, key } = authority.host_identity(name)?;
         let parts =
             ["ca = '''\n", &ca, "'''\ncertificate = '''\n", &certificate, "'''\nkey = '''\n"];
@@ -133,43 +133,43 @@ impl Hosts {
             .ok_or_else(|| invalid(format!("{address} is not in `pool.hosts`")))
     }
 
-    fn open(&self, address: Ipv4Addr, generation: usize) -> io::Result<Connection> {
+    fn open(&self, address: Ipv4Addr, ca_version: usize) -> io::Result<Connection> {
         let (name, port) = (certificate_name(address), (address, PROVIDER_PORT).into());
         self.credentials
-            .ca(generation)
+            .ca(ca_version)
             .and_then(|ca| ca.connect(&name, port))
             .map_err(io::Error::other)
     }
 
-    fn generation(&self, address: Ipv4Addr) -> Option<usize> {
-        let seen = lock(&self.generations).get(&address).copied();
+    fn ca_version(&self, address: Ipv4Addr) -> Option<usize> {
+        let seen = lock(&self.ca_versions).get(&address).copied();
         seen.filter(|it| self.credentials.trusted_authorities().contains(it))
     }
 
     /// Whether a host's configuration dates from before a rotation of the installation CA.
     pub(super) fn is_outdated(&self, address: Ipv4Addr) -> bool {
-        self.generation(address).is_some_and(|it| it < self.credentials.generation())
+        self.ca_version(address).is_some_and(|it| it < self.credentials.ca_version())
     }
 
     /// Prepares a connection for the claim `name`.
     pub(super) fn connect(&self, address: Ipv4Addr, name: &str) -> io::Result<Connection> {
         // A host may already have a CA that these credentials only announce.
         let has_several_authorities = self.credentials.trusted_authorities().end > 1;
-        if has_several_authorities && self.generation(address).is_none() {
+        if has_several_authorities && self.ca_version(address).is_none() {
             drop(self.describe(address));
         }
-        let generation = self.generation(address).unwrap_or_else(|| self.credentials.generation());
-        Ok(self.open(address, generation)?.for_claim(name))
+        let ca_version = self.ca_version(address).unwrap_or_else(|| self.credentials.ca_version());
+        Ok(self.open(address, ca_version)?.for_claim(name))
     }
 
     /// Asks one host now. A host that has been seen under a CA is never trusted under an older one.
     pub(super) fn describe(&self, address: Ipv4Addr) -> io::Result<Host> {
         let mut failure = None;
-        let oldest = self.generation(address).unwrap_or_default();
-        for generation in self.credentials.trusted_authorities().rev().filter(|it| *it >= oldest) {
-            let error = match self.open(address, generation)?.describe_host() {
+        let oldest = self.ca_version(address).unwrap_or_default();
+        for ca_version in self.credentials.trusted_authorities().rev().filter(|it| *it >= oldest) {
+            let error = match self.open(address, ca_version)?.describe_host() {
                 Ok(host) => {
-                    lock(&self.generations).insert(address, generation);
+                    lock(&self.ca_versions).insert(address, ca_version);
                     return Ok(host);
                 }
                 Err(error) => error,
@@ -204,7 +204,7 @@ impl Hosts {
     /// A host takes the source of any request on its provider port for a front end's address.
     pub(super) fn introduce(self: &Arc<Self>, addresses: &[Ipv4Addr]) {
         let (pending, done) = std::sync::mpsc::channel::<()>();
-        for &address in addresses.iter().filter(|it| self.generation(**it).is_none()) {
+        for &address in addresses.iter().filter(|it| self.ca_version(**it).is_none()) {
             let (hosts, pending) = (Arc::clone(self), pending.clone());
             let thread = std::thread::Builder::new().name("survey".into());
             drop(thread.spawn(move || drop((hosts.describe(address), pending))));

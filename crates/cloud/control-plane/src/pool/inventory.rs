@@ -17,7 +17,7 @@ use crate::network::{PROVIDER_POOL, allocations};
 
 impl PoolDriver {
     /// Why a host that answers gets no new claim.
-    fn objection(&self, entry: &HostEntry, host: &Host) -> Option<String> {
+    fn refusal_reason(&self, entry: &HostEntry, host: &Host) -> Option<String> {
         if host.attested != entry.attested {
             Some("its entry in `pool.hosts` has the wrong `attested`".into())
         } else if self.hosts.is_outdated(entry.address) {
@@ -84,7 +84,8 @@ impl Inventory for PoolDriver {
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy> {
         let survey = self.hosts.survey();
         let free = survey.iter().filter(|(entry, host)| {
-            let is_free = |it: &Host| it.claim.is_none() && self.objection(entry, it).is_none();
+            let is_free =
+                |it: &Host| it.claim.is_none() && self.refusal_reason(entry, it).is_none();
             entry.attested == terms.is_some() && host.as_ref().is_ok_and(is_free)
         });
         let mut free: Vec<_> = free.map(|(entry, _)| entry.clone()).collect();
@@ -134,7 +135,7 @@ impl Inventory for PoolDriver {
             let daemon = host.and_then(|it| Some(it.claim.as_ref()?.name.clone()));
             let fault = match answer {
                 Ok(host) if host.failure.is_empty() || daemon.is_none() => {
-                    self.objection(entry, host)
+                    self.refusal_reason(entry, host)
                 }
                 Ok(Host { failure: cause, .. }) | Err(cause) => Some(cause.clone()),
             };

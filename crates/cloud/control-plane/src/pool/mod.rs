@@ -4,7 +4,7 @@
 
 mod admissions;
 mod config;
-mod courier;
+mod delivery_thread;
 pub(crate) mod drains;
 mod driver;
 mod hosts;

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::PoolDriver;
 use super::admissions::{KeyStores, Wanted};
-use super::courier::Courier;
+use super::delivery_thread::DeliveryThread;
 use super::hosts::{Hosts, claim_named, filters_sources};
 use super::relays::Tables;
 use crate::driver::{NetworkReport, PlacedHsm, Reachability, RelayReport};
@@ -37,9 +37,9 @@ pub(super) struct Publisher {
     changes: [watch::Receiver<()>; 2],
     reading: Option<Reading>,
     /// Each answers whether its host filters.
-    hosts: BTreeMap<(String, Ipv4Addr), Courier<Wanted, bool>>,
+    hosts: BTreeMap<(String, Ipv4Addr), DeliveryThread<Wanted, bool>>,
     /// Each answers with its links' faults, and whether its CA is outdated.
-    relays: BTreeMap<Ipv4Addr, Courier<Table, (Faults, bool)>>,
+    relays: BTreeMap<Ipv4Addr, DeliveryThread<Table, (Faults, bool)>>,
 }
 
 fn deliver_admissions(
@@ -79,10 +79,10 @@ fn deliver_tables(
     move |table| {
         let trusted =
             kept.take().filter(|(_, it)| hosts.credentials.trusted_authorities().contains(it));
-        let (mut relay, generation) = trusted.map_or_else(|| hosts.connect_relay(address), Ok)?;
+        let (mut relay, ca_version) = trusted.map_or_else(|| hosts.connect_relay(address), Ok)?;
         let faults = relay.send(table)?;
-        kept = Some((relay, generation));
-        Ok((faults, generation < hosts.credentials.generation()))
+        kept = Some((relay, ca_version));
+        Ok((faults, ca_version < hosts.credentials.ca_version()))
     }
 }
 
@@ -127,13 +127,14 @@ impl Publisher {
         let (mut former, mut faults) = (std::mem::take(&mut self.hosts), BTreeMap::new());
         for (hsm, wanted) in reading.hsms.iter().zip(&reading.admissions) {
             let key = (hsm.daemon.clone(), hsm.host);
-            let start = || Courier::start(deliver_admissions(Arc::clone(hosts), key.clone()));
-            let mut courier = former.remove(&key).map_or_else(start, Ok)?;
-            match wanted.as_ref().map_err(Clone::clone).and_then(|it| courier.offer(it)) {
+            let start =
+                || DeliveryThread::start(deliver_admissions(Arc::clone(hosts), key.clone()));
+            let mut thread = former.remove(&key).map_or_else(start, Ok)?;
+            match wanted.as_ref().map_err(Clone::clone).and_then(|it| thread.offer(it)) {
                 Ok(filters) => filtering.extend(filters.then(|| hsm.daemon.clone())),
                 Err(fault) => drop(faults.insert(hsm.daemon.clone(), fault)),
             }
-            self.hosts.insert(key, courier);
+            self.hosts.insert(key, thread);
         }
         for daemon in reading.tables.iter().flat_map(|it| &it.unbound) {
             faults.insert(daemon.clone(), "its subnet is not bound to a link".into());
@@ -147,16 +148,16 @@ impl Publisher {
         address: Ipv4Addr,
         table: &Table,
     ) -> io::Result<(Option<String>, Faults)> {
-        let courier = match self.relays.entry(address) {
+        let thread = match self.relays.entry(address) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                entry.insert(Courier::start(deliver_tables(Arc::clone(hosts), address))?)
+                entry.insert(DeliveryThread::start(deliver_tables(Arc::clone(hosts), address))?)
             }
         };
         let outdated = format!(
             "it trusts a former installation CA: give it a new `casemate-cloud pool relay-config {address}`"
         );
-        Ok(match courier.offer(table) {
+        Ok(match thread.offer(table) {
             Ok((links, is_outdated)) => (is_outdated.then_some(outdated), links.clone()),
             Err(fault) => (Some(fault), Faults::new()),
         })
@@ -232,7 +233,7 @@ impl Reachability for PoolDriver {
     }
 
     fn relays_are_current(&self) -> Vec<(Ipv4Addr, io::Result<bool>)> {
-        let is_current = |(_, generation)| generation == self.hosts.credentials.generation();
+        let is_current = |(_, ca_version)| ca_version == self.hosts.credentials.ca_version();
         let addresses = self.hosts.config.relays.iter().map(|it| it.address);
         addresses.map(|it| (it, self.hosts.connect_relay(it).map(is_current))).collect()
     }

@@ -10,10 +10,10 @@ use ipnet::Ipv4Net;
 use zeroize::Zeroizing;
 
 use super::hosts::Hosts;
+use crate::context::error::{Result, invalid};
+use crate::context::pki::dns_name;
 use crate::driver::PlacedHsm;
 use crate::network::{NetworkInterface, Subnet, bound_subnets};
-use crate::site::error::{Result, invalid};
-use crate::site::pki::dns_name;
 
 fn certificate_name(address: Ipv4Addr) -> String {
     format!("relay-{address}").replace('.', "-")
@@ -31,14 +31,14 @@ impl Hosts {
         self.with_identity(&head, &certificate_name(address))
     }
 
-    /// Also returns the generation of the installation CA that the relay has.
+    /// Also returns the version of the installation CA that the relay has.
     pub(super) fn connect_relay(&self, address: Ipv4Addr) -> io::Result<(Controller, usize)> {
         let mut result = Err(io::ErrorKind::InvalidData.into());
-        for generation in self.credentials.trusted_authorities().rev() {
-            let own = self.credentials.ca(generation).and_then(|ca| ca.controller_identity());
+        for ca_version in self.credentials.trusted_authorities().rev() {
+            let own = self.credentials.ca(ca_version).and_then(|ca| ca.controller_identity());
             let name = dns_name(&certificate_name(address));
             result = Controller::connect(address, name, &own.map_err(io::Error::other)?)
-                .map(|it| (it, generation));
+                .map(|it| (it, ca_version));
             if !result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::InvalidData) {
                 break;
             }

@@ -21,12 +21,12 @@ use self::resting::RestingClusters;
 use self::retention::Retention;
 use self::worker::{Job, Shared, Worker};
 use crate::clusters::census::Census;
+use crate::context::error::Result;
 use crate::deletions::Deletions;
 use crate::hosts::PoolHosts;
 use crate::maintenance::Maintenance;
 use crate::mirror::Table;
 use crate::model::{Cluster, ClusterState};
-use crate::site::error::Result;
 
 pub(crate) const LEASE: &str = "reconciler";
 pub(crate) const LEASE_TERM: Duration = Duration::from_secs(6);
@@ -54,7 +54,7 @@ impl Reconciler {
         drop(census.reserve_unknown());
 
         let retention = Retention {
-            site: Arc::clone(&passes.site),
+            context: Arc::clone(&passes.context),
             clusters: Arc::clone(&passes.clusters),
             backups: Arc::clone(&passes.backups),
             deletions,
@@ -79,10 +79,10 @@ impl Reconciler {
         let thread = std::thread::Builder::new().name("reconciler".into());
         let thread = thread.spawn(|| supervisor.run())?;
 
-        let site = &shared.passes.site;
-        let mut changes = site.database.watch(&[Cluster::TABLE]);
+        let context = &shared.passes.context;
+        let mut changes = context.database.watch(&[Cluster::TABLE]);
         let sleeper = thread.thread().clone();
-        site.runtime.spawn(async move {
+        context.runtime.spawn(async move {
             while changes.changed().await.is_ok() {
                 sleeper.unpark();
             }
@@ -119,17 +119,17 @@ impl Supervisor {
         self.workers.values().for_each(Worker::wake);
         self.workers.into_values().for_each(Worker::join);
         self.shared.maintenance.lease.extend(Instant::now());
-        let site = &self.shared.passes.site;
-        if let Err(error) = site.run(site.database.release_lease(LEASE, &self.holder)) {
+        let context = &self.shared.passes.context;
+        if let Err(error) = context.run(context.database.release_lease(LEASE, &self.holder)) {
             tracing::warn!(%error, "cannot release the reconciler's lease");
         }
     }
 
     fn renew_lease(&self) -> Result<()> {
-        let (site, left) = (&self.shared.passes.site, self.shared.lease_left());
+        let (context, left) = (&self.shared.passes.context, self.shared.lease_left());
         let expires = Instant::now() + LEASE_TERM;
         if left + TICK <= LEASE_TERM
-            && site.run(site.database.acquire_lease(LEASE, &self.holder, LEASE_TERM))?
+            && context.run(context.database.acquire_lease(LEASE, &self.holder, LEASE_TERM))?
         {
             if left.is_zero() {
                 tracing::info!(holder = self.holder, "this front end runs the reconciler");
@@ -147,8 +147,8 @@ impl Supervisor {
         if self.shared.lease_left().is_zero() {
             return Ok(());
         }
-        let Passes { site, clusters: hosted, .. } = &*self.shared.passes;
-        let table = site.run(hosted.cluster_table.read())?;
+        let Passes { context, clusters: hosted, .. } = &*self.shared.passes;
+        let table = context.run(hosted.cluster_table.read())?;
         let clusters =
             Vec::from_iter(table.records().filter(|it| it.state != ClusterState::Deleted));
         let services = hosted.wanted_service_clusters()?;
@@ -156,7 +156,7 @@ impl Supervisor {
         let ids: Vec<_> = ids.cloned().collect();
         let services = services.into_iter().map(Job::Service);
         let tenants = clusters.iter().map(|cluster| Job::Tenant(cluster.id.clone()));
-        let network = site.driver.inventory().map(|_| Job::Network);
+        let network = context.driver.inventory().map(|_| Job::Network);
         for job in
             [Job::Census, Job::Retention].into_iter().chain(network).chain(services).chain(tenants)
         {

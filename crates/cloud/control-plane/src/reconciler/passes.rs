@@ -11,11 +11,11 @@ use crate::backups::Backups;
 use crate::backups::copies::Copies;
 use crate::clusters::Clusters;
 use crate::clusters::hand_over::HandOvers;
-use crate::site::Site;
+use crate::context::Context;
 
 /// What a pass works with.
 pub(crate) struct Passes {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     pub(crate) clusters: Arc<Clusters>,
     pub(crate) access: Arc<ServiceAccess>,
     pub(crate) clock: Arc<AgreedClock>,

@@ -11,13 +11,13 @@ use super::passes::Passes;
 use super::tenant::{self, Records};
 use crate::backups::copies::RestoreHistory;
 use crate::clusters::hand_over::HandOver;
+use crate::context::error::Result;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::plan::Recipient;
 use crate::deployment::record::Deployment;
 use crate::deployment::report::Report;
 use crate::model::Cluster;
 use crate::network::Allocation;
-use crate::site::error::Result;
 
 pub(super) struct RestingClusters {
     passes: Arc<Passes>,
@@ -27,7 +27,7 @@ pub(super) struct RestingClusters {
 
 impl RestingClusters {
     pub(super) fn new(passes: &Arc<Passes>) -> Self {
-        let site = &passes.site;
+        let context = &passes.context;
         let mut rules = vec![
             (Cluster::TABLE, Evict::Id),
             (Deployment::TABLE, Evict::Id),
@@ -35,9 +35,9 @@ impl RestingClusters {
             (HandOver::TABLE, Evict::All),
         ];
         // These mark the drained hosts.
-        rules.extend(site.driver.inventory().map(|_| (Allocation::TABLE, Evict::All)));
+        rules.extend(context.driver.inventory().map(|_| (Allocation::TABLE, Evict::All)));
 
-        Self { passes: Arc::clone(passes), records: Cache::new(&site.database, 0, &rules) }
+        Self { passes: Arc::clone(passes), records: Cache::new(&context.database, 0, &rules) }
     }
 
     /// Makes the cluster's next pass an ordinary one.

@@ -19,12 +19,12 @@ use crate::access::service::{CONTROL_PLANE_USER, KMS_USER, SEALING_KEY, SECRETS_
 use crate::backups::lineage::Position;
 use crate::backups::service::BackupFiles;
 use crate::clusters::{FIRST_SERVICE_CLUSTER, ServiceCluster};
+use crate::context::error::{Result, invalid};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::View;
-use crate::deployment::plan::{ClusterKind, Custodian, Plan, Recipient, with_witness};
+use crate::deployment::plan::{ClusterKind, ClusterResources, Plan, Recipient, with_witness};
 use crate::deployment::record::Slot;
 use crate::deployment::report::{IDLE_PAUSE, Overall, Report, start_up_pause};
-use crate::site::error::{Result, invalid};
 use crate::{deployment, files};
 
 /// Every KMS key depends on these backups, so they are taken more often than customers'.
@@ -39,8 +39,8 @@ pub(crate) struct Service<'a> {
 
 impl Service<'_> {
     pub(crate) fn reconcile(&self, may_upgrade: bool, monitor: &mut Monitor) -> Result<Report> {
-        let site = &self.passes.site;
-        let set_up = site.run(site.database.get::<ServiceCluster>(self.name))?.is_some();
+        let context = &self.passes.context;
+        let set_up = context.run(context.database.get::<ServiceCluster>(self.name))?.is_some();
         if !set_up
             && self.passes.clusters.deployment(self.name)?.revision == 0
             && !self.files().list(None)?.is_empty()
@@ -51,7 +51,7 @@ impl Service<'_> {
                 self.name
             )));
         }
-        let mut report = deployment::reconcile(site, &self.plan(may_upgrade)?, self, monitor)?;
+        let mut report = deployment::reconcile(context, &self.plan(may_upgrade)?, self, monitor)?;
         if let Some(view) =
             report.view.as_ref().filter(|it| !set_up && !it.health.authority.is_empty())
             && self.set_up(view, report.overall, monitor)?
@@ -64,7 +64,7 @@ impl Service<'_> {
     }
 
     pub(crate) fn plan(&self, may_upgrade: bool) -> Result<Plan> {
-        let config = &self.passes.site.config;
+        let config = &self.passes.context.config;
         let zones = ["a", "b", "c"].map(String::from);
         let slots =
             (1..=config.service_hsms).zip(zones.iter().cycle()).map(|(number, zone)| Slot {
@@ -77,11 +77,11 @@ impl Service<'_> {
         Ok(Plan {
             id: self.name.to_owned(),
             kind: ClusterKind::Service,
-            recipient: Recipient::recovery(&self.passes.site.credentials)?,
+            recipient: Recipient::recovery(&self.passes.context.credentials)?,
             attested: None,
             ending: false,
             account: None,
-            fips: self.passes.site.credentials.fips_mode,
+            fips: self.passes.context.credentials.fips_mode,
             slots: with_witness(self.name, slots.collect(), &zones),
             backup_interval: Duration::from_secs(seconds),
             may_upgrade,
@@ -91,27 +91,27 @@ impl Service<'_> {
 
     /// Takes the next of the steps that a customer would take; returns whether one was due.
     fn set_up(&self, view: &View, overall: Overall, monitor: &mut Monitor) -> Result<bool> {
-        let site = &self.passes.site;
+        let context = &self.passes.context;
         let id =
             ClusterId::from_bytes(view.status.cluster.as_slice().try_into().unwrap_or_default());
         let cluster = ServiceCluster { name: self.name.to_owned(), cluster_id: id.to_string() };
-        let hsm = monitor.connection(site, &view.from)?;
+        let hsm = monitor.connection(context, &view.from)?;
         match view.lifecycle() {
             Some(Lifecycle::Uninitialized) => {
-                let root = &site.credentials.service_root;
+                let root = &context.credentials.service_root;
                 let certificate = root.sign_request(&hsm.certificate_request()?)?;
                 hsm.initialize(&certificate, &root.certificate)?;
             }
             Some(Lifecycle::Initialized) => {
                 let admin = Admin::connect(self.passes.access.client_config(&cluster)?);
-                admin.activate(&site.credentials.service_admin_password, None)?;
+                admin.activate(&context.credentials.service_admin_password, None)?;
             }
             Some(Lifecycle::Active) if overall == Overall::Converged => {
                 self.create_users_and_keys(&cluster)?;
                 let (file, link) =
-                    deployment::take_backup(&site.config.directory, hsm, &view.health)?;
+                    deployment::take_backup(&context.config.directory, hsm, &view.health)?;
                 self.store_backup(file, &link, &view.health)?;
-                site.run(site.database.put(&cluster))?;
+                context.run(context.database.put(&cluster))?;
                 tracing::info!(cluster = %self.name, %id, "the service cluster is ready");
             }
             _ => return Ok(false),
@@ -120,8 +120,8 @@ impl Service<'_> {
     }
 
     fn create_users_and_keys(&self, cluster: &ServiceCluster) -> Result<()> {
-        let Passes { site, access, .. } = self.passes;
-        let password = &site.credentials.service_admin_password;
+        let Passes { context, access, .. } = self.passes;
+        let password = &context.credentials.service_admin_password;
         let credentials = Credentials::new("admin", password).with_role(Role::Admin);
         let admin = Admin::log_in(access.client_config(cluster)?, credentials)?;
         let existing = admin.users()?;
@@ -158,17 +158,17 @@ impl Service<'_> {
     }
 
     fn files(&self) -> BackupFiles<'_> {
-        BackupFiles::of(&self.passes.site, self.name)
+        BackupFiles::of(&self.passes.context, self.name)
     }
 }
 
-impl Custodian for Service<'_> {
+impl ClusterResources for Service<'_> {
     fn passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
         self.passes.access.service_passphrase(instance)
     }
 
     fn escrow_key(&self) -> Result<Vec<u8>> {
-        self.passes.site.credentials.recovery_key()
+        self.passes.context.credentials.recovery_key()
     }
 
     fn store_backup(&self, backup: File, link: &Link, _source: &Health) -> Result<String> {

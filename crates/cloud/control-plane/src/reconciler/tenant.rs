@@ -15,17 +15,17 @@ use super::tenant_status::{self, custody};
 use crate::backups::copies::RestoreHistory;
 use crate::backups::tenant as tenant_backups;
 use crate::clusters::adoption;
+use crate::context::error::{HostingError, Result, invalid};
+use crate::context::{Context, pki};
 use crate::deployment::Stored;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::{Unknown, View};
-use crate::deployment::plan::{ClusterKind, Custodian, Plan, Recipient, with_witness};
+use crate::deployment::plan::{ClusterKind, ClusterResources, Plan, Recipient, with_witness};
 use crate::deployment::record::{Deployment, LastBackup, Slot};
 use crate::deployment::report::{Condition, Problem, Report};
 use crate::driver::Inventory;
 use crate::model::{Backup, Cluster, ClusterState, Custody, HsmState, Mode};
 use crate::network::PROVIDER_POOL;
-use crate::site::error::{HostingError, Result, invalid};
-use crate::site::{Site, pki};
 use crate::{deployment, network};
 
 /// Activation happens on the HSM, and scripts expect the API to show it promptly.
@@ -43,13 +43,13 @@ pub(crate) fn reconcile(
     recipient: Recipient,
     monitor: &mut Monitor,
 ) -> Result<Option<Report>> {
-    let site = &passes.site;
-    let cluster = site.run(site.database.get::<Cluster>(id))?;
+    let context = &passes.context;
+    let cluster = context.run(context.database.get::<Cluster>(id))?;
     let Some(cluster) = cluster.filter(|it| it.state != ClusterState::Deleted) else {
         return Ok(None);
     };
     if cluster.state == ClusterState::CreateInProgress {
-        adopt_source_backup(site, &cluster)?;
+        adopt_source_backup(context, &cluster)?;
     }
     let tenant = Tenant { passes, cluster };
     let mut plan = tenant.plan(may_upgrade, recipient);
@@ -60,7 +60,7 @@ pub(crate) fn reconcile(
     if history.is_err() {
         plan.slots.clear();
     }
-    let mut report = deployment::reconcile(site, &plan, &tenant, monitor)?;
+    let mut report = deployment::reconcile(context, &plan, &tenant, monitor)?;
     let notice = history.map(|it| it.notice()).unwrap_or_else(|error| {
         report.advice = Some(WAITS_FOR_STORE.into());
         report.problem = Some(Problem { step: "choose-copy", error });
@@ -74,7 +74,7 @@ pub(crate) fn reconcile(
 
     let next = tenant.conclude(&mut report, notice, monitor)?;
     if next != tenant.cluster {
-        site.run(publish(site, &tenant.cluster, &next))?;
+        context.run(publish(context, &tenant.cluster, &next))?;
     }
     Ok(Some(report))
 }
@@ -88,10 +88,10 @@ pub(super) struct Records {
 
 impl Records {
     pub(super) fn read(passes: &Passes, id: &str) -> Result<Option<Self>> {
-        let site = &passes.site;
-        let Some(cluster) = site.run(site.database.get(id))? else { return Ok(None) };
-        let stored = Stored::read(site, id)?;
-        let history = site.run(site.database.get(id))?.unwrap_or_default();
+        let context = &passes.context;
+        let Some(cluster) = context.run(context.database.get(id))? else { return Ok(None) };
+        let stored = Stored::read(context, id)?;
+        let history = context.run(context.database.get(id))?.unwrap_or_default();
         Ok(Some(Self { cluster, stored, history }))
     }
 }
@@ -107,7 +107,7 @@ pub(super) fn inspect(
 ) -> Result<Option<Report>> {
     let tenant = Tenant { passes, cluster: records.cluster.clone() };
     let plan = tenant.plan(may_upgrade, recipient);
-    let report = deployment::inspect(&passes.site, &plan, &tenant, &records.stored, monitor)?;
+    let report = deployment::inspect(&passes.context, &plan, &tenant, &records.stored, monitor)?;
     let Some(mut report) = report else { return Ok(None) };
 
     let lifecycle = report.view.as_ref().and_then(View::lifecycle);
@@ -121,10 +121,10 @@ pub(super) fn inspect(
 }
 
 /// From here on the deployment keeps the backup's content alive, even if its owner deletes it.
-fn adopt_source_backup(site: &Site, cluster: &Cluster) -> Result<()> {
+fn adopt_source_backup(context: &Context, cluster: &Cluster) -> Result<()> {
     let Some(source) = &cluster.source_backup else { return Ok(()) };
-    site.runtime.block_on(async {
-        let mut transaction = site.database.begin().await?;
+    context.runtime.block_on(async {
+        let mut transaction = context.database.begin().await?;
         if transaction.get::<Deployment>(&cluster.id).await?.is_none() {
             let found = transaction.get::<Backup>(source).await?;
             let content =
@@ -139,8 +139,12 @@ fn adopt_source_backup(site: &Site, cluster: &Cluster) -> Result<()> {
 }
 
 /// Stores `next`, unless an API call has changed the record; that call triggers another pass.
-async fn publish(site: &Site, before: &Cluster, next: &Cluster) -> casemate_database::Result<()> {
-    let mut transaction = site.database.begin().await?;
+async fn publish(
+    context: &Context,
+    before: &Cluster,
+    next: &Cluster,
+) -> casemate_database::Result<()> {
+    let mut transaction = context.database.begin().await?;
     if transaction.get::<Cluster>(&before.id).await?.as_ref() != Some(before) {
         return Ok(());
     }
@@ -192,7 +196,9 @@ impl Tenant<'_> {
             account: Some(cluster.account.clone()),
             fips: cluster.mode == Mode::Fips,
             slots: with_witness(&cluster.id, wanted.map(Slot::from).collect(), &zones),
-            backup_interval: Duration::from_secs(self.passes.site.config.backup_interval_seconds),
+            backup_interval: Duration::from_secs(
+                self.passes.context.config.backup_interval_seconds,
+            ),
             may_upgrade,
             lacks_recovery_key: false,
         }
@@ -233,7 +239,7 @@ impl Tenant<'_> {
         }
 
         tenant_status::apply(&mut next, report);
-        let machines = self.passes.site.driver.inventory().map(Inventory::machines);
+        let machines = self.passes.context.driver.inventory().map(Inventory::machines);
         tenant_status::note_hosts(&mut next, report, machines.as_ref());
         if next.state == ClusterState::Active && next.state_message.is_empty() {
             next.state_message = notice.unwrap_or_default();
@@ -243,15 +249,15 @@ impl Tenant<'_> {
 
     /// Publishes the CSR, and later installs the customer's certificate. Returns whether it acted.
     fn certify(&self, next: &mut Cluster, view: &View, monitor: &mut Monitor) -> Result<bool> {
-        let site = &self.passes.site;
+        let context = &self.passes.context;
         if view.lifecycle() != Some(Lifecycle::Uninitialized) || view.health.closed {
             return Ok(false);
         }
-        let hsm = monitor.connection(site, &view.from)?;
+        let hsm = monitor.connection(context, &view.from)?;
         // Compared each time, because deleting the only HSM before activation discards its key.
         let csr = hsm.certificate_request()?;
         if next.certificates.cluster_csr.as_ref() != Some(&csr) {
-            let keys = &site.credentials;
+            let keys = &context.credentials;
             tenant_status::uninitialize(next, "");
             next.certificates =
                 pki::attest(csr, &view.from.slot.id, &keys.provider_root, &keys.manufacturer_root)?;
@@ -279,7 +285,7 @@ impl Tenant<'_> {
     }
 }
 
-impl Custodian for Tenant<'_> {
+impl ClusterResources for Tenant<'_> {
     fn passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
         self.passes.access.tenant_passphrase(instance)
     }
@@ -290,16 +296,16 @@ impl Custodian for Tenant<'_> {
 
     fn store_backup(&self, backup: File, link: &Link, source: &Health) -> Result<String> {
         self.passes.copies.note_backup(&self.cluster.id, link, source)?;
-        tenant_backups::store(&self.passes.site, &self.new_backup(source)?, backup)
+        tenant_backups::store(&self.passes.context, &self.new_backup(source)?, backup)
     }
 
     fn repeat_backup(&self, name: &str, source: &Health) -> Result<()> {
         let record = Backup { content: name.into(), ..self.new_backup(source)? };
-        tenant_backups::store_sharing(&self.passes.site, &record)
+        tenant_backups::store_sharing(&self.passes.context, &record)
     }
 
     fn open_backup(&self, name: &str) -> Result<File> {
-        tenant_backups::open(&self.passes.site, name)
+        tenant_backups::open(&self.passes.context, name)
     }
 
     fn note_damage(&self, name: &str) -> Result<()> {
@@ -311,7 +317,7 @@ impl Custodian for Tenant<'_> {
     }
 
     fn enlist(&self, daemon: &Unknown) -> Result<()> {
-        adoption::enlist(&self.passes.site, &self.cluster.id, daemon)
+        adoption::enlist(&self.passes.context, &self.cluster.id, daemon)
     }
 
     fn unlock_backup(&self, header: &[u8], target: &JoinRequest) -> Result<Option<Vec<u8>>> {
@@ -319,7 +325,7 @@ impl Custodian for Tenant<'_> {
             return Ok(None);
         }
         let (mut service, health) = self.passes.clusters.escrow_holder()?;
-        let authority = self.passes.site.credentials.pinned_authority(&health.authority)?;
+        let authority = self.passes.context.credentials.pinned_authority(&health.authority)?;
         match service.rewrap(header, target, &authority) {
             Err(ProviderError::Refused(Refusal::BackupNotEscrowed)) => Ok(None),
             key => Ok(Some(key?)),

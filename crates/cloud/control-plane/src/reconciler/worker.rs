@@ -11,13 +11,13 @@ use super::resting::RestingClusters;
 use super::retention::Retention;
 use crate::clusters::FIRST_SERVICE_CLUSTER;
 use crate::clusters::census::Census;
+use crate::context::error::{Result, invalid};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::Unknown;
 use crate::deployment::plan::Recipient;
 use crate::deployment::report::{IDLE_PAUSE, Overall, Problem, Report};
 use crate::hosts::PoolHosts;
 use crate::maintenance::Maintenance;
-use crate::site::error::{Result, invalid};
 
 const RETENTION_PAUSE: Duration = Duration::from_secs(600);
 const CENSUS_PAUSE: Duration = Duration::from_secs(5);
@@ -147,10 +147,10 @@ fn take_census(shared: &Shared, before: Option<Vec<Unknown>>) -> Result<Outcome>
         tracing::warn!(instance = %daemon.name, "keeping a daemon that the database does not know");
     }
     shared.findings().unknown = Some(unknown);
-    let site = &shared.passes.site;
+    let context = &shared.passes.context;
     let records = shared.passes.clusters.deployments()?;
     let rotations =
-        records.iter().flat_map(|it| &it.instances).map(|it| site.driver.rotate_log(&it.name));
+        records.iter().flat_map(|it| &it.instances).map(|it| context.driver.rotate_log(&it.name));
     let failure = rotations.fold(None, |first, result| first.or_else(|| result.err()));
     let failure = failure.map(|error| Problem { step: "rotate-log", error: error.into() });
     let hosts = shared.hosts.catch_up().map_err(Problem::in_step("catch-up"));

@@ -6,10 +6,10 @@ use casemate_sdk::provider::Stage;
 
 use super::Rotation;
 use crate::clusters::is_service_cluster;
+use crate::context::error::Result;
 use crate::deployment::monitor::Monitor;
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::driver::Inventory;
-use crate::site::error::Result;
 
 /// Something to which the old credentials may still give access.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Rotation {
             found.push(Leftover::for_operator(daemon.name, what));
         }
 
-        if let Some(pool) = self.site.driver.inventory() {
+        if let Some(pool) = self.context.driver.inventory() {
             found.extend(outdated_hosts(pool)?);
             found.extend(outdated_relays(pool));
         }
@@ -76,13 +76,13 @@ impl Rotation {
     /// A daemon that was started under the new CA got the new passphrase too, and has sealed its
     /// disk again once it is past its start.
     fn leftover_of(&self, record: &Deployment, escrow_key: &[u8]) -> Result<Option<String>> {
-        let credentials = &**self.site.credentials;
-        let seen = Monitor::default().poll(&self.site, record)?;
+        let credentials = &**self.context.credentials;
+        let seen = Monitor::default().poll(&self.context, record)?;
 
         for instance in &record.instances {
             let name = &instance.name;
             let health = seen.reading(instance).health.as_ref();
-            if instance.authority < credentials.generation() {
+            if instance.authority < credentials.ca_version() {
                 return Ok(Some(format!(
                     "{name} has the old CA and passphrase until it restarts, which needs all \
                      members healthy"
@@ -107,23 +107,23 @@ impl Rotation {
 
     /// Corrects a database that is older than the last restart of daemons under a new CA.
     pub fn record_current_authority(&self) -> Result<()> {
-        let site = &self.site;
+        let context = &self.context;
         // A pool finds each host's CA by itself.
-        if site.driver.inventory().is_some() {
+        if context.driver.inventory().is_some() {
             return Ok(());
         }
 
-        let authority = site.credentials.generation();
+        let authority = context.credentials.ca_version();
         for record in self.clusters.deployments()? {
             let has_moved = |it: &&Instance| {
-                let connection = || site.connect(&it.name, it.provider_ip, authority);
+                let connection = || context.connect(&it.name, it.provider_ip, authority);
                 it.authority < authority && connection().is_ok_and(|mut it| it.health().is_ok())
             };
             let moved =
                 Vec::from_iter(record.instances.iter().filter(has_moved).map(|it| &it.name));
 
             if !moved.is_empty() {
-                site.run(site.database.update(&record.id, |stored: &mut Deployment| {
+                context.run(context.database.update(&record.id, |stored: &mut Deployment| {
                     stored.revision += 1;
                     let instances = stored.instances.iter_mut();
                     instances

@@ -13,17 +13,17 @@ pub use self::recipients::Recipients;
 use crate::access::service::ServiceAccess;
 use crate::clusters::census::Census;
 use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER};
+use crate::context::Context;
+use crate::context::error::{Result, invalid};
 use crate::hosts::PoolHosts;
 use crate::pool::takes_passphrase_lists;
-use crate::site::Site;
-use crate::site::error::{Result, invalid};
 
 /// The daemons and front ends of the release that has this level can follow a rotation.
 const FEATURE_LEVEL: u32 = 4;
 
 /// Moves the clusters to the current credentials, for `rotate credentials`.
 pub struct Rotation {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     pub(crate) clusters: Arc<Clusters>,
     pub(crate) census: Arc<Census>,
     pub(crate) hosts: Arc<PoolHosts>,

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use crate::backups::lineage::Position;
 use crate::backups::service::BackupFiles;
 use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER};
+use crate::context::Context;
+use crate::context::error::{Result, invalid};
 use crate::deployment::observation::View;
 use crate::deployment::plan::{ClusterKind, Recipient};
 use crate::deployment::take_backup;
-use crate::site::Site;
-use crate::site::error::{Result, invalid};
 
 /// Changes the provider's key among the recipients of the clusters' backups.
 pub struct Recipients {
-    pub(crate) site: Arc<Site>,
+    pub(crate) context: Arc<Context>,
     pub(crate) clusters: Arc<Clusters>,
 }
 
@@ -22,12 +22,12 @@ impl Recipients {
     /// keys still open old backups. Maintenance then moves the customers' clusters to the new one.
     pub fn rotate_escrow_key(&self) -> Result<()> {
         // Otherwise a retired recovery key would open the backup that holds the new escrow key.
-        let recovery = Recipient::recovery(&self.site.credentials)?;
+        let recovery = Recipient::recovery(&self.context.credentials)?;
         let view = self.move_recipient(FIRST_SERVICE_CLUSTER, &recovery)?;
 
-        let authority = self.site.credentials.pinned_authority(&view.health.authority)?;
-        let generation = view.health.escrow_generation + 1;
-        view.from.connect(&self.site)?.rotate_escrow_key(generation, &authority)?;
+        let authority = self.context.credentials.pinned_authority(&view.health.authority)?;
+        let escrow_generation = view.health.escrow_generation + 1;
+        view.from.connect(&self.context)?.rotate_escrow_key(escrow_generation, &authority)?;
 
         self.back_up_escrow_key().map(drop)
     }
@@ -35,7 +35,7 @@ impl Recipients {
     /// Moves every cluster to the current recovery key or escrow key now. Returns a line for each
     /// cluster that remains on an old one, with the reason.
     pub fn roll_out(&self) -> Result<Vec<String>> {
-        let recovery = Recipient::recovery(&self.site.credentials)?;
+        let recovery = Recipient::recovery(&self.context.credentials)?;
         let (services, tenants): (Vec<_>, Vec<_>) =
             self.clusters.hosted()?.into_iter().partition(|it| it.kind == ClusterKind::Service);
         let behind = |id: &str, recipient: &Recipient| {
@@ -61,8 +61,8 @@ impl Recipients {
         }
 
         if let Some(key) = recipient.successor_of(&view.health.recipient_key) {
-            let authority = self.site.credentials.pinned_authority(&view.health.authority)?;
-            view.from.connect(&self.site)?.rotate_recipient(key, &authority)?;
+            let authority = self.context.credentials.pinned_authority(&view.health.authority)?;
+            view.from.connect(&self.context)?.rotate_recipient(key, &authority)?;
         }
         Ok(view)
     }
@@ -74,10 +74,10 @@ impl Recipients {
             return Err(invalid(format!("{FIRST_SERVICE_CLUSTER} has no majority")));
         }
 
-        let site = &self.site;
-        let mut hsm = view.from.connect(site)?;
-        let (file, link) = take_backup(&site.config.directory, &mut hsm, &view.health)?;
-        BackupFiles::of(site, FIRST_SERVICE_CLUSTER).store(file, &Position::of(&link))?;
+        let context = &self.context;
+        let mut hsm = view.from.connect(context)?;
+        let (file, link) = take_backup(&context.config.directory, &mut hsm, &view.health)?;
+        BackupFiles::of(context, FIRST_SERVICE_CLUSTER).store(file, &Position::of(&link))?;
         Ok(view.health.escrow_key)
     }
 }

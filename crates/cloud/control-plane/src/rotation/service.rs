@@ -7,9 +7,9 @@ use casemate_sdk::{Credentials, Refusal, Role};
 use super::{Leftover, Rotation};
 use crate::access::service::{CONTROL_PLANE_USER, KMS_USER, refusal_of};
 use crate::clusters::ServiceCluster;
+use crate::context::credentials::Logins;
+use crate::context::error::{Result, invalid, waiting};
 use crate::deployment::observation::{View, member_id};
-use crate::site::credentials::Logins;
-use crate::site::error::{Result, invalid, waiting};
 
 const ADMIN: &str = "admin";
 const NOBODY: &str = "nobody";
@@ -30,7 +30,7 @@ impl Rotation {
 
         self.rebind(name, &view)?;
 
-        let current = self.site.credentials.current();
+        let current = self.context.credentials.current();
         let admin = self.change_passwords(&cluster, current)?;
         self.renew_certificate(&cluster, &admin, current)?;
 
@@ -68,7 +68,7 @@ impl Rotation {
         current: Logins<'_>,
     ) -> Result<()> {
         // The oldest is the likeliest, and each miss logs a warning.
-        let root = self.root_of(cluster, self.site.credentials.accepted().into_iter().rev())?;
+        let root = self.root_of(cluster, self.context.credentials.accepted().into_iter().rev())?;
         if root.number == current.number {
             return Ok(());
         }
@@ -83,9 +83,9 @@ impl Rotation {
         Ok(())
     }
 
-    /// Whether a service cluster is in an earlier generation than the credentials, as after a restore.
+    /// Whether a service cluster is in an earlier version than the credentials, as after a restore.
     pub fn has_retired_secrets(&self, name: &str) -> Result<bool> {
-        let credentials = &**self.site.credentials;
+        let credentials = &**self.context.credentials;
         let oldest = credentials.oldest_in_use();
         let root = || self.root_of(&self.clusters.service_cluster(name)?, credentials.accepted());
         Ok(oldest > 0 && root()?.number < oldest)
@@ -93,9 +93,9 @@ impl Rotation {
 
     /// The reconciler does the same, but it leaves a recipient that it does not know.
     fn rebind(&self, name: &str, view: &View) -> Result<()> {
-        let credentials = &**self.site.credentials;
+        let credentials = &**self.context.credentials;
         let newest = credentials.newest_authority()?;
-        let mut hsm = view.from.connect(&self.site)?;
+        let mut hsm = view.from.connect(&self.context)?;
 
         let pinned = credentials.pinned_authority(&view.health.authority);
         let pinned = pinned.map_err(|_unknown| {
@@ -133,7 +133,7 @@ impl Rotation {
         result
     }
 
-    /// The generation whose root has issued the cluster's certificate.
+    /// The version whose root has issued the cluster's certificate.
     fn root_of<'a>(
         &self,
         cluster: &ServiceCluster,
@@ -183,7 +183,7 @@ impl Rotation {
         if is_removed {
             // The list cannot be empty, so it gets a key that nobody has.
             let nobody = RecoveryKey::generate()?.recipient(NOBODY);
-            let root = self.site.credentials.service_root.customer_key()?;
+            let root = self.context.credentials.service_root.customer_key()?;
             admin.set_backup_recipients(&[nobody], &root)?;
         }
 

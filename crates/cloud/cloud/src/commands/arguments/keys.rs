@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use casemate_backend::error::Result;
-use casemate_custody::key_files::KeyFiles;
-use casemate_custody::new_key::KeyOptions;
+use casemate_installation::error::Result;
+use casemate_installation::recovery_key::key_files::KeyFiles;
+use casemate_installation::recovery_key::new_key::KeyOptions;
 use casemate_usage::secrets::SHARES_MAX;
 
 #[derive(clap::Args)]

@@ -5,7 +5,7 @@ mod source;
 
 use std::path::PathBuf;
 
-use casemate_backend::config;
+use casemate_installation::config;
 
 pub(super) use self::keys::{KeyArguments, NewKeyArguments};
 pub(super) use self::source::{OriginArguments, SourceArguments};

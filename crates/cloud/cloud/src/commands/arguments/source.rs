@@ -1,9 +1,9 @@
 //! The arguments that choose a backup store and a restore point.
 
 use casemate_aws_wire::UnixMillis;
-use casemate_backend::error::Result;
 use casemate_backup::Signer;
-use casemate_procedures::source::Source;
+use casemate_installation::error::Result;
+use casemate_restore::source::Source;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 

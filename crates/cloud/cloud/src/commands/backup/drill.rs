@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
-use casemate_procedures::{drill, scratch};
-use casemate_recovery::Operation;
-use casemate_shipping::drills;
+use casemate_installation::Backend;
+use casemate_installation::backup::drills;
+use casemate_installation::error::Result;
+use casemate_restore::{drill, scratch};
+use casemate_restore_rules::Operation;
 use ipnet::Ipv4Net;
 
 use crate::commands::arguments::SourceArguments;

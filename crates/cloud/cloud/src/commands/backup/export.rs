@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
-use casemate_backend::service_user::with_operators_files;
-use casemate_procedures::keys;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
+use casemate_installation::keys;
+use casemate_installation::service_user::with_operators_files;
 
 #[derive(clap::Args)]
 pub(crate) struct Export {

@@ -6,13 +6,13 @@ mod relocation;
 
 use std::path::{Path, PathBuf};
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
-use casemate_custody::recovery_key;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
+use casemate_installation::recovery_key;
 use casemate_monitor::restorable;
-use casemate_procedures::extract;
-use casemate_procedures::extract::Part;
-use casemate_recovery::Operation;
+use casemate_restore::extract;
+use casemate_restore::extract::Part;
+use casemate_restore_rules::Operation;
 
 use super::arguments::{Configured, SourceArguments};
 use super::outcome;

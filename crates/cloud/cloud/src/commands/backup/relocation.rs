@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_backup::Departure;
+use casemate_installation::Backend;
+use casemate_installation::backup::histories;
+use casemate_installation::error::Result;
 use casemate_monitor::announcement;
-use casemate_shipping::histories;
 
 /// It neither reports the mark nor vouches for it in a rotation.
 const RELEASE_WITHOUT_MOVES: &str = "0.7.";

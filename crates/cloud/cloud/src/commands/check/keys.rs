@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
+use casemate_installation::keys;
+use casemate_installation::progress::Progress;
 use casemate_kms::Inventory;
-use casemate_procedures::keys;
-use casemate_procedures::progress::Progress;
 
 #[derive(clap::Args)]
 pub(crate) struct CheckKeys {

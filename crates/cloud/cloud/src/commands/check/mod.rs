@@ -5,7 +5,7 @@ mod policies;
 mod records;
 mod trail;
 
-use casemate_backend::error::Result;
+use casemate_installation::error::Result;
 
 use super::arguments::Configured;
 

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_control_plane::model::Backup;
 use casemate_database::Database;
 use casemate_iam::policy::{Policy, PolicyKind};
+use casemate_installation::Backend;
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Exit, Result};
 use casemate_kms::PolicyRepair;
 use tokio::runtime::Runtime;
 

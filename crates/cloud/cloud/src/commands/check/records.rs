@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_database::{Review, Trust};
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 
 #[derive(clap::Args)]
 pub(crate) struct CheckRecords {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use casemate_aws_wire::{AccountId, Timestamp, validate};
-use casemate_backend::error::{Context as _, Exit, Result};
-use casemate_backend::{Backend, config};
+use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::{Backend, config};
 use casemate_trail::{ChainReport, PublicKeys, Selection, TrailConfig};
 use tokio::runtime::Runtime;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use casemate_aws_wire::{AccountId, ids};
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_control_plane::{Adoption, UnknownDaemon};
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
+use casemate_installation::report::SUSPENDED;
 use casemate_keyfile::{certificates_to_pem, read_certificates};
-use casemate_procedures::report::SUSPENDED;
 
 use crate::commands::table;
 use crate::shell::Shell;

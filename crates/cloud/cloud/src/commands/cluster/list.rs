@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
 use casemate_control_plane::Placement;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 
 use crate::commands::table::print_aligned;
 

@@ -6,7 +6,7 @@ mod recover;
 mod recoveries;
 mod restart_hsm;
 
-use casemate_backend::error::Result;
+use casemate_installation::error::Result;
 
 use super::arguments::Configured;
 

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use casemate_backend::error::Result;
-use casemate_procedures::recover;
-use casemate_recovery::Operation;
+use casemate_installation::error::Result;
+use casemate_restore::recover;
+use casemate_restore_rules::Operation;
 
 use crate::commands::arguments::KeyArguments;
 use crate::commands::outcome::Output;

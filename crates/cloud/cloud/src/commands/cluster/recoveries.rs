@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
-use casemate_recovery::Operation;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
+use casemate_restore_rules::Operation;
 
 use crate::commands::outcome;
 

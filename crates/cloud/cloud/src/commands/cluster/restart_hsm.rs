@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 
 #[derive(clap::Args)]
 pub(crate) struct RestartHsm {

@@ -1,10 +1,10 @@
 //! The account of a local cloud, and its root user's access key.
 
 use casemate_aws_wire::{AccountId, Region, validate};
-use casemate_backend::Backend;
-use casemate_backend::error::{Exit, Result};
 use casemate_control_plane::network;
 use casemate_iam::Credentials;
+use casemate_installation::Backend;
+use casemate_installation::error::{Exit, Result};
 
 use super::directory::{Directory, Options};
 use super::environment::AccessKey;

@@ -6,9 +6,9 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use casemate_backend::error::{Exit, Result};
 use casemate_control_plane::driver::PROVIDER_PORT;
 use casemate_control_plane::network::{PROVIDER_POOL, usable_addresses};
+use casemate_installation::error::{Exit, Result};
 use ipnet::Ipv4Net;
 
 /// A block that no other `dev run` takes while this process lives. An abstract socket holds it,

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use casemate_backend::error::{Context as _, Result};
-use casemate_backend::{Backend, files};
 use casemate_control_plane::driver::Driver;
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::{Backend, files};
 use casemate_monitor::socket;
 use ipnet::Ipv4Net;
 use nix::sys::signal::{Signal, kill};

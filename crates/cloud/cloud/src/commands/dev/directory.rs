@@ -6,16 +6,17 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use casemate_backend::config::{Config, DEV_MARKER};
-use casemate_backend::error::{Context as _, Exit, Result};
-use casemate_backend::{Backend, files, schemas};
 use casemate_console::Sessions;
 use casemate_control_plane::{CredentialsFile, quoted};
 use casemate_crypto::Secret;
-use casemate_custody::new_key::KeyOptions;
 use casemate_database::Database;
 use casemate_iam::{Credentials, Origin};
+use casemate_installation::config::{Config, DEV_MARKER};
+use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::recovery_key::new_key::KeyOptions;
+use casemate_installation::{Backend, files};
 use casemate_local::{default_network, ensure_no_leftovers};
+use casemate_restore::schemas;
 use ipnet::Ipv4Net;
 
 use super::account::Account;

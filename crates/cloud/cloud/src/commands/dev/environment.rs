@@ -3,12 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Result};
-use casemate_backend::files;
 use casemate_control_plane::quoted;
 use casemate_crypto::digest::sha256;
 use casemate_iam::Credentials;
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::files;
 
 use super::account::Account;
 use super::directory::Directory;

@@ -8,10 +8,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{AccountId, Region, validate};
-use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Exit, Result, exit_of};
-use casemate_backend::{Backend, files};
 use casemate_control_plane::{driver, start_up_pause};
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Exit, Result, exit_of};
+use casemate_installation::{Backend, files};
 
 use super::account::{self, Account, DEFAULT_REGION};
 use super::addresses::Block;

@@ -13,8 +13,8 @@ mod trust_store;
 
 use std::path::PathBuf;
 
-use casemate_backend::error::Result;
 use casemate_control_plane::driver;
+use casemate_installation::error::Result;
 
 use self::directory::Directory;
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{AccountId, Blob, UnixMillis};
-use casemate_backend::error::Result;
 use casemate_control_plane::network::{self, NetworkInterface, SecurityGroup, Subnet, Vpc};
 use casemate_crypto::Secret;
 use casemate_database::{Database, Record, Transaction};
 use casemate_iam::Credentials;
+use casemate_installation::error::Result;
 use casemate_service::http::{Request, Response, response};
 use http::Method;
 use tokio::sync::Mutex;

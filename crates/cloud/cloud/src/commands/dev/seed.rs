@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{AccountId, Blob, Code, Input, Protocol, Region, validate};
-use casemate_backend::Backend;
-use casemate_backend::error::{Context as _, Exit, Result};
 use casemate_crypto::Secret;
 use casemate_iam::{Call, Gateway, Iam, Origin};
+use casemate_installation::Backend;
+use casemate_installation::error::{Context as _, Exit, Result};
 use casemate_kms::Kms;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -135,14 +135,16 @@ impl Seed {
             }
             return Ok(Self::default());
         };
-        let File { keys: entries } = casemate_backend::config::parse(file).map_err(|error| {
-            match casemate_keyfile::read_text(file).is_ok_and(|text| is_from_local_kms(&text)) {
-                true => {
-                    format!("{} is in local-kms's format. {LOCAL_KMS_HINT}", file.display()).into()
+        let File { keys: entries } =
+            casemate_installation::config::parse(file).map_err(|error| {
+                match casemate_keyfile::read_text(file).is_ok_and(|text| is_from_local_kms(&text)) {
+                    true => {
+                        format!("{} is in local-kms's format. {LOCAL_KMS_HINT}", file.display())
+                            .into()
+                    }
+                    false => error,
                 }
-                false => error,
-            }
-        })?;
+            })?;
         let (mut keys, mut names) = (Vec::new(), BTreeSet::new());
         for mut entry in entries {
             let subject = format!("{}: key {}", file.display(), entry.id);

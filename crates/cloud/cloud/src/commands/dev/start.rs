@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use casemate_backend::START_TIMEOUT;
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
 use casemate_health::observation::Observation;
 use casemate_health::{Report, Severity};
+use casemate_installation::START_TIMEOUT;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
 use casemate_local::Daemon;
 use casemate_monitor::socket;
 use serde_json::json;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use casemate_backend::error::{Context as _, Result};
 use casemate_crypto::digest::{self, Hash};
+use casemate_installation::error::{Context as _, Result};
 
 /// Java has one trust store, so ours includes the system's roots, with which builds still download.
 const SYSTEM_ROOTS: [&str; 3] = [

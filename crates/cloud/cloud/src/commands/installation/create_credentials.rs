@@ -4,9 +4,9 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use casemate_backend::config::Config;
-use casemate_backend::error::{Context as _, Result};
-use casemate_backend::files;
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::files;
 
 use crate::commands::arguments::NewKeyArguments;
 use crate::server::tls;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 
 /// A cluster that is not ready does not hold up the others, unless it is the first service cluster.
 pub(super) fn run(config: &Path) -> Result<()> {

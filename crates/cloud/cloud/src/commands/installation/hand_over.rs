@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
-use casemate_procedures::hand_over;
-use casemate_recovery::Operation;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
+use casemate_restore::hand_over;
+use casemate_restore_rules::Operation;
 
 use crate::commands::outcome;
 

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use casemate_backend::config::{Config, DriverKind};
-use casemate_backend::error::{Context as _, Exit, Result};
-use casemate_backend::{Backend, START_TIMEOUT};
 use casemate_backup::{Store, StoreConfig};
 use casemate_control_plane::CredentialsFile;
+use casemate_installation::config::{Config, DriverKind};
+use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::{Backend, START_TIMEOUT};
 use tokio::runtime::Runtime;
 
 use crate::commands::arguments::NewKeyArguments;

@@ -10,8 +10,8 @@ mod stop_hsms;
 mod transfer;
 mod unseal;
 
-use casemate_backend::Backend;
-use casemate_backend::error::Result;
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
 use casemate_monitor::{peers, standbys};
 
 use super::arguments::Configured;

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use casemate_backend::config::Config;
-use casemate_backend::error::{Exit, Result};
-use casemate_backend::service_user::as_root;
 use casemate_crypto::Secret;
-use casemate_custody::passphrases;
+use casemate_installation::config::Config;
+use casemate_installation::error::{Exit, Result};
+use casemate_installation::recovery_key::passphrases;
+use casemate_installation::service_user::as_root;
 use casemate_keyfile::Passphrase;
 use casemate_seal::binding::{Binding, TangServer};
 use casemate_seal::stored::{SecretFile, Stored};

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
-use casemate_backend::service_user::check_root;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
+use casemate_installation::service_user::check_root;
 use casemate_seal::credentials_only::{self, Sealed, Unit};
 
 use super::transfer::Transfer;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use casemate_backend::error::Result;
-use casemate_backend::{Backend, front_ends};
 use casemate_control_plane::driver;
+use casemate_installation::error::Result;
+use casemate_installation::{Backend, front_ends};
 use casemate_monitor::socket;
 
 /// A front end's lease outlasts its crash, so the one on this machine is asked instead.

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
 use casemate_seal::transfer;
 
 #[derive(clap::Args)]

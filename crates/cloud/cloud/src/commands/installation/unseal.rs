@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
-use casemate_backend::service_user::{as_root, check_root};
-use casemate_custody::key_files::KeyFiles;
-use casemate_custody::passphrases;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
+use casemate_installation::recovery_key::key_files::KeyFiles;
+use casemate_installation::recovery_key::passphrases;
+use casemate_installation::service_user::{as_root, check_root};
 use casemate_keyfile::Passphrase;
 use casemate_seal::stored::Stored;
 use casemate_seal::{adoption, unlock, weakness};

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use casemate_recovery::{Difference, Ending, Fact};
+use casemate_restore_rules::{Difference, Ending, Fact};
 use serde_json::{Value, json};
 
 const START: &str = "{\"facts\":[";

@@ -5,9 +5,9 @@ mod json;
 use std::path::Path;
 use std::rc::Rc;
 
-use casemate_backend::error::Result;
-use casemate_procedures::report::Report;
-use casemate_recovery::{Ending, Operation};
+use casemate_installation::error::Result;
+use casemate_installation::report::Report;
+use casemate_restore_rules::{Ending, Operation};
 
 use self::json::Document;
 use crate::shell::Shell;

@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use casemate_backend::Backend;
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
-use casemate_backend::files::hold_pid_file;
-use casemate_procedures::rotation;
-use casemate_procedures::rotation::{NextKey, Steps, catch_up};
-use casemate_recovery::Operation;
+use casemate_installation::Backend;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
+use casemate_installation::files::hold_pid_file;
+use casemate_restore_rules::Operation;
+use casemate_rotation::{NextKey, Steps, catch_up};
 
 use crate::commands::arguments::NewKeyArguments;
 use crate::commands::outcome::Output;
@@ -46,7 +45,7 @@ impl RotateCredentials {
         if let Some(state) = &self.advance {
             let hsms = Config::load(config_file)?.hsms;
             return self.output.run(config_file, Operation::RotatePart, |report| {
-                rotation::advance_file(&hsms, state, new_key, report)
+                casemate_rotation::advance_file(&hsms, state, new_key, report)
             });
         }
         let backend = Backend::open(config_file)?;
@@ -61,7 +60,7 @@ impl RotateCredentials {
             if self.catch_up {
                 catch_up::run(&steps)
             } else {
-                rotation::run(&steps, self.resume, new_key)
+                casemate_rotation::run(&steps, self.resume, new_key)
             }
         })
     }

@@ -4,14 +4,14 @@ mod credentials;
 
 use std::path::{Path, PathBuf};
 
-use casemate_backend::Backend;
-use casemate_backend::config::Config;
-use casemate_backend::error::Result;
-use casemate_backend::service_user::with_operators_files;
 use casemate_control_plane::CredentialsFile;
-use casemate_procedures::progress::Progress;
-use casemate_procedures::rotation::{replace_recovery_key, replace_secrets_key};
-use casemate_recovery::Operation;
+use casemate_installation::Backend;
+use casemate_installation::config::Config;
+use casemate_installation::error::Result;
+use casemate_installation::progress::Progress;
+use casemate_installation::service_user::with_operators_files;
+use casemate_restore_rules::Operation;
+use casemate_rotation::{replace_recovery_key, replace_secrets_key};
 
 use super::arguments::{Configured, NewKeyArguments};
 use super::outcome;

@@ -11,8 +11,8 @@ use super::catalog::{Location, Search};
 use super::history::{RestoreHistory, Stage, format_time};
 use super::store::{CopyStore, StoreOpener};
 use crate::backups::lineage::Position;
+use crate::context::error::{HostingError, Result};
 use crate::deployment::record::{Deployment, Phase};
-use crate::site::error::{HostingError, Result};
 
 /// How long a cluster's `StateMessage` tells of its recovery.
 const NOTICE: Duration = Duration::from_hours(7 * 24);
@@ -113,7 +113,7 @@ impl Copies {
     /// Deletions are suspended whenever the database may be older than the store.
     fn needs_store(&self, record: &Deployment, history: &RestoreHistory) -> Result<bool> {
         let has_run = record.backup.as_ref().is_some_and(|last| last.incarnation.is_some());
-        Ok(has_run && (history.stage == Stage::Lost || self.site.suspension()?.is_some()))
+        Ok(has_run && (history.stage == Stage::Lost || self.context.suspension()?.is_some()))
     }
 
     /// Records the best copy as the backup of a cluster without HSMs.
@@ -154,8 +154,8 @@ impl Copies {
 
         let backup = if is_recorded { record.backup.clone() } else { Some(imported.backup) };
         let next = Deployment { revision: record.revision + 1, backup, ..record.clone() };
-        self.site.runtime.block_on(async {
-            let mut transaction = self.site.database.begin().await?;
+        self.context.runtime.block_on(async {
+            let mut transaction = self.context.database.begin().await?;
             if transaction.get::<Deployment>(id).await?.as_ref() != Some(record) {
                 return Err(HostingError::Superseded);
             }

@@ -19,10 +19,10 @@ use crate::backups::lineage::{Lineage, Position};
 use crate::backups::service::BackupFiles;
 use crate::backups::{first_link_of, last_link, last_link_of, tenant};
 use crate::clusters::{ServiceCluster, is_service_cluster};
+use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::record::{Deployment, LastBackup};
 use crate::files;
 use crate::model::{Backup, BackupState, Cluster};
-use crate::site::error::{HostingError, Result, invalid};
 
 /// Where to look besides the database and `backups/`.
 #[derive(Default)]
@@ -240,7 +240,7 @@ impl Copies {
         is_rollback: bool,
         listing: &mut Listing,
     ) -> Result<()> {
-        let files = BackupFiles::of(&self.site, &record.id);
+        let files = BackupFiles::of(&self.context, &record.id);
         for (path, position) in files.list(None)? {
             let header = File::open(&path).ok().and_then(|file| Link::read(file).ok());
             if is_rollback {
@@ -266,12 +266,13 @@ impl Copies {
         history: &RestoreHistory,
         listing: &mut Listing,
     ) -> Result<()> {
-        let site = &self.site;
+        let context = &self.context;
         let Some(last) = &record.backup else { return Ok(()) };
-        let read = |content: &str| match tenant::open(site, content).and_then(|it| last_link(&it)) {
-            Err(HostingError::Invalid(_)) => Ok(None),
-            link => link.map(Some),
-        };
+        let read =
+            |content: &str| match tenant::open(context, content).and_then(|it| last_link(&it)) {
+                Err(HostingError::Invalid(_)) => Ok(None),
+                link => link.map(Some),
+            };
 
         let location = Location::Database(last.content.clone());
         if let Some(link) = read(&last.content)? {
@@ -286,11 +287,11 @@ impl Copies {
         }
 
         listing.add_lost(CopySource::Database, location, last);
-        let Some(cluster) = site.run(site.database.get::<Cluster>(&record.id))? else {
+        let Some(cluster) = context.run(context.database.get::<Cluster>(&record.id))? else {
             return Ok(());
         };
         let mut seen = BTreeSet::from([last.content.clone()]);
-        for backup in site.run(site.database.list::<Backup>(&cluster.scope()))? {
+        for backup in context.run(context.database.list::<Backup>(&cluster.scope()))? {
             if backup.cluster_id == record.id
                 && backup.state == BackupState::Ready
                 && seen.insert(backup.content.clone())
@@ -306,11 +307,11 @@ impl Copies {
     fn fetch(&self, location: &Location, stored: &StoreListing<'_>) -> Result<Option<File>> {
         Ok(match location {
             Location::File(path) => Some(File::open(path).map_err(files::at(path))?),
-            Location::Database(content) => Some(tenant::open(&self.site, content)?),
+            Location::Database(content) => Some(tenant::open(&self.context, content)?),
             Location::Store(index) => {
                 let download = stored.entries[*index].download.as_ref();
                 let download = download.ok_or_else(|| invalid("the chosen copy is encrypted"))?;
-                let mut file = files::temporary(&self.site.config.directory)?;
+                let mut file = files::temporary(&self.context.config.directory)?;
                 download(&mut file).map_err(HostingError::StoreUnreadable)?.then_some(file)
             }
         })
@@ -325,7 +326,7 @@ impl Copies {
         if let (Location::File(path), true) = (location, is_service_cluster(id)) {
             self.open_service_backup(id, path)?;
         }
-        let cluster = self.site.run(self.site.database.get::<Cluster>(id))?;
+        let cluster = self.context.run(self.context.database.get::<Cluster>(id))?;
         if cluster.and_then(|it| it.trust()).is_some_and(|it| it.cluster != link.cluster()) {
             return Err(invalid(format!("it is no backup of {id}")));
         }
@@ -335,7 +336,7 @@ impl Copies {
     /// Verifies that a service cluster's own key signed a backup.
     pub(crate) fn open_service_backup(&self, name: &str, path: &Path) -> Result<BackupFile> {
         let cluster_id = first_link_of(path)?.cluster().to_string();
-        let cluster = self.site.run(self.site.database.get(name))?;
+        let cluster = self.context.run(self.context.database.get(name))?;
         let cluster = cluster.unwrap_or_else(|| ServiceCluster { name: name.into(), cluster_id });
 
         Ok(BackupFile::open(path, trust_of(&self.access.client_config(&cluster)?)?)?)

@@ -1,12 +1,12 @@
 //! Whether a running cluster continues the history of a copy.
 
-use casemate_recovery::merge::Continuity;
+use casemate_restore_rules::merge::Continuity;
 use casemate_sdk::backup_chain::Link;
 
 use super::history::Histories;
 use super::store::time_of;
 use crate::backups::lineage::{Lineage, Position};
-use crate::site::error::Result;
+use crate::context::error::Result;
 
 /// `descends` is the HSM's own answer.
 fn judge(
@@ -46,7 +46,7 @@ impl Histories {
         let view = self.clusters.view_of(cluster)?;
         let seen = || Position::at(&view.incarnation(), view.status.index);
         let running = newest.map_or_else(seen, Position::of);
-        let descends = view.from.connect(&self.site)?.descends_from(copy)?;
+        let descends = view.from.connect(&self.context)?.descends_from(copy)?;
 
         let mut history = self.of(cluster)?;
         history.note_running(&running.incarnation);

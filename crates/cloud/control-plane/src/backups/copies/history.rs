@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::choice::CopySource;
 use crate::backups::lineage::{Fork, Lineage, Position};
 use crate::clusters::Clusters;
+use crate::context::Context;
+use crate::context::error::Result;
 use crate::deployment::record::Deployment;
 use crate::mirror::Mirror;
-use crate::site::Site;
-use crate::site::error::Result;
 
 pub(crate) const SCHEMA: Schema =
     Schema { component: "copies", migrations: &[Migration::Tables(&[RestoreHistory::TABLE])] };
@@ -111,25 +111,25 @@ impl RestoreHistory {
 
 /// Each cluster's restores, and the lineage that follows from them.
 pub struct Histories {
-    pub(super) site: Arc<Site>,
+    pub(super) context: Arc<Context>,
     pub(super) clusters: Arc<Clusters>,
     table: Mirror<RestoreHistory>,
 }
 
 impl Histories {
-    pub(crate) fn new(site: &Arc<Site>, clusters: &Arc<Clusters>) -> Self {
-        let table = Mirror::new(&site.database);
-        Self { site: Arc::clone(site), clusters: Arc::clone(clusters), table }
+    pub(crate) fn new(context: &Arc<Context>, clusters: &Arc<Clusters>) -> Self {
+        let table = Mirror::new(&context.database);
+        Self { context: Arc::clone(context), clusters: Arc::clone(clusters), table }
     }
 
     pub(crate) fn of(&self, id: &str) -> Result<RestoreHistory> {
-        let stored = self.site.run(self.site.database.get(id))?;
+        let stored = self.context.run(self.context.database.get(id))?;
         Ok(RestoreHistory { id: id.to_owned(), ..stored.unwrap_or_default() })
     }
 
     pub(super) fn update(&self, id: &str, change: impl FnOnce(&mut RestoreHistory)) -> Result<()> {
-        self.site.run(async {
-            let mut transaction = self.site.database.begin().await?;
+        self.context.run(async {
+            let mut transaction = self.context.database.begin().await?;
             let mut history =
                 RestoreHistory { id: id.into(), ..transaction.get(id).await?.unwrap_or_default() };
             change(&mut history);
@@ -147,7 +147,7 @@ impl Histories {
 
     /// Each cluster's last recovery.
     pub fn recoveries(&self) -> Result<Vec<Recovered>> {
-        let histories = self.site.run(self.table.read())?;
+        let histories = self.context.run(self.table.read())?;
         Ok(histories.records().filter_map(|it| it.recovered.clone()).collect())
     }
 

@@ -16,9 +16,9 @@ use crate::backups::lineage::Lineage;
 use crate::backups::service::BackupFiles;
 use crate::backups::{first_link_of, tenant};
 use crate::clusters::is_service_cluster;
+use crate::context::error::{Result, invalid};
 use crate::deployment::record::LastBackup;
 use crate::model::{Backup, Cluster, ClusterState};
-use crate::site::error::{Result, invalid};
 
 /// A chosen copy that is in `backups/` or in the database.
 pub(crate) struct Imported {
@@ -65,24 +65,24 @@ impl Copies {
         chosen: Chosen,
         keys: &[RecoveryKey],
     ) -> Result<Imported> {
-        let site = &self.site;
+        let context = &self.context;
         let Chosen { candidate, location, file, losses, lineage } = chosen;
         let Candidate { source, name, position, time, .. } = candidate;
 
         let content = if let Location::Database(content) = location {
             content
         } else if is_service_cluster(id) {
-            let files = BackupFiles::of(site, id);
+            let files = BackupFiles::of(context, id);
             let content = files.store(file, &position)?;
             self.check_unlocks(id, &files.path(&content), keys)
                 .map_err(|error| invalid(format!("{name}: {error}")))?;
             content
         } else {
-            let cluster = site.run(site.database.get::<Cluster>(id))?;
+            let cluster = context.run(context.database.get::<Cluster>(id))?;
             let cluster = cluster.filter(|it| it.state != ClusterState::Deleted);
             let cluster =
                 cluster.ok_or_else(|| invalid(format!("the database does not know {id}")))?;
-            tenant::store(site, &Backup::of(&cluster), file)?
+            tenant::store(context, &Backup::of(&cluster), file)?
         };
 
         let backup = LastBackup {
@@ -118,7 +118,7 @@ impl Histories {
             "clusterId": cluster, "copyTime": time, "source": source, "writesLost": !losses.is_empty(),
         });
         let mut event = Activity::service("cloudhsm", "RestoreCluster").details(details);
-        if let Some(owned) = self.site.run(self.site.database.get::<Cluster>(cluster))? {
+        if let Some(owned) = self.context.run(self.context.database.get::<Cluster>(cluster))? {
             event = event.account(&owned.account).region(&owned.region);
         }
         event.record();

@@ -29,11 +29,11 @@ pub use store::{CopyStore, Download, StoreEntry, StoreListing, StoreOpener, extr
 
 use crate::access::service::ServiceAccess;
 use crate::clusters::Clusters;
-use crate::site::Site;
+use crate::context::Context;
 
 /// Chooses the copy from which a cluster is restored, and makes it that cluster's backup.
 pub struct Copies {
-    site: Arc<Site>,
+    context: Arc<Context>,
     clusters: Arc<Clusters>,
     access: Arc<ServiceAccess>,
     histories: Arc<Histories>,
@@ -42,13 +42,13 @@ pub struct Copies {
 
 impl Copies {
     pub(crate) fn new(
-        site: &Arc<Site>,
+        context: &Arc<Context>,
         clusters: &Arc<Clusters>,
         access: &Arc<ServiceAccess>,
         histories: &Arc<Histories>,
     ) -> Self {
         Self {
-            site: Arc::clone(site),
+            context: Arc::clone(context),
             clusters: Arc::clone(clusters),
             access: Arc::clone(access),
             histories: Arc::clone(histories),

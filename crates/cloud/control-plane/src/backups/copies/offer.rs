@@ -11,23 +11,23 @@ use super::Copies;
 use super::history::{Offer, format_time};
 use super::store::time_of;
 use crate::backups::{last_link_of, tenant};
+use crate::context::error::Result;
 use crate::files;
 use crate::model::{Backup, Cluster, ClusterState};
-use crate::site::error::Result;
 
 impl Copies {
     /// Adds a file to the backups of a customer's cluster, and tells the customer. Returns the backup's
     /// id, or `None` if the cluster has been deleted.
     pub fn offer(&self, id: &str, path: &Path) -> Result<Option<String>> {
-        let site = &self.site;
-        let cluster = site.run(site.database.get::<Cluster>(id))?;
+        let context = &self.context;
+        let cluster = context.run(context.database.get::<Cluster>(id))?;
         let Some(cluster) = cluster.filter(|it| it.state != ClusterState::Deleted) else {
             return Ok(None);
         };
 
         let time = time_of(&last_link_of(path)?);
         let backup = Backup::of(&cluster);
-        tenant::store(site, &backup, File::open(path).map_err(files::at(path))?)?;
+        tenant::store(context, &backup, File::open(path).map_err(files::at(path))?)?;
 
         let offer = Offer { backup: backup.id.clone(), time, made: UnixMillis::now() };
         self.histories.update(id, |history| history.offer = Some(offer))?;

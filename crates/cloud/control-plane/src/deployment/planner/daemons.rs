@@ -128,7 +128,7 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
             continue;
         }
         if reading.health.is_none() && reading.presence.is_none() {
-            obstacle = Some(Reason::Stuck(situation.culprit(instance)));
+            obstacle = Some(Reason::Stuck(situation.faulty(instance)));
             continue;
         }
         let restart = reading.may_run();
@@ -153,7 +153,7 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
             // A lost disk is not the release's fault.
             upgrading: (instance.upgrading || is_upgrade) && (!is_empty || instance.slot.witness),
             release: setting.release.clone(),
-            authority: setting.generation,
+            authority: setting.ca_version,
             started: setting.now,
             peers,
             ..instance.clone()

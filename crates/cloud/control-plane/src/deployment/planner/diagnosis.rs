@@ -6,7 +6,7 @@ use casemate_sdk::provider::Stage;
 
 use super::{Decision, Situation};
 use crate::deployment::observation::{Unknown, member_id};
-use crate::deployment::reason::{Culprit, Reason};
+use crate::deployment::reason::{FaultyDaemon, Reason};
 use crate::deployment::record::{Instance, Phase};
 
 /// HSMs that can elect a leader do so well within this time.
@@ -15,7 +15,7 @@ const ELECTION_TIME: Duration = Duration::from_secs(10);
 const TRANSITION_TIME: Duration = Duration::from_secs(20);
 
 impl Situation<'_> {
-    pub(super) fn culprit(&self, instance: &Instance) -> Culprit {
+    pub(super) fn faulty(&self, instance: &Instance) -> FaultyDaemon {
         let is_listed = self.setting.pool.zones.contains_key(&instance.provider_ip);
         let Instance { name, provider_ip, .. } = instance;
         let complaint = match self.seen.complaint(instance) {
@@ -25,7 +25,7 @@ impl Situation<'_> {
             Some(complaint) => complaint,
             None => format!("the other members do not accept or cannot reach {name}"),
         };
-        Culprit {
+        FaultyDaemon {
             label: instance.slot.label().to_owned(),
             daemon: name.clone(),
             silent_host: self.is_host_down(instance).then_some(*provider_ip),
@@ -78,9 +78,9 @@ pub(super) fn majority(situation: &Situation<'_>) -> Decision {
         it.phase != Phase::Destroying && is_silent && (reading.may_hold_keys() || runs)
     };
     let silent = situation.record.instances.iter().filter(may_vote);
-    let culprits: Vec<_> = silent.map(|it| situation.culprit(it)).collect();
-    if !culprits.is_empty() {
-        return Reason::MembersSilent(culprits).into();
+    let faulty_daemons: Vec<_> = silent.map(|it| situation.faulty(it)).collect();
+    if !faulty_daemons.is_empty() {
+        return Reason::MembersSilent(faulty_daemons).into();
     }
     if !seen.is_deadlocked_for(grace.max(ELECTION_TIME)) {
         return Decision::Idle;
@@ -99,7 +99,7 @@ pub(super) fn stuck(situation: &Situation<'_>) -> Decision {
         return Decision::Idle;
     }
     if let Some(halted) = situation.find(|it| it.upgrading && seen.unhealthy_for(it, grace)) {
-        return Reason::UpgradeHalted(situation.culprit(halted)).into();
+        return Reason::UpgradeHalted(situation.faulty(halted)).into();
     }
     let limit = grace.saturating_add(TRANSITION_TIME);
     let is_stuck = |it: &Instance| {
@@ -113,7 +113,7 @@ pub(super) fn stuck(situation: &Situation<'_>) -> Decision {
         seen.unsettled_for(it, limit) && !is_explained
     };
     if let Some(instance) = situation.find(is_stuck) {
-        return Reason::Stuck(situation.culprit(instance)).into();
+        return Reason::Stuck(situation.faulty(instance)).into();
     }
     let mut unrecorded = situation.view.into_iter().flat_map(|it| it.unrecorded(situation.record));
     let lost = unrecorded.find(|it| seen.lost_for(it, limit));

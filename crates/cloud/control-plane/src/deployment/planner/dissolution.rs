@@ -81,7 +81,7 @@ fn account_for_replicas(situation: &Situation<'_>) -> Decision {
             let keep = situation.set_phase(instance, Phase::Removed);
             return Step::new("keep", name, vec![keep]).into();
         }
-        return Reason::AwaitsCopy(situation.culprit(instance)).into();
+        return Reason::AwaitsCopy(situation.faulty(instance)).into();
     }
     let has_members = situation.find(|it| matches!(it.phase, Phase::Member | Phase::Leaving));
     if situation.view.is_some() && has_members.is_some() && !seen.lacks_majority_for(grace) {

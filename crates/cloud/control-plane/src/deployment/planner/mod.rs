@@ -89,8 +89,8 @@ pub(super) const RULES: &[(&str, Rule)] = &[
 pub(super) struct Setting {
     /// The driver's release.
     pub(super) release: String,
-    /// The newest installation CA: its generation and public key.
-    pub(super) generation: usize,
+    /// The newest installation CA: its version and public key.
+    pub(super) ca_version: usize,
     pub(super) authority: Vec<u8>,
     pub(super) network: Ipv4Net,
     /// Whether each daemon needs a host from the pool.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::{Decision, Situation};
+use crate::context::pki::DAEMON_VALIDITY;
 use crate::deployment::observation::{View, is_serving};
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::deployment::step::{Action, Step};
-use crate::site::pki::DAEMON_VALIDITY;
 
 const ROLLBACK_WINDOW: Duration = Duration::from_hours(24);
 
@@ -14,7 +14,7 @@ impl Situation<'_> {
     pub(in crate::deployment) fn is_outdated(&self, instance: &Instance) -> bool {
         let age = time::Duration::milliseconds(self.setting.now.millis_since(instance.started));
         instance.release != self.setting.release
-            || instance.authority < self.setting.generation
+            || instance.authority < self.setting.ca_version
             || age > DAEMON_VALIDITY / 2
     }
 

@@ -8,7 +8,7 @@ use casemate_sdk::limits::voters_among;
 use super::Situation;
 use crate::deployment::observation::{View, is_serving};
 use crate::deployment::plan::ClusterKind;
-use crate::deployment::reason::{Cure, Reason, letter};
+use crate::deployment::reason::{Reason, ZoneRemedy, letter};
 use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::driver::{Machines, Vacancy};
 
@@ -225,21 +225,25 @@ impl<'a> Situation<'a> {
     pub(in crate::deployment) fn exposure(&self) -> Option<Reason> {
         let view = self.working_view().filter(|_| self.setting.on_hosts)?;
         let zone = self.vital_zone(view)?;
-        let cure = if !self.plan_survives_any_zone() {
-            (self.plan.kind == ClusterKind::Service).then_some(Cure::MoreHsms)?
+        let zone_remedy = if !self.plan_survives_any_zone() {
+            (self.plan.kind == ClusterKind::Service).then_some(ZoneRemedy::MoreHsms)?
         } else if !self.is_settled() || !self.is_crowded() {
-            self.find(|it| self.approval(it).is_some()).is_none().then_some(Cure::Pending)?
+            self.find(|it| self.approval(it).is_some()).is_none().then_some(ZoneRemedy::Pending)?
         } else if let Some((member, _)) = self.better_placement() {
-            if view.needs_approval() { Cure::Drain(member.provider_ip) } else { Cure::Pending }
+            if view.needs_approval() {
+                ZoneRemedy::Drain(member.provider_ip)
+            } else {
+                ZoneRemedy::Pending
+            }
         } else if let Some(host) = self.better_outdated_host() {
-            Cure::Configure(host)
+            ZoneRemedy::Configure(host)
         } else {
             let members = |zone: &char| {
                 self.record.instances.iter().filter(|it| self.zone_of(it) == *zone).count()
             };
-            Cure::AddHost(('a'..='c').min_by_key(members)?)
+            ZoneRemedy::AddHost(('a'..='c').min_by_key(members)?)
         };
-        Some(Reason::Exposed { zone, cure })
+        Some(Reason::Exposed { zone, zone_remedy })
     }
 }
 

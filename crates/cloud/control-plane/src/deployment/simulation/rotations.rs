@@ -66,7 +66,7 @@ impl Run {
         run.dump = Some(run.world.database.clone());
 
         if stage >= Stage::Moving {
-            run.world.generation += 1;
+            run.world.ca_version += 1;
             run.world.hosts.outdated = run.world.hosts.zones.keys().copied().collect();
         }
         if stage >= Stage::Restarting {

@@ -11,7 +11,7 @@ use super::hsms::{DAY, Hsms, Position};
 use crate::deployment::observation::{ConditionTimers, Observation, Reading, Unknown};
 use crate::deployment::plan::{ClusterKind, Plan, Recipient, with_witness};
 use crate::deployment::planner::{Decision, RULES, Setting, Situation};
-use crate::deployment::reason::{Cure, Obstacle, Reason};
+use crate::deployment::reason::{Obstacle, Reason, ZoneRemedy};
 use crate::deployment::record::{Deployment, Instance, LastBackup, Phase, Slot};
 use crate::deployment::report::{Overall, Report, ServiceEnding};
 use crate::deployment::step::{Action, Step};
@@ -71,8 +71,8 @@ pub(super) struct World {
     pub(super) losses: usize,
     pub(super) hosts: Hosts,
     pub(super) is_service: bool,
-    /// The current generation of the installation CA.
-    pub(super) generation: u8,
+    /// The current version of the installation CA.
+    pub(super) ca_version: u8,
     pub(super) trace: Vec<String>,
     backups: Vec<Position>,
     /// Incarnations that were dissolved without a majority. Their customer has stopped writing.
@@ -217,8 +217,8 @@ impl World {
         plan.lacks_recovery_key &= !front_end.has_recovery_key;
         let mut setting = Setting {
             release: "release".into(),
-            generation: self.generation.into(),
-            authority: vec![self.generation],
+            ca_version: self.ca_version.into(),
+            authority: vec![self.ca_version],
             network: "10.0.0.0/16".parse().unwrap(),
             on_hosts: self.hsms.on_hosts,
             pool: self.pool(false),
@@ -253,7 +253,7 @@ impl World {
                 let is_empty = pass.plan.slots.is_empty() && report.slots.is_empty() && !pass.ends;
                 let is_pending = matches!(
                     situation.exposure(),
-                    Some(Reason::Exposed { cure: Cure::Pending, .. })
+                    Some(Reason::Exposed { zone_remedy: ZoneRemedy::Pending, .. })
                 );
                 let is_clean = report.obstacle.is_none() && report.exposure.is_none();
                 front_end.converged =

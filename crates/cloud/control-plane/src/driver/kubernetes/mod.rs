@@ -13,7 +13,7 @@ use casemate_database::Database;
 use tokio::runtime::Handle;
 
 pub use self::config::KubernetesConfig;
-pub(crate) use self::security_groups::objection as network_policy_objection;
+pub(crate) use self::security_groups::refusal_reason as network_policy_refusal_reason;
 use super::Driver;
 
 impl KubernetesConfig {

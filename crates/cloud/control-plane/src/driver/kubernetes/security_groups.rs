@@ -11,7 +11,7 @@ use crate::network::{Peer, Rule, SecurityGroup};
 const GROUP_LABEL: &str = "casemate/security-group";
 
 /// Why a rule cannot be enforced. An `ipBlock` would also admit other accounts' pods.
-pub(crate) fn objection(rule: &Rule) -> Option<String> {
+pub(crate) fn refusal_reason(rule: &Rule) -> Option<String> {
     let Peer::Block(block) = &rule.peer else { return None };
     let direction = if rule.egress { "egress rule to" } else { "ingress rule from" };
     (block.0.prefix_len() > 0 && rule.traffic.covers_client_port()).then(|| {
@@ -109,10 +109,10 @@ mod tests {
     #[test]
     fn only_address_blocks_for_the_client_port_are_refused() {
         let ssh = Traffic { protocol: Some(Traffic::TCP), ports: Some((22, 22)) };
-        let refusal = objection(&rule(true, Traffic::ALL, "10.0.0.0/8")).unwrap();
+        let refusal = refusal_reason(&rule(true, Traffic::ALL, "10.0.0.0/8")).unwrap();
         assert!(refusal.starts_with("The egress rule to 10.0.0.0/8 "), "{refusal}");
         for (traffic, peer) in [(ssh, "10.0.0.0/8"), (HSM_PORTS, "0.0.0.0/0"), (HSM_PORTS, "sg")] {
-            assert_eq!(objection(&rule(false, traffic, peer)), None);
+            assert_eq!(refusal_reason(&rule(false, traffic, peer)), None);
         }
     }
 }

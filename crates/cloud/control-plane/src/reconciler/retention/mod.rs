@@ -11,14 +11,14 @@ use casemate_iam::Account;
 use self::rules::{GRACE, Removal, Uses};
 use crate::backups::Backups;
 use crate::clusters::Clusters;
+use crate::context::Context;
+use crate::context::error::Result;
 use crate::deletions::Deletions;
 use crate::merge::contents::absent_backup;
 use crate::model::{Backup, BackupState, BackupSummary, Cluster, ClusterState};
-use crate::site::Site;
-use crate::site::error::Result;
 
 pub(super) struct Retention {
-    pub(super) site: Arc<Site>,
+    pub(super) context: Arc<Context>,
     pub(super) clusters: Arc<Clusters>,
     pub(super) backups: Arc<Backups>,
     pub(super) deletions: Arc<Deletions>,
@@ -28,12 +28,12 @@ impl Retention {
     /// Returns `false` while deletions are held back.
     pub(super) fn sweep(&self) -> Result<bool> {
         let Some(now) = self.deletions.time()? else { return Ok(false) };
-        self.site.run(self.expire(now))?;
+        self.context.run(self.expire(now))?;
         self.purge()
     }
 
     async fn expire(&self, now: UnixMillis) -> casemate_database::Result<()> {
-        let database = &self.site.database;
+        let database = &self.context.database;
         let clusters = self.clusters.cluster_table.read().await?;
         let deployments = self.clusters.deployment_table.read().await?;
         let backups = self.backups.table.read().await?;
@@ -79,16 +79,19 @@ impl Retention {
 
     /// Removes deleted backups, and destroys the content that nothing needs any more.
     fn purge(&self) -> Result<bool> {
-        let site = &self.site;
-        if site.run(self.backups.table.read())?.records().all(|it| it.state != BackupState::Deleted)
+        let context = &self.context;
+        if context
+            .run(self.backups.table.read())?
+            .records()
+            .all(|it| it.state != BackupState::Deleted)
         {
             return Ok(true);
         }
 
         // References move between these tables, so they are read while nobody writes. Content that has
         // none then can get one only from a merge, which suspends deletions first.
-        let (backups, uses) = site.run(async {
-            let mut lock = site.database.begin().await?;
+        let (backups, uses) = context.run(async {
+            let mut lock = context.database.begin().await?;
             let clusters = self.clusters.cluster_table.read().await?;
             let deployments = self.clusters.deployment_table.read().await?;
             let backups = self.backups.table.read().await?;
@@ -107,8 +110,8 @@ impl Retention {
             if self.deletions.time()?.is_none() {
                 return Ok(false);
             }
-            site.run(async {
-                let mut transaction = site.database.begin_for(&backup.account).await?;
+            context.run(async {
+                let mut transaction = context.database.begin_for(&backup.account).await?;
                 if destroys_content {
                     transaction.delete_blob(&backup.content).await?;
                 }

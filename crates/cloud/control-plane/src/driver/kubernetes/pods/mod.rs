@@ -86,7 +86,12 @@ impl KubernetesDriver {
         let clients = security_groups::client_selector(&cluster.security_group, &groups);
         let ignored = groups.iter().flat_map(|group| {
             let name = |rule: &Rule| {
-                Some(format!("{} of {}: {}", rule.id, group.id, security_groups::objection(rule)?))
+                Some(format!(
+                    "{} of {}: {}",
+                    rule.id,
+                    group.id,
+                    security_groups::refusal_reason(rule)?
+                ))
             };
             group.rules.iter().filter_map(name)
         });

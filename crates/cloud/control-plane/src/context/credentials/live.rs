@@ -1,0 +1,90 @@
+//! Credentials that follow their file through a rotation.
+
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+use super::Credentials;
+use crate::context::error::{Result, invalid};
+
+/// Dereferences to the newest version. A step that has borrowed an earlier one can finish with it,
+/// so all are kept: four for each rotation that this process sees.
+pub(crate) struct LiveCredentials {
+    first: Version,
+    replacing: Mutex<()>,
+}
+
+struct Version {
+    credentials: Credentials,
+    next: OnceLock<Box<Self>>,
+}
+
+impl From<Credentials> for Version {
+    fn from(credentials: Credentials) -> Self {
+        Self { credentials, next: OnceLock::new() }
+    }
+}
+
+impl LiveCredentials {
+    pub(crate) fn read(path: &Path) -> Result<Self> {
+        Ok(Self { first: Credentials::read(path)?.into(), replacing: Mutex::default() })
+    }
+
+    fn newest(&self) -> &Version {
+        let mut version = &self.first;
+        while let Some(next) = version.next.get() {
+            version = next;
+        }
+        version
+    }
+
+    /// Takes the file if a rotation has advanced in it. `prepare` runs first, and its failure makes
+    /// the next call try again. Any other change of the file needs a restart.
+    pub(crate) fn reload(
+        &self,
+        path: &Path,
+        prepare: impl FnOnce(&Credentials) -> Result<()>,
+    ) -> Result<()> {
+        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let read = Credentials::read(path)?;
+        if read.ca(0)?.certificate != self.ca(0)?.certificate {
+            return Err(invalid(format!("{} is another installation's", path.display())));
+        }
+        if read.progress() < self.progress() {
+            return Err(invalid(format!(
+                "{} is older than the credentials in use",
+                path.display()
+            )));
+        }
+        if read.progress() > self.progress() {
+            prepare(&read)?;
+            self.newest().next.get_or_init(|| Box::new(read.into()));
+        }
+        Ok(())
+    }
+
+    /// Whether the file has a change that [`Self::reload`] does not take.
+    pub(crate) fn need_restart(&self, path: &Path) -> Result<bool> {
+        let (read, used) = (Credentials::read(path)?, &**self);
+        let is_ahead = read.ca_version() > used.ca_version()
+            || read.retired_recovery_keys.len() > used.retired_recovery_keys.len();
+        Ok(is_ahead && read.progress() == used.progress())
+    }
+
+    /// Makes this process log in to service clusters of any version.
+    pub(crate) fn accept_retired_logins(&self, path: &Path) -> Result<()> {
+        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = Credentials::read(path)?;
+        read.accepts_retired_logins = true;
+        self.newest().next.get_or_init(|| Box::new(read.into()));
+        Ok(())
+    }
+}
+
+impl Deref for LiveCredentials {
+    type Target = Credentials;
+
+    fn deref(&self) -> &Credentials {
+        &self.newest().credentials
+    }
+}

@@ -1,0 +1,76 @@
+//! What drills and restores have proved. These are notes, so a restored database starts without them.
+
+use crate::Backend;
+use crate::config::Config;
+use crate::error::Result;
+use casemate_control_plane::CredentialsFile;
+use casemate_crypto::digest::sha256;
+use casemate_database::Database;
+use casemate_health::observation::Checks;
+use casemate_sdk::admin::backup::RecoveryKey;
+use tokio::runtime::Runtime;
+
+const LOG_TARGET: &str = "casemate_cloud::health::drills";
+/// By the database's clock, in Unix milliseconds.
+const PASSED: &str = "backup/last-drill";
+const FAILURE: &str = "backup/drill-failure";
+const TESTED_KEY: &str = "backup/tested-key";
+
+fn fingerprint(public_key: &[u8]) -> String {
+    hex::encode(&sha256(&[public_key])[..16])
+}
+
+/// Identifies each key by its public half.
+pub fn fingerprints(keys: &[RecoveryKey]) -> Vec<String> {
+    keys.iter().map(|key| fingerprint(&key.recipient("").key)).collect()
+}
+
+/// A retired key can still open the newest backup, but proves nothing about the next one.
+pub fn current_among(config: &Config, fingerprints: &[String]) -> Result<Option<String>> {
+    let current =
+        fingerprint(&CredentialsFile::read(&config.hsms)?.backup_keys()?.recovery_public_key);
+    Ok(fingerprints.contains(&current).then_some(current))
+}
+
+async fn record_keys(database: &Database, config: &Config, fingerprints: &[String]) -> Result<()> {
+    if let Some(current) = current_among(config, fingerprints)? {
+        database.set_note(TESTED_KEY, Some(&current)).await?;
+    }
+    Ok(())
+}
+
+/// Records a drill of the installation's newest backup: the [`fingerprints`] with which it passed, or
+/// its failure.
+pub fn record_drill(config: &Config, outcome: &Result<Vec<String>>) -> Result<()> {
+    let url = config.prepare_database_url()?;
+    Runtime::new()?.block_on(async {
+        let database = Database::open(&url).await?;
+        if let Ok(fingerprints) = outcome {
+            record_keys(&database, config, fingerprints).await?;
+            database.set_note(PASSED, Some(&database.now().await?.to_string())).await?;
+        }
+        let failure =
+            outcome.as_ref().err().map(|it| format!("{:.500}", it.to_string().replace('\n', " ")));
+        Ok(database.set_note(FAILURE, failure.as_deref()).await?)
+    })
+}
+
+/// A restore tests the recovery key as a drill does. Failing to record that does not fail the restore.
+pub fn record_restore(backend: &Backend, keys: Result<Vec<RecoveryKey>>) {
+    let Backend { config, database, runtime, .. } = backend;
+    let record =
+        |keys: Vec<_>| runtime.block_on(record_keys(database, config, &fingerprints(&keys)));
+    if let Err(error) = keys.and_then(record) {
+        tracing::warn!(target: LOG_TARGET, %error, "cannot record that the recovery key works");
+    }
+}
+
+/// Returns the members that concern drills. `public_key` is the current recovery key's.
+pub async fn read(database: &Database, public_key: &[u8]) -> Result<Checks> {
+    Ok(Checks {
+        last_drill: database.note(PASSED).await?.and_then(|text| text.parse().ok()),
+        drill_failure: database.note(FAILURE).await?,
+        is_key_untested: database.note(TESTED_KEY).await? != Some(fingerprint(public_key)),
+        ..Checks::default()
+    })
+}

@@ -1,0 +1,104 @@
+//! The files that a restore needs besides `cloud.toml`, and where the configuration puts them.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use crate::config::Config;
+use crate::error::Result;
+use crate::files;
+use casemate_backup::Files;
+use casemate_secrets::Kind;
+
+/// The name of the credentials in a backup.
+pub const CREDENTIALS: &str = "credentials.json";
+const API_IDENTITY: &str = "api.pem";
+/// The files in `hsms.directory`.
+const GENERATED: [&str; 6] = [
+    API_IDENTITY,
+    "api-ca.crt",
+    "provider-root.crt",
+    "manufacturer-root.crt",
+    "service-root.crt",
+    "kms-client-root.crt",
+];
+const TLS_CERTIFICATE: &str = "tls.crt";
+const TLS_KEY: &str = "tls.key";
+
+/// Each file's name in the backup, and its path. The credentials come last, because they mark an
+/// installation as existing.
+#[derive(Clone)]
+pub struct Locations(Vec<(&'static str, PathBuf)>);
+
+impl Locations {
+    /// Where this installation keeps the files.
+    pub fn of(config: &Config) -> Self {
+        let generated = GENERATED.map(|name| (name, config.hsms.directory.join(name)));
+        let tls = [(TLS_KEY, &config.tls.key), (TLS_CERTIFICATE, &config.tls.certificate)];
+        let tls = tls.into_iter().filter_map(|(name, path)| Some((name, path.clone()?)));
+        let credentials = (CREDENTIALS, config.hsms.credentials_file());
+        Self(generated.into_iter().chain(tls).chain([credentials]).collect())
+    }
+
+    /// All files under their names in the backup.
+    pub fn inside(directory: &Path) -> Self {
+        let names = GENERATED.into_iter().chain([TLS_KEY, TLS_CERTIFICATE, CREDENTIALS]);
+        Self(names.map(|name| (name, directory.join(name))).collect())
+    }
+
+    /// Only the credentials, which a sealed host writes sealed, unlike a TLS key.
+    pub fn credentials_inside(directory: &Path) -> Self {
+        Self(vec![(CREDENTIALS, directory.join(CREDENTIALS))])
+    }
+
+    /// Reads those that exist. The credentials must.
+    pub fn read(&self) -> Result<Files> {
+        let mut found = Files::default();
+        for (name, path) in &self.0 {
+            let content = match casemate_secrets::read(path) {
+                Err(error) if error.kind() == ErrorKind::NotFound && *name != CREDENTIALS => {
+                    continue;
+                }
+                content => content?,
+            };
+            found.0.insert((*name).into(), content);
+        }
+        Ok(found)
+    }
+
+    /// Fails if other credentials than the backup's are in place.
+    pub fn check_free(&self, backup: &Files) -> Result<()> {
+        let paths = self.0.iter().filter(|(name, path)| *name == CREDENTIALS && path.exists());
+        for (name, path) in paths {
+            let present = casemate_secrets::read(path)?;
+            if backup.0.get(*name) != Some(&present) {
+                return Err(format!(
+                    "{} differs from the backup's credentials, and a restore replaces nothing",
+                    path.display()
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the files that are absent.
+    pub fn write(&self, backup: &Files) -> Result<()> {
+        for (name, path) in self.0.iter().filter(|(_, path)| !path.exists()) {
+            let Some(content) = backup.0.get(*name) else { continue };
+            match *name {
+                CREDENTIALS => casemate_secrets::write(path, Kind::Credentials, content)?,
+                API_IDENTITY => casemate_secrets::write(path, Kind::ApiIdentity, content)?,
+                TLS_KEY => casemate_secrets::write(path, Kind::TlsKey, content)?,
+                _ => files::write(path, files::PUBLIC, content)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Leaves out what would let a copy pass for the original's API.
+pub fn remove_api_identity(backup: &mut Files) {
+    backup.0.retain(|name, _| {
+        ![API_IDENTITY, "api-ca.crt", TLS_KEY, TLS_CERTIFICATE].contains(&name.as_str())
+    });
+}

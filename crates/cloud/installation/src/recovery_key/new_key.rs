@@ -1,0 +1,244 @@
+//! The options of every command that gives the installation a recovery key, and writing that key.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use crate::error::{Context as _, Exit, Result};
+use crate::recovery_key::shares::Share;
+use crate::service_user::{with_operators_files, with_roots_files};
+use casemate_control_plane::{
+    BackupKeys, CredentialsFile, HostingConfig, HostingError, KeyForm, quoted,
+};
+use casemate_crypto::digest::sha256;
+use casemate_crypto::hybrid;
+use casemate_keyfile::Passphrase;
+use casemate_sdk::admin::backup::{Recipient, RecoveryKey};
+use casemate_usage::secrets::check_shares;
+
+use crate::recovery_key::{self, passphrases};
+
+/// How the operator wants a new recovery key to be held. Each member is the option of that name.
+#[derive(Default)]
+pub struct KeyOptions {
+    /// Into how many shares the key is split.
+    pub shares: Option<u8>,
+    /// How many of them decrypt a backup.
+    pub threshold: Option<u8>,
+    /// Whether to ask for a passphrase for each file.
+    pub passphrase: bool,
+    /// One file for all shares, or one for each.
+    pub passphrase_file: Vec<PathBuf>,
+    /// A public key to use instead of generating a key.
+    pub recipient: Option<PathBuf>,
+}
+
+impl KeyOptions {
+    /// How the new key is held. Only `--shares` or `--recipient` gives up any protection of the `current` key.
+    pub fn form(&self, current: KeyForm) -> Result<KeyForm> {
+        if !self.is_generated() {
+            return Ok(KeyForm::External);
+        }
+
+        let (shares, threshold, was_encrypted) = match (self.shares, current) {
+            (Some(shares), _) => (shares, self.threshold.unwrap_or(1), false),
+            (None, KeyForm::Files { shares, threshold, encrypted }) => {
+                (shares, threshold, encrypted)
+            }
+            (None, KeyForm::External) => {
+                return Err(Exit::Configuration.because(
+                    "the recovery key was made elsewhere: name the next public key with \
+                     --recipient, or pass --shares to generate a key here",
+                ));
+            }
+        };
+
+        check_shares(shares, threshold, self.passphrase_file.len()).exit(Exit::Configuration)?;
+        Ok(KeyForm::Files {
+            shares,
+            threshold,
+            encrypted: was_encrypted || self.wants_passphrases(),
+        })
+    }
+
+    /// Whether the key is generated on this machine.
+    pub const fn is_generated(&self) -> bool {
+        self.recipient.is_none()
+    }
+
+    const fn wants_passphrases(&self) -> bool {
+        self.passphrase || !self.passphrase_file.is_empty()
+    }
+
+    /// The same choice as words for another machine's command line, each after a space.
+    pub fn words(&self) -> String {
+        let recipient = self.recipient.as_ref().map(|it| quoted(&it.to_string_lossy()));
+        let words = [
+            self.shares.map(|it| format!(" --shares {it}")),
+            self.threshold.map(|it| format!(" --threshold {it}")),
+            self.wants_passphrases().then(|| " --passphrase".to_owned()),
+            recipient.map(|it| format!(" --recipient {it}")),
+        ];
+        words.into_iter().flatten().collect()
+    }
+
+    /// For a run that makes no key: fails if the options ask for another than the one in use.
+    pub fn check_fulfilled(&self, keys: &BackupKeys) -> Result<()> {
+        let current = keys.recovery_key_form;
+        let is_fulfilled = match &self.recipient {
+            Some(file) => read_public_key(file)? == keys.recovery_public_key,
+            None => self.words().is_empty() || self.form(current).is_ok_and(|it| it == current),
+        };
+        if is_fulfilled {
+            return Ok(());
+        }
+        Err(Exit::Configuration.because(format!(
+            "this run makes no recovery key, and the one in use is {current}: repeat it without{}, \
+             and change the key afterwards",
+            self.words()
+        )))
+    }
+
+    /// Makes the key in memory, and asks for its passphrases. `file` is its name unless it has a recipient's.
+    pub fn prepare(&self, file: &Path, current: Option<&BackupKeys>) -> Result<NewKey> {
+        let form = self.form(current.map_or(KeyForm::PLAIN, |it| it.recovery_key_form))?;
+        if let Some(recipient) = &self.recipient {
+            let public_key = read_public_key(recipient)?;
+            if current.is_some_and(|it| it.recovery_public_key == public_key) {
+                return Err(format!("{} is the current recovery key", recipient.display()).into());
+            }
+            let file = recipient.with_extension("key");
+            return Ok(NewKey { file, form, public_key, private: None, unprotected: Vec::new() });
+        }
+
+        if file.extension().is_none_or(|extension| extension != "key") {
+            return Err("the recovery key's file name must end in .key".into());
+        }
+        let passphrases: Result<Vec<_>> = match form {
+            KeyForm::Files { shares, encrypted: true, .. } if self.passphrase_file.is_empty() => {
+                (1..=shares).map(passphrases::ask_new).collect()
+            }
+            _ => self.passphrase_file.iter().map(|file| passphrases::read(file)).collect(),
+        };
+
+        let passphrases = passphrases?;
+        let unprotected = self.unprotected_shares(file, form, &passphrases);
+
+        let key = RecoveryKey::generate()?;
+        let public_key = key.recipient("").key;
+        let private = Some((key, passphrases));
+        Ok(NewKey { file: file.into(), form, public_key, private, unprotected })
+    }
+
+    /// The numbers of the shares that a thief of their disk could use.
+    fn unprotected_shares(&self, file: &Path, form: KeyForm, all: &[Passphrase]) -> Vec<u8> {
+        let KeyForm::Files { shares, .. } = form else { return Vec::new() };
+        let is_protected = |number: u8| {
+            let index = if all.len() > 1 { usize::from(number) - 1 } else { 0 };
+            let source = self.passphrase_file.get(index);
+            all.get(index).is_some_and(|it| passphrases::protects(file, it, source))
+        };
+        (1..=shares).filter(|it| !is_protected(*it)).collect()
+    }
+
+    /// Creates an installation's credentials, after the whole of its recovery key is durable. Returns
+    /// what to tell the operator.
+    pub fn init(&self, config: &HostingConfig, file: &Path, fips_mode: bool) -> Result<String> {
+        if CredentialsFile::exists(config) {
+            return Err(HostingError::AlreadyInitialized.into());
+        }
+
+        let key = self.prepare(file, None)?;
+        let init = || Ok(CredentialsFile::create(config, &key.public_key, key.form, fips_mode)?);
+        let (keys, commit) = with_operators_files(init)?;
+        key.write_as(&key.file, &keys)?;
+        with_operators_files(|| Ok(commit()?))?;
+        Ok(key.describe("the recovery key"))
+    }
+
+    /// Gives the credentials a new recovery key, after the whole of that key is durable.
+    pub fn rotate(&self, config: &HostingConfig, file: &Path) -> Result<NewKey> {
+        let keys = CredentialsFile::read(config)?.backup_keys()?;
+        let key = self.prepare(file, Some(&keys))?;
+        let path = std::path::absolute(&key.file)?;
+        key.write_as(&key.file, &keys)?;
+
+        let set =
+            || Ok(CredentialsFile::set_recovery_key(config, &key.public_key, key.form, &path)?);
+        with_operators_files(set).context("the new key is not in use")?;
+        Ok(key)
+    }
+}
+
+fn read_public_key(file: &Path) -> Result<Vec<u8>> {
+    let key = with_operators_files(|| Ok(Recipient::read(file)?))?.key;
+    hybrid::seal(&key, &[], &[]).context(file.display())?;
+    Ok(key)
+}
+
+/// A recovery key that the credentials do not have yet.
+pub struct NewKey {
+    /// Stands for all its files.
+    pub file: PathBuf,
+    /// How it is held.
+    pub form: KeyForm,
+    /// The key for which backups are encrypted.
+    pub public_key: Vec<u8>,
+    private: Option<(RecoveryKey, Vec<Passphrase>)>,
+    /// The numbers of the shares that no passphrase protects.
+    unprotected: Vec<u8>,
+}
+
+impl NewKey {
+    /// One of the files that it would write, if that exists.
+    pub fn obstacle(&self) -> Option<PathBuf> {
+        let public = self.private.as_ref().map(|_| self.file.with_extension("pub"));
+        recovery_key::kept_files(&self.file, self.form)
+            .into_iter()
+            .chain(public)
+            .find(|it| it.exists())
+    }
+
+    /// Writes the files that `file` stands for, durably. It replaces none.
+    pub fn write_as(&self, file: &Path, keys: &BackupKeys) -> Result<()> {
+        self.note_shares()?;
+
+        let kept = recovery_key::kept_files(file, self.form);
+        with_roots_files(|| match (&self.private, self.form) {
+            (Some((key, passphrases)), KeyForm::Files { shares, threshold, .. }) => {
+                Ok(key.write(&file.with_extension(""), threshold, shares, passphrases).map(drop)?)
+            }
+            _ => {
+                kept.iter().try_for_each(|it| File::create_new(it).map(drop).context(it.display()))
+            }
+        })?;
+        kept.iter().try_for_each(|it| recovery_key::add_signer(it, keys))?;
+
+        let directory = std::path::absolute(file)?.with_file_name("");
+        with_operators_files(|| {
+            File::open(&directory).and_then(|it| it.sync_all()).context(directory.display())
+        })
+    }
+
+    fn note_shares(&self) -> Result<()> {
+        // Nothing is written beside an obstacle.
+        let (KeyForm::Files { threshold, .. }, None) = (self.form, self.obstacle()) else {
+            return Ok(());
+        };
+        let key = sha256(&[&self.public_key]);
+        let files = (1..).zip(recovery_key::kept_files(&self.file, self.form));
+        for (number, file) in files.filter(|(number, _)| self.unprotected.contains(number)) {
+            recovery_key::note(&file, Share { key, threshold, number })?;
+        }
+        Ok(())
+    }
+
+    /// `key` is the message's name for it.
+    pub fn describe(&self, key: &str) -> String {
+        let advice = match self.form {
+            KeyForm::Files { shares: 1, .. } => " Move it offline.",
+            KeyForm::Files { .. } => " Leave none on this machine.",
+            KeyForm::External => "",
+        };
+        recovery_key::describe(key, &self.file, self.form) + advice
+    }
+}

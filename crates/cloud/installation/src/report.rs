@@ -1,0 +1,98 @@
+//! Shows a procedure's facts as they arrive, and adds them up.
+
+use std::cell::Cell;
+
+use casemate_aws_wire::UnixMillis;
+use casemate_control_plane::copies::{CopySource, Recovered, format_time};
+use casemate_control_plane::{HostingError, Leftover};
+use casemate_restore_rules::{Ending, Fact, Operation, Outcome};
+
+use crate::progress::Progress;
+
+/// The note of each procedure that suspends deletions.
+pub const SUSPENDED: &str =
+    "Scheduled deletions are suspended until `casemate-cloud deletions resume`.";
+
+/// The facts of one command.
+pub struct Report {
+    outcome: Cell<Outcome>,
+    ending_on_failure: Cell<Ending>,
+    show: Box<dyn Fn(Fact<'_>)>,
+    /// The line that shows the present step.
+    pub progress: Progress,
+}
+
+impl Report {
+    /// `show` prints a fact.
+    pub fn new(operation: Operation, show: impl Fn(Fact<'_>) + 'static) -> Self {
+        let outcome = Cell::new(Outcome::new(operation));
+        Self {
+            outcome,
+            ending_on_failure: Cell::new(Ending::Stopped),
+            show: Box::new(show),
+            progress: Progress::start(),
+        }
+    }
+
+    /// Ends the display of progress.
+    pub fn finish(self) -> Outcome {
+        self.outcome()
+    }
+
+    /// How the command ends if the procedure fails now.
+    pub const fn ending_on_failure(&self) -> Ending {
+        self.ending_on_failure.get()
+    }
+
+    /// Declares that, until further notice, a failure ends the command in this way.
+    pub fn failure_means(&self, ending: Ending) {
+        self.ending_on_failure.set(ending);
+    }
+
+    /// The sum of the facts so far.
+    pub const fn outcome(&self) -> Outcome {
+        self.outcome.get()
+    }
+
+    /// Shows a fact, and counts it toward the outcome.
+    pub fn add(&self, fact: Fact<'_>) {
+        self.outcome.set(self.outcome().with(fact));
+        self.progress.above(|| (self.show)(fact));
+    }
+
+    /// Shows a line that does not change the outcome.
+    pub fn note(&self, text: impl AsRef<str>) {
+        self.add(Fact::Note(text.as_ref()));
+    }
+
+    /// Shows a line that still matters after the end.
+    pub fn advise(&self, text: impl AsRef<str>) {
+        self.add(Fact::Advice(text.as_ref()));
+    }
+
+    /// Says from which copy `stream` is restored, and lists the `losses` of that copy.
+    pub fn copy(&self, stream: &str, time: UnixMillis, source: CopySource, losses: &[String]) {
+        self.add(Fact::Copy { stream, time: &format_time(time), source: source.name() });
+        losses.iter().for_each(|what| self.add(Fact::Loss { stream, what }));
+    }
+
+    /// Says from which copy a cluster returns, and what that lacks.
+    pub fn recovered(&self, Recovered { cluster, time, source, losses, .. }: &Recovered) {
+        self.copy(cluster, *time, *source, losses);
+    }
+
+    /// Lists the hosts that need a new configuration, if those are the cause of `error`.
+    pub fn list_outdated_hosts(&self, error: &HostingError) {
+        let HostingError::OutdatedHosts { first, others, .. } = error else { return };
+        for &host in [first].into_iter().chain(others) {
+            let Leftover { name, what, needs_config, .. } = Leftover::outdated_host(host);
+            self.add(Fact::Leftover { name: &name, what: &what, needs_config });
+        }
+    }
+
+    /// Notes what the procedure does next, and shows it as its progress.
+    pub fn step(&self, text: &str) {
+        self.note(format!("{text}."));
+        self.progress.step(text);
+    }
+}

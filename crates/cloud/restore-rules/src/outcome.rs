@@ -1,0 +1,190 @@
+//! The sum of a procedure's facts.
+
+use crate::{Difference, Fact};
+
+/// What the operator has asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// `restore all`, `restore database` or `restore copy`.
+    Restore,
+    /// `backup extract-credentials` or `backup extract-clusters`.
+    Extract,
+    /// `backup drill`.
+    Drill,
+    /// `restore merge`.
+    Merge,
+    /// `restore merge --dry-run`.
+    Plan,
+    /// `cluster recover`.
+    Recover,
+    /// `rotate credentials`, to its end.
+    Rotate,
+    /// One part of that.
+    RotatePart,
+    /// `installation hand-over`.
+    HandOver,
+}
+
+/// What is not as it should be, the worst last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Shortfall {
+    /// Retired secrets are in use.
+    Secrets,
+    /// Writes to the database are missing.
+    Writes,
+    /// Keys are missing, or may be.
+    Keys,
+}
+
+/// What a program that has run a command does next. Exit code 1 does not tell these apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Ending {
+    /// It has succeeded.
+    Complete,
+    /// It has run to its end, so repeating it does not help, but something is lost or left.
+    Incomplete,
+    /// It had nothing to do.
+    Unneeded,
+    /// It has failed before it changed anything.
+    #[default]
+    Refused,
+    /// It has failed before its end, and may have changed something.
+    Stopped,
+}
+
+/// What a procedure has achieved.
+#[derive(Clone, Copy, Debug)]
+pub struct Outcome {
+    operation: Operation,
+    shortfall: Option<Shortfall>,
+    merged: usize,
+    left: usize,
+    missing: usize,
+}
+
+impl Outcome {
+    /// Before the first fact.
+    #[must_use]
+    pub const fn new(operation: Operation) -> Self {
+        Self { operation, shortfall: None, merged: 0, left: 0, missing: 0 }
+    }
+
+    /// After a further one.
+    #[must_use]
+    pub fn with(mut self, fact: Fact<'_>) -> Self {
+        match fact {
+            Fact::Change { is_left: false, .. } => self.merged += 1,
+            Fact::Change { is_left: true, .. } | Fact::Conflict { .. } => self.left += 1,
+            Fact::Material { difference: Difference::Missing, .. } => self.missing += 1,
+            _ => {}
+        }
+        Self { shortfall: self.shortfall.max(fact.shortfall()), ..self }
+    }
+
+    /// The last lines of the output.
+    #[must_use]
+    pub fn summary(&self) -> Option<String> {
+        let Self { merged, left, .. } = self;
+        Some(match (self.operation, self.shortfall) {
+            (Operation::Merge, _) => {
+                format!("The merge is complete: {merged} merged, {left} left.")
+            }
+            (Operation::Plan, _) => {
+                format!("Nothing was changed. A merge would have {merged} merged, {left} left.")
+            }
+            (Operation::Drill, None) => "The drill passed.".into(),
+            (Operation::Rotate, None) => "The rotation is complete.\n\
+                Move the new recovery key offline: every restore needs it now.\n\
+                Keep the old one as long as backups from before remain."
+                .into(),
+            _ => return None,
+        })
+    }
+
+    /// Why the command exits with 1, if it does.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        use Operation::{
+            Drill, Extract, HandOver, Merge, Plan, Recover, Restore, Rotate, RotatePart,
+        };
+        let text = match (self.operation, self.shortfall?) {
+            (Plan, _) => return None,
+            (Restore, Shortfall::Keys) => {
+                "the installation works, but not every key is back: see above"
+            }
+            (Restore, _) => "the installation works, but not everything is back: see above",
+            (HandOver, _) => "the hand-over failed: see above",
+            (Drill, _) => "the drill failed: see above",
+            (Rotate | RotatePart, _) | (_, Shortfall::Secrets) => {
+                "retired secrets remain: see above"
+            }
+            (Extract, _) => "the files lack writes: see the losses above",
+            (Merge, _) => "not every lost write is back: see above, and tell the accounts' owners",
+            (Recover, _) if self.missing > 0 => {
+                return Some(format!(
+                    "{} key materials, listed as missing, were not in the copy that was restored; \
+                     a newer backup may have them",
+                    self.missing
+                ));
+            }
+            (Recover, _) => "the copy that was restored lacks writes: see the losses above",
+        };
+        Some(text.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Operation::{Drill, Extract, Merge, Plan, Recover, Restore, Rotate};
+    use super::*;
+    use crate::UncheckedReason;
+
+    const fn material(difference: Difference) -> Fact<'static> {
+        Fact::Material { difference, location: "", id: "", arn: "" }
+    }
+
+    const fn unchecked(reason: UncheckedReason<'static>) -> Fact<'static> {
+        Fact::Unchecked { location: "", keys: 1, reason }
+    }
+
+    const HARMLESS: [Fact<'static>; 7] = [
+        material(Difference::Unknown),
+        material(Difference::GivenUp),
+        material(Difference::Recovered),
+        unchecked(UncheckedReason::Waiting),
+        unchecked(UncheckedReason::Disconnected),
+        Fact::NotRestored { cluster: "", cause: "", had_keys: false },
+        Fact::Change { is_left: false, table: "", id: "", what: "" },
+    ];
+
+    #[test]
+    fn one_shortfall_fails_every_operation_whatever_follows_it() {
+        let shortfalls = [
+            material(Difference::Missing),
+            unchecked(UncheckedReason::Failed("")),
+            Fact::NotRestored { cluster: "", cause: "", had_keys: true },
+            Fact::Change { is_left: true, table: "", id: "", what: "" },
+            Fact::Loss { stream: "metadata", what: "" },
+            Fact::Damage(""),
+            Fact::Gap { table: "", id: "", what: "" },
+            Fact::Retired(""),
+        ];
+        for operation in [Restore, Extract, Drill, Merge, Recover, Rotate] {
+            let end = |start| HARMLESS.into_iter().fold(start, Outcome::with);
+            assert_eq!(end(Outcome::new(operation)).failure(), None);
+            for fact in shortfalls {
+                let outcome = end(Outcome::new(operation).with(fact));
+                assert!(outcome.failure().is_some(), "{operation:?}: {fact}");
+                assert_eq!(outcome.summary().is_some(), operation == Merge);
+            }
+        }
+    }
+
+    #[test]
+    fn a_plan_counts_what_it_would_leave_and_succeeds() {
+        let plan =
+            Outcome::new(Plan).with(Fact::Change { is_left: true, table: "", id: "", what: "" });
+        assert!(plan.failure().is_none() && plan.summary().unwrap().ends_with("0 merged, 1 left."));
+    }
+}

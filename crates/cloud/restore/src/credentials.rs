@@ -1,0 +1,92 @@
+//! Keeps the current recovery key and secrets in use when the restore point is older than their rotation.
+
+use casemate_backup::{Archive, Plan};
+use casemate_control_plane::ActiveCredentials;
+use casemate_crypto::digest::sha256;
+use casemate_installation::backup::continuity::credentials_in;
+use casemate_installation::backup::installation_files::CREDENTIALS;
+use casemate_installation::error::Result;
+use casemate_installation::recovery_key;
+use casemate_sdk::admin::backup::RecoveryKey;
+
+use casemate_installation::report::Report;
+
+const RETIRED_KEY: &str = "the recovery key was rotated after this point, and the store does not \
+    reveal the newer key, so a retired one is in use: run `casemate-cloud rotate recovery-key --new-key /dev/shm/recovery-new.key`";
+const RETIRED_SECRETS: &str = "the credentials were rotated after this point, so retired ones are \
+    in use: restore again and also pass the newest recovery key, or else choose another \
+    `backup.url` and run `casemate-cloud rotate credentials --new-key /dev/shm/recovery-new.key`";
+
+/// How the restore point relates to the credentials that the plan has now.
+#[derive(Clone, Copy)]
+pub(crate) struct CaughtUp {
+    /// What is wrong, if the store has seen keys that it does not reveal.
+    pub(crate) warning: Option<&'static str>,
+    /// If the point has retired secrets: their version, and whether its records have MACs.
+    retired: Option<(usize, bool)>,
+}
+
+impl CaughtUp {
+    /// Lets this process use the restored database and service clusters.
+    pub(crate) fn accept(self, credentials: &ActiveCredentials) -> Result<()> {
+        if let Some((oldest, has_macs)) = self.retired {
+            credentials.accept_retired_records(oldest, has_macs);
+        }
+        // The best copy of a cluster can be older than the point.
+        Ok(credentials.accept_retired_logins()?)
+    }
+
+    pub(crate) const fn has_retired_secrets(self) -> bool {
+        self.retired.is_some()
+    }
+}
+
+/// Applies later rotations to the plan's credentials.
+pub(crate) fn catch_up(
+    plan: &mut Plan,
+    archive: &mut Archive,
+    keys: &[RecoveryKey],
+    report: &Report,
+) -> Result<CaughtUp> {
+    let mut credentials = credentials_in(&plan.files)?;
+    let before = credentials.encode()?;
+    let old_keys = credentials.recovery_keys()?;
+    let oldest = credentials.oldest_in_use();
+    let has_macs = credentials.has_record_macs();
+
+    let later = archive.later_keys(plan.generation)?;
+    for generation in &later {
+        if let Some(key) = &generation.recovery_key {
+            credentials.use_recovery_key(key)?;
+        }
+        // The restore may be meant to undo a broken file.
+        if let Some(Ok(newer)) = generation.files.as_ref().map(credentials_in) {
+            credentials.catch_up(newer)?;
+        }
+    }
+
+    let after = credentials.encode()?;
+    let new_keys = credentials.recovery_keys()?;
+    if after != before {
+        plan.files.0.insert(CREDENTIALS.into(), after);
+    }
+
+    if new_keys != old_keys {
+        report.note("The recovery key was rotated after this point. The newer key stays in use.");
+        if !keys.iter().any(|key| new_keys.first() == Some(&key.recipient("").key)) {
+            report.note("You did not pass that key. If it is lost, run `casemate-cloud rotate recovery-key --new-key /dev/shm/recovery-new.key`.");
+        }
+    }
+
+    let is_known =
+        |fingerprint: &str| new_keys.iter().any(|key| hex::encode(sha256(&[key])) == fingerprint);
+    let signer = recovery_key::identity_of(&credentials.backup_keys()?).signer();
+    let warning = if archive.claimant(None)?.is_some_and(|newest| newest != signer) {
+        Some(RETIRED_SECRETS)
+    } else {
+        later.last().filter(|newest| !is_known(&newest.fingerprint)).map(|_| RETIRED_KEY)
+    };
+
+    let retired = (oldest < credentials.oldest_in_use()).then_some((oldest, has_macs));
+    Ok(CaughtUp { warning, retired })
+}

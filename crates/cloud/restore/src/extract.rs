@@ -1,0 +1,95 @@
+//! Writes a part of a restore point into a new directory.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+use casemate_control_plane::copies::{CopySource, extract_copy};
+use casemate_installation::backup::installation_files::Locations;
+use casemate_installation::backup::store_config;
+use casemate_installation::backup::stored_copies::StoredCopies;
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::service_user::with_operators_files;
+use casemate_restore_rules::Fact;
+use tokio::runtime::Runtime;
+
+use crate::restore::remove;
+use crate::source::{Downloaded, Source};
+use casemate_installation::report::Report;
+
+/// What to take from a restore point.
+#[derive(Clone, Copy)]
+pub enum Part {
+    /// The credentials and the certificates.
+    Credentials,
+    /// One backup file for each cluster.
+    Clusters,
+}
+
+/// Creates `directory`, and removes it again after a failure.
+pub fn run(
+    config: &Path,
+    source: &Source,
+    (part, directory): (Part, &Path),
+    report: &Report,
+) -> Result<()> {
+    if directory.symlink_metadata().is_ok() {
+        return Err(format!("{} exists", directory.display()).into());
+    }
+
+    let configured = store_config::load(config)?;
+    let downloads = directory.join("downloads");
+    let runtime = Runtime::new()?;
+
+    let write = |found: Downloaded| {
+        // Damage counts only where it affects the part.
+        for damage in &found.plan.damage {
+            report.note(Fact::Damage(&damage.to_string()).to_string());
+        }
+        match part {
+            Part::Clusters => write_clusters(found, source, directory, report),
+            Part::Credentials => {
+                found.caught_up.warning.inspect(|it| report.add(Fact::Retired(it)));
+                Locations::inside(directory).write(&found.plan.files)
+            }
+        }
+    };
+
+    with_operators_files(|| {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(directory)
+            .context(directory.display())
+    })?;
+
+    let found = source.download(configured.as_ref(), &runtime, &downloads, report);
+    if let Err(error) = found.and_then(write) {
+        return with_operators_files(|| {
+            remove(directory);
+            Err(error)
+        });
+    }
+
+    remove(&downloads);
+    report.note(format!("Wrote {}. Keep it secret.", directory.display()));
+    Ok(())
+}
+
+fn write_clusters(
+    found: Downloaded,
+    source: &Source,
+    directory: &Path,
+    report: &Report,
+) -> Result<()> {
+    let store = StoredCopies::selected(found.archive, source.selection());
+    for stream in &store.running_clusters()? {
+        let path = directory.join(format!("{stream}.{}.backup", found.plan.time));
+        let what = "its copies are encrypted for another recovery key";
+        match extract_copy(&store, stream, &path)? {
+            Some((time, losses)) => report.copy(stream, time, CopySource::Store, &losses),
+            None => report.add(Fact::Loss { stream, what }),
+        }
+    }
+    Ok(())
+}

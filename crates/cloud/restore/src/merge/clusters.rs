@@ -1,0 +1,240 @@
+//! Opens the copies of clusters that hold what the running ones lack.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use casemate_aws_wire::UnixMillis;
+use casemate_backup::{Archive, FILES, Tip};
+use casemate_control_plane::copies::{CopySource, format_time};
+use casemate_control_plane::{AbandonedChain, ChainState};
+use casemate_iam::Activity;
+use casemate_installation::Backend;
+use casemate_installation::backup::continuity::{link_at, record_of};
+use casemate_installation::error::{Context as _, Result};
+use casemate_restore_rules::merge::{Continuity, Standing, Treatment, treatment};
+use casemate_restore_rules::{Difference, Fact};
+use casemate_sdk::admin::backup::RecoveryKey;
+use casemate_sdk::backup_chain::Link;
+use serde_json::json;
+
+use crate::scratch::Scratch;
+use casemate_installation::report::Report;
+
+/// The ARN of each material's key, by `CKA_ID`.
+type Wanted = BTreeMap<String, String>;
+
+pub(super) struct Copies<'a> {
+    pub(super) backend: &'a Backend,
+    pub(super) archive: Option<Archive>,
+    pub(super) is_own_store: bool,
+    /// Those with writes that the database has lost.
+    pub(super) generations: Vec<u64>,
+    pub(super) keys: Vec<RecoveryKey>,
+    pub(super) scratch: &'a Scratch,
+    pub(super) is_dry_run: bool,
+    pub(super) report: &'a Report,
+}
+
+impl Copies<'_> {
+    /// A cluster's chains, the newest first. It closes the records of those that the store has lost.
+    fn chains(&self, stream: &str) -> Result<Vec<(Tip, Standing)>> {
+        let Some(archive) = &self.archive else { return Ok(Vec::new()) };
+        let tips = archive.tips(stream, usize::MAX)?;
+        let mut records = self.backend.installation.chains.all()?;
+        records.retain(|it| it.stream == stream);
+        self.close_vanished(&records, &tips)?;
+
+        let mut seen = BTreeSet::new();
+        let judged = tips.into_iter().map(|tip| {
+            let mut known = records.iter().filter(|it| it.folder == tip.folder());
+            let is_newest = seen.is_empty() && self.is_own_store;
+            let is_last = seen.insert(tip.generation);
+            let is_lost = self.generations.contains(&tip.generation);
+            let standing = if known.clone().any(|it| it.state == ChainState::Open) {
+                Standing::Abandoned
+            } else if known.any(|it| it.time >= tip.time && (it.given_up.is_none() || !is_lost)) {
+                Standing::Other
+            } else if is_lost && is_last {
+                Standing::EndsLostHistory { is_newest }
+            } else if is_newest || is_lost && self.is_own_store {
+                Standing::Unexamined
+            } else {
+                Standing::Other
+            };
+            (tip, standing)
+        });
+        Ok(judged.filter(|(tip, _)| !tip.cursor.is_empty()).collect())
+    }
+
+    /// Reports and closes the open records whose chains the store no longer has.
+    fn close_vanished(&self, records: &[AbandonedChain], tips: &[Tip]) -> Result<()> {
+        for record in records.iter().filter(|it| it.state == ChainState::Open && self.is_own_store)
+        {
+            if !tips.iter().any(|it| it.folder() == record.folder && it.time >= record.time) {
+                let what = &format!("the store no longer has the end of {}", record.folder);
+                self.report.add(Fact::Loss { stream: &record.stream, what });
+                if !self.is_dry_run {
+                    self.backend.installation.chains.settle(record, ChainState::Settled)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the recovery keys open the chains that are known to have lost writes.
+    pub(super) fn check_keys(&self) -> Result<()> {
+        let Some(archive) = self.archive.as_ref().filter(|_| self.is_own_store) else {
+            return Ok(());
+        };
+        for chain in self.backend.installation.chains.open()?.iter().filter(|it| it.stream != FILES)
+        {
+            let tips = archive.tips(&chain.stream, usize::MAX)?;
+            tips.iter()
+                .filter(|it| it.folder() == chain.folder)
+                .try_for_each(|it| archive.check_key(it.generation))?;
+        }
+        Ok(())
+    }
+
+    fn treatment(
+        &self,
+        cluster: &str,
+        copy: &Link,
+        standing: Standing,
+        wanted: &Wanted,
+    ) -> Treatment {
+        let ask = || self.backend.installation.histories.continuity(cluster, copy, None);
+        treatment(standing, !wanted.is_empty(), || ask().unwrap_or(Continuity::Unknown))
+    }
+
+    fn settle(&self, tip: &Tip, state: ChainState) -> Result<()> {
+        if !self.is_dry_run {
+            self.backend.installation.chains.settle(&record_of(tip), state)?;
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if nothing of the chain is intact.
+    fn download(&mut self, tip: &Tip) -> Result<Option<PathBuf>> {
+        let path = self.scratch.directory.join("chain.backup");
+        let damage = self.archive.as_mut().ok_or("there is no store")?.write_chain(tip, &path)?;
+        let losses = Vec::from_iter(damage.map(|it| format!("in the backup store, {it}")));
+        let time = UnixMillis(i64::try_from(link_at(&tip.cursor)?.time_ms())?);
+        self.report.copy(&tip.stream, time, CopySource::Store, &losses);
+        Ok((path.metadata()?.len() > 0).then_some(path))
+    }
+
+    /// Brings material and the control plane's keys back into a service cluster. Returns whether it
+    /// has read every copy that may have the rest.
+    pub(super) fn salvage(&mut self, location: &str, mut wanted: Wanted) -> Result<bool> {
+        if self.is_dry_run {
+            for (id, arn) in &wanted {
+                self.report.add(Fact::Material {
+                    difference: Difference::Wanted,
+                    location,
+                    id,
+                    arn,
+                });
+            }
+            return Ok(false);
+        }
+
+        let mut unread = Vec::new();
+        for (tip, standing) in self.chains(location)? {
+            match self.treatment(location, &link_at(&tip.cursor)?, standing, &wanted) {
+                Treatment::Skip => {}
+                Treatment::Settle => self.settle(&tip, ChainState::Settled)?,
+                Treatment::Search => unread.extend(self.salvage_chain(&tip, &mut wanted).err()),
+                Treatment::Merge => {
+                    let state = self.salvage_chain(&tip, &mut wanted)?;
+                    if state == ChainState::Kept {
+                        let folder = tip.folder();
+                        self.report.note(format!(
+                            "{folder} has another escrow key, so retention keeps it."
+                        ));
+                    }
+                    self.settle(&tip, state)?;
+                }
+            }
+        }
+
+        let files = (!wanted.is_empty()).then(|| self.backend.installation.backups.files(location));
+        for (path, link) in files.transpose()?.unwrap_or_default() {
+            if self.treatment(location, &link, Standing::Other, &wanted) == Treatment::Search {
+                self.report.note(format!("Searching {}.", path.display()));
+                unread.extend(
+                    self.salvage_file(location, &path, &mut wanted).context(path.display()).err(),
+                );
+            }
+        }
+
+        unread.iter().for_each(|error| self.report.note(format!("Not searched: {error}.")));
+        Ok(unread.is_empty() && self.is_own_store)
+    }
+
+    fn salvage_chain(&mut self, tip: &Tip, wanted: &mut Wanted) -> Result<ChainState> {
+        let Some(path) = self.download(tip)? else { return Ok(ChainState::Settled) };
+        self.salvage_file(&tip.stream, &path, wanted).context(tip.folder())
+    }
+
+    fn salvage_file(&self, location: &str, path: &Path, wanted: &mut Wanted) -> Result<ChainState> {
+        let installation = &self.backend.installation;
+        let ids = wanted.keys().cloned().collect();
+        let salvaged = self.scratch.use_once(|clone| {
+            Ok(installation.salvage.all_keys(
+                location,
+                (path, &self.keys),
+                &clone.installation.salvage,
+                &ids,
+            )?)
+        })?;
+
+        for id in &salvaged.materials {
+            let arn = &wanted.remove(id).unwrap_or_default();
+            self.report.add(Fact::Material {
+                difference: Difference::Recovered,
+                location,
+                id,
+                arn,
+            });
+            let details = json!({ "backingKeyId": id, "location": location });
+            Activity::operator("RecoverKeyMaterial").resource(arn).details(details).record();
+        }
+        Ok(if salvaged.has_other_escrow_key { ChainState::Kept } else { ChainState::Settled })
+    }
+
+    /// Only a cluster's owner can replicate its keys, so the owner gets each lost state as a backup.
+    pub(super) fn offer_to_customers(&mut self) -> Result<()> {
+        let open = self.backend.installation.chains.open()?.into_iter();
+        let mut clusters: BTreeSet<_> = open.map(|it| it.stream).collect();
+        if let Some(archive) = &self.archive {
+            clusters.extend(archive.clusters()?);
+        }
+
+        for cluster in clusters.iter().filter(|it| it.starts_with("cluster-")) {
+            for (tip, standing) in self.chains(cluster)?.into_iter().rev() {
+                match self.treatment(cluster, &link_at(&tip.cursor)?, standing, &Wanted::new()) {
+                    Treatment::Skip | Treatment::Search => continue,
+                    Treatment::Settle => {}
+                    Treatment::Merge => self.offer(&tip)?,
+                }
+                self.settle(&tip, ChainState::Settled)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn offer(&mut self, tip: &Tip) -> Result<()> {
+        let cluster = &tip.stream;
+        if self.is_dry_run {
+            let time = format_time(tip.time);
+            self.report
+                .note(format!("The owner of {cluster} would get its state of {time} as a backup."));
+        } else if let Some(path) = self.download(tip)?
+            && let Some(backup) = &self.backend.installation.copies.offer(cluster, &path)?
+        {
+            self.report.add(Fact::Offered { cluster, backup });
+        }
+        Ok(())
+    }
+}

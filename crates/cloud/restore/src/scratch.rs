@@ -1,0 +1,145 @@
+//! A scratch installation on the loopback network, which ends with its command.
+
+use std::fs::{self, DirBuilder, File};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use casemate_aws_wire::ids;
+use casemate_control_plane::driver::{self, ProcessDriver};
+use casemate_iam::Activity;
+use casemate_installation::config::Config;
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::scratch_directories::CONFIG;
+use casemate_installation::service_user::with_operators_files;
+use casemate_installation::{Backend, files};
+use ipnet::Ipv4Net;
+use nix::sys::signal::{SigSet, Signal};
+
+const LOG_TARGET: &str = "casemate_cloud::recovery::scratch";
+
+pub(crate) struct Settings<'a> {
+    /// The path of the directory, without its random end.
+    pub(crate) prefix: &'a Path,
+    /// The installation's place in that directory. [`Scratch::use_once`] deletes it.
+    pub(crate) state: &'a str,
+    pub(crate) network: Ipv4Net,
+    pub(crate) program: Option<&'a Path>,
+    /// Without them, the installation has yet to get its own.
+    pub(crate) credentials: Option<&'a Path>,
+}
+
+pub(crate) struct Scratch {
+    pub(crate) directory: PathBuf,
+}
+
+/// Random, so that two merges on one machine do not meet, and outside `hsms.network`.
+fn scratch_network(production: Ipv4Net) -> Result<Ipv4Net> {
+    let mut random = [0; 2];
+    casemate_crypto::random::fill(&mut random);
+    let second =
+        if production.contains(&Ipv4Addr::new(127, 254, random[0], random[1])) { 253 } else { 254 };
+    Ok(Ipv4Net::new(Ipv4Addr::new(127, second, random[0], random[1]), 26)?.trunc())
+}
+
+impl Scratch {
+    /// Like [`Self::with`], for clones of a running installation's service clusters.
+    pub(crate) fn beside<T>(config: &Config, work: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
+        let settings = Settings {
+            prefix: &config.hsms.directory.join("merge"),
+            state: "clone",
+            network: scratch_network(config.hsms.network)?,
+            program: config.hsms.program.as_deref(),
+            credentials: Some(&config.hsms.credentials_file()),
+        };
+        Self::with(&settings, work)
+    }
+
+    /// Removes the installation after `work`, and on one of the [`signals`].
+    pub(crate) fn with<T>(
+        settings: &Settings<'_>,
+        work: impl FnOnce(&Self) -> Result<T>,
+    ) -> Result<T> {
+        let mut hsms = toml::Table::new();
+        hsms.insert("directory".into(), settings.state.into());
+        hsms.insert("network".into(), settings.network.to_string().into());
+        hsms.insert("service_hsms".into(), 1.into());
+        for (key, path) in [("program", settings.program), ("credentials", settings.credentials)] {
+            hsms.extend(path.map(|path| (key.into(), path.display().to_string().into())));
+        }
+
+        let mut directory = std::path::absolute(settings.prefix)?;
+        directory.as_mut_os_string().push(ids::hex("-", 8));
+        with_operators_files(|| {
+            DirBuilder::new().mode(0o700).create(&directory).context(directory.display())
+        })?;
+
+        // It shows that the command still runs.
+        let lock = File::open(&directory)?;
+        lock.lock()?;
+
+        fs::create_dir_all(directory.join(settings.state))?;
+        let text = format!("listen = \"127.0.0.1:0\"\n[hsms]\n{hsms}");
+        files::write(&directory.join(CONFIG), files::PRIVATE, &text)?;
+
+        remove_on_signal(&directory)?;
+        let scratch = Self { directory };
+        let result = work(&scratch);
+        let removed = remove(&scratch.directory);
+        result.and_then(|value| removed.map(|()| value))
+    }
+
+    pub(crate) fn config(&self) -> Result<Config> {
+        Config::load(&self.directory.join(CONFIG))
+    }
+
+    /// Opens the installation for `work`, and leaves it empty again.
+    pub(crate) fn use_once<T>(&self, work: impl FnOnce(&Backend) -> Result<T>) -> Result<T> {
+        let result = unrecorded(|| work(&Backend::open(&self.directory.join(CONFIG))?));
+        let config = self.config()?;
+        destroy_daemons(&config)?;
+        fs::remove_dir_all(&config.hsms.directory)?;
+        fs::create_dir(&config.hsms.directory)?;
+        result
+    }
+}
+
+/// Keeps the events of `work` out of the real installation's log, and marks its warnings.
+pub(crate) fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
+    tracing::warn_span!(target: LOG_TARGET, "scratch installation")
+        .in_scope(|| Activity::unrecorded(work))
+}
+
+/// They must be blocked before the process has threads.
+pub fn signals() -> SigSet {
+    SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP])
+}
+
+/// Replaces this process, so that no thread starts another daemon during the removal.
+fn remove_on_signal(directory: &Path) -> Result<()> {
+    let mut removal = Command::new(std::env::current_exe()?);
+    removal.args(["backup", "remove-drill", "--interrupted"]).arg(directory);
+    std::thread::spawn(move || {
+        if signals().wait().is_ok() {
+            tracing::error!(target: LOG_TARGET, error = %removal.exec(), "cannot remove the scratch HSMs");
+        }
+    });
+    Ok(())
+}
+
+fn destroy_daemons(config: &Config) -> Result<()> {
+    if config.hsms.directory.join("instances").exists() {
+        driver::destroy_all(&ProcessDriver::new(&config.hsms)?)?;
+    }
+    Ok(())
+}
+
+/// Destroys a scratch installation's HSMs and files.
+pub fn remove(directory: &Path) -> Result<()> {
+    destroy_daemons(
+        &Config::load(&directory.join(CONFIG)).context("this is no drill's directory")?,
+    )?;
+    with_operators_files(|| fs::remove_dir_all(directory).context(directory.display()))
+}

@@ -1,0 +1,77 @@
+//! Moves a database or a service cluster from before a rotation to the current credentials.
+//!
+//! That trusts records which a thief of the retired credentials could have written. So it happens
+//! only for a copy that the backup store vouches for, or when the operator asks for it.
+
+use std::time::Duration;
+
+use casemate_installation::Backend;
+use casemate_installation::error::Result;
+use casemate_restore_rules::Fact;
+
+use crate::steps::Steps;
+use crate::store;
+use casemate_installation::report::Report;
+
+/// The HSMs have just been restored, so a step that keeps failing needs the operator.
+const TIMEOUT_AFTER_RESTORE: Duration = Duration::from_secs(30);
+
+/// Lets this process use the records and logins of every version.
+pub fn accept_retired(backend: &Backend) -> Result<()> {
+    backend.installation.credentials.accept_retired_records(0, true);
+    backend.installation.credentials.accept_retired_logins()?;
+    Ok(backend.installation.rotation.record_current_authority()?)
+}
+
+/// `rotate credentials --catch-up`.
+pub fn run(steps: &Steps<'_>) -> Result<()> {
+    let backend = steps.backend;
+    let is_behind = has_retired_records(backend)?;
+    accept_retired(backend)?;
+    if is_behind && store::has_lost_writes(backend)? {
+        return Err("the backup store has writes that this database lacks: run `casemate-cloud \
+            restore merge --catch-up` instead"
+            .into());
+    }
+    steps.catch_up()
+}
+
+/// Whether the database has records that only retired credentials authenticate.
+pub fn has_retired_records(backend: &Backend) -> Result<bool> {
+    let Backend { database, installation, runtime, .. } = backend;
+    let count_refused = || Result::Ok(runtime.block_on(database.check_records())?.refused_count);
+    if installation.credentials.backup_keys()?.retired_seeds.is_empty() {
+        return Ok(false);
+    }
+    let refused = count_refused()?;
+    if refused == 0 {
+        return Ok(false);
+    }
+    Ok(with_retired_records(backend, count_refused)? < refused)
+}
+
+/// Accepts the records of every version during `read`, and only the current ones afterwards.
+pub fn with_retired_records<T>(backend: &Backend, read: impl FnOnce() -> T) -> T {
+    backend.installation.credentials.accept_retired_records(0, true);
+    let result = read();
+    backend.installation.credentials.accept_retired_records(usize::MAX, true);
+    result
+}
+
+/// Whether a service cluster was restored from before a rotation.
+pub fn has_retired_logins(backend: &Backend) -> Result<bool> {
+    let mut is_behind = false;
+    for name in backend.installation.clusters.service_clusters()? {
+        is_behind |= backend.installation.rotation.has_retired_secrets(&name)?;
+    }
+    Ok(is_behind)
+}
+
+/// A failure does not undo the restore, so it is only reported.
+pub fn after_restore(backend: &Backend, report: &Report) {
+    report.note("The copy is from before a rotation of the credentials. Replacing its secrets.");
+    if let Err(error) = Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE, report).catch_up() {
+        report.add(Fact::Retired(&format!("retired secrets remain: {error}")));
+        report.note("Run `casemate-cloud rotate credentials --catch-up` once the HSMs run.");
+    }
+}

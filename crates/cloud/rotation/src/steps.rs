@@ -1,0 +1,354 @@
+//! The steps of a rotation. Each can be repeated.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use casemate_control_plane::{HostingError, Leftover, Obstacle};
+use casemate_database::Trust;
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::kms_clusters::KmsClusters;
+use casemate_installation::{Backend, front_ends};
+use casemate_kms::{Clusters, ExternalKeys, KeptPassword};
+use casemate_restore_rules::Fact;
+
+use crate::store::{self, Streams};
+use casemate_installation::keys;
+use casemate_installation::report::Report;
+
+const LOG_TARGET: &str = "casemate_cloud::recovery::rotation::steps";
+const PAUSE: Duration = Duration::from_millis(500);
+/// A step that failed may have ended logins or generated a key.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// One run of a rotation.
+pub struct Steps<'a> {
+    pub(crate) backend: &'a Backend,
+    pub(crate) report: &'a Report,
+    ignored: &'a [String],
+    timeout: Duration,
+    /// What the rotation finishes without, by name.
+    kept: RefCell<BTreeMap<String, String>>,
+}
+
+impl<'a> Steps<'a> {
+    /// The run may finish without the `ignored` leftovers. `timeout` limits a step without progress.
+    pub const fn new(
+        backend: &'a Backend,
+        ignored: &'a [String],
+        timeout: Duration,
+        report: &'a Report,
+    ) -> Self {
+        Self { backend, report, ignored, timeout, kept: RefCell::new(BTreeMap::new()) }
+    }
+
+    /// HSMs restart during a rotation, so most failures pass.
+    pub(crate) fn retry<T>(&self, mut step: impl FnMut() -> Result<T>) -> Result<T> {
+        let start = Instant::now();
+        loop {
+            match step() {
+                Err(error) if start.elapsed() < self.timeout => {
+                    self.check_no_recovery_due()?;
+                    tracing::info!(target: LOG_TARGET, %error, "repeating a step");
+                    sleep(RETRY_PAUSE);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// A service cluster that needs `cluster recover` does not return by itself. Waiting for it
+    /// would only keep the operator from that command.
+    fn check_no_recovery_due(&self) -> Result<()> {
+        let installation = &self.backend.installation;
+        // The step's own retries cover a database that does not answer.
+        let blocked = installation.maintenance.obstacles().unwrap_or_default().blocked;
+        let services = installation.clusters.service_clusters().unwrap_or_default();
+
+        // An obstacle outlasts the recovery until a front end runs again.
+        let is_lost = |it: &&Obstacle| {
+            services.contains(&it.cluster)
+                && ["majority_lost", "recovery_interrupted"].contains(&it.reason.as_str())
+                && !installation.clusters.has_majority(&it.cluster)
+        };
+        let Some(Obstacle { cluster, action, .. }) = blocked.iter().find(is_lost) else {
+            return Ok(());
+        };
+        Err(format!("{cluster} must be recovered first. {action}").into())
+    }
+
+    /// Polls until only the operator can help, or nothing has changed for the timeout.
+    pub(crate) fn wait_for(
+        &self,
+        may_ignore: bool,
+        mut poll: impl FnMut() -> Result<Vec<Leftover>>,
+    ) -> Result<Vec<Leftover>> {
+        let mut seen = Vec::new();
+        let mut changed = Instant::now();
+        loop {
+            let left = self.retry(&mut poll)?;
+            let is_awaited = |it: &&Leftover| {
+                !(it.needs_operator || may_ignore && self.ignored.contains(&it.name))
+            };
+
+            // A daemon that keeps failing alternates between states, which is no progress.
+            for new in left.iter().filter(is_awaited) {
+                if !seen.contains(new) {
+                    seen.push(new.clone());
+                    changed = Instant::now();
+                }
+            }
+            if !left.iter().any(|it| is_awaited(&it)) || changed.elapsed() > self.timeout {
+                return Ok(left);
+            }
+
+            self.check_no_recovery_due()?;
+            let mut awaited = left.iter().filter(is_awaited);
+            if let Some(Leftover { name, .. }) = awaited.next() {
+                let step = match awaited.count() {
+                    0 => format!("Waiting for {name}"),
+                    more => format!("Waiting for {name} and {more} more"),
+                };
+                self.report.progress.step(&step);
+            }
+            sleep(PAUSE);
+        }
+    }
+
+    /// Prints what is left and fails, unless the operator has chosen to ignore all of it.
+    fn stop_for(&self, left: Vec<Leftover>) -> Result<()> {
+        let (ignored, left): (Vec<_>, Vec<_>) =
+            left.into_iter().partition(|it| self.ignored.contains(&it.name));
+        self.kept.borrow_mut().extend(ignored.into_iter().map(|it| (it.name, it.what)));
+        for Leftover { name, what, needs_config, .. } in &left {
+            self.report.add(Fact::Leftover { name, what, needs_config: *needs_config });
+        }
+        if left.is_empty() {
+            return Ok(());
+        }
+        Err("resolve what is left above, or pass --ignore with its name".into())
+    }
+
+    pub(crate) fn await_front_ends(&self) -> Result<()> {
+        self.report.progress.step("Waiting for every front end to read the credentials");
+        let wanted = self.backend.installation.credentials.fingerprint();
+        let start = Instant::now();
+        loop {
+            let mut behind = self.retry(|| front_ends::running(self.backend))?;
+            let is_any_running = !behind.is_empty();
+            behind.retain(|(_, fingerprint)| *fingerprint != wanted);
+            if is_any_running && behind.is_empty() {
+                return Ok(());
+            }
+
+            // By then, one that shares the file has read it, and a dead one's lease has expired.
+            if start.elapsed() > (front_ends::LEASE_TERM + RETRY_PAUSE).min(self.timeout) {
+                let file = self.backend.config.hsms.credentials_file();
+                for (name, _) in &behind {
+                    let what = &format!("this front end needs a copy of {}", file.display());
+                    self.report.add(Fact::Leftover { name, what, needs_config: false });
+                }
+                return Err(match is_any_running {
+                    true => {
+                        "replace the credentials of the front ends above, which need no restart"
+                    }
+                    false => "start a front end of this release",
+                }
+                .into());
+            }
+            sleep(PAUSE / 5);
+        }
+    }
+
+    pub(crate) fn check_no_lost_writes(&self) -> Result<()> {
+        let backend = self.backend;
+        // A store that does not answer stops the rotation at a later step.
+        let is_open = backend.runtime.block_on(backend.database.lost_writes())?.is_some()
+            || store::has_lost_writes(backend).unwrap_or(false);
+        if is_open && !self.ignored.iter().any(|it| it == "lost-writes") {
+            return Err("the database has lost writes, which only the old secrets can verify: \
+                run `casemate-cloud restore merge` first, or add --ignore lost-writes"
+                .into());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn authenticate_records(&self) -> Result<()> {
+        self.report.progress.step("Authenticating the records");
+        let Backend { database, runtime, .. } = self.backend;
+        let review =
+            self.retry(|| Ok(runtime.block_on(database.authenticate_records(Trust::Authentic))?))?;
+        review.refused.iter().for_each(|refusal| self.report.note(format!("refused {refusal}")));
+
+        if review.refused_count > 0 {
+            return Err(format!(
+                "{} records are not authentic: repair them with the help of `casemate-cloud \
+                 check records`",
+                review.refused_count
+            )
+            .into());
+        }
+        Ok(())
+    }
+
+    /// Shuts a thief out of the service clusters before it generates keys there.
+    pub(crate) fn move_secrets(&self) -> Result<()> {
+        let Backend { config, installation, .. } = self.backend;
+        let services = installation.clusters.service_clusters()?;
+        self.secure(&services)?;
+
+        self.authenticate_records()?;
+        self.report.note("Authenticated every record under the new key.");
+
+        self.report.progress.step("Replacing the escrow key and the trail's key");
+        self.retry(|| Ok(installation.recipients.rotate_escrow_key()?))
+            .context("the escrow key")?;
+        self.retry(|| Ok(installation.trail_key.replace()?)).context("the trail's key")?;
+        self.report.note("Replaced the escrow key and the trail's key.");
+
+        self.retry(|| replace_secrets_key(self.backend, self.report)).context("the secrets key")?;
+
+        // Last, so that the backups have the new passwords and keys.
+        let backups = config.hsms.directory.join("backups");
+        for name in &services {
+            self.retry(|| Ok(installation.backups.back_up(name, &backups)?)).context(name)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the service clusters' passwords and certificates, and stops for what is unknown there.
+    fn secure(&self, services: &[String]) -> Result<()> {
+        let installation = &self.backend.installation;
+        let mut unknown = Vec::new();
+        for name in services {
+            self.report.progress.step(&format!("Replacing the passwords of {name}"));
+            let secure = || match installation.rotation.secure_service_cluster(name, self.ignored) {
+                Err(error @ HostingError::Invalid(_)) => Ok(Err(error)),
+                result => Ok(Ok(result?)),
+            };
+            unknown.extend(self.retry(secure).context(name)??);
+            self.report.note(format!("Replaced the passwords and the certificate of {name}."));
+        }
+        self.stop_for(unknown)
+    }
+
+    /// Returns the connected stores that it could not reach.
+    fn replace_store_passwords(&self) -> Result<Vec<Leftover>> {
+        let Backend { database, runtime, .. } = self.backend;
+        let secrets = self.backend.secrets();
+        let own = Arc::new(KmsClusters::new(self.backend));
+        let clusters: Arc<dyn Clusters> = own.clone();
+
+        // After the first round, only the stores that have failed are tried.
+        let mut failed: Option<Vec<_>> = None;
+        let left = self.wait_for(true, || {
+            let is_wanted =
+                |id: &str| failed.as_ref().is_none_or(|it| it.iter().any(|it| it == id));
+            let replace =
+                casemate_kms::replace_store_passwords(database, &secrets, &clusters, is_wanted);
+            let mut left = Vec::new();
+            for KeptPassword { store, account, failure } in runtime.block_on(replace)? {
+                let remedy = format!("account {account} must change the password of `kmsuser`");
+                let Some(code) = failure else {
+                    let what = format!("this custom key store is not connected, so {remedy}");
+                    self.kept.borrow_mut().insert(store, what);
+                    continue;
+                };
+                let what =
+                    format!("this custom key store fails with {code}; repair it, or {remedy}");
+                let needs_operator = matches!(code, "INVALID_CREDENTIALS" | "USER_LOCKED_OUT");
+                left.push(Leftover { needs_operator, ..Leftover::pending(store, what) });
+            }
+            let pending = left.iter().filter(|it| !it.needs_operator).count();
+            failed = Some(left.iter().map(|it| it.name.clone()).collect::<Vec<String>>());
+            sleep(if pending > 0 { RETRY_PAUSE } else { Duration::ZERO });
+            Ok(left)
+        });
+        own.close();
+        left
+    }
+
+    /// Everything that depends on customers' clusters, or on the operator.
+    pub(crate) fn await_the_rest(&self) -> Result<()> {
+        self.report.step("Waiting for every daemon to restart with its new CA and passphrase");
+        let mut left =
+            self.wait_for(true, || Ok(self.backend.installation.rotation.leftovers()?))?;
+        self.report.step("Replacing the passwords of custom key stores");
+        left.extend(self.replace_store_passwords()?);
+        store::await_shipped(self, Streams::Own)?;
+        if left.iter().all(|it| self.ignored.contains(&it.name)) {
+            left.extend(store::lagging(self, Streams::Customers)?);
+        }
+        self.stop_for(left)
+    }
+
+    /// Moves restored state to the current credentials. It needs no front end. The installation must
+    /// accept the retired logins and records.
+    pub(crate) fn catch_up(&self) -> Result<()> {
+        let installation = &self.backend.installation;
+        installation.rotation.record_current_authority()?;
+        self.authenticate_records()?;
+        installation.credentials.publish_roots()?;
+        self.move_secrets()?;
+        let left = self.replace_store_passwords()?;
+        self.stop_for(left)?;
+        self.list_kept();
+        self.report.note("The database and the service clusters have the current secrets.");
+        Ok(())
+    }
+
+    fn list_kept(&self) {
+        for (name, what) in &self.kept.take() {
+            self.report.add(Fact::NotReplaced { name, what });
+        }
+    }
+
+    pub(crate) fn list_not_replaced(&self) -> Result<()> {
+        let Backend { config, installation, .. } = self.backend;
+        let list = |name: &str, what: &str| self.report.add(Fact::NotReplaced { name, what });
+        self.list_kept();
+        for daemon in installation.census.unrecorded_daemons()?.iter().filter(|it| it.set_aside) {
+            list(&daemon.name, "the old passphrase opens this daemon that was set aside");
+        }
+        for ExternalKeys { store, account, .. } in keys::external_keys(self.backend)? {
+            list(&store, &format!("account {account} must rotate its proxy's credential"));
+        }
+
+        let own = ["the API's TLS key", "the database's password"].into_iter();
+        let own = own.chain(config.backup.as_ref().map(|_| "the backup store's credentials"));
+        list(&Vec::from_iter(own).join(", "), "replace them if they leaked too");
+        list(
+            "tenants' access keys and sessions",
+            "if the database leaked too, run `casemate-cloud account revoke-credentials --all`",
+        );
+        list(
+            "the old kms-client-root.crt in customers' clusters",
+            "they must register the new one, and deregister the old one",
+        );
+        self.report.advise("not replaced: the clusters' own keys, and the material of KMS keys");
+        Ok(())
+    }
+}
+
+/// Generates a new secrets key, backs it up, and encrypts the database's secrets under it.
+pub fn replace_secrets_key(backend: &Backend, report: &Report) -> Result<()> {
+    let Backend { config, database, installation, iam, runtime, .. } = backend;
+    report.progress.step("Replacing the secrets key");
+    let version = installation.secrets_key.create()?;
+
+    // No secret may depend on a key that has no backup.
+    let backup =
+        installation.backups.back_up("service-1", &config.hsms.directory.join("backups"))?;
+    if !backup.is_some_and(|backup| backup.has_majority) {
+        return Err("service-1 has no backup with the new key, so the key is not in use".into());
+    }
+    installation.secrets_key.use_version(version)?;
+
+    let secrets = backend.secrets();
+    let count = runtime.block_on(iam.reencrypt_secrets())?
+        + runtime.block_on(casemate_kms::reencrypt_secrets(database, &secrets))?;
+    report.note(format!("Encrypted {count} secrets under secrets key {version}."));
+    Ok(())
+}
