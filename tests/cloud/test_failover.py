@@ -30,8 +30,8 @@ def by_cache(front_end, metric):
 
 def wait_until_polled(front_end, postgres):
     wait_for(lambda: postgres.sql("SELECT COUNT(*) FROM unsealed") == "0")
-    sealed = time.monotonic()
-    wait_for(lambda: time.monotonic() - sealed > front_end.metrics()["cache_staleness_seconds"])
+    numbered = time.monotonic()
+    wait_for(lambda: time.monotonic() - numbered > front_end.metrics()["cache_staleness_seconds"])
 
 
 def wait_until_loaded(front_end, postgres):

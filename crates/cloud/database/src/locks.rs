@@ -29,7 +29,7 @@ pub(crate) enum Exclude<'a> {
     /// Like `Account`, for a tenant's call.
     Call(&'a str),
     /// Other transactions that add revisions to the journal.
-    Sealers,
+    Numbering,
     /// The transaction relies on row locks.
     Nobody,
 }
@@ -48,7 +48,7 @@ impl Exclude<'_> {
             Self::Account(account) | Self::Call(account) => {
                 format!("{}; SELECT pg_advisory_xact_lock_shared(2223, 0)", advisory_lock(account))
             }
-            Self::Sealers => REVISION.into(),
+            Self::Numbering => REVISION.into(),
             Self::Nobody => String::new(),
         }
     }
@@ -176,7 +176,7 @@ impl Queues {
                 everyone.read_owned().await,
             )),
             (Exclude::Everyone, _) | (_, Engine::Sqlite) => Box::new(everyone.write_owned().await),
-            (Exclude::Sealers | Exclude::Nobody, Engine::Postgres) => Box::new(()),
+            (Exclude::Numbering | Exclude::Nobody, Engine::Postgres) => Box::new(()),
         };
         Ok(Turn { _guards: guards, lane, deadline })
     }

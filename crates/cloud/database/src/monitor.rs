@@ -70,7 +70,7 @@ pub(crate) struct Health {
     last_commit: Mutex<Option<Instant>>,
     commit_failure: Mutex<Option<CommitFailure>>,
     /// A lasting one, beside which tenants' writes succeed but are not backed up.
-    seal_failure: Mutex<Option<String>>,
+    numbering_failure: Mutex<Option<String>>,
     /// By table.
     pub(crate) export_faults: Mutex<BTreeMap<String, String>>,
 }
@@ -164,9 +164,9 @@ async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
         });
 
         let is_lost = match &polled {
-            Ok(Polled { unsealed, writable: true }) => {
-                lock(&health.seal_failure).take_if(|_| !unsealed);
-                let has_news = *unsealed || feed.unrecorded_loss().is_some();
+            Ok(Polled { has_unnumbered, writable: true }) => {
+                lock(&health.numbering_failure).take_if(|_| !has_unnumbered);
+                let has_news = *has_unnumbered || feed.unrecorded_loss().is_some();
                 if has_news || lock(&health.commit_failure).is_some() {
                     write.try_send(()).unwrap_or_default();
                 }
@@ -201,23 +201,26 @@ async fn write_on_request(shared: Weak<Shared>, mut requests: mpsc::Receiver<()>
         let Some(shared) = shared.upgrade() else { return };
         let database = Database { shared };
         let failing = lock(&database.shared.health.commit_failure).is_some();
-        let written =
-            if failing { probe(&database, &ids::uuid()).await } else { seal(&database).await };
+        let written = if failing {
+            probe(&database, &ids::uuid()).await
+        } else {
+            number_changes(&database).await
+        };
         if let Err(error) = written.and(database.record_seen_loss().await) {
             tracing::debug!(%error, "a background write to the database failed");
         }
     }
 }
 
-async fn seal(database: &Database) -> Result<()> {
-    let sealed = database.journal_head().await.map(drop);
-    let lasting = sealed.as_ref().err().filter(|error| !error.is_transient());
-    *lock(&database.shared.health.seal_failure) =
+async fn number_changes(database: &Database) -> Result<()> {
+    let numbered = database.journal_head().await.map(drop);
+    let lasting = numbered.as_ref().err().filter(|error| !error.is_transient());
+    *lock(&database.shared.health.numbering_failure) =
         lasting.map(|error| format!("the journal cannot be advanced ({error})"));
     if lasting.is_some() {
         database.permit_publication().await;
     }
-    sealed
+    numbered
 }
 
 /// A write that locks only its own row, to find out whether commits work again.
@@ -252,11 +255,11 @@ impl Database {
         let Shared { pool, health, authenticator, .. } = &*self.shared;
         let poll_failure = lock(&health.poll_failure).clone();
         let commit_failure = lock(&health.commit_failure).as_ref().map(|it| it.cause.clone());
-        let seal_failure = lock(&health.seal_failure).clone();
+        let numbering_failure = lock(&health.numbering_failure).clone();
         State {
             engine: self.engine(),
             server: pool.server(),
-            failure: poll_failure.or(commit_failure).or(seal_failure),
+            failure: poll_failure.or(commit_failure).or(numbering_failure),
             lack_of_space: lock(&pool.lack_of_space).clone(),
             corruption: lock(&pool.corruption).clone(),
             incomplete_export: lock(&health.export_faults).values().next().cloned(),

@@ -117,7 +117,7 @@ impl Iam {
         let event = Activity::operator(event).account(&key.account);
         let event = event.resource(&format!("arn:aws:iam::{}:root", key.account));
         event.details(json!({ "accessKeyId": key.id })).commit(transaction).await?;
-        // The command exits now, and a front end of release 0.3.0 sees only sealed changes.
+        // The command exits now, and a front end of release 0.3.0 sees only numbered changes.
         Ok(self.database.journal_head().await.map(drop)?)
     }
 

@@ -15,7 +15,7 @@ use crate::{Database, EngineError, Error, Result, lock};
 /// A front end that is further behind empties its caches.
 const REVISIONS_PER_POLL: i64 = 2_000;
 /// Stand in for a revision number in the rows of a poll.
-const UNSEALED: i64 = -1;
+const UNNUMBERED: i64 = -1;
 const ROLE: i64 = -2;
 const STARTED: i64 = -3;
 
@@ -37,7 +37,7 @@ pub(crate) struct Feed {
 pub(crate) struct Cursor {
     revision: i64,
     records: String,
-    /// A pooler can hide a failover that lost only unsealed writes.
+    /// A pooler can hide a failover that lost only unnumbered writes.
     server_started: String,
 }
 
@@ -65,7 +65,7 @@ struct Continuity {
 }
 
 pub(crate) struct Polled {
-    pub(crate) unsealed: bool,
+    pub(crate) has_unnumbered: bool,
     pub(crate) writable: bool,
 }
 
@@ -123,7 +123,7 @@ impl Feed {
         Ok(())
     }
 
-    /// Publishes what was committed after the cursor, sealed or not.
+    /// Publishes what was committed after the cursor, numbered or not.
     pub(crate) async fn poll(&self, connection: &mut Connection) -> Result<Polled> {
         let began = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
         let tail = read_tail(connection, self.cursor().as_deref(), "").await?;
@@ -154,13 +154,13 @@ pub(super) async fn read_tail(
     seen: Option<&Cursor>,
     word: &str,
 ) -> Result<Tail> {
-    // There is an unsealed row for each recent write of any account, so the database filters them.
+    // There is an unnumbered row for each recent write of any account, so the database filters them.
     let (has_word, pattern) = (connection.dialect().contains)(2, word);
     // From the cursor on if it is near the end, and otherwise the latest revision alone.
     let select = Statement::new(format!(
         "SELECT revision, records FROM changes WHERE revision >= \
            (SELECT CASE WHEN latest - $1 BETWEEN 0 AND {REVISIONS_PER_POLL} THEN $1 ELSE latest END FROM revision) \
-         UNION ALL SELECT {UNSEALED}, body FROM (SELECT records AS body FROM unsealed) AS recent \
+         UNION ALL SELECT {UNNUMBERED}, body FROM (SELECT records AS body FROM unsealed) AS recent \
            WHERE {has_word} \
          UNION ALL SELECT {ROLE}, {} UNION ALL SELECT {STARTED}, {}",
         connection.dialect().role,
@@ -168,7 +168,7 @@ pub(super) async fn read_tail(
     ));
     let from = seen.map_or(-REVISIONS_PER_POLL - 1, |seen| seen.revision);
     let rows = connection.fetch(select.integer(from).text(&pattern)).await?;
-    let mut polled = Polled { unsealed: false, writable: false };
+    let mut polled = Polled { has_unnumbered: false, writable: false };
     let (mut changes, mut last, mut started, mut continuous) = (Vec::new(), None, "", false);
     for row in &rows {
         let (revision, records) = (row.integer(0)?, row.text(1)?);
@@ -178,12 +178,12 @@ pub(super) async fn read_tail(
             }
             ROLE => polled.writable = records == "primary",
             STARTED => started = records,
-            UNSEALED => polled.unsealed = true,
+            UNNUMBERED => polled.has_unnumbered = true,
             _ => last = last.max(Some((revision, records))),
         }
         if revision == from {
             continuous = seen.is_some_and(|seen| seen.records == records);
-        } else if revision >= UNSEALED && records.contains(word) {
+        } else if revision >= UNNUMBERED && records.contains(word) {
             changes.extend(decode(records)?);
         }
     }

@@ -188,7 +188,7 @@ impl Database {
                     continue;
                 }
                 for name in names {
-                    // The first revision after the fork seals the last writes before it.
+                    // The first revision after the fork numbers the last writes before it.
                     if fork.shared.remove(&name) || !has_forked {
                         fork.doubtful.insert(name);
                     }

@@ -1,7 +1,7 @@
 //! The journal names the records and blobs that writes have changed.
 //!
 //! A transaction adds its names to `unsealed`, which needs no lock. Within a poll interval, some
-//! front end *seals* what is committed there: it moves the names to `changes`, under the next
+//! front end *numbers* what is committed there: it moves the names to `changes`, under the next
 //! revision numbers. Revisions therefore have no gaps and appear in order, although writers do not
 //! wait for each other. The journal holds no bodies: an export reads them from a snapshot.
 //!
@@ -133,9 +133,9 @@ pub(crate) async fn latest(connection: &mut Connection) -> Result<i64> {
     connection.one(Statement::new("SELECT latest FROM revision")).await?.integer(0)
 }
 
-/// Adds revisions for `own` and all unsealed changes, and returns the latest revision. The
-/// transaction must exclude other sealers.
-pub(crate) async fn seal(connection: &mut Connection, own: &[Change]) -> Result<i64> {
+/// Adds revisions for `own` and all unnumbered changes, and returns the latest revision. The
+/// transaction must hold the lock of `Exclude::Numbering`.
+pub(crate) async fn number_changes(connection: &mut Connection, own: &[Change]) -> Result<i64> {
     let mut changes: BTreeSet<_> = own.iter().cloned().collect();
     for row in connection.fetch(Statement::new("DELETE FROM unsealed RETURNING records")).await? {
         changes.extend(decode(row.text(0)?)?);
@@ -187,8 +187,8 @@ impl Database {
         if row.integer(1)? == 0 {
             return Ok(row.integer(0)?.unsigned_abs());
         }
-        let mut writer = self.writer(Purpose::Write, Exclude::Sealers).await?;
-        let latest = seal(&mut writer.connection, &[]).await?;
+        let mut writer = self.writer(Purpose::Write, Exclude::Numbering).await?;
+        let latest = number_changes(&mut writer.connection, &[]).await?;
         self.commit(&mut writer).await?;
         Ok(latest.unsigned_abs())
     }

@@ -93,7 +93,7 @@ impl Database {
         if properties::get(&mut connection, Property::Incarnation).await?.is_some() {
             return Ok(());
         }
-        let mut writer = self.writer(Purpose::Write, Exclude::Sealers).await?;
+        let mut writer = self.writer(Purpose::Write, Exclude::Numbering).await?;
         if properties::get(&mut writer.connection, Property::Incarnation).await?.is_none() {
             properties::set(&mut writer.connection, Property::Incarnation, &ids::hex("", 32))
                 .await?;

@@ -15,7 +15,7 @@ const SET_IDENTITY: &str =
     "SET LOCAL lock_timeout = '500ms'; ALTER TABLE unsealed REPLICA IDENTITY FULL";
 
 impl Database {
-    /// A failure matters only once sealing fails, which is reported and repeats this.
+    /// A failure matters only once numbering fails, which is reported and repeats this.
     pub(crate) async fn permit_publication(&self) {
         if let Err(error) = Box::pin(self.set_replica_identity()).await {
             tracing::debug!(%error, "cannot give the journal a replica identity");

@@ -18,9 +18,9 @@ pub(super) struct Session {
     pub(super) staged: Staged,
     /// What the statements that are no longer staged change.
     changes: Vec<Change>,
-    /// Operator commands exit before the next poll, and front ends of release 0.3.0 see only sealed
-    /// changes. So a transaction that excludes everyone seals its own.
-    seals: bool,
+    /// Operator commands exit before the next poll, and front ends of release 0.3.0 see only numbered
+    /// changes. So a transaction that excludes everyone numbers its own.
+    numbers_changes: bool,
     /// Whether writes since [`Self::keep`] are past undoing.
     has_flushed: bool,
     /// In a rehearsal, all that it has needed.
@@ -36,8 +36,8 @@ impl Session {
         reads: &Reads,
     ) -> Result<Self> {
         let (writer, fetched) = database.begin_in(turn, Purpose::Write, exclude, reads).await?;
-        let seals = matches!(exclude, Exclude::Everyone);
-        Ok(Self { fetched, seals, ..Self::new(database, writer) })
+        let numbers_changes = matches!(exclude, Exclude::Everyone);
+        Ok(Self { fetched, numbers_changes, ..Self::new(database, writer) })
     }
 
     /// `writer` is in no transaction.
@@ -52,7 +52,7 @@ impl Session {
             fetched: Fetched::default(),
             staged: Staged::default(),
             changes: Vec::new(),
-            seals: false,
+            numbers_changes: false,
             has_flushed: false,
             rehearsed: None,
         }
@@ -183,8 +183,8 @@ impl Session {
             return connection.rollback().await;
         }
 
-        if self.seals {
-            Box::pin(journal::seal(connection, &self.changes)).await?;
+        if self.numbers_changes {
+            Box::pin(journal::number_changes(connection, &self.changes)).await?;
         } else {
             journal::append(connection, &self.changes)?;
         }

@@ -34,7 +34,7 @@ enum Step {
     BlobNames { after: Option<String> },
     Blob { name: String, part: u32 },
     Revisions { after: u64 },
-    Unsealed,
+    Unnumbered,
 }
 
 /// A stream of entries. A copy is consistent only after the whole stream.
@@ -68,7 +68,7 @@ impl Database {
             return Ok(Since::Unchanged);
         }
         let mut export = self.snapshot().await?;
-        export.steps.extend([Step::Revisions { after: position.number }, Step::Unsealed]);
+        export.steps.extend([Step::Revisions { after: position.number }, Step::Unnumbered]);
         let standing = position.standing(&mut export.snapshot).await?;
         let first = properties::get(&mut export.snapshot, Property::FirstContinued).await?;
         let is_continued = first.and_then(|it| it.parse().ok()) <= Some(position.number);
@@ -83,7 +83,7 @@ impl Database {
 
     /// Lets no increment continue the exports so far, because they may lack records.
     pub async fn request_full_export(&self) -> Result<()> {
-        let mut writer = self.writer(Purpose::Write, Exclude::Sealers).await?;
+        let mut writer = self.writer(Purpose::Write, Exclude::Numbering).await?;
         let revision = journal::add_revisions(&mut writer.connection, &[&[]]).await?.to_string();
         properties::set(&mut writer.connection, Property::FirstContinued, &revision).await?;
         self.commit(&mut writer).await
@@ -178,7 +178,7 @@ impl Export {
                 }
                 self.queue_changes(revisions(after)).await?;
             }
-            Step::Unsealed => {
+            Step::Unnumbered => {
                 self.queue_changes(Statement::new("SELECT records FROM unsealed")).await?;
             }
         }

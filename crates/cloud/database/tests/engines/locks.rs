@@ -86,13 +86,13 @@ async fn a_bookmark_finds_the_later_writes_of_any_front_end() {
         let database = open(&url).await;
         let bookmark = database.bookmark();
         other.put(&item("deleted", 1)).await.unwrap();
-        other.put(&item("sealed", 1)).await.unwrap();
-        other.put_for(&AccountId::new("a"), &item("unsealed", 1)).await.unwrap();
+        other.put(&item("numbered", 1)).await.unwrap();
+        other.put_for(&AccountId::new("a"), &item("unnumbered", 1)).await.unwrap();
         let mut transaction = database.begin().await.unwrap();
         transaction.delete_many::<Item>(&["absent".into(), "deleted".into()]).await.unwrap();
         let mut written = transaction.written_since::<Item>(&bookmark).await.unwrap().unwrap();
         written.sort_by(|one, other| one.id.cmp(&other.id));
-        assert_eq!(written, [item("sealed", 1), item("unsealed", 1)]);
+        assert_eq!(written, [item("numbered", 1), item("unnumbered", 1)]);
     }
 }
 
@@ -162,10 +162,10 @@ async fn the_first_release_excludes_accounts_and_shares_the_journal() {
         }));
 
         database.put_for(&AccountId::new("a"), &item("new", 1)).await.unwrap();
-        let sealed =
+        let numbered =
             "SELECT 1 FROM changes, revision WHERE revision = latest AND records LIKE '%\"new\"%'";
         let appears = async {
-            while !has_rows(&mut old, sealed).await {
+            while !has_rows(&mut old, numbered).await {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
