@@ -227,7 +227,7 @@ mod tests {
 
     use super::*;
 
-    const MANUAL: &str = include_str!("../../docs/reference/consistency.md");
+    const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/consistency.md");
 
     /// The manual's word for a fault.
     const fn in_manual(kind: Kind) -> &'static str {
@@ -247,10 +247,11 @@ mod tests {
 
     #[test]
     fn the_manual_states_the_same_bounds() {
+        let manual = std::fs::read_to_string(MANUAL).unwrap();
         for kind in Kind::value_variants() {
             let Some(LatencyBounds { using, changing }) = kind.bounds() else { continue };
             let times = format!("| {} s | {} s |", using.as_secs(), changing.as_secs());
-            let mut rows = MANUAL.lines().filter(|line| line.ends_with(&times));
+            let mut rows = manual.lines().filter(|line| line.ends_with(&times));
             assert!(rows.any(|row| row.contains(in_manual(*kind))), "{kind:?}");
         }
     }

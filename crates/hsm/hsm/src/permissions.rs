@@ -274,11 +274,12 @@ mod tests {
     use strum::VariantArray as _;
 
     /// The manual supplies the expected values, so that it cannot drift from the code.
-    const MANUAL: &str = include_str!("../../../../docs/reference/roles.md");
+    const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/roles.md");
 
     #[test]
     fn every_cell_is_what_the_manual_says() {
-        let mut rows = MANUAL.lines().filter(|line| line.starts_with("| `"));
+        let manual = std::fs::read_to_string(MANUAL).unwrap();
+        let mut rows = manual.lines().filter(|line| line.starts_with("| `"));
         for &action in Action::VARIANTS {
             let row = rows.next().expect("the manual has a row for each action");
             let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();

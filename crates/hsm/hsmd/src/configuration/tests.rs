@@ -96,8 +96,9 @@ fn a_pool_host_gets_its_role_from_the_provider() {
 
 /// The manual's keys, with their defaults.
 fn manual() -> Vec<(String, Option<String>)> {
-    const MANUAL: &str = include_str!("../../../../../docs/reference/configuration.md");
-    let section = MANUAL.split("\n## ").find(|section| section.starts_with("hsmd.toml")).unwrap();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/configuration.md");
+    let manual = std::fs::read_to_string(path).unwrap();
+    let section = manual.split("\n## ").find(|section| section.starts_with("hsmd.toml")).unwrap();
     let rows = section.lines().filter(|line| line.starts_with("| `"));
     let cell = |row: &str, index: usize| row.split('|').nth(index).unwrap().trim().to_owned();
     let bare = |cell: String| cell.trim_matches('`').to_owned();

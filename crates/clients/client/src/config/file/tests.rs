@@ -43,8 +43,9 @@ fn errors_name_their_cause() {
 
 #[test]
 fn the_manual_has_every_key_and_default() {
-    const MANUAL: &str = include_str!("../../../../../../docs/reference/configuration.md");
-    let section = MANUAL.split("\n## ").find(|section| section.starts_with("casemate.toml"));
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/configuration.md");
+    let manual = std::fs::read_to_string(path).unwrap();
+    let section = manual.split("\n## ").find(|section| section.starts_with("casemate.toml"));
     let rows = section.unwrap().lines().filter(|line| line.starts_with("| `"));
     let cells = rows.map(|row| row.split('|').map(|cell| cell.trim().trim_matches('`')));
     let rows: Vec<_> =
