@@ -45,6 +45,9 @@ jobs:
           - cloud-slow
           - gateway-slow
           - packages debian-13
+          - playbook
+          - sealed-host
+          - fips
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
@@ -57,7 +60,7 @@ jobs:
           # Earlier releases are built from their commits.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: make test-all PARTS='${{ matrix.parts }}'
+      - run: make test-all PARTS='${{ matrix.parts }}' REUSE=none
   draft:
     needs: [build, checks]
     runs-on: ubuntu-24.04

@@ -8,13 +8,14 @@ from pathlib import Path
 
 import pytest
 
-SUPPORT = Path(__file__).resolve().parents[2] / "support"
+ROOT = Path(__file__).resolve().parents[3]
+SUPPORT = ROOT / "tests/support"
 STAGES = f"""#!/usr/bin/env bash
 set -euo pipefail
 script=./stages target=$PWD/target reuse=${{REUSE:-unchanged}} reads_head=(installed)
 needs_of() {{ [[ $1 != second ]] || echo build; }}
 stage_build() {{ eval "${{BUILD:-}}"; }}
-stage_first() {{ :; }}
+stage_first() {{ eval "${{FIRST:-}}"; }}
 stage_second() {{ eval "${{SECOND:-}}"; true; }}
 stage_installed() {{ :; }}
 stage_suite() {{ PYTHONPATH={SUPPORT}/python {sys.executable} -m pytest -p resume -p no:cacheprovider -n "${{WORKERS:-0}}" suite.py; }}
@@ -36,6 +37,8 @@ def name(request):
 
 def test(name):
     open("target/ran", "a").write(name + "\\n")
+    if name == "good one":
+        open("docs/a.md").close()
     assert not (os.environ.get("BROKEN") and name == "call")
 """
 
@@ -43,7 +46,9 @@ def test(name):
 class Checkout:
     def __init__(self, path):
         self.path = path
-        for name, text in {"stages": STAGES, "suite.py": SUITE, ".gitignore": "target\n__pycache__\n", "source": ""}.items():
+        (path / "docs").mkdir()
+        files = {"stages": STAGES, "suite.py": SUITE, ".gitignore": "target\n__pycache__\n"}
+        for name, text in (files | dict.fromkeys(["source", "README.md", "docs/a.md", "docs/b.md"], "")).items():
             (path / name).write_text(text)
         (path / "stages").chmod(0o755)
         (path / "target").mkdir()
@@ -83,7 +88,7 @@ def test_a_run_resumes_at_the_stage_that_did_not_pass(checkout, end, code):
     assert checkout.run("first second") == []
 
 
-@pytest.mark.parametrize("change", ["echo >source", "rm source", "touch 'new file'", "chmod +x source", "mv source other"])
+@pytest.mark.parametrize("change", ["echo >source", "rm source", "touch 'new file'", "chmod +x source", "mv source other", "mv docs/{a,c}.md"])
 def test_a_changed_file_ends_the_reuse_unless_that_is_requested(checkout, change):
     checkout.run("first")
     checkout.shell(change)
@@ -98,6 +103,47 @@ def test_settings_count_as_inputs_and_the_commit_only_where_it_is_read(checkout)
     checkout.commit()
     assert checkout.run("first installed") == ["installed"]
     assert checkout.run("first", SEED="7") == ["first"]
+
+
+def test_a_page_ends_the_reuse_of_only_the_stages_that_read_it(checkout):
+    checkout.run("first second", FIRST="cat docs/a.md", SECOND="cd docs; cat a.md ../README.md")
+    checkout.shell("echo >docs/b.md")
+    assert checkout.run("first second") == []
+
+    checkout.shell("echo >README.md")
+    assert checkout.run("first second", REUSE="passed") == [] and checkout.printed.count("on other inputs") == 2
+    assert checkout.run("first second") == ["build", "second"]
+
+    # `second` has read no page in its last run.
+    checkout.shell("echo >docs/a.md")
+    assert checkout.run("first second") == ["first"]
+
+
+def test_a_stage_depends_on_every_page_if_its_reads_cannot_be_observed(checkout):
+    # The watcher does not start without its standard library.
+    checkout.run("first", PYTHONHOME=os.devnull)
+    assert checkout.run("first") == []
+
+    checkout.shell("echo >docs/b.md")
+    assert checkout.run("first") == ["first"]
+
+
+def test_a_pass_on_a_page_that_was_edited_during_the_run_is_not_reused(checkout):
+    checkout.run("first second", FIRST="echo >docs/a.md", SECOND="cat docs/a.md")
+    checkout.shell("git checkout docs/a.md")
+    assert checkout.run("second") == ["build", "second"]
+
+
+def test_no_program_embeds_a_page():
+    """The compiler would read that page instead of the stage, which would then not depend on it."""
+    names = subprocess.check_output(["git", "grep", "-lE", "include_(str|bytes)!", "*.rs"], cwd=ROOT, text=True).splitlines()
+    assert [name for name in names if re.search(r'include_(str|bytes)!\([^;]*\.md"', (ROOT / name).read_text())] == []
+
+
+def test_a_tag_reuses_nothing(checkout):
+    checkout.run("first")
+    checkout.shell("git tag v1.0.0")
+    assert checkout.run("first") == checkout.run("first", REUSE="passed") == ["first"]
 
 
 def test_a_later_failure_replaces_a_pass(checkout):
@@ -138,3 +184,34 @@ def test_tests_that_passed_on_other_inputs_do_not_count_for_these(checkout):
     checkout.shell("echo >source")
     assert "good one" not in checkout.run("suite", REUSE="passed")
     assert "good one" in checkout.run("suite")
+
+
+def test_a_reused_test_still_depends_on_the_page_that_it_read(checkout):
+    checkout.run("suite", 1, BROKEN="1")
+    assert "good one" not in checkout.run("suite")
+
+    checkout.shell("echo >docs/a.md")
+    assert "good one" in checkout.run("suite")
+
+
+def test_the_playbooks_installations_share_one_build_and_resume_separately(checkout):
+    """Runs the real list of stages, with scripts that only note their names."""
+    scripts = sorted(it.name for it in (ROOT / "tests/deployment/playbook").iterdir() if it.is_file() and "source=site\n" in it.read_text())
+    (checkout.path / "target/stub").write_text('#!/bin/sh\necho "${0#tests/}" "$@" >>target/ran\n[ "${0##*/}" != "$FAILS" ]\n')
+    checkout.shell(f"""set -e; chmod +x target/stub; mkdir -p tests/support/setup tests/deployment/packages tests/deployment/playbook
+        cp {SUPPORT}/{{stages,runner,results,watch-pages}} tests/support
+        for it in support/{{cargo,build-previous-release,setup/install,setup/require}} deployment/packages/run \
+            deployment/playbook/{{checks,{",".join(scripts)}}}; do cp target/stub tests/$it; done
+        install -D /dev/null target/debug/casemate
+        printf '#!/bin/sh\\nexec tests/support/stages "$@"' >stages""")
+
+    def run(code, fails):
+        ran = checkout.run("playbook", code, FAILS=fails, CARGO_TARGET_DIR=str(checkout.path / "target"))
+        return [it.removeprefix("deployment/").removeprefix("playbook/") for it in ran if it.startswith("deployment/")]
+
+    assert run(1, "run") == ["checks", "packages/run dist"] and checkout.printed.count("did not run") == 9
+
+    built, *installed = run(1, "next-debian")
+    assert built == "packages/run dist" and sorted(installed) == sorted(["previous unsealed", *scripts])
+
+    assert run(0, "") == ["packages/run dist", "next-debian"]
