@@ -1,4 +1,5 @@
-//! Compares what cached keys and grants are charged with the allocator's count.
+//! Tests that the caches' memory estimates ("charges") for keys and grants match what the allocator
+//! counts.
 
 use std::sync::Arc;
 
@@ -12,11 +13,12 @@ use crate::model::grant_index::Grants;
 use crate::model::key::Key;
 use crate::state::LoadedKey;
 
-/// Builds a value, and checks that its charge covers what the allocator gave it, at most threefold.
+/// Builds a value, and checks that its charge is between one and three times the allocated memory.
 fn assert_charged<T>(what: &str, build: impl Fn() -> T, charge: impl FnOnce(&T) -> usize) {
     const BLOCK_HEADER_BYTES: i64 = 8;
-    // This initializes the statics.
+    // A first build initializes the statics, which must not be counted.
     drop(build());
+
     let mut value = None;
     let counted = allocation_counter::measure(|| value = Some(build()));
     let taken = counted.bytes_current + BLOCK_HEADER_BYTES * counted.count_current;
@@ -46,6 +48,7 @@ fn a_key_is_charged_what_it_takes() {
         key["materials"] =
             json!(vec![json!({ "id": "m", "object": object, "public_key": "AAAA" }); count]);
         key["imports"] = json!(vec![import; count]);
+
         let stored = key.to_string();
         let load = || {
             let record: Key = serde_json::from_str(&stored).unwrap();
@@ -76,6 +79,7 @@ fn grants_are_charged_what_they_take() {
                 let id = format!("{number:064}");
                 json!({ "id": id, "region": "r", "key_id": "k", "key_arn": "a", "created": 0, "terms": terms })
             };
+
             let stored = Vec::from_iter((0..count).map(|it| grant(it).to_string()));
             let index = || {
                 let mut grants = Grants::default();

@@ -1,4 +1,5 @@
-//! The format of symmetric ciphertexts (`docs/use/kms/README.md`). Customers store them indefinitely.
+//! The format of symmetric ciphertexts (`docs/use/kms/README.md`). Customers store them
+//! indefinitely.
 //!
 //! ```text
 //! blob   = header ‖ envelope
@@ -40,7 +41,7 @@ impl<'a> Ciphertext<'a> {
     }
 }
 
-/// A new `CiphertextBlob`. That of an RSA key has no header.
+/// A `CiphertextBlob` for a response. The ciphertext of an RSA key has no header.
 pub(crate) struct NewBlob {
     pub(crate) header: Option<Header>,
     pub(crate) body: Buffer,
@@ -56,6 +57,7 @@ pub(crate) fn header(key_id: &str, material_id: &str) -> Result<Header> {
     let multi_region = key_id.strip_prefix("mrk-");
     let digits: SmallString<96> =
         multi_region.unwrap_or(key_id).split('-').chain([material_id]).collect();
+
     let mut header = [0; HEADER_BYTES];
     header[..MAGIC.len()].copy_from_slice(MAGIC);
     header[MAGIC.len()] = multi_region.is_some().into();
@@ -74,12 +76,13 @@ pub(crate) fn aad(header: &[u8], context: &Tags) -> Vec<u8> {
     aad
 }
 
-/// What makes and opens the envelope behind `header`.
+/// The HSM mechanism that encrypts and decrypts the envelope that follows `header`.
 pub(crate) fn mechanism(header: &[u8], context: &Tags) -> Mechanism {
     Mechanism::new(MechanismType::AesEnvelope, Parameters::Envelope { aad: aad(header, context) })
 }
 
-/// The AAD of an external key store's proxy, which need not accept the longest context.
+/// The AAD for an external key store's proxy. The context is hashed, because a proxy need not
+/// accept an AAD as long as the longest encryption context.
 pub(crate) fn outer_aad(header: &[u8], context: &Tags) -> Vec<u8> {
     [header, &sha256(&[&aad(header, context)])].concat()
 }

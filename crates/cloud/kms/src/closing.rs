@@ -15,16 +15,20 @@ use crate::storage;
 const PAGE: usize = 100;
 
 impl Kms {
-    /// The caller has made sure that the account's waiting period is over. It is safe to repeat.
+    /// Deletes all keys and custom key stores of `account`. The call is safe to repeat.
+    ///
+    /// The caller must have checked that the closed account's waiting period has ended.
     pub async fn delete_account(&self, account: &AccountId) -> Result<()> {
         let mut regions = self.database.all::<KeyCount>().await?;
         regions.retain(|count| count.owner.starts_with(&path(account, "")));
-        // A primary key must outlive its replicas.
+
+        // Replicas are deleted first, because a primary key must outlive them.
         for selected in [Key::is_replica, |_: &Key| true] {
             for region in &regions {
                 self.delete_keys(&region.owner, selected).await?;
             }
         }
+
         self.delete_stores::<Store>(account).await?;
         self.delete_stores::<ExternalStore>(account).await
     }
@@ -33,9 +37,11 @@ impl Kms {
         for store in self.database.all::<S>().await? {
             let (id, scope) = (store.id(), store.scope());
             let Some(region) = scope.strip_prefix(&path(account, "")) else { continue };
+
             let mut tx = self.database.begin_for(account).await?;
             tx.delete::<KeyCount>(&id).await?;
             tx.delete::<S>(&id).await?;
+
             let event = Activity::service("kms", "DeleteCustomKeyStore").account(account);
             event
                 .region(&Region::new(region))
@@ -52,9 +58,11 @@ impl Kms {
             let page = self.database.page::<Key>(scope, &after, PAGE).await?;
             let Some(last) = page.last() else { return Ok(()) };
             after = last.id();
+
             for key in page.into_iter().filter(selected) {
                 let mut tx = self.database.begin_for(&key.account).await?;
                 let Some(key) = tx.get::<Key>(&key.id()).await? else { continue };
+
                 let event = Activity::service("kms", "DeleteKey").account(&key.account);
                 let event = event.region(&key.region).resource(&key.arn());
                 let event = event.details(json!({ "keyId": key.id }));

@@ -1,4 +1,7 @@
-//! Brings back a key that was deleted, from its last record in a backup.
+//! Restores a deleted key from the last version of its record in a backup.
+//!
+//! The steps are `AbsentKey::named`, `AbsentKey::with_record` and `DeletedKey::hold_material`. The
+//! caller then copies the material into the service clusters, and calls `DeletedKey::restore`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,10 +17,10 @@ use crate::model::path;
 use crate::model::records::{Disposal, HsmObject, KeyCount, Location};
 use crate::storage;
 
-/// How long a restore may take. After one that has failed, its material is destroyed again.
+/// How long a restore may take. If it fails, the copied material is destroyed after this time.
 const HOLD: Duration = Duration::from_hours(6);
 
-/// Names a key that does not exist.
+/// The name of a key that was checked not to exist in the database.
 pub struct AbsentKey<'a> {
     arn: &'a str,
     account: AccountId,
@@ -25,11 +28,12 @@ pub struct AbsentKey<'a> {
     id: &'a str,
 }
 
-/// A key as it will return.
+/// A deleted key, in the form in which it will be restored.
 pub struct DeletedKey<'a> {
     name: AbsentKey<'a>,
     key: Key,
-    /// The aliases that it had. They do not return, because their names may be in other use.
+    /// The key's former aliases. They are not restored, because other keys may now have these
+    /// names.
     pub aliases: BTreeSet<String>,
 }
 
@@ -37,7 +41,8 @@ fn require(condition: bool, refusal: impl Into<String>) -> Result<()> {
     ensure(condition, || Error::validation(refusal.into()))
 }
 
-/// The key that `last`, its last record, becomes.
+/// Turns the last record of a deleted key into the record to restore, which is disabled. Fails with
+/// the reason if the key must not be restored.
 fn revived(mut last: Key) -> Result<Key> {
     require(
         last.store.is_none(),
@@ -59,6 +64,7 @@ fn revived(mut last: Key) -> Result<Key> {
         !last.materials.is_empty() && last.materials.iter().all(Material::is_usable),
         "its imported material was withdrawn, has expired, or was never imported",
     )?;
+
     last.pending_material.take_if(|it| !it.is_usable());
     last.regions.iter_mut().for_each(|it| it.replicas.clear());
     let (aliases, imports) = Default::default();
@@ -66,27 +72,28 @@ fn revived(mut last: Key) -> Result<Key> {
 }
 
 impl<'a> AbsentKey<'a> {
-    /// The table of its record.
+    /// The table of key records.
     pub const TABLE: &'static str = Key::TABLE;
 
-    /// Fails if the key exists, or if its account is closed.
+    /// Parses a key's ARN. Fails if the key exists, or if its account is closed.
     pub async fn named(database: &Database, arn: &'a str) -> Result<Self> {
         let parsed = Arn::parse(arn).and_then(|it| Some((it, it.resource.strip_prefix("key/")?)));
         let (Arn { account, region, .. }, id) = parsed.ok_or_else(|| {
             Error::validation("name the key by its ARN: arn:aws:kms:REGION:ACCOUNT:key/ID")
         })?;
+
         let name = Self { arn, account: AccountId::new(account), region: Region::new(region), id };
         name.begin(database).await?;
         Ok(name)
     }
 
-    /// The id of its record.
+    /// The id of the key's record.
     #[must_use]
     pub fn record_id(&self) -> String {
         path(&self.region, self.id)
     }
 
-    /// A transaction in which the key is absent, and may return.
+    /// Begins a transaction, and checks in it that the account is open and the key does not exist.
     async fn begin(&self, database: &Database) -> Result<Transaction> {
         let mut tx = database.begin().await?;
         let state = tx.get::<Account>(&self.account).await?.map(|it| it.state);
@@ -95,7 +102,9 @@ impl<'a> AbsentKey<'a> {
             matches!(state, Some(AccountState::Active | AccountState::Suspended)),
             "its account is closed",
         )?;
-        // A key with this id in any region may use the same material.
+
+        // All regions are checked, because a key with this id in another region may use the same
+        // material.
         let counts = tx.all::<KeyCount>().await?;
         let prefix = path(&self.account, "");
         let regions = counts.iter().filter_map(|it| it.owner.strip_prefix(&prefix));
@@ -107,10 +116,11 @@ impl<'a> AbsentKey<'a> {
                 return Err(Error::validation(format!("{} exists{remedy}", key.arn())));
             }
         }
+
         Ok(tx)
     }
 
-    /// Verifies the key's `last` record in the backup. Fails if such a key must not return.
+    /// Verifies `last`, the key's last record in the backup. Fails if the key must not be restored.
     pub fn with_record(self, database: &Database, last: Entry) -> Result<DeletedKey<'a>> {
         let last = database.decode_entry::<Key>(last).map_err(|error| {
             Error::validation(format!(
@@ -118,6 +128,7 @@ impl<'a> AbsentKey<'a> {
                  trust the records from then, add --catch-up"
             ))
         })?;
+
         let last = last.filter(|it| it.arn() == self.arn);
         let last = last.ok_or_else(|| Error::validation("the key with that id had another ARN"))?;
         Ok(DeletedKey { name: self, aliases: last.aliases.clone(), key: revived(last)? })
@@ -129,7 +140,7 @@ impl DeletedKey<'_> {
         self.key.materials.iter().chain(&self.key.pending_material)
     }
 
-    /// The `CKA_ID` of each of its materials, by service cluster.
+    /// The `CKA_ID`s of the key's materials, grouped by service cluster.
     #[must_use]
     pub fn objects(&self) -> BTreeMap<String, BTreeSet<String>> {
         let mut objects = BTreeMap::<_, BTreeSet<_>>::new();
@@ -140,11 +151,15 @@ impl DeletedKey<'_> {
         objects
     }
 
-    /// Must precede the copying of the material. It postpones a destruction that is still due, and
-    /// schedules one in case the restore fails.
+    /// Sets the destruction of the key's material to six hours from now. Call this before copying
+    /// the material into the clusters.
+    ///
+    /// This postpones a destruction that is still pending from the deletion. It also removes the
+    /// copied material again if the restore fails.
     pub async fn hold_material(&self, database: &Database) -> Result<()> {
         let mut tx = self.name.begin(database).await?;
         let due = tx.now().await?.max(UnixMillis::now()) + HOLD;
+
         for object in self.materials().flat_map(|it| &it.object) {
             require(
                 tx.get::<Disposal>(&object.id).await?.is_none_or(|it| !it.started),
@@ -155,14 +170,17 @@ impl DeletedKey<'_> {
         Ok(tx.commit().await?)
     }
 
-    /// Stores the key, with an event for its owner. The clusters must have its material.
+    /// Stores the key, and records an event for its owner. The clusters must already have the key's
+    /// material.
     pub async fn restore(mut self, database: &Database) -> Result<()> {
         let mut tx = self.name.begin(database).await?;
         for material in self.materials() {
             storage::adopt(&mut tx, material).await?;
         }
-        // The operator's decision outranks the account's quota.
+
+        // The account's quota of keys does not apply to an operator's restore.
         storage::insert(&mut tx, &mut self.key, usize::MAX).await?;
+
         let AbsentKey { arn, account, region, .. } = &self.name;
         let event = Activity::operator("RestoreDeletedKey").account(account).region(region);
         let details = json!({ "keyId": arn, "formerAliases": self.aliases });
@@ -204,6 +222,7 @@ mod tests {
         let replica = |it: &mut Key| {
             it.regions = Some(Regions { primary: Region::new("there"), replicas: BTreeSet::new() });
         };
+
         assert!(refusal(replica).contains("replicate arn:aws:kms:there:1:key/"));
         assert!(refusal(|it| it.store = Some("cks-1".into())).contains("custom key store"));
         assert!(refusal(|it| it.deletion = None).contains("not pending deletion"));

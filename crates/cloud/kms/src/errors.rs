@@ -40,12 +40,12 @@ pub(crate) fn incorrect_key() -> Error {
     Error::new(Code::IncorrectKeyException, message)
 }
 
-/// It has no message, so that it does not reveal which check failed.
+/// The error has no message, so that it does not reveal which check failed.
 pub(crate) fn invalid_ciphertext() -> Error {
     Error::new(Code::InvalidCiphertextException, "")
 }
 
-/// Ends a dry run that has passed every check.
+/// Fails with `DryRunOperationException` if the request is a dry run. Call this after all checks.
 pub(crate) fn stop_dry_run(dry_run: Option<bool>) -> Result<()> {
     let message = "The request would have succeeded, but the DryRun option is set.";
     ensure(dry_run != Some(true), || Error::new(Code::DryRunOperationException, message))

@@ -1,4 +1,5 @@
-//! The grants of a key whose index would not fit in the memory. They are read for each call.
+//! Reads a key's grants page by page if their index is too large for the cache. Such a key's grants
+//! are read from the database for each call that needs them.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::state::Kms;
 
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
-/// A key's index, unless it is too large.
+/// Turns the cache's error for an index that is too large into `None`.
 pub(crate) fn unless_too_large(
     index: database::Result<Arc<Grants>>,
 ) -> database::Result<Option<Arc<Grants>>> {
@@ -24,8 +25,10 @@ pub(crate) fn unless_too_large(
 }
 
 impl Kms {
-    /// Visits an index of each page of the grants whose ids sort after `after`. Scans take turns, so
-    /// that together they hold one page and one connection.
+    /// Reads the key's grants with ids after `after`, and calls `visit` with an index of each page.
+    ///
+    /// Only one scan runs at a time, so that all scans together hold one page in memory and one
+    /// database connection.
     pub(crate) async fn scan_grants(
         &self,
         key: &str,
@@ -34,10 +37,12 @@ impl Kms {
     ) -> Result<()> {
         let turn = tokio::time::timeout(LONGEST_WAIT, self.grant_scan.lock()).await;
         let (_turn, mut after) = (turn.map_err(|_elapsed| Error::throttled())?, after.to_owned());
+
         loop {
             let page = self.database.page::<Grant>(key, &after, Grants::PAGE_ROWS).await?;
             let Some(last) = page.last() else { return Ok(()) };
             after.clone_from(&last.id);
+
             let mut index = Grants::default();
             page.into_iter().for_each(|grant| index.insert(grant));
             if visit(&index).is_break() {
@@ -60,6 +65,7 @@ impl Kms {
             found.extend(index.to(name, after).take(wanted).cloned());
             if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
+
         match unless_too_large(self.grants.latest(key).await)? {
             Some(index) => add(&index).break_value().unwrap_or_default(),
             None => self.scan_grants(key, after, add).await?,

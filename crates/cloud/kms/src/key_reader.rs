@@ -1,4 +1,4 @@
-//! Reads the keys that are not cached. Concurrent reads share their queries.
+//! Reads keys that are not in the cache. Concurrent reads are batched into shared queries.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,15 +11,16 @@ use crate::model::grant::Grant;
 use crate::model::key::Key;
 use crate::model::records::LastUse;
 
-/// Batches in progress. Further reads wait, and form the next one.
+/// How many batches can be in progress. Further reads wait, and form the next batch.
 const CONCURRENT_BATCHES: usize = 2;
 
+/// A key's record, with the data from other tables that its cache entry needs.
 #[derive(Clone)]
 pub(crate) struct StoredKey {
     pub(crate) record: Key,
-    /// Also set if its grants could not be read.
+    /// Whether the key has grants. Also true if the grants could not be read.
     pub(crate) has_grants: bool,
-    /// The time of its stored [`LastUse`].
+    /// The time in the key's stored [`LastUse`].
     pub(crate) used_at: Option<UnixMillis>,
 }
 
@@ -27,12 +28,14 @@ type Waiters = Vec<oneshot::Sender<Result<Option<StoredKey>>>>;
 
 pub(crate) struct KeyReader {
     database: Database,
-    /// By record id.
+    /// The reads that wait for the next batch, by the id of the key's record.
     queue: Mutex<HashMap<String, Waiters>>,
     turns: Semaphore,
 }
 
-/// A key's grants and last use are read only to spare later work. A lock on their tables must not
+/// Turns a failure due to a locked table into `None`.
+///
+/// A key's grants and last use are read only to save later work, so a lock on those tables must not
 /// stop the calls that need only the key.
 fn unless_locked<T>(read: casemate_database::Result<T>) -> casemate_database::Result<Option<T>> {
     match read {
@@ -54,7 +57,7 @@ impl KeyReader {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sees every write that was committed before this call.
+    /// Reads one key. The result includes every write that was committed before this call.
     pub(crate) async fn read(self: &Arc<Self>, record_id: &str) -> Result<Option<StoredKey>> {
         let (sender, outcome) = oneshot::channel();
         {
@@ -65,15 +68,18 @@ impl KeyReader {
             queue.entry(record_id.into()).or_default().push(sender);
         }
 
-        // Another task makes the queries, all at once.
+        // The `flush` task runs the queries concurrently, so they count as one round trip of this
+        // call.
         note_round_trips(1);
         outcome.await.map_err(Error::internal)?
     }
 
+    /// Takes all waiting reads as one batch, and answers them.
     async fn flush(self: Arc<Self>) {
         let _turn = self.turns.acquire().await;
         let (ids, waiters): (Vec<_>, Vec<_>) =
             std::mem::take(&mut *self.queue()).into_iter().unzip();
+
         let mut found = self.query(&ids).await;
         for (id, mut waiters) in ids.iter().zip(waiters) {
             let outcome = match &mut found {
@@ -85,13 +91,14 @@ impl KeyReader {
                 }
                 Err(error) => Err(Error::from(&*error)),
             };
+
             let Some(last) = waiters.pop() else { continue };
             waiters.into_iter().for_each(|waiter| drop(waiter.send(outcome.clone())));
             drop(last.send(outcome));
         }
     }
 
-    /// By record id.
+    /// Reads the keys with these record ids. The result maps each id that exists to its key.
     pub(crate) async fn query(
         &self,
         ids: &[String],

@@ -1,13 +1,13 @@
-//! The keys that `CreateKey` offers, for the console.
+//! The types of key that `CreateKey` offers, for the console.
 
 use crate::api::uses;
 use crate::model::algorithms::{Kind, Spec, Usage};
 
 /// A key spec with one of its usages.
 pub struct KeyType {
-    /// Its `KeySpec`.
+    /// The name of the `KeySpec`.
     pub spec: &'static str,
-    /// Its `KeyUsage`.
+    /// The name of the `KeyUsage`.
     pub usage: &'static str,
     /// The length of a generated secret key, or `None` for a key pair.
     pub secret_bytes: Option<usize>,

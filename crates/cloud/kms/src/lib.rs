@@ -1,5 +1,18 @@
-//! The AWS KMS API. Metadata is in the database, and each key material is one non-extractable key
-//! in an HSM cluster.
+//! The AWS KMS API. Metadata is in the database, and each version of a key's material is one
+//! non-extractable key in an HSM cluster.
+//!
+//! The crate uses these terms:
+//!
+//! - A *front end* is a process that serves the API. Several can share one database.
+//! - A *service cluster* is an HSM cluster that the operator runs for the keys of all accounts. A
+//!   custom key store uses a customer's own cluster instead, or adds an XKS proxy.
+//! - A *disposal* is a record that schedules the destruction of one HSM object.
+//! - The *key check* regularly compares the keys' records with the objects in the clusters.
+//! - A *charge* is what something counts against a limit, such as a cache entry's memory.
+//!
+//! A call enters through the table in `api`. `request` finds and authorizes the key, usually from
+//! the caches in `state`. The handler then calls a cluster through `hsm`, or changes records
+//! through `storage` and commits them together with the call's event.
 //!
 //! ```text
 //! api, maintenance     one function per operation; deletion, rotation and expiry in the background
@@ -11,7 +24,6 @@
 //! preload              fills the caches ahead of use
 //! request              key lookup and authorization for one call
 //! material, state      creation and disposal of key material; caches
-//! group_commit         shared transactions for key creation
 //! object_counts        each account's objects in the service clusters
 //! hsm, external        calls to clusters, and to the proxies of external key stores
 //! storage              database writes

@@ -1,4 +1,5 @@
-//! Finds the keys whose policy nobody can change, and gives them back to their accounts.
+//! Finds keys with a policy that lets nobody change the policy, and lets the operator restore the
+//! owning account's access.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,23 +20,26 @@ use crate::storage;
 pub enum PolicyRepair {
     /// Adds the default statement, and keeps the others.
     Append,
-    /// Leaves only the default statement, because a Deny would override it.
+    /// Replaces the policy with the default statement, for when a Deny would override an added one.
     Replace,
 }
 
-/// `existing` has the unique ids of the account's users and roles.
+/// Whether the policy `document` lets nobody call `PutKeyPolicy` on `key`. `existing` holds the
+/// unique ids of the account's current users and roles.
 fn locks_out(key: &Key, document: &str, existing: &BTreeSet<String>) -> bool {
     let Ok(policy) = Policy::parse(document, PolicyKind::Resource) else { return true };
     policy.locks_out("kms:PutKeyPolicy", &key.arn(), &key.principal_ids, existing)
 }
 
-/// The key's policy with the default statement, unless that would still lock everybody out.
+/// Returns the key's policy with the default statement added, or `None` if that policy would still
+/// lock everybody out.
 fn appended(key: &Key, existing: &BTreeSet<String>) -> Option<String> {
     let mut policy: Value = serde_json::from_str(key.policy.trim_start_matches('\u{feff}')).ok()?;
     let mut statements = match policy.get_mut("Statement")?.take() {
         Value::Array(list) => list,
         single => vec![single],
     };
+
     let default = default_policy(&key.account)["Statement"][0].take();
     statements.retain(|it| *it != default);
     statements.push(default);
@@ -43,7 +47,8 @@ fn appended(key: &Key, existing: &BTreeSet<String>) -> Option<String> {
     Some(policy.to_string()).filter(|it| !locks_out(key, it, existing))
 }
 
-/// Visits the ARN of each key whose policy nobody can change, with the smallest repair.
+/// Calls `visit` for each key with a policy that nobody can change. The arguments are the key's ARN
+/// and the least invasive repair that works.
 pub async fn visit_locked_keys(
     database: &Database,
     mut visit: impl FnMut(&str, PolicyRepair),
@@ -53,7 +58,8 @@ pub async fn visit_locked_keys(
         let mut page = database.scan::<Key>(&after, 200).await?;
         let Some(last) = page.last() else { return Ok(()) };
         after = last.id();
-        // Most policies name the account, and so depend on no user or role.
+
+        // Most policies name the account itself, so they pass without reading any users or roles.
         page.retain(|key| !key.aws_managed && locks_out(key, &key.policy, &BTreeSet::new()));
         for key in &page {
             let existing = match accounts.entry(key.account.clone()) {
@@ -70,8 +76,10 @@ pub async fn visit_locked_keys(
     }
 }
 
-/// Gives a key's policy the default statement, with an event for its account, and returns the
-/// policy before and after. Without `force`, it refuses a key whose policy somebody can change.
+/// Repairs a key's policy, and records an event for the key's account.
+///
+/// Returns the policy before and after. Unless `force` is set, the call fails if a principal of the
+/// account can still change the policy.
 pub async fn restore_key_access(
     database: &Database,
     arn: &str,
@@ -82,11 +90,13 @@ pub async fn restore_key_access(
     let (Arn { account, region, .. }, id) = parsed.ok_or_else(|| {
         Error::validation("name the key by its ARN: arn:aws:kms:REGION:ACCOUNT:key/ID")
     })?;
+
     let account = &AccountId::new(account);
     let existing = principals::unique_ids(database, account).await?;
     let mut tx = database.begin_for(account).await?;
     let key = tx.get::<Key>(&path(region, id)).await?.filter(|key| key.arn() == arn);
     let mut key = key.ok_or_else(|| key_not_found(arn))?;
+
     ensure(!key.aws_managed, || Error::validation("the policy of an AWS managed key is fixed"))?;
     ensure(force || locks_out(&key, &key.policy, &existing), || {
         Error::validation(
@@ -94,8 +104,10 @@ pub async fn restore_key_access(
              that, add --force",
         )
     })?;
+
     let policy = match repair {
-        // The bindings stay, so that a recreated role gets none of its predecessor's access.
+        // The unique ids of the policy's principals are kept, so that a recreated role gets none of
+        // its predecessor's access.
         PolicyRepair::Append => appended(&key, &existing).ok_or_else(|| {
             Error::validation(
                 "a Deny in the key's policy would override the default statement. To drop all other \
@@ -107,8 +119,10 @@ pub async fn restore_key_access(
             default_policy(account).to_string()
         }
     };
+
     let previous = std::mem::replace(&mut key.policy, policy);
     storage::save(&mut tx, &mut key).await?;
+
     let replaced = repair == PolicyRepair::Replace;
     let details =
         json!({ "keyId": arn, "replaced": replaced, "forced": force, "previousPolicy": previous });

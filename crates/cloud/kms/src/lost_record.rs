@@ -1,4 +1,5 @@
-//! Brings back a key whose record has left the database although its material is still there.
+//! Restores a key's record from a backup if the database has lost the record, but a cluster still
+//! has the key's material.
 
 use casemate_aws_wire::{Arn, Result, UnixMillis};
 use casemate_database::{Database, Entry, Record as _, Transaction};
@@ -13,13 +14,14 @@ use crate::storage;
 
 /// The last version of a key's record in a backup.
 pub struct LostRecord {
-    /// Nothing has verified its MAC.
+    /// The record as the backup has it. Its MAC has not been verified yet.
     pub entry: Entry,
-    /// Whether a later change of the key may be missing from it.
+    /// Whether the backup may lack a later change of the key. If so, the key is restored disabled.
     pub may_be_outdated: bool,
 }
 
-/// The key as it returns, unless its owner has had it deleted.
+/// Returns the record to restore. Returns `None` for a replica, and for a key that its owner had
+/// scheduled for deletion, unless the deletion date is still in the future.
 fn revived(last: Key, may_be_outdated: bool, now: UnixMillis) -> Option<Key> {
     let is_due = last.deletion.as_ref().is_some_and(|it| it.at.is_none_or(|at| at <= now));
     let enabled = last.enabled && !may_be_outdated;
@@ -31,7 +33,7 @@ fn material_ids(key: &mut Key) -> Vec<String> {
     key.all_materials().filter_map(|it| Some(it.object.as_ref()?.id.clone())).collect()
 }
 
-/// Forgets the aliases and replicas that no longer belong to the key.
+/// Removes the aliases and replicas that no longer belong to the key from its record.
 async fn drop_absent_members(tx: &mut Transaction, key: &mut Key) -> Result<()> {
     let names = Vec::from_iter(key.aliases.iter().map(|it| arn(&key.region, &key.account, it)));
     let aliases = tx.get_many::<Alias>(&names).await?.into_iter();
@@ -48,13 +50,15 @@ impl LostRecord {
     /// The table of keys.
     pub const TABLE: &'static str = Key::TABLE;
 
-    /// The id of the record that this material's label names.
+    /// The record id of the key whose ARN is the label of this material.
     #[must_use]
     pub fn id_for(material: &InventoryEntry) -> Option<String> {
         let arn = Arn::parse(&material.arn)?;
         Some(path(arn.region, arn.resource.strip_prefix("key/")?))
     }
 
+    /// Verifies the record, and returns the key if it may be restored and uses one of the `unknown`
+    /// materials.
     fn returning_key(
         &self,
         database: &Database,
@@ -66,15 +70,19 @@ impl LostRecord {
         Ok(key.take_if(|key| material_ids(key).iter().any(|it| unknown.contains(it))))
     }
 
-    /// Whether the record itself lets a key with material in `unknown` return. `None` if the
-    /// database refuses the record.
+    /// Whether the record allows a restore, and names one of the `unknown` materials.
+    ///
+    /// `unknown` holds the `CKA_ID`s of objects that no key refers to. Returns `None` if the record
+    /// fails verification.
     #[must_use]
     pub fn may_return(&self, database: &Database, unknown: &[String]) -> Option<bool> {
         self.returning_key(database, unknown, UnixMillis::now()).ok().map(|key| key.is_some())
     }
 
-    /// Stores the key as it was, with an event for its owner, and returns the ids of its materials.
-    /// It returns none if the key exists, was rightly deleted, or never had any material in `unknown`.
+    /// Stores the key, records an event for its owner, and returns the `CKA_ID`s of its materials.
+    ///
+    /// Stores nothing and returns an empty list if the key exists, its account is closed, or
+    /// [`Self::may_return`] is false.
     pub async fn restore(self, database: &Database, unknown: &[String]) -> Result<Vec<String>> {
         let mut tx = database.begin().await?;
         let now = tx.now().await?.max(UnixMillis::now());
@@ -90,8 +98,10 @@ impl LostRecord {
         }
 
         drop_absent_members(&mut tx, &mut key).await?;
-        // The account's count still includes the key.
+        // The key is saved without being counted, because the account's count of keys still
+        // includes it.
         storage::save(&mut tx, &mut key).await?;
+
         let event =
             Activity::operator("RestoreDeletedKey").account(&key.account).region(&key.region);
         let details = json!({ "keyId": key.arn(), "enabled": key.enabled });

@@ -1,5 +1,13 @@
-//! Creating key material. The creation is recorded first, and that record ends in the transaction that
-//! stores the key (`storage::adopt`). Only a creation that is known to have failed destroys its material.
+//! Creates and rotates key material.
+//!
+//! An HSM and the database cannot commit together, so a creation has three steps:
+//!
+//! 1. A `Disposal` record is written, which names the future object but is not due.
+//! 2. The object is created in the cluster.
+//! 3. The transaction that stores the key deletes the record again (`storage::adopt`).
+//!
+//! The object is destroyed only if the creation is known to have failed. If the outcome is unknown,
+//! as after a crash, the object is kept.
 
 use std::time::Duration;
 
@@ -17,22 +25,27 @@ use crate::object_counts::{self, ObjectCount, ObjectQuota};
 use crate::state::Kms;
 use crate::storage;
 
-/// Longer than any call to a cluster can take.
+/// How long a creation may take until the key is stored. This is longer than any call to a cluster.
 const ADOPTION: Duration = Duration::from_mins(15);
 const ON_DEMAND_ROTATIONS_MAX: usize = 25;
 
-/// `identity` is the fingerprint of imported material, or else the object's id.
+/// Derives a `KeyMaterialId`. `identity` is the fingerprint of imported material, or else the
+/// `CKA_ID` of the generated object.
 pub(crate) fn material_id(key: &Key, identity: &[u8]) -> String {
     hex::encode(sha256(&[key.id.as_bytes(), identity]))
 }
 
 impl Kms {
-    /// Notes how many more objects a service cluster takes, which decides where new material goes.
+    /// Records how many more objects a service cluster can hold, which decides where new material
+    /// goes.
     pub fn note_room(&self, service_cluster: &str, objects: u64) {
         self.hsms.room().0.insert(service_cluster.into(), objects);
     }
 
-    /// The only way to an object in a cluster, so it is where the account is charged.
+    /// Creates an HSM object for `key` by calling `create`.
+    ///
+    /// All stored objects are created through this function, so it also counts the object against
+    /// the account's quota.
     pub(crate) async fn create_material(
         &self,
         key: &Key,
@@ -45,11 +58,13 @@ impl Kms {
         + 'static,
     ) -> Result<Material> {
         ensure(self.hsms.room().of(&location) > 0, cluster_full)?;
+
         let (id, expires) = (ids::hex("kms-", 32), Some(UnixMillis::now() + ADOPTION));
         let disposal =
             Disposal { expires, ..Disposal::at(UnixMillis::MAX, id.clone(), location.clone()) };
         let is_charged = matches!(location, Location::Service(_));
         self.record_creation(&disposal, is_charged.then_some((&key.account, quota))).await?;
+
         let template = template.id(id.as_bytes());
         let created = self.hsms.call(&location, move |client| create(client, template)).await;
         let created = created.inspect_err(|_| {
@@ -58,6 +73,7 @@ impl Kms {
                 self.refund(&key.account);
             }
         })?;
+
         let reference = created.key.reference();
         let reference =
             reference.ok_or_else(|| Error::internal("the HSM created a session key"))?;
@@ -70,8 +86,11 @@ impl Kms {
         })
     }
 
-    /// `payer` is charged for an object in a service cluster. The write depends only on the counts
-    /// of objects, so all accounts share its transaction, and no rotation waits behind their calls.
+    /// Writes the record of a creation. For an object in a service cluster, `payer` is the account
+    /// to charge, with its quota.
+    ///
+    /// The write depends only on the object counts, so it takes no account's lock. All accounts can
+    /// share the transaction, and a rotation does not wait behind an account's API calls.
     async fn record_creation(
         &self,
         disposal: &Disposal,
@@ -87,12 +106,14 @@ impl Kms {
         if charged.is_ok() {
             tx.put_new(disposal)?;
         }
-        // A refusal waits for the commit too, because it may rest on the others' charges.
+        // Even a refusal waits for the commit, because it may be based on uncommitted charges of
+        // other calls in the shared transaction.
         tx.commit().await?;
         charged
     }
 
-    /// Runs the transaction that stores new material, and disposes of the material if that fails.
+    /// Awaits `store`, the transaction that stores a key with the new `object`. If the transaction
+    /// fails, the object's destruction is scheduled.
     pub(crate) async fn storing<T>(
         &self,
         account: &AccountId,
@@ -100,14 +121,18 @@ impl Kms {
         store: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         store.await.inspect_err(|error| {
-            // A refusal has committed nothing, so there is no outcome to wait for.
+            // After a client error, nothing was committed, so the object can be destroyed at once.
+            // After a server error, the commit may still succeed.
             let due = (error.status < 500).then(UnixMillis::now);
             object.into_iter().for_each(|it| self.give_up(account, it.id, due));
         })
     }
 
-    /// A commit that succeeded after all has deleted the record under the same lock, so its
-    /// material stays. By default, the disposal is `due` when the creation would have expired.
+    /// Schedules the destruction of the object of a failed creation, in the background. The
+    /// destruction is due at `due`, or by default when the creation would have timed out.
+    ///
+    /// If the key's commit succeeded after all, that commit has deleted the `Disposal` under the
+    /// same account lock. Nothing is then left to update, and the object is kept.
     fn give_up(&self, account: &AccountId, id: String, due: Option<UnixMillis>) {
         let database = self.database.clone();
         let account = account.clone();
@@ -121,7 +146,8 @@ impl Kms {
         });
     }
 
-    /// Otherwise the calls that fail during an outage would use up the quota.
+    /// Stops counting the object of a failed creation, in the background. Otherwise the calls that
+    /// fail during an outage would use up the account's quota.
     fn refund(&self, account: &AccountId) {
         let database = self.database.clone();
         let accounts = [account.clone()];
@@ -145,7 +171,8 @@ impl Kms {
         self.generate(key, quota, key.spec, keys::functions(key.spec, key.usage)).await
     }
 
-    /// Generates an HSM key for `key`, in its store's cluster or in a service cluster with room.
+    /// Generates an HSM key for `key`: in the cluster of its custom key store, or else in a service
+    /// cluster that has free capacity.
     pub(crate) async fn generate(
         &self,
         key: &Key,
@@ -157,6 +184,7 @@ impl Kms {
             Some(store) if key.origin != Origin::Xks => vec![Location::Store(store.clone())],
             _ => self.hsms.locations_with_room().await?,
         };
+
         let mut result = Err(cluster_full());
         for location in locations {
             let template = keys::template(spec, functions, &key.arn());
@@ -169,7 +197,8 @@ impl Kms {
         result
     }
 
-    /// The material for a rotation, unless the key's owner imports it.
+    /// Generates the material for a rotation. Returns `None` if the key's owner imports its
+    /// material.
     pub(crate) async fn next_material(
         &self,
         key: &Key,
@@ -193,6 +222,7 @@ pub(crate) async fn rotate(
 ) -> Result<()> {
     let mut key = storage::reload(tx, key).await?;
     check_rotation(&key, kind)?;
+
     let material = if let Some(material) = generated {
         storage::adopt(tx, &material).await?;
         material
@@ -204,6 +234,7 @@ pub(crate) async fn rotate(
             invalid_state(format!("No available key material pending rotation for the key: {arn}."))
         })?
     };
+
     key.materials.push(Material { rotated: Some((UnixMillis::now(), kind)), ..material });
     if kind == RotationType::Automatic {
         key.rotation = key.rotation.map(|it| Rotation::starting_now(it.period_days));
@@ -216,12 +247,15 @@ fn check_rotation(key: &Key, kind: RotationType) -> Result<()> {
     let due_within =
         |time: Duration| key.next_rotation().is_some_and(|next| next <= UnixMillis::now() + time);
     let conflict = |message| Error::new(Code::ConflictException, message);
+
     if kind == RotationType::Automatic {
         return ensure(due_within(Duration::ZERO), || conflict("The rotation is no longer due."));
     }
+
     ensure(!due_within(Duration::from_mins(20)), || {
         conflict("An automatic rotation is due within 20 minutes.")
     })?;
+
     let rotations = key.materials.iter().filter_map(|material| material.rotated);
     ensure(rotations.filter(|(_, it)| *it == kind).count() < ON_DEMAND_ROTATIONS_MAX, || {
         limit_exceeded(format!(

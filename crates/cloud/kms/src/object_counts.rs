@@ -1,7 +1,8 @@
-//! How many objects each account has in the service clusters, which its quota limits.
+//! Counts each account's objects in the service clusters, in order to enforce the account's quota.
 //!
-//! An object is counted when its creation is recorded, and until it is destroyed. Crashes, merges
-//! and earlier releases leave the counts wrong, so each key check counts the clusters' objects again.
+//! An object counts from when its creation is recorded until it is destroyed. Crashes, merges and
+//! earlier releases can leave a count wrong, so each key check recounts the objects in the
+//! clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +20,13 @@ pub(crate) const SCHEMA: Schema = Schema {
 };
 const ACCOUNTS_PER_TRANSACTION: usize = 200;
 
-/// Its writers hold the lock of the disposals.
+/// One account's count. Writers must hold the lock that is named after the `Disposal` table.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct ObjectCount {
     account: AccountId,
     objects: u64,
-    /// The sum of all additions and removals, from which a recount learns what it has missed.
+    /// Additions minus removals, which a recount never resets. A recount compares this value before
+    /// and after it lists the clusters, to account for the changes in between.
     changes: i64,
 }
 record!(ObjectCount, "kms_object_counts", |it| id: it.account.to_string());
@@ -34,10 +36,11 @@ record!(ObjectCount, "kms_object_counts", |it| id: it.account.to_string());
 pub(crate) struct ObjectQuota(pub(crate) u64);
 
 impl ObjectQuota {
-    /// For what KMS does by itself. The object still counts.
+    /// No limit, as for an automatic rotation. The new object is still counted.
     pub(crate) const NONE: Self = Self(u64::MAX);
 
-    /// Leaves room for the import tokens and the material that bring a key back into service.
+    /// Raises the quota a little, so that an account at its limit can still create the import
+    /// tokens and the material that bring a key back into service.
     pub(crate) const fn with_reserve(self) -> Self {
         Self(self.0.saturating_add(self.0 / 10 + 2))
     }
@@ -50,12 +53,12 @@ impl ObjectQuota {
     }
 }
 
-/// The account of the key whose ARN is an object's label.
+/// Returns the account that owns an HSM object. The object's label is the ARN of its KMS key.
 pub(crate) fn account_of(label: &str) -> Option<AccountId> {
     Arn::parse(label).map(|arn| AccountId::new(arn.account))
 }
 
-/// Some accounts' counts, as a transaction changes them.
+/// The counts of several accounts, held in memory while a transaction changes them.
 struct Counts(BTreeMap<AccountId, ObjectCount>);
 
 impl Counts {
@@ -84,7 +87,8 @@ impl Counts {
         (count.objects, count.changes) = (count.objects.saturating_sub(1), count.changes - 1);
     }
 
-    /// `listed` objects were found after the account's `changes` had been read.
+    /// Sets the count to the `listed` objects plus the net change since the listing began.
+    /// `changes` is the value that the account's field of that name had before the listing.
     fn correct(&mut self, account: &AccountId, listed: u64, changes: i64) {
         let count = self.of(account);
         count.objects = listed.saturating_add_signed(count.changes - changes);
@@ -95,7 +99,7 @@ impl Counts {
     }
 }
 
-/// Counts one more object of `account`, or else writes nothing.
+/// Counts one more object of `account`. Fails, and writes nothing, if that would exceed `quota`.
 pub(crate) async fn charge(
     tx: &mut Transaction,
     account: &AccountId,
@@ -106,14 +110,14 @@ pub(crate) async fn charge(
     Ok(counts.write(tx).await?)
 }
 
-/// Ends the charge for one object of each of the `accounts`, which can repeat.
+/// Counts one object fewer for each entry of `accounts`. An account can appear several times.
 pub(crate) async fn release(tx: &mut Transaction, accounts: &[AccountId]) -> Result<()> {
     let mut counts = Counts::read(tx, accounts.iter().cloned().collect()).await?;
     accounts.iter().for_each(|account| counts.remove(account));
     counts.write(tx).await
 }
 
-/// The counts as they were before the clusters' objects were listed.
+/// A recount in progress. It holds the counts from before the clusters' objects were listed.
 pub(crate) struct Recount(Counts);
 
 impl Recount {
@@ -122,8 +126,10 @@ impl Recount {
         Ok(Self(Counts(all.into_iter().map(|it| (it.account.clone(), it)).collect())))
     }
 
-    /// Several front ends can do so at once. What is created or destroyed during the listing can
-    /// count twice or not at all, until the next recount.
+    /// Corrects the counts that differ from `listed`. Several front ends can do so at once.
+    ///
+    /// An object that is created or destroyed during the listing can count twice or not at all,
+    /// until the next recount.
     pub(crate) async fn finish(
         self,
         database: &Database,
@@ -133,6 +139,7 @@ impl Recount {
         let found = |account: &AccountId| listed.get(account).copied().unwrap_or(0);
         let is_wrong = |it: &&AccountId| before.get(*it).map_or(0, |it| it.objects) != found(it);
         let wrong = BTreeSet::from_iter(before.keys().chain(listed.keys()).filter(is_wrong));
+
         for accounts in Vec::from_iter(wrong).chunks(ACCOUNTS_PER_TRANSACTION) {
             let mut tx = database.begin_named(Disposal::TABLE).await?;
             let ids = accounts.iter().copied().cloned().collect();
@@ -144,6 +151,7 @@ impl Recount {
                     before.get(account).map_or(0, |it| it.changes),
                 );
             }
+
             counts.write(&mut tx).await?;
             tx.commit().await?;
         }
@@ -173,10 +181,12 @@ mod tests {
             counts.add(&AccountId::new("a"), ObjectQuota(9)).is_err()
                 && counts.add(&AccountId::new("b"), ObjectQuota(9)).is_ok()
         );
+
         let changes = counts.of(&AccountId::new("a")).changes;
         (0..2)
             .for_each(|_| counts.add(&AccountId::new("a"), ObjectQuota(9).with_reserve()).unwrap());
         counts.remove(&AccountId::new("a"));
+
         for _ in 0..2 {
             counts.correct(&AccountId::new("a"), 4, changes);
             assert_eq!(counts.of(&AccountId::new("a")).objects, 5);

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use casemate_crypto::digest::sha256;
 use casemate_iam::policy::{Policy, PolicyKind};
 
-/// By the hash of the document. A policy lasts as long as its last cached key.
+/// The parsed policies, by the SHA-256 of the document. A policy is freed with the last cached key
+/// that uses it.
 #[derive(Default)]
 pub(crate) struct ParsedPolicies(Mutex<HashMap<[u8; 32], Weak<Policy>>>);
 
 impl ParsedPolicies {
-    /// `None` if the document is malformed.
+    /// Returns the parsed form of `document`, or `None` if the document is malformed.
     pub(crate) fn get(&self, document: &str) -> Option<Arc<Policy>> {
         let all = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let hash = sha256(&[document.as_bytes()]);
@@ -19,13 +20,17 @@ impl ParsedPolicies {
         if known.is_some() {
             return known;
         }
+
         let policy = Arc::new(Policy::parse(document, PolicyKind::Resource).ok()?);
         let mut all = all();
+        // Entries of freed policies are removed only when the map is full, which amortizes the
+        // scan.
         if all.len() == all.capacity() {
             all.retain(|_, it| it.strong_count() > 0);
             let used = all.len();
             all.reserve(used);
         }
+
         all.insert(hash, Arc::downgrade(&policy));
         Some(policy)
     }

@@ -1,4 +1,7 @@
-//! Loads what the use of a key needs ahead of that use.
+//! Fills the caches with keys, aliases, grants and key stores before any request needs them.
+//!
+//! Preloaded keys remain usable while the database is down. Each `load_*` function takes record ids
+//! and the bytes left in the memory budget, and returns the charge for each entry that it loaded.
 
 use std::sync::Arc;
 
@@ -10,7 +13,7 @@ use crate::model::key::Key;
 use crate::model::records::{Alias, Store};
 use crate::state::Kms;
 
-/// A key's record can take 100 KB.
+/// Kept small, because one key's record can take 100 KB.
 const KEYS_PER_READ: usize = 50;
 
 const STORES: Source<Kms> = Source {
@@ -48,7 +51,7 @@ pub(crate) const ALIASES: Source<Kms> = Source {
     release: |kms, id| kms.aliases.release(id),
 };
 
-/// Each entry has the grants of one key.
+/// Each cache entry holds all grants of one key.
 const GRANTS: Source<Kms> = Source {
     name: "grants",
     table: Grant::TABLE,
@@ -88,10 +91,12 @@ async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, room: usize) -> Result<Loade
     let (mut loaded, mut bytes) = (Loaded::new(), 0);
     for ids in ids.chunks(KEYS_PER_READ) {
         let reservation = kms.keys.reserve(ids);
-        // Before the query, because a use leaves memory only once it is stored.
+        // Unsaved uses are read before the query. A use is removed from memory only after it is
+        // stored, so this order cannot miss one.
         let uses = Vec::from_iter(ids.iter().map(|id| Some(kms.unsaved_uses().get(id)?.time)));
         let mut stored = match kms.key_reader.query(&reservation.keys()).await {
-            // What is kept must be charged. The rest is asked for again.
+            // Return what was loaded so far, so that its memory is charged. The preloader asks for
+            // the remaining ids again.
             Err(_) if !loaded.is_empty() => break,
             stored => stored?,
         };

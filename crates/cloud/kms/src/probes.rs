@@ -1,4 +1,4 @@
-//! Uses the service clusters and the custom key stores as requests do, for the front end's health.
+//! Health probes, which call the service clusters and the custom key stores as requests do.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
@@ -19,21 +19,21 @@ use crate::model::records::{ConnectionState, KeyCount, Location, Store, Timer};
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A custom key store that is connected or has failed.
+/// The health of a custom key store that is `CONNECTED` or `FAILED`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StoreHealth {
-    /// Its `CustomKeyStoreId`.
+    /// The `CustomKeyStoreId`.
     pub id: String,
-    /// Its owner.
+    /// The account that owns the store.
     pub account: AccountId,
-    /// Absent for an external key store.
+    /// The id of the store's CloudHSM cluster. `None` for an external key store.
     pub cluster: Option<String>,
-    /// False if its state is `FAILED`.
+    /// False if the store's state is `FAILED`.
     pub is_connected: bool,
-    /// Why its keys do not work.
+    /// Why the store's keys do not work. `None` if they do.
     pub failure: Option<String>,
-    /// When its cluster was activated, and when the cluster's certificate or CA expires.
+    /// When the store's cluster was activated, and when the cluster's certificate or CA expires.
     pub certificate: Option<(UnixSeconds, UnixSeconds)>,
 }
 
@@ -53,7 +53,8 @@ impl StoreHealth {
     }
 }
 
-/// Signs with a session key, which costs the cluster no write. Returns the key for the next probe.
+/// Signs with a session key, which needs no write in the cluster. Reuses the `last` probe's key if
+/// possible, and returns the key for the next probe.
 fn use_key(client: &Client, last: Option<SecretKey>) -> casemate_sdk::Result<SecretKey> {
     let sign = |key: SecretKey| match client.sign(&key, MechanismType::Sha256Hmac, b"probe") {
         Ok(_) => Ok(key),
@@ -62,9 +63,10 @@ fn use_key(client: &Client, last: Option<SecretKey>) -> casemate_sdk::Result<Sec
     match last.map(sign) {
         Some(Ok(key)) => return Ok(key),
         Some(Err((_, error))) if error.refusal().is_none() => return Err(error),
-        // A session key ends with its login.
+        // There is no key yet, or the HSM has dropped it. A session key ends with its login.
         _ => {}
     }
+
     let template = Attributes::new().token(false).with_flag(AttributeType::Sign, true);
     let key = client.generate_key(KeySpec::GenericSecret { bytes: 32 }, template)?;
     sign(key).map_err(|(key, error)| {
@@ -74,14 +76,17 @@ fn use_key(client: &Client, last: Option<SecretKey>) -> casemate_sdk::Result<Sec
 }
 
 impl Kms {
-    /// When the first scheduled change of a key and the first destruction of material are due.
+    /// Returns when the earliest key timer is due, and when the earliest destruction of material
+    /// is.
     pub async fn first_due_times(&self) -> casemate_database::Result<[Option<UnixMillis>; 2]> {
         let timer = self.database.page::<Timer>("", "", 1).await?.pop().map(|it| it.due);
         Ok([timer, self.disposals.get("").await?.due(UnixMillis::MAX).next().map(|it| it.due)])
     }
 
-    /// Uses a key on a service cluster. That also keeps the requests' login open, which outlasts a
-    /// loss of the cluster's majority.
+    /// Checks that a service cluster can use a key.
+    ///
+    /// The probe also keeps the login open that requests use. An open login keeps working when the
+    /// cluster loses its majority.
     pub async fn probe(&self, service_cluster: &str) -> Result<()> {
         let keys = || self.probe_keys.lock().unwrap_or_else(PoisonError::into_inner);
         let last = keys().get(service_cluster).cloned();
@@ -91,7 +96,7 @@ impl Kms {
         Ok(())
     }
 
-    /// The stores that have keys and should work, as the database has them.
+    /// Lists the connected and failed stores that have keys, from the database alone.
     pub async fn stores_in_use(&self) -> casemate_database::Result<Vec<StoreHealth>> {
         let mut stores = Vec::new();
         for Store { id, account, state, error_code, cluster_id, .. } in self.database.all().await? {
@@ -101,6 +106,7 @@ impl Kms {
         for ExternalStore { id, account, state, error_code, .. } in self.database.all().await? {
             stores.extend(StoreHealth::of(id, account, state, error_code));
         }
+
         let ids = Vec::from_iter(stores.iter().map(|it| it.id.clone()));
         let counts = self.database.get_many::<KeyCount>(&ids).await?.into_iter();
         let used = BTreeSet::from_iter(counts.filter(|it| it.keys > 0).map(|it| it.owner));
@@ -108,18 +114,20 @@ impl Kms {
         Ok(stores)
     }
 
-    /// Calls the connected stores side by side, and enters the results.
+    /// Probes the connected `stores` concurrently, and writes each result into the store's entry.
     pub async fn probe_stores(self: &Arc<Self>, stores: &mut [StoreHealth]) {
         let probes = stores.iter_mut().filter(|it| it.is_connected).map(|store| {
             let (kms, asked) = (Arc::clone(self), store.clone());
-            // A task outlasts the timeout, so that a rejected login is still recorded.
+            // A spawned task continues after the timeout, so that a rejected login is still
+            // recorded.
             let task = tokio::spawn(async move {
-                // The first failure may only have ended a connection from before a restart.
+                // The first call may fail only because its connection dates from before a restart.
                 match kms.probe_store(&asked).await {
                     Err(_) => kms.probe_store(&asked).await,
                     answer => answer,
                 }
             });
+
             async move {
                 match tokio::time::timeout(STORE_TIMEOUT, task).await {
                     Ok(Ok(Ok(validity))) => (store.certificate, store.failure) = (validity, None),
@@ -139,6 +147,7 @@ impl Kms {
             };
             return self.hsms.call(&Location::Store(store.id.clone()), probe).await;
         }
+
         let Some(store) = self.external.connected_store(&store.id).await? else { return Ok(None) };
         let metadata = [("kmsOperation", PROBE.into()), ("kmsRequestId", ids::uuid())];
         let metadata = metadata.into_iter().map(|(name, it)| (name.into(), it.into())).collect();

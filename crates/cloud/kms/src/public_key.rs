@@ -51,13 +51,14 @@ pub(crate) fn encapsulate(spki: &[u8], spec: Spec) -> Result<(Vec<u8>, Secret)> 
     key.and_then(|key| key.encapsulate()).map_err(Error::internal)
 }
 
-/// The peer's point, if it is on the curve of our own key.
+/// Extracts the point from the `peer`'s SubjectPublicKeyInfo, if it is on the same curve as `own`.
 pub(crate) fn peer_point(own: &[u8], peer: &[u8]) -> Option<Vec<u8>> {
     let (own, peer) = (ec::PublicKey::from_spki(own).ok()?, ec::PublicKey::from_spki(peer).ok()?);
     peer.point().ok().filter(|_| own.curve() == peer.curve())
 }
 
-/// `input` is the digest if the algorithm has a hash. Returns `None` for an invalid signature.
+/// Verifies a signature, and returns `None` if it is invalid. `input` is the digest if the
+/// algorithm signs one, and otherwise the message.
 pub(crate) fn verify(
     spki: &[u8],
     spec: Spec,
@@ -75,6 +76,7 @@ pub(crate) fn verify(
             rsa_key(spki)?.verify_pss(pss, input, signature).ok()
         }
         Scheme::Ecdsa(_) => {
+            // Convert from DER to the concatenation of r and s, each padded to the curve's size.
             let (mut raw, bytes) = (Vec::new(), spec.coordinate_bytes()?);
             for number in two_elements(signature)? {
                 let number = number.decode_as::<UintRef<'_>>().ok()?;

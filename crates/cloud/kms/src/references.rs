@@ -1,4 +1,6 @@
-//! The records that KMS's records name. The inventory follows keys to their material.
+//! Finds dangling references between KMS's records, such as an alias of a key that does not exist.
+//!
+//! References from keys to HSM objects are checked by `inventory` instead.
 
 use casemate_database::{Database, Gap, Record as _, Reference, Result};
 use casemate_iam::Account;
@@ -22,16 +24,19 @@ fn of_key(key: Key) -> Vec<Reference> {
     references
 }
 
-/// What KMS's records name, and the database lacks. Nobody may write meanwhile.
+/// Lists the records that KMS's records refer to, but that the database lacks. Nothing may write to
+/// the database during the call.
 pub async fn gaps(database: &Database) -> Result<Vec<Gap>> {
     crate::migrate(database).await?;
+
     let mut gaps = database.follow(of_key).await?;
     let of_alias = |it: Alias| vec![Reference::to::<Key>(path(&it.region, &it.key_id))];
     gaps.extend(database.follow(of_alias).await?);
     gaps.extend(database.follow(|it: Grant| vec![Reference::to::<Key>(it.scope())]).await?);
+
     let mut counts = Vec::new();
     database.visit_unverified(|it: KeyCount| counts.push(it)).await?;
-    // The other owners are custom key stores.
+    // An owner with a slash is an account in a region. The other owners are custom key stores.
     for KeyCount { owner, keys } in counts.into_iter().filter(|it| it.owner.contains('/')) {
         let found = database.count::<Key>(&owner).await?;
         if found < keys {

@@ -1,4 +1,5 @@
-//! The members of the record types that front ends of two releases rewrite.
+//! Tests that no stored record type gains or loses a field unnoticed. During an upgrade, front ends
+//! of two releases rewrite the same records.
 
 use casemate_database::Members;
 

@@ -1,4 +1,4 @@
-//! What one front end holds in memory.
+//! The `Kms` service object, with the caches and rate limiters that one front end holds in memory.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -25,10 +25,12 @@ use crate::model::records::{Alias, LastUse};
 use crate::parsed_policies::ParsedPolicies;
 use crate::{preload, storage};
 
-/// Per account. A search can occupy a database connection for as long as reading all its keys takes.
+/// The limit for each account. A search can occupy a database connection for as long as it takes to
+/// read all of the account's keys.
 const SEARCHES_PER_SECOND: u32 = 10;
 
-/// Limits for each account that has none of its own. Rates apply on each front end.
+/// The default quotas, for accounts that have no individual ones. Each front end enforces the rates
+/// separately.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quotas {
@@ -48,7 +50,8 @@ pub struct Quotas {
     pub asymmetric_per_second: u32,
     /// RSA key generations, each of which can occupy a core for a second.
     pub rsa_generations_per_second: u32,
-    /// Objects in the service clusters. It is a key of `[limits]`, and unset unless it is enforced.
+    /// An account's objects in the service clusters. This quota is configured under `[limits]`, and
+    /// is `None` unless it is enforced.
     #[serde(skip)]
     pub objects: Option<u32>,
 }
@@ -82,27 +85,29 @@ pub struct Kms {
     pub(crate) search_rate: AccountLimiter,
     pub(crate) keys: Cache<LoadedKey>,
     pub(crate) key_reader: Arc<KeyReader>,
-    /// By the record ids of their keys.
+    /// The index of each key's grants, by the id of the key's record.
     pub(crate) grants: Views<Grants>,
-    /// Held while the grants of a key that has no index are read.
+    /// Held while a key's grants are scanned because their index is too large for the cache.
     pub(crate) grant_scan: tokio::sync::Mutex<()>,
     pub(crate) aliases: Cache<Alias>,
-    /// Its only scope is the empty one.
+    /// All `Disposal` records, under the empty scope.
     pub(crate) disposals: Views<DisposalQueue>,
     policies: ParsedPolicies,
     pub(crate) accepts_localstack_tags: AtomicBool,
     /// The session key of each service cluster's probe.
     pub(crate) probe_keys: Mutex<BTreeMap<String, casemate_sdk::SecretKey>>,
+    /// The latest use of each key that maintenance has yet to store, by the id of the key's record.
     unsaved_uses: Mutex<BTreeMap<String, LastUse>>,
+    /// The same for the calls that keys have refused while pending deletion.
     unsaved_refusals: Mutex<BTreeMap<String, RefusedCall>>,
 }
 
-/// A key with its parsed policy.
+/// A key as the cache holds it: the record, with its parsed policy.
 pub(crate) struct LoadedKey {
     pub(crate) record: Key,
     pub(crate) arn: String,
     pub(crate) parsed_policy: Arc<Policy>,
-    /// Unset if it has none, which spares most keys an entry in [`Kms::grants`].
+    /// False if the key certainly has no grants. Most keys thus need no entry in [`Kms::grants`].
     may_have_grants: AtomicBool,
     pub(crate) use_recorded_at: AtomicI64,
     pub(crate) refusal_recorded_at: AtomicI64,
@@ -135,8 +140,9 @@ impl LoadedKey {
         self.may_have_grants.store(true, Ordering::Release);
     }
 
+    /// Estimates the memory of this cache entry. The parsed policy is shared with other keys.
     pub(crate) fn charge(&self) -> Charge {
-        /// What an HSM object's handle takes, once it is used.
+        /// The memory of an HSM object's handle, which is allocated at the object's first use.
         const HANDLE_BYTES: usize = 96;
         let handles = HANDLE_BYTES * (self.materials.len() + self.imports.len());
         let bytes = footprint::<Self>(&(&self.record, &self.arn)) + self.arn.len() + handles;
@@ -154,20 +160,22 @@ impl Deref for LoadedKey {
 }
 
 impl Kms {
-    /// The last failure of each XKS proxy that fails, by its endpoint and address.
+    /// The last error of each failing XKS proxy, by the proxy's endpoint and address.
     #[must_use]
     pub fn failing_proxies(&self) -> BTreeMap<String, String> {
         self.external.endpoints.failures()
     }
 
-    /// The chain that each XKS proxy has presented since the last call, in DER, by the positions of
-    /// its endpoint and its address in the configuration. They count from 1.
+    /// Returns the certificate chains, in DER, that XKS proxies have presented since the last call.
+    ///
+    /// The map's key is the position of the endpoint in the configuration, and the position of the
+    /// address in that endpoint. Both count from 1.
     #[must_use]
     pub fn take_proxy_certificates(&self) -> BTreeMap<(usize, usize), Vec<Vec<u8>>> {
         self.external.endpoints.take_certificates()
     }
 
-    /// Migrates the schema. Run [`Kms::maintain`] beside the service.
+    /// Migrates the schema and creates the service. The caller must also run [`Kms::maintain`].
     pub async fn open(
         database: Database,
         secrets: Secrets,
@@ -177,6 +185,7 @@ impl Kms {
     ) -> Result<Arc<Self>> {
         crate::migrate(&database).await?;
         storage::complete_search_entries(&database).await?;
+
         Ok(Arc::new(Self {
             hsms: Pool::new(clusters, database.clone(), secrets.clone()),
             external: External::new(endpoints, database.clone(), secrets.clone()),
@@ -214,7 +223,8 @@ impl Kms {
         self.keys.get_or_load(record_id, || self.load_key(record_id)).await
     }
 
-    /// In the order of the ids. Those that are not cached share their queries.
+    /// Returns the keys in the order of `record_ids`. Keys that are not cached are read in one
+    /// batch.
     pub(crate) async fn keys(&self, record_ids: &[&str]) -> Vec<Result<Option<Arc<LoadedKey>>>> {
         join_all(record_ids.iter().map(|id| self.key(id))).await
     }
@@ -224,16 +234,18 @@ impl Kms {
         self.key(&record_id).await
     }
 
-    /// Bypasses the cache, which can lag another front end's write by up to a second.
+    /// Reads a key from the database. This bypasses the cache, which can lag behind another front
+    /// end's write by up to a second.
     pub(crate) async fn load_key(&self, record_id: &str) -> Result<Option<LoadedKey>> {
-        // In this order, because a use leaves memory only once it is stored.
+        // The unsaved use is read before the database. A use is removed from memory only after it
+        // is stored, so this order cannot miss one.
         let unsaved = self.unsaved_uses().get(record_id).map(|used| used.time);
         let Some(stored) = self.key_reader.read(record_id).await? else { return Ok(None) };
         let key = self.assemble(stored, unsaved);
         key.map(Some).ok_or_else(|| Error::internal("a stored key policy is malformed"))
     }
 
-    /// `None` if its policy is malformed.
+    /// Builds the cache entry for a stored key. Returns `None` if the key's policy is malformed.
     pub(crate) fn assemble(
         &self,
         stored: StoredKey,
@@ -249,6 +261,7 @@ impl Kms {
         Ok(self.aliases.get_or_load(arn, || self.database.get(arn)).await?)
     }
 
+    /// The key's state, which is `Unavailable` while its custom key store is not connected.
     pub(crate) async fn key_state(&self, key: &Key) -> Result<KeyState> {
         let (Some(store), None) = (&key.store, key.deletion) else { return Ok(key.state()) };
         let is_connected = match key.origin {

@@ -12,19 +12,22 @@ use crate::model::records::{Alias, Disposal, HsmObject, KeyCount, LastUse};
 use crate::model::search::SearchEntry;
 use crate::model::{arn, path, writes};
 
-/// What a change of `key` usually reads and writes.
+/// Names the records that a change of `key` usually touches, so that a transaction can read them in
+/// advance.
 pub(crate) fn reads(key: &Key) -> Reads {
     writes::records_of(key).records::<Key>(related_ids(key))
 }
 
-/// What [`insert`] and [`adopt`] read and write for a new key.
+/// Names the records that [`insert`] and [`adopt`] touch for a new key.
 pub(crate) fn reads_to_insert(key: &Key) -> Reads {
     let objects = key.materials.iter().filter_map(|it| Some(it.object.as_ref()?.id.clone()));
     reads(key).records::<KeyCount>(KeyCount::owners(key)).records::<Disposal>(objects)
 }
 
-/// Reads the current version of a key that came from the cache. If its policy has changed since,
-/// the client must retry, or a caller whom the new policy removes could still overwrite it.
+/// Reads the current version of a key that came from the cache.
+///
+/// Fails with a retryable error if the policy has changed. The caller was authorized under the
+/// cached policy, so a caller whom the new policy removes could otherwise still overwrite it.
 pub(crate) async fn reload(tx: &mut Transaction, key: &Key) -> Result<Key> {
     let stored: Key = tx.get(&key.id()).await?.ok_or_else(|| key_not_found(&key.arn()))?;
     ensure(stored.policy == key.policy, || {
@@ -37,11 +40,12 @@ pub(crate) async fn save(tx: &mut Transaction, key: &mut Key) -> Result<()> {
     Ok(tx.apply(writes::save(key)?).await?)
 }
 
-/// Adds the search entries of a database that is older than their table.
+/// Adds a search entry for every key, once, in a database that predates the search table.
 pub(crate) async fn complete_search_entries(database: &Database) -> Result<()> {
     if database.get::<SearchEntry>(&SearchEntry::complete().id()).await?.is_some() {
         return Ok(());
     }
+
     for KeyCount { owner, .. } in database.all().await? {
         let mut after = String::new();
         loop {
@@ -49,12 +53,14 @@ pub(crate) async fn complete_search_entries(database: &Database) -> Result<()> {
             let keys = database.page::<Key>(&owner, &after, 500).await?;
             let Some(last) = keys.last() else { break };
             after = last.id();
+
             for key in &keys {
                 tx.put(&SearchEntry::of(key)).await?;
             }
             tx.commit().await?;
         }
     }
+
     Ok(database.put(&SearchEntry::complete()).await?)
 }
 
@@ -69,7 +75,8 @@ fn outer_key_in_use() -> Error {
     Error::new(Code::XksKeyAlreadyInUseException, message)
 }
 
-/// Refuses what [`claim`], [`insert`] or the commit would refuse now, before the key has cost an HSM object.
+/// Runs the checks of [`claim`], [`insert`] and the commit in advance, so that a key that would be
+/// refused does not first get an HSM object.
 pub(crate) async fn admit(
     call: &Call<'_>,
     database: &Database,
@@ -99,17 +106,18 @@ pub(crate) async fn insert(tx: &mut Transaction, key: &mut Key, quota: usize) ->
     save(tx, key).await
 }
 
-/// Records the outer key of a new KMS key, unless another one of the store has it.
+/// Records the outer key of a new KMS key. Fails if another KMS key in the same external key store
+/// uses that outer key.
 pub(crate) async fn claim(tx: &mut Transaction, outer: &OuterKey) -> Result<()> {
     for other in tx.list::<OuterKey>(&outer.scope()).await? {
-        // Release 0.4.0 deletes a key without this record.
+        // Release 0.4.0 deletes keys but leaves their `OuterKey` records, so this one may be stale.
         ensure(tx.get::<Key>(&other.key).await?.is_none(), outer_key_in_use)?;
         tx.delete::<OuterKey>(&other.key).await?;
     }
     Ok(tx.put(outer).await?)
 }
 
-/// Adjusts the counts of the key's store and account, and returns the account's.
+/// Adds `change` to the key counts of the key's store and account. Returns the account's new count.
 async fn count(tx: &mut Transaction, key: &Key, change: isize) -> Result<usize> {
     let mut keys = 0;
     for owner in KeyCount::owners(key) {
@@ -129,7 +137,7 @@ fn related_ids(key: &Key) -> Vec<String> {
         .collect()
 }
 
-/// The same multi-Region key in its other regions.
+/// Reads the related keys: the same multi-Region key in its other regions.
 pub(crate) async fn related(tx: &mut Transaction, key: &Key) -> Result<Vec<Key>> {
     Ok(tx.get_many(&related_ids(key)).await?)
 }
@@ -156,12 +164,15 @@ pub(crate) async fn remove(tx: &mut Transaction, mut key: Key) -> Result<()> {
         regions.replicas.remove(&key.region);
         synchronize(tx, &key).await?;
     }
-    // A primary key outlives its replicas, so it owns the material that they share.
+
+    // Generated material is shared by all regions, and belongs to the primary key, which outlives
+    // its replicas. Imported material belongs to the key in each region.
     if !key.is_replica() || key.origin == Origin::External {
         for material in key.all_materials() {
             discard(tx, material).await?;
         }
     }
+
     if key.origin == Origin::Xks {
         tx.delete::<OuterKey>(&key.id()).await?;
     }
@@ -170,6 +181,7 @@ pub(crate) async fn remove(tx: &mut Transaction, mut key: Key) -> Result<()> {
     }
     tx.delete_matching::<Retirable, Grant>(&key.id()).await?;
     tx.delete_scope::<Grant>(&key.id()).await?;
+
     count(tx, &key, -1).await?;
     tx.apply(writes::set_timer(&mut key, None)?).await?;
     tx.delete::<LastUse>(&key.id()).await?;
@@ -177,7 +189,7 @@ pub(crate) async fn remove(tx: &mut Transaction, mut key: Key) -> Result<()> {
     Ok(tx.delete::<Key>(&key.id()).await?)
 }
 
-/// Writes the alias record, and adds the name to the key, which the caller saves.
+/// Writes the alias's record, and adds the name to `key`. The caller must save the key.
 pub(crate) async fn attach_alias(
     tx: &mut Transaction,
     key: &mut Key,
@@ -191,7 +203,8 @@ pub(crate) async fn attach_alias(
     Ok(tx.put(&alias).await?)
 }
 
-/// Cancels the disposal that was recorded before the material was created.
+/// Takes new material into use, by deleting the `Disposal` that was recorded before its creation.
+/// Fails if the destruction has already started.
 pub(crate) async fn adopt(tx: &mut Transaction, material: &Material) -> Result<()> {
     let id = &material.hsm_object()?.id;
     let intact = tx.get::<Disposal>(id).await?.is_some_and(|disposal| !disposal.started);
@@ -208,6 +221,7 @@ pub(crate) async fn discard(tx: &mut Transaction, material: &mut Material) -> Re
     }
 }
 
+/// Schedules the destruction of an HSM object for the time `due`.
 pub(crate) async fn dispose(
     tx: &mut Transaction,
     object: HsmObject,

@@ -1,4 +1,5 @@
-//! The clusters behind custom key stores, whose HSMs must admit the front ends.
+//! Tells the control plane which clusters back custom key stores, because the HSMs of those
+//! clusters must accept connections from the front ends.
 
 use casemate_aws_wire::{AccountId, Region};
 use casemate_database::{Database, Record as _, Result};
@@ -9,7 +10,7 @@ use crate::model::records::Store;
 /// The tables that [`store_clusters`] reads.
 pub const STORE_TABLES: &[&str] = &[Store::TABLE];
 
-/// Their ids, for an account in a region.
+/// Returns the ids of the clusters behind an account's custom key stores in one region.
 pub async fn store_clusters(
     database: &Database,
     account: &AccountId,

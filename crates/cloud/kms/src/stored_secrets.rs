@@ -1,4 +1,5 @@
-//! Replaces the passwords of custom key stores, or moves their secrets to the key now in use.
+//! Rotates the secrets of custom key stores: replaces the passwords of `kmsuser`, and re-encrypts
+//! stored secrets under the installation's current key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +14,23 @@ use crate::maintenance::stores::rotate_password;
 use crate::model::external::{EXTERNAL_SCHEMA, ExternalStore};
 use crate::model::records::{ConnectionState, SCHEMA, Store};
 
-/// Every front end that has its database sees a change within this time.
+/// Every front end that can reach the database sees a change within this time.
 const PROPAGATION: Duration = Duration::from_secs(1);
 
 /// A custom key store whose password was not replaced.
 pub struct KeptPassword {
     /// The store's id.
     pub store: String,
-    /// Its owner.
+    /// The account that owns the store.
     pub account: AccountId,
     /// The `ConnectionErrorCode` of the attempt. `None` if the store is not connected.
     pub failure: Option<&'static str>,
 }
 
-/// Gives `kmsuser` a new password in each connected store that `is_wanted` accepts. The stores stay
-/// connected. Returns the others.
+/// Gives `kmsuser` a new password in each store with an id that `is_wanted` accepts.
+///
+/// The stores stay connected. Returns the wanted stores that kept their password, because they are
+/// not connected or the change failed.
 pub async fn replace_store_passwords(
     database: &Database,
     secrets: &Secrets,
@@ -35,11 +38,13 @@ pub async fn replace_store_passwords(
     is_wanted: impl Fn(&str) -> bool,
 ) -> casemate_aws_wire::Result<Vec<KeptPassword>> {
     database.migrate(&SCHEMA).await?;
+
     let mut kept = Vec::new();
     for Store { id, account, state, .. } in database.all().await? {
         if !is_wanted(&id) {
             continue;
         }
+
         let failure = match state {
             ConnectionState::Connected => {
                 let failure = replace(database, secrets, clusters, &account, &id).await?;
@@ -55,8 +60,11 @@ pub async fn replace_store_passwords(
     Ok(kept)
 }
 
-/// A next password that is stored already may have been set by an interrupted attempt, and may have
-/// leaked. So that change is completed, and another follows.
+/// Replaces one store's password. Returns the `ConnectionErrorCode` on failure.
+///
+/// If the store already has a `next_password`, an interrupted attempt may have set it in the
+/// cluster, and it may have leaked since. That change is therefore completed first, and the loop
+/// then makes a second change.
 async fn replace(
     database: &Database,
     secrets: &Secrets,
@@ -78,6 +86,8 @@ async fn replace(
         let Some(next) = store.next_password.clone().filter(|_| is_connected) else {
             return Ok(Some("INTERNAL_ERROR"));
         };
+
+        // Front ends must know the next password before the cluster starts to require it.
         tokio::time::sleep(PROPAGATION).await;
         let (password, clusters) = (store.password.clone(), Arc::clone(clusters));
         let (old, new) =
@@ -86,13 +96,15 @@ async fn replace(
         if let Some(failure) = change.await.map_err(Error::internal)?? {
             return Ok(Some(failure));
         }
+
         let finish = |store: &mut Store| {
-            // Otherwise the customer has supplied another password meanwhile.
+            // If the password differs, the customer has supplied another one meanwhile.
             if store.password == password {
                 (store.password, store.next_password) = (next.clone(), None);
             }
         };
         database.update_for(account, id, finish).await?;
+
         if next == fresh {
             return Ok(None);
         }
@@ -105,6 +117,7 @@ async fn replace(
 /// If the database or the service cluster fails. The call can be repeated.
 pub async fn reencrypt_secrets(database: &Database, secrets: &Secrets) -> Result<usize> {
     database.migrate(&SCHEMA).await?;
+
     let mut count = 0;
     for Store { id, account, password, next_password, .. } in database.all().await? {
         for old in next_password.into_iter().chain([password]) {
@@ -121,6 +134,7 @@ pub async fn reencrypt_secrets(database: &Database, secrets: &Secrets) -> Result
             count += 1;
         }
     }
+
     database.migrate(&EXTERNAL_SCHEMA).await?;
     for ExternalStore { id, account, proxy, .. } in database.all().await? {
         let new = secrets.reencrypt(&id, &proxy.secret).await?;

@@ -6,7 +6,8 @@ use casemate_database::{Database, Record as _};
 use crate::model::key::Key;
 use crate::model::path;
 
-/// The record id, ARN and tags of an account's next keys in a region, whose ids follow `after`.
+/// Returns the record id, ARN and tags of up to `limit` keys of an account in a region. The page
+/// starts after the record id `after`.
 pub async fn key_tags(
     database: &Database,
     account: &AccountId,

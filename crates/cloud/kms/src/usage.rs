@@ -1,4 +1,4 @@
-//! What each account stores.
+//! Reports how many keys each account has, and which tables count towards its stored bytes.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub async fn keys_by_account(database: &Database) -> Result<BTreeMap<AccountId, 
     crate::migrate(database).await?;
     let mut accounts = BTreeMap::<AccountId, u64>::new();
     for count in database.all::<KeyCount>().await? {
-        // The other owners are custom key stores.
+        // An owner with a slash is an account in a region. The other owners are custom key stores.
         if let Some((account, _region)) = count.owner.split_once('/') {
             *accounts.entry(AccountId::new(account)).or_default() += count.keys as u64;
         }

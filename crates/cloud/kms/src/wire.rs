@@ -1,4 +1,4 @@
-//! The members of requests and responses that only KMS has.
+//! Types for the request and response members that only KMS uses.
 
 use std::fmt;
 
@@ -36,7 +36,7 @@ impl Member for Password {
     }
 }
 
-/// A part of an XKS proxy's credential.
+/// A part of an XKS proxy's credential. It is redacted in events and wiped when dropped.
 #[derive(Serialize)]
 pub(crate) struct Sensitive(#[serde(serialize_with = "redact")] pub(crate) Zeroizing<String>);
 
@@ -50,7 +50,7 @@ fn redact<T, S: Serializer>(secret: &T, serializer: S) -> std::result::Result<S:
     Hidden(secret).serialize(serializer)
 }
 
-/// A member of a feature that is out of scope.
+/// A request member for a feature that is not implemented. A request that has it is refused.
 #[derive(Serialize)]
 pub(crate) struct Unsupported(Hidden<()>);
 
@@ -83,7 +83,8 @@ impl Member for EncryptionContext {
     }
 }
 
-/// A response member. Unlike `serde_json::Value`, it leaves no unwiped copy of a plaintext.
+/// The value of a response member. Unlike `serde_json::Value`, this type borrows its data, so it
+/// leaves no unwiped copy of a plaintext.
 pub(crate) enum Field<'a> {
     Str(&'a str),
     Bytes(&'a [u8]),
@@ -105,7 +106,7 @@ impl Serialize for Field<'_> {
     }
 }
 
-/// Unlike `Base64Display`, it leaves no copy on the stack.
+/// Formats bytes as Base64. Unlike `Base64Display`, it wipes its buffer on the stack.
 struct WipedBase64<'a>(&'a [u8]);
 
 impl fmt::Display for WipedBase64<'_> {

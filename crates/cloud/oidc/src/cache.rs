@@ -1,4 +1,5 @@
-//! A document of an issuer. Requests cannot make it load more often than every few seconds.
+//! Caches one document that an issuer publishes, such as its key set. However many requests arrive,
+//! the document is loaded at most once every few seconds.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use crate::limits::{FRESH_SECONDS, RETRY_SECONDS, USABLE_SECONDS};
 
 struct State<T> {
     loaded: Option<(Arc<T>, Instant)>,
-    /// When the last attempt ended.
+    /// When the last attempt to load the document ended.
     attempted: Option<Instant>,
     failed: bool,
     loading: bool,
@@ -26,6 +27,7 @@ impl<T> State<T> {
         Some(Arc::clone(value))
     }
 
+    /// Returns whether the caller should start a load, and if so marks the load as running.
     fn begin_loading(&mut self, now: Instant) -> bool {
         let due = !self.loading && self.attempted.is_none_or(|at| !within(RETRY_SECONDS, at, now));
         self.loading |= due;
@@ -44,7 +46,10 @@ impl<T: Send + Sync + 'static> Cache<T> {
         Self { issuer: issuer.into(), state: watch::Sender::new(state) }
     }
 
-    /// The document, if it is `suitable`. One that is old or unsuitable is loaded again.
+    /// Returns the document if it is `suitable`, and otherwise `None`.
+    ///
+    /// A cached document that is old or unsuitable is first loaded again, unless the last attempt
+    /// was too recent. The call fails if loading fails and no usable document is left.
     pub(crate) async fn get<F>(
         &self,
         now: Instant,
@@ -59,7 +64,9 @@ impl<T: Send + Sync + 'static> Cache<T> {
         if fresh.as_deref().is_some_and(&suitable) {
             return Ok(fresh);
         }
-        // While the issuer is down, callers whom the old document serves do not wait for it.
+
+        // While the issuer is down, callers that can use the old document do not wait for the
+        // reload.
         let failed = self.state.borrow().failed;
         let fallback = held(USABLE_SECONDS).filter(|it| failed && suitable(it));
         if self.state.send_if_modified(|state| state.begin_loading(now)) {
@@ -68,6 +75,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         if fallback.is_some() {
             return Ok(fallback);
         }
+
         let mut states = self.state.subscribe();
         let failed = states.wait_for(|state| !state.loading).await.map_err(Error::internal)?.failed;
         match held(USABLE_SECONDS).filter(|it| suitable(it)) {
@@ -76,7 +84,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
         }
     }
 
-    /// In a task of its own, so that a caller who hangs up does not cancel it for the others.
+    /// Runs `load` in a separate task, so that a caller that disconnects does not cancel the load
+    /// for the other callers.
     fn load(
         &self,
         now: Instant,
@@ -99,7 +108,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
     }
 }
 
-/// The cause is for the operator alone, because it describes their network.
+/// The error for an issuer that gave no usable answer. The cause goes only to the log, because it
+/// can describe the operator's network.
 pub(crate) fn unreachable_issuer() -> Error {
     let message =
         "No usable answer came from the identity provider. The operator's log has the cause.";

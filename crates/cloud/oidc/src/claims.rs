@@ -1,4 +1,4 @@
-//! What a token says.
+//! The claims of an ID token, and the checks of its subject and validity period.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::limits::{CLOCK_SKEW_SECONDS, SUBJECT_LENGTH};
 
 const CLOCK_SKEW: Duration = Duration::from_secs(CLOCK_SKEW_SECONDS);
 
-/// The claims of a token. Outside this crate, they are those of a verified one.
+/// The claims of a token. Code outside this crate gets them only after the token was verified.
 pub struct Claims(pub(crate) Map<String, Value>);
 
 fn scalar(value: &Value) -> Option<String> {
@@ -21,7 +21,7 @@ fn scalar(value: &Value) -> Option<String> {
     }
 }
 
-/// A `NumericDate` of RFC 7519, without its fraction.
+/// Reads a `NumericDate` of RFC 7519, and drops any fraction of a second.
 #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
 fn seconds(claim: &Value) -> Option<UnixSeconds> {
     claim.as_f64().map(|it| UnixSeconds(it as i64))
@@ -34,13 +34,14 @@ impl Claims {
         &self.0
     }
 
-    /// A claim that is a string.
+    /// The value of the claim `name`, if it is a string.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str()
     }
 
-    /// A string, number or Boolean as text, or those in a list. Anything else has no values.
+    /// Converts a claim to a list of strings. A string, number or Boolean gives one value, and an
+    /// array gives one for each such element. Anything else gives no values.
     #[must_use]
     pub fn values_of(claim: &Value) -> Vec<String> {
         let items = claim.as_array().map_or_else(|| std::slice::from_ref(claim), Vec::as_slice);
@@ -82,6 +83,7 @@ impl Claims {
                 "The claim sub exceeds {SUBJECT_LENGTH} characters."
             )));
         }
+
         let expires = self.time("exp")?.ok_or_else(|| missing("exp"))?;
         if expires <= now - CLOCK_SKEW {
             let message = format!(
@@ -90,6 +92,7 @@ impl Claims {
             );
             return Err(Error::new(Code::ExpiredTokenException, message));
         }
+
         match self.time("nbf")?.max(self.time("iat")?) {
             Some(start) if start > now + CLOCK_SKEW => Err(invalid_token(format!(
                 "The token is not valid before {start}, and the current date/time is {now}."

@@ -1,4 +1,4 @@
-//! Signs a person in with an authorization code and PKCE.
+//! Signs a person in to the console with OpenID Connect's authorization code flow and PKCE.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -21,9 +21,9 @@ const BASIC_SCOPES: &str = "openid email";
 
 /// The unguessable values of one sign-in, which must be bound to the browser that began it.
 pub struct Attempt {
-    /// Comes back with the code.
+    /// The `state` parameter, which the issuer sends back together with the code.
     pub state: String,
-    /// Comes back in the ID token.
+    /// The `nonce` parameter, which the issuer copies into the ID token.
     pub nonce: String,
     /// The PKCE code verifier.
     pub verifier: Zeroizing<String>,
@@ -37,9 +37,9 @@ struct Endpoints {
     offers_groups: bool,
 }
 
-/// The console as a client of an issuer.
+/// The console's OAuth client for one issuer.
 pub struct CodeFlow {
-    /// What the sign-in page calls the issuer.
+    /// The issuer's name on the sign-in page.
     pub label: String,
     issuer: String,
     client_id: String,
@@ -58,14 +58,15 @@ async fn discover(
     let (document, member) = (server.discover().await?, "authorization_endpoint");
     let discovered = || server.own_endpoint(&document, "token_endpoint", "console.token_url");
     Ok(Endpoints {
-        // Only the browser goes there, so it may be on any server.
+        // Only the browser visits the authorization endpoint, so it may be on any server.
         authorization: https_url(member, document[member].as_str().unwrap_or_default())?,
         token: token_url.map_or_else(discovered, Ok)?,
         offers_groups: Claims::values_of(&document["scopes_supported"]).contains(&"groups".into()),
     })
 }
 
-/// The `scope` parameter, as RFC 6749 section 3.3 defines it.
+/// Validates the configured scopes, and joins them into the `scope` parameter of RFC 6749, section
+/// 3.3.
 fn scope_parameter(scopes: &[String]) -> std::result::Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_graphic() && !b"\"\\".contains(&byte);
     if let Some(wrong) = scopes.iter().find(|it| it.is_empty() || !it.bytes().all(is_allowed)) {
@@ -88,6 +89,7 @@ impl CodeFlow {
             return Err(format!("the path of `console.redirect_url` must be {CALLBACK}"));
         }
         client_secret_file.as_deref().map(read_secret).transpose()?;
+
         Ok(Self {
             label: name.unwrap_or(issuer.name()?.into()),
             issuer: issuer.url.clone(),
@@ -113,7 +115,7 @@ impl CodeFlow {
         error == "invalid_scope" && self.scopes.is_none() && !attempt.is_retry
     }
 
-    /// Where to send the browser.
+    /// The issuer's URL to which the browser is sent to sign in.
     pub async fn authorization_url(&self, attempt: &Attempt) -> Result<String> {
         let challenge = BASE64_URL_SAFE_NO_PAD.encode(sha256(&[attempt.verifier.as_bytes()]));
         let endpoints = self.endpoints().await?;
@@ -124,6 +126,7 @@ impl CodeFlow {
             }
             None => BASIC_SCOPES.into(),
         };
+
         let mut url = endpoints.authorization.clone();
         url.query_pairs_mut().extend_pairs([
             ("response_type", "code"),
@@ -154,7 +157,7 @@ impl CodeFlow {
         }
     }
 
-    /// `None` if the code is wrong, used or expired.
+    /// Calls the issuer's token endpoint. Returns `None` if the code is wrong, used or expired.
     async fn request_token(
         &self,
         url: Url,
@@ -167,11 +170,13 @@ impl CodeFlow {
             ("redirect_uri", &self.redirect_url),
             ("code_verifier", attempt.verifier.as_str()),
         ];
-        // Okta takes a client id beside HTTP Basic for a second credential, and refuses the request.
+        // The client id is sent only without a secret. Okta treats a client id beside HTTP Basic as
+        // a second credential, and refuses the request.
         let public_client =
             self.client_secret_file.is_none().then_some(("client_id", &*self.client_id));
         let fields = fields.into_iter().chain(public_client);
         let form = Serializer::new(String::new()).extend_pairs(fields).finish();
+
         let request = self.server.client.post(url.clone()).body(form);
         let mut request = request.header("content-type", "application/x-www-form-urlencoded");
         if let Some(file) = &self.client_secret_file {
@@ -180,6 +185,7 @@ impl CodeFlow {
             let (user, password) = (encode(&self.client_id), encode(&read_secret(file)?));
             request = request.basic_auth(user.as_str(), Some(password.as_str()));
         }
+
         let (status, body) = send(request).await?;
         let mut answer = serde_json::from_slice::<Value>(&body).unwrap_or_default();
         match (answer.get_mut("id_token").map(Value::take), answer["error"].as_str()) {
@@ -191,7 +197,7 @@ impl CodeFlow {
         }
     }
 
-    /// Checks that a verified token answers this attempt.
+    /// Checks that a verified token was issued for this client and this sign-in attempt.
     pub fn check(&self, attempt: &Attempt, claims: &Claims) -> Result<()> {
         let answers = claims.text("iss").and_then(issuer_name) == issuer_name(&self.issuer)
             && claims.values("aud").contains(&self.client_id)

@@ -1,4 +1,4 @@
-//! An `[[oidc_issuers]]` table of `cloud.toml`.
+//! Parses and validates an `[[oidc_issuers]]` table of `cloud.toml`.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ pub struct IssuerConfig {
     pub(crate) url: String,
     pub(crate) keys_file: Option<PathBuf>,
     pub(crate) keys_url: Option<String>,
-    /// The CAs of the issuer's server.
+    /// The file with the CA certificates that the issuer's server certificate must chain to.
     pub ca_file: Option<PathBuf>,
     pub(crate) bearer_token_file: Option<PathBuf>,
     shared: Option<bool>,
@@ -40,14 +40,16 @@ pub(crate) struct ConsoleConfig {
     pub(crate) scopes: Option<Vec<String>>,
 }
 
-/// What identifies an issuer: its URL without `https://` and without a final slash.
+/// Returns the name that identifies an issuer: its URL without `https://` and without a final
+/// slash.
 #[must_use]
 pub fn issuer_name(url: &str) -> Option<&str> {
     let name = url.strip_prefix("https://")?;
     Some(name.strip_suffix('/').unwrap_or(name))
 }
 
-/// `key` names the setting in the error, which does not quote the URL: it may hold a password.
+/// Parses an HTTPS URL. The error names the setting `key`, but does not quote the URL, which may
+/// contain a password.
 pub(crate) fn https_url(key: &str, text: &str) -> Result<Url, String> {
     let plain = |url: &Url| url.username().is_empty() && url.password().is_none();
     let url = Url::parse(text).ok().filter(|url| url.scheme() == "https" && plain(url));
@@ -55,7 +57,7 @@ pub(crate) fn https_url(key: &str, text: &str) -> Result<Url, String> {
 }
 
 impl IssuerConfig {
-    /// Makes the paths of its files relative to `base`.
+    /// Resolves the relative paths of this entry's files against the directory `base`.
     pub fn resolve_paths(&mut self, base: &Path) {
         let secret = self.console.as_mut().map(|console| &mut console.client_secret_file);
         let files = [&mut self.keys_file, &mut self.ca_file, &mut self.bearer_token_file];
@@ -73,13 +75,15 @@ impl IssuerConfig {
             .ok_or("`url` must have at most 255 ASCII characters, and no space, `?`, `#` or `*`")?)
     }
 
-    /// Its name, unless `shared` or the list of well-known issuers says who can get its tokens.
+    /// The issuer's name, if it is unknown whether the issuer is shared: the entry does not set
+    /// `shared`, and the issuer is not a well-known one.
     #[must_use]
     pub fn undeclared_name(&self) -> Option<&str> {
         self.name().ok().filter(|name| self.shared.is_none() && !shared::ISSUERS.contains(name))
     }
 
-    /// `None` unless the issuer is shared. It reads no file.
+    /// The rule for trust policies if the issuer is shared, and otherwise `None`. This reads no
+    /// file.
     pub fn customer_rule(&self) -> Result<Option<CustomerRule>, String> {
         let (issuer, allows_patterns) = (self.name()?, self.allow_customer_patterns);
         if self.shared.unwrap_or_else(|| shared::ISSUERS.contains(&issuer)) {

@@ -13,14 +13,16 @@ use zeroize::Zeroizing;
 use crate::config::{IssuerConfig, https_url, issuer_name};
 use crate::limits::{FETCH_SECONDS, RESPONSE_BYTES};
 
-/// Failures are text for the operator's log.
+/// Errors are plain text for the operator's log.
 type Result<T> = std::result::Result<T, String>;
 
+/// The HTTP client for one issuer's server.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) client: Client,
     issuer: String,
     bearer_token_file: Option<PathBuf>,
+    /// The certificate that the server presented last, until monitoring collects it.
     certificate: Arc<Mutex<Option<Vec<u8>>>>,
 }
 
@@ -69,6 +71,8 @@ impl Server {
             let roots = roots.iter().map(|der| Certificate::from_der(der).map_err(with_causes));
             builder = builder.tls_certs_only(roots.collect::<Result<Vec<_>>>()?);
         }
+
+        // The file is read for each request. Reading it here reports a bad file at startup.
         config.bearer_token_file.as_deref().map(read_secret).transpose()?;
         Ok(Self {
             client: builder.build().map_err(with_causes)?,
@@ -87,10 +91,12 @@ impl Server {
         if let Some(file) = &self.bearer_token_file {
             request = request.bearer_auth(read_secret(file)?.as_str());
         }
+
         let response = begin(request).await?;
         let certificate = response.extensions().get().and_then(TlsInfo::peer_certificate);
         *self.certificate.lock().unwrap_or_else(PoisonError::into_inner) =
             certificate.map(Vec::from);
+
         match read(response).await? {
             (StatusCode::OK, body) => Ok(body),
             (status, _) if status.is_redirection() => {
@@ -100,7 +106,7 @@ impl Server {
         }
     }
 
-    /// The issuer's discovery document.
+    /// Fetches the issuer's discovery document, and checks that it names this issuer.
     pub(crate) async fn discover(&self) -> Result<Value> {
         let url = format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/'));
         let document = self.get(https_url("url", &url)?).await?;
@@ -111,8 +117,11 @@ impl Server {
         Ok(document)
     }
 
-    /// An address from the discovery document. Whoever runs the issuer writes that document, so
-    /// an address on another server needs the operator's `setting`.
+    /// Reads the URL in `member` of the discovery document, and checks that it is on the issuer's
+    /// own server.
+    ///
+    /// The issuer controls that document, and must not direct requests to other servers. To use
+    /// another server, the operator has to configure `setting`, which the error mentions.
     pub(crate) fn own_endpoint(
         &self,
         document: &Value,

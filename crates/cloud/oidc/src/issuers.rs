@@ -1,4 +1,4 @@
-//! The issuers that the operator permits.
+//! The issuers that the operator permits, and the verification of their tokens.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -61,7 +61,8 @@ impl KeySource {
 pub struct Issuer {
     /// See [`issuer_name`].
     pub name: String,
-    /// Present if anybody can get its tokens, so that trusting all of them is a mistake.
+    /// Set if the issuer is shared, which means that anybody can get a token from it. A trust
+    /// policy must then name a particular customer.
     pub customer_rule: Option<CustomerRule>,
     position: usize,
     trust_mfa: bool,
@@ -71,8 +72,10 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// Whether the operator trusts it to report a second factor, and this token of it does: by the
-    /// method `mfa` of RFC 8176, or by an `acr` that the operator has listed.
+    /// Whether this token proves a second factor.
+    ///
+    /// The operator must have set `trust_mfa` for the issuer. The token must have either the method
+    /// `mfa` of RFC 8176 in `amr`, or an `acr` value that the operator has listed.
     #[must_use]
     pub fn confirms_mfa(&self, claims: &Claims) -> bool {
         let has_level = claims.values("acr").iter().any(|acr| self.mfa_acr_values.contains(acr));
@@ -88,7 +91,7 @@ pub struct Issuers {
 }
 
 impl Issuers {
-    /// Checks the configuration and its files. It contacts no issuer.
+    /// Validates the configuration and its files, without contacting any issuer.
     pub fn new(configs: &[IssuerConfig]) -> std::result::Result<Self, String> {
         let mut issuers = Self::default();
         for (position, config) in (1..).zip(configs) {
@@ -104,16 +107,20 @@ impl Issuers {
         if self.by_name.contains_key(&name) {
             return Err(format!("{} is listed twice", config.url));
         }
+
         if let Some(console) = &config.console {
-            // With two, one issuer could obtain the codes of the other (RFC 9700, section 4.4).
+            // With two sign-in issuers, one could obtain the other's codes in a mix-up attack (RFC
+            // 9700, section 4.4).
             if self.console.replace(CodeFlow::new(config, console)?).is_some() {
                 return Err("only one issuer can have a `console` table".into());
             }
         }
+
         let (trust_mfa, mfa_acr_values) = (config.trust_mfa, config.mfa_acr_values.clone());
         if !trust_mfa && !mfa_acr_values.is_empty() {
             return Err("`mfa_acr_values` needs `trust_mfa = true`".into());
         }
+
         let (source, keys) = (KeySource::new(config)?, Cache::new(&config.url));
         let issuer = Issuer {
             name: name.clone(),
@@ -134,8 +141,8 @@ impl Issuers {
         self.by_name.get(issuer_name(url)?)
     }
 
-    /// The certificates in DER that issuers' servers have presented since the last call, by each
-    /// issuer's position in the configuration.
+    /// Returns the certificates, in DER, that issuers' servers have presented since the last call.
+    /// Each comes with the issuer's position in the configuration, counted from 1.
     pub fn take_certificates(&self) -> impl Iterator<Item = (usize, Vec<u8>)> {
         self.by_name.values().filter_map(|issuer| match &issuer.source {
             KeySource::File(_) => None,
@@ -160,15 +167,17 @@ impl Issuers {
     pub async fn verify(&self, token: &str, now: Timestamp) -> Result<(&Issuer, Claims)> {
         let token = Token::parse(token)?;
         let url = token.issuer()?;
-        // Google also issues tokens that name it without the scheme.
+        // Some of Google's tokens have an `iss` claim without `https://`.
         let issuer = if url == GOOGLE { self.by_name.get(url) } else { self.find(url) };
         let issuer = issuer.ok_or_else(|| no_provider(url))?;
+
         let load = || issuer.source.clone().load();
         if issuer.keys.get(Instant::now(), |keys| token.is_signed_by(keys), load).await?.is_none() {
             return Err(invalid_token(
                 "Token signature invalid: no key of its issuer verifies it.",
             ));
         }
+
         let claims = token.into_claims();
         claims.check(now)?;
         Ok((issuer, claims))

@@ -9,7 +9,7 @@ use crate::token::decode;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Algorithm {
     pub(crate) hash: Hash,
-    /// `None` for RSA.
+    /// The curve for ECDSA, or `None` for RSA.
     curve: Option<Curve>,
 }
 
@@ -35,13 +35,13 @@ enum PublicKey {
 
 pub(crate) struct Key {
     id: Option<String>,
-    /// The only algorithm that the issuer uses it with, if the set says so.
+    /// The only algorithm with which the key may be used, if the key set specifies one.
     algorithm: Option<Algorithm>,
     public: PublicKey,
 }
 
 impl Key {
-    /// `None` for a key that cannot verify tokens.
+    /// Parses one JSON Web Key. Returns `None` for a key that cannot verify tokens.
     fn parse(jwk: &Value) -> Option<Self> {
         let text = |name| jwk.get(name).and_then(Value::as_str);
         let number = |name| decode(text(name)?.trim_end_matches('='));
@@ -51,6 +51,7 @@ impl Key {
         {
             return None;
         }
+
         let point = |curve: Curve| {
             let point = [vec![4], number("x")?, number("y")?].concat();
             ec::PublicKey::from_point(curve, &point).ok().map(PublicKey::Ec)
@@ -62,6 +63,7 @@ impl Key {
             ("EC", Some("P-521")) => point(Curve::P521)?,
             _ => return None,
         };
+
         let algorithm = match text("alg") {
             Some(name) => Some(Algorithm::named(name)?),
             None => None,
@@ -90,7 +92,8 @@ impl Key {
 pub(crate) struct KeySet(Vec<Key>);
 
 impl KeySet {
-    /// Skips keys of other types and purposes. A set may be empty: its issuer withdrew every key.
+    /// Parses a key set, skipping keys of other types and purposes. An empty set is valid, because
+    /// an issuer can withdraw all of its keys.
     pub(crate) fn parse(document: &[u8]) -> Result<Self, String> {
         let document = serde_json::from_slice::<Value>(document).unwrap_or_default();
         let keys = document["keys"].as_array();

@@ -1,9 +1,15 @@
-//! Issuers that give a token to anybody, and the rule by which a condition names one of their customers.
+//! Shared issuers, and the rule that a trust policy must name one of their customers.
+//!
+//! A shared issuer, such as GitHub Actions, gives a token to anybody who has an account there. A
+//! role that trusts all of its tokens is therefore open to the public. `CustomerRule` decides
+//! whether a condition on a claim limits the trust to one customer, such as one GitHub
+//! organization.
 
 /// The name of Google's issuer, which is also its principal in a trust policy.
 pub const GOOGLE: &str = "accounts.google.com";
 
-/// Those that AWS lists as shared and identifies by `sub`, and Google.
+/// The issuers that count as shared by default: Google, and the issuers that AWS lists as shared
+/// and whose customers it identifies by `sub`.
 pub(crate) const ISSUERS: [&str; 12] = [
     GOOGLE,
     "agent.buildkite.com",
@@ -19,8 +25,8 @@ pub(crate) const ISSUERS: [&str; 12] = [
     "vstoken.actions.githubusercontent.com",
 ];
 
-/// The default of `customer_claims`. Anybody can choose the names of branches, environments and
-/// workflows, so those are not here.
+/// The default of `customer_claims`: the claims that identify a customer. Names of branches,
+/// environments and workflows are not listed, because anybody can choose them.
 pub(crate) const CUSTOMER_CLAIMS: [&str; 24] = [
     // GitHub
     "enterprise",
@@ -53,13 +59,15 @@ pub(crate) const CUSTOMER_CLAIMS: [&str; 24] = [
     "tid",
 ];
 
-/// Who started a workflow on GitHub. That can be anybody's workflow, as by a comment on an issue.
+/// The claims that name who triggered a workflow on GitHub. They do not identify a customer,
+/// because a person can trigger somebody else's workflow, for example by commenting on an issue.
 const ACTOR_CLAIMS: [&str; 2] = ["actor", "actor_id"];
 
-/// What precedes the customer's name in a structured value, besides the name of a customer claim.
+/// The labels that precede the customer's name in a structured value, as in `repo:OWNER/NAME`. The
+/// name of a customer claim is accepted as a label too.
 const LABELS: [&str; 5] = ["account", "organization", "owner", "project_path", "repo"];
 
-/// Anybody can get an address in these domains.
+/// Anybody can get an email address in these domains.
 const PUBLIC_DOMAINS: [&str; 8] = [
     "gmail.com",
     "googlemail.com",
@@ -74,14 +82,19 @@ const PUBLIC_DOMAINS: [&str; 8] = [
 const SERVICE_ACCOUNTS: &str = ".gserviceaccount.com";
 const WILDCARDS: [char; 2] = ['*', '?'];
 
-/// Whether this is the id or the address of one of Google's service accounts. An OAuth client's id
-/// is not: it is in the token of everybody who signs in to that client.
+/// Whether `party` is the numeric id or the email address of a Google service account.
+///
+/// An OAuth client's id does not qualify, because it appears in the token of everybody who signs in
+/// to that client.
 #[must_use]
 pub fn is_service_account(party: &str) -> bool {
     party.bytes().all(|it| it.is_ascii_digit()) || party.ends_with(SERVICE_ACCOUNTS)
 }
 
-/// Only `PROJECT.iam` belongs to one project. Google's own domains hold an account of each.
+/// Whether all email addresses in `domain` belong to one customer.
+///
+/// Among the domains of Google's service accounts, only `PROJECT.iam.gserviceaccount.com` does. The
+/// others hold service accounts of many projects.
 fn is_one_customers(domain: &str) -> bool {
     let domain = domain.to_ascii_lowercase();
     let is_project = |it: &str| it.ends_with(".iam") && !it.starts_with("gcp-sa-");
@@ -90,7 +103,7 @@ fn is_one_customers(domain: &str) -> bool {
         && domain.strip_suffix(SERVICE_ACCOUNTS).is_none_or(is_project)
 }
 
-/// What a trust policy must say about the customer of one shared issuer.
+/// The rule by which a trust policy must limit the tokens of one shared issuer to one customer.
 #[derive(Clone)]
 pub struct CustomerRule {
     /// See [`issuer_name`](crate::issuer_name).
@@ -104,7 +117,8 @@ impl CustomerRule {
         self.claims.iter().any(|it| it.eq_ignore_ascii_case(claim))
     }
 
-    /// Whether it is enough that a token's `claim`, in lower case, matches `pattern`.
+    /// Whether a condition that matches `claim` against `pattern` meets the rule. The claim's name
+    /// must be in lower case.
     #[must_use]
     pub fn is_met_by(&self, claim: &str, pattern: &str) -> bool {
         let is_party = self.issuer == GOOGLE && matches!(claim, "aud" | "azp");
@@ -119,8 +133,9 @@ impl CustomerRule {
         }
     }
 
-    /// Whether this would be enough if `customer_claims` had the claim. The default already has
-    /// those of the well-known issuers.
+    /// Whether the condition would meet the rule if the operator added `claim` to
+    /// `customer_claims`. Always false for well-known issuers, because the default has their
+    /// claims.
     #[must_use]
     pub fn could_list(&self, claim: &str, pattern: &str) -> bool {
         !ISSUERS.contains(&self.issuer.as_str())
@@ -129,7 +144,8 @@ impl CustomerRule {
             && self.fixes_customer(claim, pattern)
     }
 
-    /// Whether the customer's whole name, with the character that delimits it, is free of wildcards.
+    /// Whether `pattern` matches only one customer: the customer's whole name, and the character
+    /// that delimits it, must be free of wildcards.
     fn fixes_customer(&self, claim: &str, pattern: &str) -> bool {
         let Some((start, _)) = pattern.split_once(WILDCARDS) else { return true };
         let has_name = |text: &str, ends: &[char]| text.find(ends).is_some_and(|at| at > 0);
@@ -138,13 +154,15 @@ impl CustomerRule {
             (_, Some((label, rest))) => {
                 (LABELS.contains(&label) || self.lists(label)) && has_name(rest, &['/', ':', '@'])
             }
-            // In a subject of an unknown form, the customer can be anywhere.
+            // In a subject of an unknown form, the customer's name can be anywhere, so no wildcard
+            // is safe.
             ("sub", None) => false,
             (_, None) => has_name(start, &['/']),
         }
     }
 
-    /// A claim and patterns that meet the rule. If possible, they correct one of the `given` ones.
+    /// Returns a claim and patterns that meet the rule, as an example for an error message. If
+    /// possible, the example is a corrected form of one of the `given` pairs of claim and pattern.
     #[must_use]
     pub fn example<'a>(
         &self,
@@ -166,8 +184,8 @@ impl CustomerRule {
     }
 }
 
-/// A pattern in both of GitHub's forms, `repo:OWNER/NAME:…` and `repo:OWNER@ID/NAME@ID:…`. A
-/// repository moves to the second form when it is renamed.
+/// Writes a pattern in both of GitHub's forms of subject, `repo:OWNER/NAME:…` and
+/// `repo:OWNER@ID/NAME@ID:…`. A repository changes to the second form when it is renamed.
 fn github_subjects(pattern: &str) -> Option<[String; 2]> {
     let path = pattern.strip_prefix("repo:")?;
     let (path, context) = path.split_at(path.find(':').unwrap_or(path.len()));
@@ -177,13 +195,16 @@ fn github_subjects(pattern: &str) -> Option<[String; 2]> {
         None if repository.ends_with('*') => (repository, repository.to_owned()),
         None => (repository, format!("{repository}@*")),
     };
-    // The last wildcard stood for the context too.
+
+    // In `NAME@*`, the wildcard also covers the context that follows the repository. The form
+    // without ids then needs `:*` instead.
     let is_open = context.is_empty() && repository.ends_with('*') && !name.ends_with('*');
     let rest = if is_open { ":*" } else { context };
     Some([format!("repo:{owner}/{name}{rest}"), format!("repo:{owner}@*/{identified}{context}")])
 }
 
-/// Puts a placeholder where the customer's name belongs. A guess could name another customer.
+/// Puts a placeholder where the customer's name belongs in `pattern`. The name is not guessed,
+/// because a guess could name another customer.
 fn correct(claim: &str, pattern: &str) -> Option<String> {
     let (label, rest) = pattern.split_at(pattern.find(':').map_or(0, |at| at + 1));
     let below = rest.find(['/', ':']).map(|at| &rest[at..]);
@@ -203,7 +224,7 @@ mod tests {
         CustomerRule { issuer: GOOGLE.into(), claims, allows_patterns }
     }
 
-    /// Replaces each part of each value by each wildcard.
+    /// Replaces every substring of each value with each wildcard, and checks the resulting pattern.
     #[test]
     fn a_wildcard_is_accepted_exactly_outside_the_customers_name() {
         let rule = rule(false);

@@ -103,7 +103,8 @@ fn times_have_five_minutes_of_leeway() {
 async fn a_document_is_loaded_rarely_and_outlives_a_short_outage() {
     let (cache, start, loads) = (Cache::<u8>::new("issuer"), Instant::now(), AtomicUsize::new(0));
     let (unreachable, later) = (Err("IDPCommunicationError"), 100 + FRESH_SECONDS);
-    // The second, the wanted and the published document; then the result and the loads so far.
+    // Each row has the time in seconds, the document that the caller wants, the document that the
+    // issuer publishes, the expected result, and the expected number of loads so far.
     for (second, wanted, published, expected, count) in [
         (0, 1, Some(1), Ok(true), 1),
         (RETRY_SECONDS - 1, 2, Some(2), Ok(false), 1),

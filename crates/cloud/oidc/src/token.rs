@@ -27,10 +27,13 @@ fn object(part: &str) -> Option<Map<String, Value>> {
 }
 
 impl Token {
-    /// No error quotes the token. Keys and addresses in its header are ignored.
+    /// Parses a token without verifying it. No error quotes the token, and any keys or URLs in its
+    /// header are ignored.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         validate::length("webIdentityToken", text.len(), 4..=TOKEN_BYTES)?;
-        // Clients send the token's file as it is.
+
+        // Clients send the token's file unchanged, so it may have a byte order mark or a final
+        // newline.
         let text = text.trim_start_matches('\u{feff}').trim();
         let malformed = || invalid_token("The ID Token provided is not a valid JWT.");
         let (signed, signature) = text.rsplit_once('.').ok_or_else(malformed)?;
@@ -40,6 +43,7 @@ impl Token {
         else {
             return Err(malformed());
         };
+
         if header.contains_key("crit") {
             return Err(invalid_token("The token needs an extension that is not supported."));
         }
@@ -49,6 +53,7 @@ impl Token {
                 "The token must be signed with RS256, RS384, RS512, ES256, ES384 or ES512.",
             )
         })?;
+
         Ok(Self {
             algorithm,
             key_id: member("kid").map(Into::into),
@@ -58,7 +63,7 @@ impl Token {
         })
     }
 
-    /// Who the token says has signed it.
+    /// The unverified `iss` claim, which says which issuer's keys to verify the token with.
     pub(crate) fn issuer(&self) -> Result<&str> {
         self.claims.required("iss")
     }

@@ -1,4 +1,7 @@
-//! Both ends of the control port: TLS 1.3 under the installation CA, and JSON in frames.
+//! Both ends of the control connection, on which a front end sends a relay its table.
+//!
+//! The connection uses TLS 1.3 with certificates from the installation's CA on both sides. Each
+//! message is a frame of JSON.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -20,22 +23,24 @@ use zeroize::Zeroize as _;
 
 use crate::table::{Faults, Table};
 
-/// The port on which a relay takes its table.
+/// The port on which a relay receives its table.
 pub const CONTROL_PORT: u16 = 2226;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A front end repeats the table every few seconds, and a relay may first have to create interfaces.
+/// The limit for each read and write. It allows for the few seconds between a front end's
+/// repetitions of the table, and for the time that a relay needs to create interfaces.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One end's credentials, in PEM.
+/// The TLS credentials of a relay or a front end, in PEM.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
     /// The installation CA.
     pub ca: String,
-    /// A relay's is valid only for a server, so it opens no other port.
+    /// This end's certificate. A relay's certificate is valid only for a TLS server, so the relay
+    /// cannot use it to authenticate to any other port.
     pub certificate: String,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: String,
 }
 
@@ -57,6 +62,7 @@ impl Identity {
         let certificate = |key, text: &str| {
             CertificateDer::from_pem_slice(text.as_bytes()).ok().ok_or_else(|| invalid(key))
         };
+
         let mut roots = RootCertStore::empty();
         roots.add(certificate("ca", &self.ca)?).map_err(io::Error::other)?;
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes())
@@ -102,7 +108,8 @@ fn receive<T: DeserializeOwned>(stream: &mut impl Read) -> io::Result<T> {
 pub struct Controller(StreamOwned<ClientConnection, TcpStream>);
 
 impl Controller {
-    /// Fails with `InvalidData` if the relay's certificate is not for `name` under the same CA.
+    /// Connects to a relay. Fails with `InvalidData` unless the relay's certificate is for `name`,
+    /// and is from the CA in `own`.
     pub fn connect(relay: Ipv4Addr, name: String, own: &Identity) -> io::Result<Self> {
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
         let mut session =
@@ -114,7 +121,8 @@ impl Controller {
         Ok(Self(StreamOwned::new(session, socket)))
     }
 
-    /// Returns once the relay has stored and applied the table.
+    /// Sends a table, and returns the relay's faults once the relay has stored and applied the
+    /// table.
     pub fn send(&mut self, table: &Table) -> io::Result<Faults> {
         send(&mut self.0, table)?;
         receive::<Result<Faults, String>>(&mut self.0)?.map_err(io::Error::other)

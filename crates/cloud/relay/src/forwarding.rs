@@ -1,4 +1,4 @@
-//! Copies the connections of one interface to its HSM.
+//! Accepts the client connections of one interface, and copies their bytes to and from its HSM.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,18 +15,18 @@ use tokio::time::{sleep, timeout};
 use crate::table::{CLIENT_PORT, Route};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long one direction may go on after the other has ended.
+/// How long one direction of a connection may continue after the other has ended.
 const LINGER: Duration = Duration::from_secs(1);
-/// One TLS record.
+/// Large enough for one TLS record.
 const BUFFER_BYTES: usize = 17 << 10;
 const KEEPALIVE_SECONDS: u32 = 20;
 const DEAD_PEER_MS: u32 = 60_000;
 
-/// What can change while an interface serves.
+/// The settings that can change while an interface is serving.
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) route: Route,
-    /// The relay's address, which the HSM knows.
+    /// The relay's own address, from which the HSM expects relayed connections.
     pub(crate) source: Ipv4Addr,
     pub(crate) connections_max: usize,
 }
@@ -44,6 +44,7 @@ pub(crate) async fn serve(
             Some(_) = connections.join_next() => continue,
             changed = settings.changed() => if changed.is_ok() { continue } else { return },
         };
+
         let settings = settings.borrow().clone();
         match accepted {
             Ok((client, _)) if connections.len() < settings.connections_max => {
@@ -72,14 +73,16 @@ fn prepare(socket: &TcpStream) -> io::Result<()> {
     setsockopt(socket, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
     setsockopt(socket, sockopt::TcpKeepInterval, &KEEPALIVE_SECONDS)?;
     setsockopt(socket, sockopt::TcpUserTimeout, &DEAD_PEER_MS)?;
-    // A socket that outlived a killed relay would keep its namespace, and so its address, in use.
+    // Close without lingering. A socket that outlived a killed relay would keep the network
+    // namespace, and so the interface's address, in use.
     socket.set_zero_linger()?;
     socket.set_nodelay(true)
 }
 
 async fn connect(Settings { route, source, .. }: &Settings) -> io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
-    // Otherwise all HSMs would share one range of local ports, which one customer could use up.
+    // This delays the choice of a local port until `connect`. Otherwise the connections to all HSMs
+    // would share one range of local ports, which one customer could use up.
     setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
     socket.bind((*source, 0).into())?;
     timeout(CONNECT_TIMEOUT, socket.connect((route.host, CLIENT_PORT).into())).await?
@@ -87,7 +90,8 @@ async fn connect(Settings { route, source, .. }: &Settings) -> io::Result<TcpStr
 
 async fn copy(from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let copied = copy_buf(&mut BufReader::with_capacity(BUFFER_BYTES, from), &mut to).await?;
-    // A client that the HSM has refused gives up its place at once.
+    // An HSM that refuses a client sends nothing. Such a connection ends without the delay, so that
+    // its slot is free at once.
     if copied > 0 {
         to.shutdown().await?;
         sleep(LINGER).await;
@@ -101,9 +105,11 @@ async fn forward(mut client: TcpStream, settings: &Settings) -> io::Result<()> {
     else {
         return Err(io::ErrorKind::Unsupported.into());
     };
+
     let mut hsm = connect(settings).await?;
     prepare(&hsm)?;
     hsm.write_all(&relay_header(peer, own, &settings.route.claim)).await?;
+
     let ((from_client, to_client), (from_hsm, to_hsm)) = (client.split(), hsm.split());
     tokio::select! {
         ended = copy(from_client, to_hsm) => ended,

@@ -1,4 +1,4 @@
-//! Makes the machine's interfaces match a table.
+//! Creates and removes the relay's interfaces, so that they match the table from a front end.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,7 +13,7 @@ use crate::forwarding::{self, Settings};
 use crate::links::{self, Device, Namespace};
 use crate::table::{Attachment, Faults, LinkName, Table};
 
-/// File descriptors for everything but connections.
+/// The file descriptors that are reserved for everything other than relayed connections.
 const FILES_RESERVED: usize = 768;
 /// How often a link's filter is installed again, in case another program has removed it.
 const FILTER_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,11 +35,13 @@ pub(crate) struct Interfaces {
     filtered: BTreeMap<usize, Instant>,
 }
 
-/// Each interface's connections, so that all of them and one more interface fit the file limit.
+/// The most connections that each interface may have. Each connection needs two file descriptors,
+/// and the file limit must leave room for one more interface.
 fn share(files_max: usize, interfaces: usize) -> usize {
     (files_max.saturating_sub(FILES_RESERVED) / 2 / (interfaces + 1)).max(1)
 }
 
+/// Checks that a link is safe to use, and isolates this machine from the link's network.
 fn check<'a>(
     link: &LinkName,
     device: Option<&'a Device>,
@@ -51,6 +53,7 @@ fn check<'a>(
             "it has the address {address}, through which the customer could reach this machine"
         ));
     }
+
     links::isolate(link).map_err(|error| error.to_string())?;
     if let Entry::Vacant(entry) = filtered.entry(device.index) {
         links::filter(link).map_err(|error| error.to_string())?;
@@ -76,14 +79,20 @@ impl Interfaces {
         }
     }
 
-    /// An interface that serves goes on through a fault of its link, as long as the link exists.
+    /// Makes the interfaces match `table`, and returns the faults of its links.
+    ///
+    /// A fault prevents new interfaces on a link. An interface that is already serving continues,
+    /// as long as its link exists.
     pub(crate) fn apply(&mut self, table: &Table) -> io::Result<Faults> {
         let (devices, mut faults, mut usable) = (links::devices()?, Faults::new(), BTreeMap::new());
-        // Only one is renewed at a time, so that many links do not delay a new table.
+
+        // Only one link's filter is renewed in each call, so that many links do not delay a new
+        // table.
         let oldest = self.filtered.iter().map(|(index, time)| (*time, *index)).min();
         if let Some((_, index)) = oldest.filter(|(time, _)| time.elapsed() >= FILTER_INTERVAL) {
             self.filtered.remove(&index);
         }
+
         for link in &table.links {
             let checked = check(link, devices.get(link.as_str()), &mut self.filtered);
             usable.extend(checked.as_ref().map(|device| (link, device.index)));
@@ -91,11 +100,14 @@ impl Interfaces {
                 checked.map_or_else(Some, |it| (!it.is_running).then(|| "it is down".into()));
             faults.extend(fault.map(|fault| (link.clone(), fault)));
         }
+
+        // Remove the interfaces that are no longer wanted, have moved, or have lost their device.
         self.serving.retain(|id, it| {
             let device = devices.get(it.attachment.link.name.as_str());
             table.interfaces.get(id).is_some_and(|(wanted, _)| *wanted == it.attachment)
                 && device.is_some_and(|device| device.index == it.device_index)
         });
+
         let connections_max =
             self.connections_max.min(share(self.files_max, table.interfaces.len()));
         let _runtime = self.runtime.enter();

@@ -1,4 +1,5 @@
-//! The kernel's side: the operator's links, and the namespaces that the relay attaches to them.
+//! Configures the kernel: isolates the relay's machine from the customers' links, and creates a
+//! network namespace with a macvlan for each interface.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -13,7 +14,8 @@ use serde::Deserialize;
 use crate::table::{Attachment, CLIENT_PORT, LinkName};
 
 const OWN_NAMESPACE: &str = "/proc/thread-self/ns/net";
-/// By default Linux answers for all of a machine's addresses on every link, and may route from it.
+/// The sysctl settings that isolate a link. By default, Linux answers for all of a machine's
+/// addresses on every link, and may route packets from the link.
 const ISOLATION: [(&str, &str, &str); 4] = [
     ("ipv4", "arp_ignore", "8"),
     ("ipv4", "rp_filter", "1"),
@@ -21,8 +23,10 @@ const ISOLATION: [(&str, &str, &str); 4] = [
     ("ipv6", "disable_ipv6", "1"),
 ];
 
-/// A classic BPF program, which sees a link's frames before its macvlans do. It passes only ARP, and unicast frames
-/// for other MAC addresses than the link's own, which the machine's IP stack ignores.
+/// A classic BPF program that filters a link's incoming frames, before its macvlans see them.
+///
+/// The program passes only ARP, and unicast frames for MAC addresses other than the link's own. The
+/// macvlans need those frames, and the machine's own IP stack ignores them.
 const FILTER: [&str; 6] = [
     "32 0 0 4294963204", // Load the packet type.
     "21 3 0 3",          // If it is PACKET_OTHERHOST, pass.
@@ -35,10 +39,11 @@ const FILTER: [&str; 6] = [
 /// A network device of the relay's machine.
 #[derive(Default)]
 pub(crate) struct Device {
-    /// It changes when the device is created again.
+    /// The kernel's index of the device, which changes when the device is created again.
     pub(crate) index: usize,
     pub(crate) is_running: bool,
-    /// One of the machine's own, which means that the link is not the customer's alone.
+    /// An IP address that this machine has on the device. A device with an address is unsafe as a
+    /// link, because the customer could reach the machine.
     pub(crate) address: Option<IpAddr>,
 }
 
@@ -49,6 +54,7 @@ pub(crate) fn devices() -> io::Result<BTreeMap<String, Device>> {
         let name = entry.interface_name.split(':').next().unwrap_or_default();
         let device = devices.entry(name.to_owned()).or_default();
         device.is_running = entry.flags.contains(InterfaceFlags::IFF_RUNNING);
+
         let Some(address) = entry.address else { continue };
         device.index = address.as_link_addr().map_or(device.index, |it| it.ifindex());
         let v4 = address.as_sockaddr_in().map(|it| it.ip().into());
@@ -83,7 +89,9 @@ pub(crate) fn filter(link: &LinkName) -> io::Result<()> {
             "it carries the device {upper}, through which the customer could reach this machine"
         )));
     }
-    // It fails if the link has such a queue already. Any other cause also fails the next command.
+
+    // This command fails if the link already has the qdisc, so its error is ignored. Any other
+    // cause also fails the next command.
     drop(run("tc", &format!("qdisc add dev {link} clsact"), None));
     let replace = format!(
         "filter replace dev {link} ingress pref 1 handle 1 protocol all bpf direct-action bytecode"
@@ -95,20 +103,21 @@ pub(crate) fn filter(link: &LinkName) -> io::Result<()> {
 #[derive(Deserialize)]
 struct Stacking {
     ifname: String,
-    /// The device below it, or the other end of a veth pair.
+    /// The parent device, or the other end of a veth pair.
     link: Option<String>,
-    /// Its bridge or bond.
+    /// The bridge or bond of which this device is a member.
     master: Option<String>,
 }
 
-/// A VLAN, bridge or other device that receives frames through `name`. The filter would cut it off.
+/// Finds a VLAN, bridge or other device that receives frames through the device `name`.
 fn upper_device<'a>(name: &str, all: &'a [Stacking]) -> Option<&'a String> {
     let own = all.iter().find(|it| it.ifname == name)?;
     let mut linked = all.iter().filter(|it| it.link.as_deref() == Some(name)).map(|it| &it.ifname);
     own.master.as_ref().or_else(|| linked.find(|it| own.link.as_ref() != Some(it)))
 }
 
-/// Runs a program of iproute2, and returns its output. Only `last` may contain spaces.
+/// Runs a program of iproute2, and returns its output. `arguments` is split at spaces, and `last`
+/// is passed as one further argument.
 fn run(program: &str, arguments: &str, last: Option<&str>) -> io::Result<Vec<u8>> {
     run_with_input(program, arguments, last, Stdio::null())
 }
@@ -136,7 +145,8 @@ fn ip(arguments: &str) -> io::Result<()> {
     run("ip", arguments, None).map(drop)
 }
 
-/// Uses a thread of its own, so that nothing else ever runs in a customer's network.
+/// Runs `work` in a network namespace. A new thread is used, so that no other code ever runs in a
+/// customer's network.
 fn within<T: Send>(namespace: &File, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let enter = || {
         setns(namespace, CloneFlags::CLONE_NEWNET).map_err(|error| {
@@ -150,18 +160,20 @@ fn within<T: Send>(namespace: &File, work: impl FnOnce() -> io::Result<T> + Send
     })
 }
 
-/// The same after every start and on every machine, so that clients' ARP entries stay valid.
+/// Derives an interface's MAC address from its link and IP address. The result is the same after a
+/// restart and on every machine, so that clients' ARP entries stay valid.
 fn mac(Attachment { link, address }: &Attachment) -> String {
     let [a, b, ..] = casemate_crypto::digest::sha256(&[link.name.as_str().as_bytes()]);
     let rest = address.addr().octets().map(|octet| format!(":{octet:02x}")).concat();
     format!("{:02x}:{b:02x}{rest}", a & 0xfc | 2)
 }
 
-/// It has no name, so it ends with the process.
+/// The network namespace of one interface. The namespace has no name, so the kernel removes it when
+/// the process exits.
 pub(crate) struct Namespace(File);
 
 impl Namespace {
-    /// Creates one with a macvlan on the link, and listens in it.
+    /// Creates a namespace with a macvlan on the attachment's link, and listens for clients in it.
     pub(crate) fn attach(attachment: &Attachment) -> io::Result<(Self, TcpListener)> {
         let (Attachment { link, address }, machine) = (attachment, File::open(OWN_NAMESPACE)?);
         within(&machine, || {
@@ -169,7 +181,8 @@ impl Namespace {
             set("ipv6", "default", "disable_ipv6", "1")?;
             set("ipv4", "default", "arp_notify", "1")?;
 
-            // `ip` gets the namespace as its input: it may not look into a process that is not dumpable.
+            // `ip` gets the new namespace as its standard input. It cannot open this process's
+            // entry in `/proc`, because the process is not dumpable.
             let (name, mac) = (&link.name, mac(attachment));
             let add = format!(
                 "link add link {name} name eni0 address {mac} netns /proc/self/fd/0 type macvlan mode bridge"
@@ -189,7 +202,8 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        // The kernel would take a moment, in which the address could not be used again.
+        // The device is deleted explicitly. The kernel's own cleanup of a namespace takes a moment,
+        // during which the address could not be used again.
         if let Err(error) = within(&self.0, || ip("link delete dev eni0")) {
             tracing::debug!(%error, "an interface has vanished with its link");
         }

@@ -1,4 +1,5 @@
-//! A running relay: it keeps the last table, and takes new ones on the control port.
+//! Runs a relay: applies the last stored table, receives new tables on the control port, and checks
+//! the links every second.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -20,12 +21,12 @@ use crate::table::{Faults, Table};
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 const CONTROLLERS_MAX: usize = 32;
 
-/// `relay.toml`
+/// The contents of `relay.toml`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RelayConfig {
     address: Ipv4Addr,
-    /// Where the last table is kept.
+    /// The directory in which the last table is stored.
     pub data_directory: PathBuf,
     #[serde(default = "default_connections")]
     connections_per_interface: NonZeroU16,
@@ -48,7 +49,8 @@ fn lock(relay: &Mutex<Relay>) -> MutexGuard<'_, Relay> {
     relay.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A table that cannot be read must not keep the relay from taking the next one.
+/// Reads the stored table. If that fails, the relay starts with an empty table, so that it can
+/// still receive the next one.
 fn load(file: &Path) -> Table {
     std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(
         |error| {
@@ -62,6 +64,7 @@ impl Relay {
     fn check(&mut self) -> Result<Faults, String> {
         let faults = self.interfaces.apply(&self.table);
         let faults = faults.map_err(|error| format!("cannot list the links: {error}"))?;
+
         for (link, fault) in faults.iter().filter(|(link, it)| self.logged.get(link) != Some(it)) {
             tracing::warn!(%link, fault, "a link does not work");
         }
@@ -69,10 +72,12 @@ impl Relay {
         Ok(faults)
     }
 
+    /// Applies a table from a front end, and stores it if it differs from the stored one.
     fn take(&mut self, table: Table) -> Result<Faults, String> {
         self.is_stored &= table == self.table;
         self.table = table;
         let faults = self.check();
+
         if !self.is_stored {
             let store = || {
                 PendingFile::create(&self.file, 0o600)?.commit(&serde_json::to_vec(&self.table)?)
@@ -97,6 +102,7 @@ fn accept(
     if Arc::strong_count(relay) > CONTROLLERS_MAX {
         return Err(io::Error::other("too many connections"));
     }
+
     let (tls, relay) = (Arc::clone(tls), Arc::clone(relay));
     spawn(move || {
         if let Err(error) = control::serve(socket, tls, |table| lock(&relay).take(table)) {
@@ -105,12 +111,14 @@ fn accept(
     })
 }
 
-/// Serves until the process ends. `InvalidInput` means that the configuration is at fault.
+/// Starts the relay's threads, which run until the process exits. An error of the kind
+/// `InvalidInput` means that the configuration is wrong.
 pub fn start(config: &RelayConfig, runtime: Handle) -> io::Result<()> {
     let RelayConfig { address, data_directory, connections_per_interface, provider } = config;
     let about = |what: String| {
         move |error: io::Error| io::Error::new(error.kind(), format!("{what}: {error}"))
     };
+
     let tls = Arc::new(
         provider.server().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?,
     );
@@ -118,15 +126,18 @@ pub fn start(config: &RelayConfig, runtime: Handle) -> io::Result<()> {
         .map_err(about(format!("cannot listen on {address}:{CONTROL_PORT}")))?;
     std::fs::create_dir_all(data_directory)
         .map_err(about(format!("cannot create {}", data_directory.display())))?;
+
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
     let (connections_max, files_max) =
         (connections_per_interface.get().into(), files_max.try_into().unwrap_or(usize::MAX));
     let interfaces = Interfaces::new(*address, connections_max, files_max, runtime);
+
     let file = data_directory.join("table.json");
     let mut relay =
         Relay { table: load(&file), file, is_stored: false, interfaces, logged: Faults::new() };
     relay.check().map_err(io::Error::other)?;
+
     let relay = Arc::new(Mutex::new(relay));
     let checked = Arc::clone(&relay);
     spawn(move || {
@@ -135,6 +146,7 @@ pub fn start(config: &RelayConfig, runtime: Handle) -> io::Result<()> {
             drop(lock(&checked).check());
         }
     })?;
+
     spawn(move || {
         loop {
             if let Err(error) = accept(&listener, &tls, &relay) {

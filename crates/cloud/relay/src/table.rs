@@ -6,22 +6,23 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-/// The port for applications, of an interface and of a host.
+/// The port to which applications connect, both on an interface and on an HSM's host.
 pub(crate) const CLIENT_PORT: u16 = 2223;
 
 /// Everything that one relay serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
-    /// The links of its zone's bound subnets, also of those that have no HSM yet.
+    /// The links of all subnets in the relay's zone that are bound to a link, including the subnets
+    /// that have no HSM yet.
     pub links: BTreeSet<LinkName>,
-    /// By the interface's id.
+    /// The interfaces to serve, by id.
     pub interfaces: BTreeMap<String, (Attachment, Route)>,
 }
 
-/// What does not work, by link.
+/// The error message of each link that does not work.
 pub type Faults = BTreeMap<LinkName, String>;
 
-/// The name of a network device, which is safe in a path and in a command of `ip`.
+/// The name of a network device, validated so that it is safe in a path and in a command of `ip`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct LinkName(String);
@@ -64,18 +65,19 @@ pub struct Link {
 /// An interface's place in a customer's network. A change ends its connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// Its link.
+    /// The link to the customer's subnet.
     pub link: Link,
-    /// Its address, with the length of the subnet's prefix.
+    /// The interface's address, with the length of the subnet's prefix.
     pub address: Ipv4Net,
 }
 
 /// Where an interface's new connections go.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The HSM's host.
+    /// The address of the machine that runs the HSM.
     pub host: Ipv4Addr,
-    /// The name of the host's claim.
+    /// The name under which the HSM has claimed that machine. The relay sends it in the PROXY
+    /// header.
     pub claim: String,
 }
 

@@ -1,4 +1,4 @@
-//! ECDH and ML-KEM.
+//! Key agreement: `DeriveSharedSecret` with ECDH, and `Encapsulate` and `Decapsulate` with ML-KEM.
 
 use casemate_aws_wire::{Error, Output, Result};
 use casemate_sdk::{AttributeType, EcdhKdf, Mechanism, MechanismType, Parameters};
@@ -41,12 +41,14 @@ input! {
 pub(super) async fn derive(request: &Request<'_>, input: Derive) -> Result<Output> {
     let key_use = KeyUse::new(Usage::Agree, input.key_agreement_algorithm.0, &input.grant_tokens);
     let key = request.usable_key(&input.key_id, key_use).await?;
+
     let material = key.current_material()?;
     let public_key =
         public_key::peer_point(&material.public_key, &input.public_key).ok_or_else(|| {
             Error::validation(format!("PublicKey must be a DER-encoded {} public key.", key.spec))
         })?;
     stop_dry_run(input.dry_run)?;
+
     let parameters = Parameters::Ecdh { kdf: EcdhKdf::None, shared_data: Vec::new(), public_key };
     let mechanism = Mechanism::new(MechanismType::Ecdh1Derive, parameters);
     let no_curve = || Error::internal(format!("{} keys are not on a curve", key.spec));
@@ -56,6 +58,7 @@ pub(super) async fn derive(request: &Request<'_>, input: Derive) -> Result<Outpu
         hsm.attribute(&secret, AttributeType::Value)
     });
     let secret = secret.await?;
+
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("SharedSecret", Bytes(&secret)),
@@ -70,6 +73,7 @@ pub(super) async fn encapsulate(request: &Request<'_>, input: Encapsulate) -> Re
         KeyUse::new(Usage::Encapsulate, input.encapsulation_algorithm.0, &input.grant_tokens);
     let key = request.usable_key(&input.key_id, key_use).await?;
     stop_dry_run(input.dry_run)?;
+
     let (ciphertext, secret) =
         public_key::encapsulate(&key.current_material()?.public_key, key.spec)?;
     let fields = [
@@ -86,6 +90,7 @@ pub(super) async fn decapsulate(request: &Request<'_>, input: Decapsulate) -> Re
         KeyUse::new(Usage::Encapsulate, input.encapsulation_algorithm.0, &input.grant_tokens);
     let key = request.usable_key(&input.key_id, key_use).await?;
     stop_dry_run(input.dry_run)?;
+
     let ciphertext = input.shared_secret_ciphertext_blob.to_vec();
     let secret =
         request.kms.hsms.with_key_blocking(key.current_material()?.hsm_object()?, |hsm, key| {
@@ -94,6 +99,7 @@ pub(super) async fn decapsulate(request: &Request<'_>, input: Decapsulate) -> Re
             hsm.attribute(&secret, AttributeType::Value)
         });
     let secret = secret.await?;
+
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("SharedSecret", Bytes(&secret)),

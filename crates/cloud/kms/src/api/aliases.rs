@@ -1,4 +1,5 @@
-//! Aliases. Changing one needs permission on the alias and on each key involved.
+//! The operations on aliases. Changing an alias needs permission on the alias and on each key
+//! involved.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +22,13 @@ input! {
     struct List { key_id: Option<KeyId>, marker: Marker, limit: Limit }
 }
 
-/// Alias names and grant names share an alphabet.
+/// Checks the characters of an alias name or a grant name, which follow the same rule.
 pub(super) fn check_alphabet(member: &str, name: &str) -> Result<()> {
     let valid = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/_-".contains(&byte));
     validate::require(member, valid, "satisfy regular expression pattern: ^[a-zA-Z0-9:/_-]+$")
 }
 
-/// Validates the name, authorizes the operation on the alias, and returns its ARN.
+/// Validates an alias name, authorizes the operation on the alias, and returns the alias's ARN.
 fn authorize(request: &Request<'_>, name: &str) -> Result<String> {
     check_alphabet("aliasName", name)?;
     let suffix = name.strip_prefix("alias/").ok_or_else(|| {
@@ -42,6 +43,7 @@ fn authorize(request: &Request<'_>, name: &str) -> Result<String> {
     ensure(!suffix.starts_with("aws/"), || {
         Error::new(Code::NotAuthorizedException, "The prefix alias/aws/ is reserved.")
     })?;
+
     let arn = arn(request.call.region, request.account(), name);
     request.authorize_account(&arn, None, Permission::default())?;
     Ok(arn)
@@ -62,6 +64,7 @@ async fn attach(
     ensure(key.aliases.len() < quota, || {
         limit_exceeded(format!("A KMS key has at most {quota} aliases."))
     })?;
+
     storage::attach_alias(tx, &mut key, name, created).await?;
     storage::save(tx, &mut key).await
 }
@@ -79,7 +82,7 @@ async fn detach(
     let reads = reads.and(storage::reads(&key)).record::<Alias>(arn);
     let mut tx = request.join(request.account(), reads).await?;
     let alias = tx.get::<Alias>(arn).await?.ok_or_else(missing)?;
-    // The caller is not yet authorized for another key.
+    // The caller was authorized only for the key that the alias had a moment ago.
     ensure(alias.key_id == seen.key_id, || {
         Error::unavailable("The alias changed while the call was in progress. Try again.")
     })?;
@@ -98,7 +101,7 @@ fn require_free(existing: Option<&Alias>) -> Result<()> {
     })
 }
 
-/// Makes the checks of `CreateAlias` that need no key.
+/// `ValidateAlias`, for the console: runs those checks of `CreateAlias` that need no key.
 pub(super) async fn validate(request: &Request<'_>, input: Named) -> Result<Output> {
     let arn = authorize(request, &input.alias_name)?;
     require_free(request.kms.database.get::<Alias>(&arn).await?.as_ref())?;
@@ -108,6 +111,7 @@ pub(super) async fn validate(request: &Request<'_>, input: Named) -> Result<Outp
 pub(super) async fn create(request: &Request<'_>, input: Point) -> Result<Output> {
     let arn = authorize(request, &input.alias_name)?;
     let key = request.key(&input.target_key_id).await?;
+
     let mut tx =
         request.join(request.account(), storage::reads(&key).record::<Alias>(&arn)).await?;
     require_free(tx.get::<Alias>(&arn).await?.as_ref())?;
@@ -120,10 +124,12 @@ pub(super) async fn update(request: &Request<'_>, input: Point) -> Result<Output
     let arn = authorize(request, &input.alias_name)?;
     let new = request.key(&input.target_key_id).await?;
     let (mut tx, alias, old) = detach(request, &arn, storage::reads(&new)).await?;
+
     let kind = |key: &Key| (key.usage, key.spec.pair().is_some());
     ensure(kind(&old) == kind(&new), || {
         Error::validation("The current and the new key must have the same type and key usage.")
     })?;
+
     attach(request, &mut tx, &new, &alias.name, alias.created).await?;
     request.commit_for(tx, &new.arn).await?;
     request.reply_empty()
@@ -139,6 +145,7 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let (page, database) = (page(&input.marker, input.limit, 50, 100)?, &request.kms.database);
     request.authorize_operation()?;
+
     let aliases: Vec<Alias> = if let Some(name) = &input.key_id {
         let key = request.find(name).await?.key;
         let arns = key.aliases.iter().map(|name| arn(&key.region, &key.account, name));
@@ -146,6 +153,7 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     } else {
         database.page(&request.scope(), &page.after, page.limit + 1).await?
     };
+
     let entry = |alias: &Alias| {
         json!({
             "AliasName": alias.name,
@@ -155,8 +163,9 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
             "LastUpdatedDate": Timestamp(alias.updated),
         })
     };
+
     let mut entries = BTreeMap::new();
-    // The console lists only aliases that have a key.
+    // The API also lists the predefined aliases that have no key yet, but the console does not.
     for service in
         PREDEFINED.iter().filter(|_| input.key_id.is_none() && !request.call.origin.console)
     {

@@ -56,10 +56,12 @@ pub(super) async fn key<const PLAINTEXT: bool>(
         (None, Some(bytes)) => bytes.0.try_into().map_err(Error::internal)?,
         _ => return Err(Error::validation("Please specify either number of bytes or key spec.")),
     };
+
     let context = &input.encryption_context.0;
     let key_use = encryption::key_use(None, context, &input.grant_tokens);
     let key = request.usable_key(&input.key_id, key_use).await?;
     stop_dry_run(input.dry_run)?;
+
     let material = key.current_material()?;
     let header = ciphertext::header(&key.id, &material.id)?;
     let aad = &ciphertext::aad(&header, context);
@@ -75,6 +77,7 @@ pub(super) async fn key<const PLAINTEXT: bool>(
         }
     });
     let (envelope, plaintext) = generated.await?;
+
     let blob = request.complete_blob(&key, header, context, envelope).await?;
     let fields = [
         ("KeyId", Str(&key.arn)),
@@ -94,20 +97,24 @@ pub(super) async fn pair<const PLAINTEXT: bool>(
     let pair = spec
         .pair()
         .ok_or_else(|| Error::validation(format!("{spec} is not a valid KeyPairSpec.")))?;
+
     let conditions = [("kms:datakeypairspec", spec.name())];
     let mut key_use = encryption::key_use(None, context, &input.grant_tokens);
     key_use.permission.conditions = &conditions;
     let key = request.usable_key(&input.key_id, key_use).await?;
     key.require_origin(&[Origin::Kms, Origin::External])?;
     stop_dry_run(input.dry_run)?;
+
     let rate = if spec.is_rsa() { &kms.rsa_generation_rate } else { &kms.asymmetric_rate };
     rate.admit(request.call.caller)?;
     let material = key.current_material()?;
     let generate = move |hsm: &Client| keys::generate_data_key_pair(hsm, pair);
     let (public, private) = kms.hsms.call(&material.hsm_object()?.location, generate).await?;
+
     let blob =
         encryption::encrypt_with(request, &key, Algorithm::Symmetric, context, private.clone())
             .await?;
+
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("KeyMaterialId", Str(&material.id)),
@@ -123,10 +130,12 @@ pub(super) async fn random(request: &Request<'_>, input: Random) -> Result<Outpu
     let length =
         input.number_of_bytes.ok_or_else(|| Error::validation("NumberOfBytes is required."))?;
     request.authorize_operation()?;
+
     let location = match &input.custom_key_store_id {
         Some(id) => Location::Store(stores::connected(request, id).await?.id.clone()),
         None => request.kms.hsms.service_locations().await?.swap_remove(0),
     };
+
     let mut bytes = Zeroizing::new(vec![0; length.0.try_into().map_err(Error::internal)?]);
     let fill = move |hsm: &Client| hsm.fill_random(&mut bytes).map(|()| bytes);
     let bytes = request.kms.hsms.call(&location, fill).await?;

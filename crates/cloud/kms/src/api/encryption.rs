@@ -92,6 +92,7 @@ pub(super) async fn encrypt_with(
         let body = public_key::encrypt(&material.public_key, algorithm, &plaintext)?.into();
         return Ok(NewBlob { header: None, body });
     }
+
     let header = &ciphertext::header(&key.id, &material.id)?;
     let envelope = request.kms.hsms.with_key(material.hsm_object()?, |hsm, key| async move {
         hsm.encrypt(&key, ciphertext::mechanism(header, context), plaintext).await
@@ -120,6 +121,7 @@ impl<'a> Source<'a> {
         {
             return Ok(Self::Ignored);
         }
+
         let blob = blob.ok_or_else(|| Error::validation("CiphertextBlob is required."))?;
         match algorithm {
             Algorithm::Symmetric => {
@@ -143,7 +145,9 @@ impl<'a> Source<'a> {
             }
             (None, _) => return Err(Error::validation("A key id is required for this request.")),
         };
-        // Another front end may have rotated the key a moment ago.
+
+        // If the cached key lacks the ciphertext's material, another front end may have rotated the
+        // key a moment ago.
         if let Self::Symmetric(blob) = self
             && *blob.key_id == found.key.id
             && found.key.materials.iter().all(|material| material.id != *blob.material_id)
@@ -154,7 +158,8 @@ impl<'a> Source<'a> {
         Ok(found)
     }
 
-    /// Says which key the ciphertext needs, which AWS checks before the key's state and usage.
+    /// Adds the id of the key that the ciphertext names. As at AWS, a mismatch is then reported
+    /// before any error about the key's state or usage.
     fn key_use<'b>(&'b self, key_use: KeyUse<'b>) -> KeyUse<'b> {
         let key_id = if let Self::Symmetric(blob) = self { Some(&*blob.key_id) } else { None };
         KeyUse { key_id, ..key_use }
@@ -166,7 +171,8 @@ impl<'a> Source<'a> {
         key: &LoadedKey,
         context: &Tags,
     ) -> Result<Buffer> {
-        // The key decides this, not the blob, so that nobody can leave out the outer layer.
+        // The key's origin decides whether there is an outer layer. If the blob decided, a caller
+        // could bypass the proxy by leaving the layer out.
         let has_outer_layer = key.origin == Origin::Xks;
         let (material, mechanism, data) = match self {
             Self::Ignored => return Ok(Buffer::default()),
@@ -185,6 +191,7 @@ impl<'a> Source<'a> {
                 (material, mechanism, envelope)
             }
         };
+
         let decrypted = request.kms.hsms.with_key(material.hsm_object()?, |hsm, key| async move {
             hsm.decrypt(&key, mechanism, data).await
         });
@@ -207,8 +214,10 @@ pub(super) async fn encrypt(request: &Request<'_>, input: Encrypt) -> Result<Out
     let (key, algorithm) = (request.usable_key(&input.key_id, key_use).await?, key_use.algorithm);
     check_length(key.spec, algorithm, input.plaintext.len())?;
     stop_dry_run(input.dry_run)?;
+
     let plaintext = Buffer::from(input.plaintext.into_vec());
     let blob = encrypt_with(request, &key, algorithm, context, plaintext).await?;
+
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("CiphertextBlob", blob.field()),
@@ -220,12 +229,15 @@ pub(super) async fn encrypt(request: &Request<'_>, input: Encrypt) -> Result<Out
 pub(super) async fn decrypt(request: &Request<'_>, input: Decrypt) -> Result<Output> {
     let context = &input.encryption_context.0;
     let key_use = key_use(input.encryption_algorithm, context, &input.grant_tokens);
+
     let (blob, modifiers) = (input.ciphertext_blob.as_deref(), input.dry_run_modifiers.as_deref());
     let source = Source::new(blob, key_use.algorithm, input.dry_run, modifiers)?;
     let found = source.find_key(request, request.action, input.key_id.as_deref()).await?;
     let key = request.admit_use(found, source.key_use(key_use)).await?;
+
     let plaintext = source.decrypt(request, &key, context).await?;
     stop_dry_run(input.dry_run)?;
+
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("Plaintext", Bytes(&plaintext)),
@@ -240,6 +252,7 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
     let new_context = &input.destination_encryption_context.0;
     let mut from = key_use(input.source_encryption_algorithm, old_context, &input.grant_tokens);
     let mut to = key_use(input.destination_encryption_algorithm, new_context, &input.grant_tokens);
+
     let (blob, modifiers) = (input.ciphertext_blob.as_deref(), input.dry_run_modifiers.as_deref());
     let source = Source::new(blob, from.algorithm, input.dry_run, modifiers)?;
     let old = source.find_key(request, FROM, input.source_key_id.as_deref()).await?;
@@ -249,6 +262,7 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
         &[("kms:reencryptonsamekey", if old.key.id == new.key.id { "true" } else { "false" })];
     from.permission = Permission { action: Some(FROM), conditions, ..from.permission };
     to.permission = Permission { action: Some(TO), conditions, ..to.permission };
+
     if old.key.account != new.key.account {
         // Each owner sees only the half of the request that concerns its key.
         let source =
@@ -260,14 +274,17 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
         request.call.record_parameters_for(&old.key.account, &source);
         request.call.record_parameters_for(&new.key.account, &destination);
     }
+
     let (old, new) =
         (request.admit_use(old, source.key_use(from)).await?, request.admit_use(new, to).await?);
 
     let plaintext = source.decrypt(request, &old, old_context).await?;
     check_length(new.spec, to.algorithm, plaintext.len())?;
     stop_dry_run(input.dry_run)?;
+
     let blob = encrypt_with(request, &new, to.algorithm, new_context, plaintext).await?;
     let material = new.materials.last().filter(|_| new.spec == Spec::Symmetric);
+
     let fields = [
         ("KeyId", Str(&new.arn)),
         ("CiphertextBlob", blob.field()),

@@ -1,7 +1,7 @@
-//! External key stores. The caller of these functions has authorized the operation.
+//! The operations on external key stores. `stores` authorizes each call before passing it here.
 //!
-//! A proxy is called by the request that needs it, and never inside a transaction or by
-//! maintenance, so that a slow one delays nobody else.
+//! A proxy is called only by the request that needs it, never inside a transaction or by
+//! maintenance. A slow proxy therefore delays nobody else.
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixMillis, ids, validate};
 use casemate_crypto::Secret;
@@ -36,7 +36,8 @@ fn own(request: &Request<'_>, id: &str, store: Option<ExternalStore>) -> Result<
     store.filter(|store| store.scope() == request.scope()).ok_or_else(|| store_not_found(id))
 }
 
-/// Begins the transaction for a store that was read before its proxy was called.
+/// Begins a transaction, and fails if the store has changed since it was `read`. The store is read
+/// before the transaction so that its proxy can be called without holding a lock.
 async fn begin_unchanged(request: &Request<'_>, read: &ExternalStore) -> Result<Transaction> {
     let mut tx = begin(request, &read.id).await?;
     let stored = own(request, &read.id, tx.get(&read.id).await?)?;
@@ -51,13 +52,15 @@ async fn commit(request: &Request<'_>, tx: Transaction, store: &ExternalStore) -
     request.call.commit(tx).await
 }
 
-/// Saves a store whose name or address may be new.
+/// Saves a store and commits, unless another store has the same name, or the same endpoint and
+/// path.
 async fn save_unique(
     request: &Request<'_>,
     mut tx: Transaction,
     store: &ExternalStore,
 ) -> Result<()> {
     check_name_and_quota(request, &mut tx, &store.id, &store.name).await?;
+
     let Proxy { endpoint, path, .. } = &store.proxy;
     let has_same_uri = |other: &ExternalStore| {
         other.id != store.id
@@ -68,11 +71,12 @@ async fn save_unique(
         let message = "Another external key store has this endpoint and path.";
         Error::new(Code::XksProxyUriInUseException, message)
     })?;
+
     tx.put(store).await?;
     commit(request, tx, store).await
 }
 
-/// Returns the access key id and the encrypted secret.
+/// Validates a proxy's credential, and returns its access key id and its encrypted secret.
 async fn protect(
     request: &Request<'_>,
     store_id: &str,
@@ -92,7 +96,7 @@ async fn health(request: &Request<'_>, store: &ExternalStore) -> Result<Option<F
     Ok(Box::pin(answer).await?.err())
 }
 
-/// Checks the proxy's settings, and that they work.
+/// Validates the proxy's endpoint and path, and checks that the proxy passes a health check.
 async fn check_proxy(request: &Request<'_>, store: &ExternalStore) -> Result<()> {
     validate::require(
         "xksProxyUriEndpoint",
@@ -120,6 +124,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
              XksProxyAuthenticationCredential are required.",
         ));
     };
+
     let id = ids::hex("cks-", 17);
     let (access_key_id, secret) = protect(request, &id, &credential).await?;
     let store = ExternalStore {
@@ -133,6 +138,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         proxy: Proxy { endpoint: endpoint.0, path: path.0, access_key_id, secret },
     };
     check_proxy(request, &store).await?;
+
     let tx = begin(request, &store.id).await?;
     request.call.record_response(&json!({ "customKeyStoreId": store.id }));
     save_unique(request, tx, &store).await?;
@@ -143,6 +149,7 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
     input.check_type(StoreType::External)?;
     let (changes_proxy, id) = (input.changes_proxy(), &input.custom_key_store_id);
     let before = own(request, id, request.kms.database.get(id).await?)?;
+
     let mut store = before.clone();
     store.name = input.new_custom_key_store_name.map_or(store.name, |name| name.0);
     if changes_proxy {
@@ -160,14 +167,17 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
         }
         check_proxy(request, &store).await?;
     }
+
     save_unique(request, begin_unchanged(request, &before).await?, &store).await?;
     request.reply_empty()
 }
 
-/// As at AWS, a failed connection is a state of the store and no error of the call.
+/// Connects the store. As at AWS, a failed health check does not fail the call, but sets the
+/// store's state to `FAILED`.
 pub(super) async fn connect(request: &Request<'_>, id: &str) -> Result<Output> {
     let before = own(request, id, request.kms.database.get(id).await?)?;
     require_state(id, before.state, &[Disconnected, Connected])?;
+
     let mut store = ExternalStore { state: Connected, ..before.clone() };
     if before.state == Disconnected
         && let Some(failure) = health(request, &store).await?
@@ -177,6 +187,7 @@ pub(super) async fn connect(request: &Request<'_>, id: &str) -> Result<Output> {
         request.call.record_additional("connectionErrorCode", code);
         request.call.record_additional("connectionErrorMessage", &failure.to_string());
     }
+
     let mut tx = begin_unchanged(request, &before).await?;
     tx.put(&store).await?;
     commit(request, tx, &store).await?;
@@ -236,6 +247,7 @@ pub(super) async fn check_key(
         Error::new(Code::CustomKeyStoreNotFoundException, message)
     })?;
     require_state(store_id, store.state, &[Connected])?;
+
     let metadata =
         request.proxy_metadata([("awsPrincipalArn", request.call.caller.aws_principal_arn())]);
     let answer = external.call(&store, &xks_key_id, Call::Metadata, metadata, reply::metadata);

@@ -1,4 +1,5 @@
-//! LocalStack's tags, with which `CreateKey` in a development installation gets an id or material.
+//! Supports LocalStack's special tags, with which a caller of `CreateKey` chooses the new key's id
+//! or material. Only development installations accept them.
 
 use std::sync::atomic::Ordering;
 
@@ -16,10 +17,12 @@ use crate::model::key::{Key, Origin};
 const ID: &str = "_custom_id_";
 const MATERIAL: &str = "_custom_key_material_";
 
-/// An RSA key of 4096 bits takes about 3,200.
+/// An RSA key of 4096 bits takes about 3,200 characters in Base64.
 const MATERIAL_CHARACTERS_MAX: usize = 8192;
 
-/// A tag of `CreateKey`. One that is too long and stays a tag is refused with the key's other tags.
+/// A tag in a `CreateKey` request. The material's tag may exceed the usual length. If the
+/// installation treats that tag as an ordinary one, its length is checked later with the other
+/// tags.
 #[derive(serde::Serialize)]
 #[serde(transparent)]
 pub(super) struct NewTag(pub(super) Tag);
@@ -43,19 +46,21 @@ impl Kms {
     }
 }
 
-/// What the tags of one request ask for.
+/// The id and the material that the tags of one request specify.
 #[derive(Default)]
 pub(super) struct Given {
     id: Option<String>,
-    /// In Base64.
+    /// The key material, in Base64.
     material: Option<Secret>,
 }
 
 impl Given {
-    /// As in LocalStack, the key keeps the id's tag and loses the material's.
+    /// Extracts the special tags from a request. As in LocalStack, the id's tag stays on the key,
+    /// and the material's tag is removed.
     pub(super) fn take(kms: &Kms, tags: Option<&mut Vec<NewTag>>) -> Self {
         let is_accepted = kms.accepts_localstack_tags.load(Ordering::Relaxed);
         let Some(tags) = tags.filter(|_| is_accepted) else { return Self::default() };
+
         let material = tags.extract_if(.., |tag| tag.0.tag_key.0 == MATERIAL).last();
         let id = tags.iter().find(|tag| tag.0.tag_key.0 == ID);
         Self {
@@ -72,7 +77,8 @@ impl Given {
         self.material.is_some()
     }
 
-    /// Gives `key` its id, and returns its material as [`Kms::load_material`] takes it.
+    /// Sets the id of `key`, if one was given. Returns the given material in the form that
+    /// [`Kms::load_material`] takes.
     pub(super) fn apply(&self, key: &mut Key) -> Result<Option<Secret>> {
         if let Some(id) = &self.id {
             ensure(is_key_id(id) && id.starts_with("mrk-") == key.regions.is_some(), || {
@@ -83,11 +89,13 @@ impl Given {
             })?;
             key.id.clone_from(id);
         }
+
         let Some(encoded) = &self.material else { return Ok(None) };
         let invalid = |rule: &str| Error::validation(format!("The tag {MATERIAL} {rule}."));
         ensure(key.origin == Origin::Kms && key.usage != Usage::Encapsulate, || {
             invalid("needs the Origin AWS_KMS, and a KeySpec other than ML-KEM")
         })?;
+
         let bytes = BASE64_STANDARD.decode(encoded.expose().trim_ascii()).ok();
         let bytes = bytes.filter(|it| !it.is_empty()).ok_or_else(|| invalid("must be Base64"))?;
         let material = fit(key.spec, Secret::from_vec(bytes));
@@ -95,7 +103,8 @@ impl Given {
     }
 }
 
-/// LocalStack takes secret keys of any length, and private keys in any DER form.
+/// Converts given material to the length or encoding that `spec` needs. LocalStack accepts secret
+/// keys of any length, and private keys in any DER form.
 fn fit(spec: Spec, given: Secret) -> Option<Secret> {
     let value = given.expose();
     match spec.kind()? {

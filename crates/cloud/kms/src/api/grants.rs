@@ -67,7 +67,7 @@ fn invalid_principal(name: &str) -> Error {
     )
 }
 
-/// An account id becomes the ARN of its root user.
+/// Validates and normalizes a principal's name. An account id becomes the ARN of its root user.
 fn principal_arn(name: &PrincipalName) -> Result<Option<String>> {
     let Some(name) = name else { return Ok(None) };
     match Principal::parse(name) {
@@ -91,6 +91,7 @@ fn requested_terms(request: &Request<'_>, input: &Create) -> Result<Terms> {
     };
     terms.operations.sort();
     terms.operations.dedup();
+
     check_alphabet("name", &terms.name)?;
     let valid = |condition, message: &str| ensure(condition, || Error::validation(message));
     let to_service = terms.grantee_service_principal.is_some();
@@ -132,10 +133,12 @@ async fn check_terms(request: &Request<'_>, key: &Key, terms: &Terms) -> Result<
             Error::validation(format!("{operation} is not a valid grant operation for this key."))
         })?;
     }
+
     let has_context = terms.constraints.iter().any(|it| it.context().is_some());
     ensure(!has_context || key.spec == Spec::Symmetric, || {
         Error::validation("Encryption context constraints require a symmetric encryption key.")
     })?;
+
     let names = terms.grantee_principal.iter().chain(&terms.retiring_principal);
     let names = Vec::from_iter(names.filter(|name| !is_service(name)));
     let parse = |name: &&String| Principal::parse(name).ok_or_else(|| invalid_principal(name));
@@ -154,12 +157,14 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         new_grant: Some(&terms),
         ..Permission::with(&conditions)
     };
+
     let found = request.find(&input.key_id).await?;
     let key = request.admit(found, permission, &input.grant_tokens).await?;
     key.require_enabled()?;
     let principal_ids = check_terms(request, &key, &terms).await?;
     stop_dry_run(input.dry_run)?;
-    // A named grant's id follows from its terms, which makes retries idempotent.
+
+    // A named grant's id is derived from its terms, which makes retries idempotent.
     let id = match input.name {
         Some(_) => hex::encode(sha256(&[key.arn.as_bytes(), json!(terms).to_string().as_bytes()])),
         None => ids::hex("", 64),
@@ -174,7 +179,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     request.reply(json!({ "GrantId": grant.id, "GrantToken": GrantToken::new(&grant) }))
 }
 
-/// Puts a grant within its key's quota, in a transaction that is not yet committed.
+/// Writes a grant, unless its key's quota is exhausted. Returns the uncommitted transaction.
 async fn store(request: &Request<'_>, key: &Key, grant: &Grant) -> Result<Transaction> {
     let (writes, of_key) = (writes::save_grant(grant)?, Range::scope::<Grant>(&grant.scope()));
     let reads = Reads::default().record::<Key>(key.id()).written_by(&writes).count(of_key.clone());
@@ -189,7 +194,8 @@ async fn store(request: &Request<'_>, key: &Key, grant: &Grant) -> Result<Transa
         ensure(count < quota, || limit_exceeded(format!("A KMS key has at most {quota} grants.")))?;
     }
 
-    // The same terms for a recreated principal replace its predecessor's grant.
+    // An existing grant with the same terms is replaced only if a principal has been recreated
+    // since.
     if existing.is_none_or(|it| it.principal_ids != grant.principal_ids) {
         tx.apply(writes).await?;
     }
@@ -198,6 +204,7 @@ async fn store(request: &Request<'_>, key: &Key, grant: &Grant) -> Result<Transa
 
 async fn entries(request: &Request<'_>, grants: Vec<Grant>) -> Result<Vec<(String, Value)>> {
     let mut entries = Vec::new();
+
     let bindings = Vec::from_iter(grants.iter().map(|grant| &grant.principal_ids));
     let deleted = principals::deleted_of_each(&request.kms.database, &bindings).await?;
     for (Grant { id, key_arn, created, mut terms, .. }, deleted) in grants.into_iter().zip(deleted)
@@ -219,6 +226,7 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let grantee = principal_arn(&input.grantee_principal)?;
     let filters =
         [input.grant_id.as_deref(), grantee.as_deref(), input.grantee_service_principal.as_deref()];
+
     let key = request.key(&input.key_id).await?;
     let (kms, limit) = (request.kms, page.limit + 1);
     let mut grants: Vec<Grant> = match filters {
@@ -228,6 +236,7 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
         }
         _ => kms.database.page(&key.id(), &page.after, limit).await?,
     };
+
     grants.retain(|grant| grant.scope() == key.id());
     grants.retain(|Grant { id, terms, .. }| {
         let values = [
@@ -252,12 +261,15 @@ pub(super) async fn list_retirable(request: &Request<'_>, input: ListRetirable) 
             (None, Some(service)) => service.0.clone(),
             _ => return Err(Error::validation("Specify exactly one retiring principal.")),
         };
+
     request.authorize_account(&principal, None, Permission::default())?;
     let (database, region, limit) = (&request.kms.database, request.call.region, page.limit + 1);
     let (scope, after) = (path(region, &principal), &page.after);
     let grants: Vec<Retirable> = if is_own(&principal) {
         database.page(&scope, after, limit).await?
     } else {
+        // Release 0.3.0 stored a service's grants from all accounts in one scope, so that scope is
+        // searched too.
         let own_keys = [arn(region, request.account(), "key/")];
         let mut older: Vec<Retirable> = database
             .get_many(&database.search::<Retirable>(&scope, after, &own_keys, limit).await?)
@@ -307,8 +319,8 @@ pub(super) async fn revoke(request: &Request<'_>, input: Revoke) -> Result<Outpu
     remove(request, &key, &grant, input.dry_run).await
 }
 
-/// The grant that `RetireGrant` names. Of another account's key, the error does not tell whether
-/// the key or only the grant is missing.
+/// Finds the grant that `RetireGrant` names. For another account's key, the error does not reveal
+/// whether the key or only the grant is missing.
 async fn find_retirable(request: &Request<'_>, input: &Retire) -> Result<Grant> {
     match (&input.grant_token, &input.key_id, &input.grant_id) {
         (Some(token), ..) => {
@@ -327,12 +339,14 @@ async fn find_retirable(request: &Request<'_>, input: &Retire) -> Result<Grant> 
 pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Output> {
     let grant = find_retirable(request, &input).await?;
     let (key, terms) = (request.find(&grant.key_arn).await?.key, &grant.terms);
+
     let mut conditions = conditions(terms);
     conditions.retain(|(name, _)| *name == "kms:grantconstrainttype");
     let permission = Permission {
         context: terms.constraints.as_ref().and_then(Constraints::context),
         ..Permission::with(&conditions)
     };
+
     // The grant decides who may retire it; a key policy can only deny.
     let grantee_may = terms.operations.iter().any(|operation| operation == "RetireGrant");
     let [grantee, retiring] = [
@@ -343,6 +357,7 @@ pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Outpu
     let allowed = [grantee.filter(|_| grantee_may), retiring, Some(&terms.issuing_account)];
     let best = allowed.into_iter().flatten().map(|name| request.matches_caller(name, &grant)).max();
     let closeness = best.unwrap_or_default();
+
     ensure(closeness != PrincipalMatch::None, || {
         let name = input.key_id.as_deref().unwrap_or("*");
         request.denied(name, "because the grant does not allow it")
@@ -351,6 +366,7 @@ pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Outpu
         request.authorize_account(&key.arn, Some(&key), permission)?;
     }
     request.authorize_granted(&key, permission, closeness)?;
+
     request.call.record_additional("grantId", &grant.id);
     remove(request, &key, &grant, input.dry_run).await
 }

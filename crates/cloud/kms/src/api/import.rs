@@ -49,12 +49,14 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
         [("kms:wrappingalgorithm", algorithm.name()), ("kms:wrappingkeyspec", spec.name())];
     let key = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     require_importable(&key)?;
+
     mechanisms::unwrapping(algorithm)?;
     let direct = matches!(algorithm, WrappingAlgorithm::OaepSha1 | WrappingAlgorithm::OaepSha256);
     let too_large = key.spec.is_rsa() || (key.spec, spec) == (Spec::P521, Spec::Rsa2048);
     ensure(spec.is_rsa() && !(direct && too_large), || {
         unsupported(format!("{algorithm} with {spec} cannot wrap a key of spec {}.", key.spec))
     })?;
+
     request.kms.rsa_generation_rate.admit(request.call.caller)?;
     let quota = request.object_quota(&key);
     let pair = request.kms.generate(&key, quota, spec, &[AttributeType::Unwrap]).await?;
@@ -85,17 +87,20 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
 
 pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Output> {
     let model = input.expiration_model.unwrap_or(ExpirationModel::Expires);
-    // Rounded up, so that no material outlasts the limit in a policy.
+    // The time is rounded up to a second, so that no material outlasts a policy's limit on
+    // `kms:ValidTo`.
     let seconds = input
         .valid_to
         .map(|time| Timestamp(time.0 + Duration::from_millis(999)).seconds().to_string());
     let mut conditions = vec![("kms:expirationmodel", model.name())];
     conditions.extend(seconds.as_deref().map(|seconds| ("kms:validto", seconds)));
+
     let key = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
     require_importable(&key)?;
     let valid_to = expiry(model, input.valid_to)?;
 
-    // The key's own HSM object can expire or be deleted between the two steps. The second attempt creates one.
+    // If the key already has this material, `unwrap` creates no HSM object. The existing object can
+    // expire or be deleted before `store` runs, and the second attempt then creates a new one.
     for _ in 0..2 {
         let mut material = Material { valid_to, ..unwrap(request, &key, &input).await? };
         material.description = input.key_material_description.as_deref().map(Into::into);
@@ -108,7 +113,8 @@ pub(super) async fn import(request: &Request<'_>, input: Import) -> Result<Outpu
     ))
 }
 
-/// Returns `None`, and changes nothing, if neither the material nor the key has the HSM object.
+/// Stores imported material in the key, and commits. Returns `None`, and changes nothing, if
+/// `material` has no HSM object and the key no longer has one for it either.
 async fn store(
     request: &Request<'_>,
     key: &Key,
@@ -124,6 +130,7 @@ async fn store(
         if material.object.is_none() && !has_object(&mut key, &material.id) {
             return Ok(None);
         }
+
         let result = json!({ "KeyId": key.arn(), "KeyMaterialId": material.id });
         install(&mut tx, &mut key, material).await?;
         request.commit(tx, result).await.map(Some)
@@ -142,7 +149,8 @@ fn expiry(model: ExpirationModel, valid_to: Option<Timestamp>) -> Result<Option<
     }))
 }
 
-/// Material that the key has already gets no HSM object.
+/// Unwraps the material of an import request in the HSM. If the key already has this material, no
+/// new object is stored, and the result has no `object`.
 async fn unwrap(request: &Request<'_>, key: &Key, input: &Import) -> Result<Material> {
     let kms = request.kms;
     // The token may have been issued by another front end a moment ago.
@@ -161,8 +169,9 @@ async fn unwrap(request: &Request<'_>, key: &Key, input: &Import) -> Result<Mate
     ensure(UnixMillis::now() < valid_to, || {
         Error::new(Code::ExpiredImportTokenException, "The import token has expired.")
     })?;
+
     let mut functions = keys::functions(key.spec, key.usage).to_vec();
-    // A secret key's fingerprint is a MAC.
+    // A secret key's fingerprint is a MAC, so the key must be allowed to sign.
     functions.extend((key.spec == Spec::Symmetric).then_some(AttributeType::Sign));
     let template = keys::template(key.spec, &functions, &key.arn());
     let (mechanism, spec) = (mechanisms::unwrapping(algorithm)?, key.spec);
@@ -173,12 +182,15 @@ async fn unwrap(request: &Request<'_>, key: &Key, input: &Import) -> Result<Mate
             keys::unwrap(client, by, mechanism, &wrapped, spec, template)
         })
     };
-    // A session key shows which material this is, and takes no room in the cluster.
+
+    // The material is first unwrapped as a session key. That reveals its fingerprint without using
+    // any of the cluster's capacity.
     let (examine, session) = (unwrap.clone(), template.clone().token(false));
     let examined = kms.hsms.call(&location, move |client| examine(client, session)).await?;
     let id = material_id(key, &examined.fingerprint.unwrap_or_default());
     let material = Material { id, ..Material::default() };
     check_import(&mut stored, &material, input)?;
+
     if has_object(&mut stored, &material.id) {
         return Ok(material);
     }
@@ -199,6 +211,7 @@ fn check_import(key: &mut Key, material: &Material, input: &Import) -> Result<()
         let message = "The key material does not match the ImportType or the KeyMaterialId.";
         Error::new(Code::IncorrectKeyMaterialException, message)
     })?;
+
     if !new || first {
         return Ok(());
     }
@@ -219,10 +232,11 @@ async fn install(tx: &mut Transaction, key: &mut Key, material: Material) -> Res
     if material.object.is_some() {
         storage::adopt(tx, &material).await?;
     }
+
     key.enabled |= key.state() == KeyState::PendingImport;
     let known = key.all_materials().find(|known| known.id == material.id);
     if let Some(known) = known {
-        // Other front ends may be using the present HSM object, so the duplicate is dropped.
+        // Other front ends may be using the existing HSM object, so the new duplicate is destroyed.
         match (&known.object, material.object) {
             (Some(_), Some(duplicate)) => {
                 storage::dispose(tx, duplicate, UnixMillis::now()).await?;
@@ -237,14 +251,17 @@ async fn install(tx: &mut Transaction, key: &mut Key, material: Material) -> Res
     } else {
         key.pending_material = Some(material);
     }
+
     storage::save_shared(tx, key).await
 }
 
 pub(super) async fn delete(request: &Request<'_>, input: Delete) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
     key.require_origin(&[Origin::External])?;
+
     let mut tx = request.begin(request.account(), storage::reads(&key)).await?;
     let mut key = storage::reload(&mut tx, &key).await?;
+
     let current = key.materials.last().map(|material| material.id.clone());
     let id = input.key_material_id.map(|id| id.0).or(current);
     if let Some(id) = &id {

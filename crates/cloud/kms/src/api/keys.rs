@@ -51,6 +51,7 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
     if given.has_material() {
         request.call.record_parameters(&input);
     }
+
     let bypass = input.bypass_policy_lockout_safety_check;
     let policy_given = input.policy.is_some();
     let xks_key_id = input.xks_key_id.as_deref().map(str::to_owned);
@@ -65,6 +66,7 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
         "multiRegion": false,
         "origin": key.origin,
     }));
+
     authorize_creation(request, &mut key, bypass, policy_given).await?;
     let outer = match (&key.store, xks_key_id) {
         (Some(store), Some(id)) => {
@@ -73,9 +75,11 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
         (Some(store), None) => stores::check_ready_for_keys(request, store).await.map(|()| None)?,
         (None, _) => None,
     };
+
     let kms = request.kms;
     let quota = request.call.caller.quota(Quota::Keys, kms.quotas.keys);
     Box::pin(storage::admit(request.call, &kms.database, &key, outer.as_ref(), quota)).await?;
+
     if let Some(material) = &material {
         key.materials.push(Box::pin(kms.load_material(&key, material)).await?);
     } else if key.origin != Origin::External {
@@ -84,19 +88,22 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
         }
         key.materials.push(kms.generate_material(&key, request.object_quota(&key)).await?);
     }
+
     let mut result = json!({ "KeyMetadata": metadata::describe(kms, &key).await? });
     if let Some(outer) = &outer {
         result["KeyMetadata"]["XksKeyConfiguration"] = outer.configuration();
     }
     request.call.record_resource(&key.arn());
     request.call.record_result(&result);
+
     let object = key.materials.first().and_then(|it| it.object.clone());
     let store = Box::pin(store(request, key, outer, quota, given.has_id()));
     kms.storing(request.account(), object, store).await?;
     request.reply(result)
 }
 
-/// Commits a new key, whose material exists, with the call's event.
+/// Commits a new key together with the call's event. The key's material must already be in its
+/// cluster.
 async fn store(
     request: &Request<'_>,
     mut key: Key,
@@ -133,7 +140,8 @@ async fn store(
     request.call.commit(tx).await
 }
 
-/// Another account can ask for the same id.
+/// Begins the transaction for a key with a caller-chosen id, and checks that the id is free. The id
+/// is locked too, because another account can ask for the same one.
 async fn begin_with_free_id(request: &Request<'_>, key: &Key, reads: Reads) -> Result<Transaction> {
     let mut tx = request.begin(&key.account, reads).await?;
     tx.lock(&key.id());
@@ -153,6 +161,7 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
     let origin = input.origin.unwrap_or(Origin::Kms);
     let store = input.custom_key_store_id.map(|id| id.0);
     let multi_region = input.multi_region == Some(true);
+
     valid(new.and(old).is_none(), "Specify KeySpec or CustomerMasterKeySpec, not both.")?;
     supported(spec.kind().is_some(), &format!("KeySpec {spec} is not supported."))?;
     valid(
@@ -171,7 +180,7 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
         input.xks_key_id.is_some() == (origin == Origin::Xks),
         "XksKeyId and the Origin EXTERNAL_KEY_STORE require each other.",
     )?;
-    // A server would take `.` and `..` for steps in the path.
+    // The id becomes part of a URL's path, where `.` and `..` have a special meaning.
     valid(
         input
             .xks_key_id
@@ -187,6 +196,7 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
         origin != Origin::External || usage != Usage::Encapsulate,
         "ML-KEM key material cannot be imported.",
     )?;
+
     let (account, region) = (request.account(), request.call.region);
     Ok(Key {
         id: if multi_region { ids::hex("mrk-", 32) } else { ids::uuid() },
@@ -202,7 +212,8 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
     })
 }
 
-/// The checks that `CreateKey` and `ReplicateKey` share. Binds the policy's principals.
+/// Runs the authorization that `CreateKey` and `ReplicateKey` share. If the request has a policy,
+/// this also validates it, and stores the unique ids of its principals in `key`.
 pub(super) async fn authorize_creation(
     request: &Request<'_>,
     key: &mut Key,
@@ -215,12 +226,14 @@ pub(super) async fn authorize_creation(
         request_tags: Some(&key.tags),
         ..Permission::with(conditions)
     };
+
     request.authorize_account("*", Some(key), permission("kms:CreateKey"))?;
     if !key.tags.is_empty() {
-        // The permission to tag a new key cannot rest on the tags that it is about to get.
+        // A condition on resource tags must not be satisfied by the very tags that are being added.
         let untagged = Key { tags: Tags::new(), ..key.clone() };
         request.authorize_account(&key.arn(), Some(&untagged), permission("kms:TagResource"))?;
     }
+
     if policy_given {
         key.principal_ids = request.check_policy(key, &key.policy, bypass == Some(true)).await?;
     }
@@ -238,6 +251,7 @@ pub(super) async fn public_key(request: &Request<'_>, input: Describe) -> Result
     let key = request.admit(found, Permission::default(), &input.grant_tokens).await?;
     key.require_enabled().inspect_err(|_| request.record_refusal(&key))?;
     ensure(key.spec.pair().is_some(), || unsupported(format!("{} is not asymmetric.", key.arn)))?;
+
     request.reply(json!({
         "KeyId": key.arn,
         "PublicKey": key.current_material()?.public_key,
@@ -251,6 +265,7 @@ pub(super) async fn public_key(request: &Request<'_>, input: Describe) -> Result
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let page = page(&input.marker, input.limit, 100, 1000)?;
     request.authorize_operation()?;
+
     let own = input.resource_owners.is_none_or(|owners| owners.contains(&Owner::Own));
     let limit = if own { page.limit + 1 } else { 0 };
     let ids = request.kms.database.search::<Key>(&request.scope(), &page.after, &[], limit).await?;

@@ -27,7 +27,8 @@ pub(super) async fn disable(request: &Request<'_>, input: Named) -> Result<Outpu
     set_enabled(request, &key, false).await
 }
 
-/// Authorizes an operation that a policy can refuse while the key is in use.
+/// Authorizes `DisableKey` or `ScheduleKeyDeletion`. It adds the condition key with the days since
+/// the key's last use, so that a policy can protect a key that is still in use.
 async fn key_to_withdraw(
     request: &Request<'_>,
     name: &str,
@@ -54,17 +55,19 @@ pub(super) async fn schedule_deletion(request: &Request<'_>, input: Schedule) ->
     let window_days = input.pending_window_in_days.map_or(30, |days| days.0);
     let conditions = [("kms:schedulekeydeletionpendingwindowindays", &*window_days.to_string())];
     let key = key_to_withdraw(request, &input.key_id, &conditions).await?;
+
     let lag = request.kms.hsms.control_plane(|it| it.clock_lag()).await?;
     let change = |key: &mut Key| {
         key.require_not_deleting()?;
         key.enabled = false;
         key.deletion = Some(Deletion { window_days, at: None });
         key.start_deletion_window(UnixMillis::now());
-        // A slow clock must not shorten the waiting period.
+        // Add the known lag of this clock, so that a slow clock cannot shorten the waiting period.
         key.deletion = key.deletion.map(|it| Deletion { at: it.at.map(|at| at + lag), ..it });
         Ok(())
     };
     let (tx, key) = request.stage(&key, change).await?;
+
     key.store.iter().for_each(|id| request.call.record_additional("customKeyStoreId", id));
     let result = json!({
         "KeyId": key.arn(),

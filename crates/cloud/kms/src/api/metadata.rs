@@ -1,4 +1,4 @@
-//! The `KeyMetadata` structure.
+//! Builds the `KeyMetadata` structure that `DescribeKey`, `CreateKey` and other operations return.
 
 use casemate_aws_wire::{Region, Result, Timestamp, UnixMillis};
 use serde_json::{Value, json};
@@ -14,6 +14,7 @@ pub(super) async fn describe(kms: &Kms, key: &Key) -> Result<Value> {
         Some(id) => (kms.hsms.store(id).await?, None),
         None => (None, None),
     };
+
     let member = |region: &Region| json!({ "Arn": key.arn_in(region), "Region": region });
     let regions = key.regions.as_ref().map(|regions| {
         json!({
@@ -22,10 +23,12 @@ pub(super) async fn describe(kms: &Kms, key: &Key) -> Result<Value> {
             "ReplicaKeys": regions.replicas.iter().map(member).collect::<Value>(),
         })
     });
+
     let current = key.materials.last();
     let earliest_expiry =
         key.materials.iter().min_by_key(|it| it.valid_to.unwrap_or(UnixMillis::MAX));
     let waiting_for_replicas = key.deletion.filter(|deletion| deletion.at.is_none());
+
     Ok(json!({
         "AWSAccountId": key.account,
         "KeyId": key.id,

@@ -1,4 +1,8 @@
-//! The table of operations.
+//! The table of KMS operations, and the dispatch of a call to its handler.
+//!
+//! Each row declares an operation's name, the resource on which it is authorized (`Target`), the
+//! keys that it can name (`Reach`), whether it writes (`Effect`), the keys for which a grant can
+//! include it (`Grantable`), and its handler. The submodules hold the handlers.
 
 mod access;
 mod agreement;
@@ -130,7 +134,8 @@ operations! {
     VerifyMac                           Key     Any          Read    Mac         signing::verify_mac;
 }
 
-/// Operations that AWS lacks. Each is authorized as the nearest action that AWS has.
+/// Operations that only the console can call, and that AWS does not have. Each is authorized as the
+/// closest action that AWS has.
 const CONSOLE_OPERATIONS: &[Operation] = &[
     Operation {
         name: "ListKeyAccess",
@@ -187,7 +192,8 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
     },
 ];
 
-/// Every action that AWS defines for KMS. `ReEncrypt` is authorized as two actions of other names.
+/// Every IAM action that AWS defines for KMS. `ReEncrypt` is not among them, because it is
+/// authorized as `ReEncryptFrom` and `ReEncryptTo`.
 #[must_use]
 pub fn actions() -> Vec<&'static str> {
     let operations = OPERATIONS.iter().filter(|row| row.name != "ReEncrypt").map(|row| row.action);
@@ -201,7 +207,8 @@ fn find(name: &str, for_console: bool) -> Option<&'static Operation> {
     OPERATIONS.iter().chain(extra).find(|row| row.name == name)
 }
 
-/// Whether a grant on `key` can name `operation`. It names the two sides of `ReEncrypt` apart.
+/// Whether a grant on `key` can include `operation`. Grants name `ReEncryptFrom` and `ReEncryptTo`
+/// instead of `ReEncrypt`.
 fn is_grantable(operation: &str, key: &Key) -> bool {
     let name = match operation {
         "ReEncrypt" => return false,

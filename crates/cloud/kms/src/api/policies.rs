@@ -54,6 +54,7 @@ pub(super) async fn get(request: &Request<'_>, input: Get) -> Result<Output> {
     request.reply(json!({ "Policy": as_shown(request, &key).await?, "PolicyName": NAME }))
 }
 
+/// The key's policy as `GetKeyPolicy` shows it: a deleted user or role appears as its unique id.
 async fn as_shown(request: &Request<'_>, key: &Key) -> Result<String> {
     let deleted = principals::deleted(&request.kms.database, &key.principal_ids).await?;
     Ok(deleted.substitute_in(&key.policy))
@@ -92,10 +93,13 @@ pub(super) async fn put(request: &Request<'_>, input: Put) -> Result<Output> {
     let defaults = json!({ "bypassPolicyLockoutSafetyCheck": false, "policyName": "default" });
     request.call.record_defaults(defaults);
     let (key, ids) = check_put(request, &input).await?;
-    // The update fails if the policy changes after this check.
+
+    // The console sends the policy that its user has seen, so that a concurrent edit is not
+    // overwritten. If the policy changes after this check, `update` fails.
     if let Some(replaced) = request.call.origin.replaced_policy {
         ensure(replaced == as_shown(request, &key).await?, changed_meanwhile)?;
     }
+
     request.call.note_replaced_policy(&key.policy, &input.policy);
     let change = |key: &mut Key| {
         (key.policy, key.principal_ids) = (input.policy.0, ids);

@@ -6,7 +6,7 @@ use super::{OPERATIONS, Operation};
 use crate::model::grant::Grantable;
 use crate::request::Reach;
 
-/// Operations, and one way in which they differ from AWS.
+/// Each entry lists operations, separated by spaces, and one way in which they differ from AWS.
 const DIFFERENCES: &[(&str, &str)] = &[
     (
         "ConnectCustomKeyStore",
@@ -58,6 +58,7 @@ fn the_page_lists_every_operation() {
          | operation | writes | `readOnly` | cross-account | in a grant | differences |\n\
          | --- | --- | --- | --- | --- | --- |\n",
     );
+
     for operation in OPERATIONS {
         let applies = |names: &str| names.split(' ').any(|name| name == operation.name);
         let notes: Vec<_> = DIFFERENCES.iter().filter(|it| applies(it.0)).map(|it| it.1).collect();
@@ -70,6 +71,7 @@ fn the_page_lists_every_operation() {
             "| `{name}` | {writes} | `{read_only}` | {cross_account} | {in_grant} | {notes} |\n"
         );
     }
+
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/kms.md");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).unwrap();

@@ -1,4 +1,4 @@
-//! Multi-Region keys.
+//! The operations on multi-Region keys: `ReplicateKey` and `UpdatePrimaryRegion`.
 
 use casemate_aws_wire::{Code, Error, Output, Region, Result, validate};
 use casemate_iam::{Call, Quota};
@@ -25,7 +25,8 @@ input! {
     struct UpdatePrimary { key_id: KeyId, primary_region: Text<1, 32> }
 }
 
-/// The same call as if it were made in `region`, for the permissions that it needs there.
+/// Returns the call as if it were made in `region`, in order to check the permissions that it needs
+/// there. `member` names the request's member in a validation error.
 fn call_in<'a>(call: &'a Call<'a>, member: &str, region: &'a Region) -> Result<Call<'a>> {
     let rule = format_args!("be a region name, which has {}", validate::REGION_RULE);
     validate::require(member, validate::is_region(region), rule)?;
@@ -41,17 +42,20 @@ fn regions_of_primary(key: &Key) -> Result<Regions> {
 pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result<Output> {
     let region = &Region::new(&input.replica_region);
     let there = Request { call: &call_in(request.call, "replicaRegion", region)?, ..*request };
-    // No call could reach a replica there, and it would keep the primary key from being deleted.
+    // A replica in a region that is not served could not be reached or deleted, and would then
+    // block the deletion of the primary key.
     validate::require(
         "replicaRegion",
         request.kms.hsms.serves(region),
         "be a region that this installation serves",
     )?;
+
     request
         .call
         .record_defaults(json!({ "bypassPolicyLockoutSafetyCheck": false, "description": "" }));
     let conditions = [("kms:replicaregion", region.as_str())];
     let primary = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
+
     let (bypass, policy_given) = (input.bypass_policy_lockout_safety_check, input.policy.is_some());
     let mut replica = Key {
         id: primary.id.clone(),
@@ -75,11 +79,13 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
     ensure(regions.replicas.len() <= REPLICAS_MAX, || {
         limit_exceeded(format!("A KMS key has at most {REPLICAS_MAX} replicas."))
     })?;
+
     primary.regions = Some(regions);
     let quota = request.call.caller.quota(Quota::Keys, request.kms.quotas.keys);
     storage::insert(&mut tx, &mut replica, quota).await?;
     storage::save_shared(&mut tx, &mut primary).await?;
     let replica = storage::reload(&mut tx, &replica).await?;
+
     request.call.record_resource(&replica.arn());
     let result = json!({
         "ReplicaKeyMetadata": metadata::describe(request.kms, &replica).await?,
@@ -105,6 +111,7 @@ pub(super) async fn update_primary(request: &Request<'_>, input: UpdatePrimary) 
     ensure(regions.replicas.remove(region), || {
         unsupported(format!("{} is not a replica key.", new.arn))
     })?;
+
     regions.replicas.insert(std::mem::replace(&mut regions.primary, region.clone()));
     old.regions = Some(regions);
     storage::save_shared(&mut tx, &mut old).await?;

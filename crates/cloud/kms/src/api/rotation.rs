@@ -73,6 +73,7 @@ pub(super) async fn status(request: &Request<'_>, input: Named) -> Result<Output
 pub(super) async fn on_demand(request: &Request<'_>, input: Named) -> Result<Output> {
     let key = request.key(&input.key_id).await?;
     require_rotatable(&key, &[Origin::Kms, Origin::External])?;
+
     let quota = request.object_quota(&key);
     let material = request.kms.next_material(&key, quota, RotationType::OnDemand).await?;
     let object = material.as_ref().and_then(|it| it.object.clone());
@@ -89,6 +90,7 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let page = page(&input.marker, input.limit, 100, 1000)?;
     let key = request.key(&input.key_id).await?;
     let pending = pending_state(request.kms, &key).await?;
+
     let all = input.include_key_material == Some(Include::All);
     let materials = (1..).zip(key.materials.iter().chain(&key.pending_material));
     let entries = materials.filter(|(_, it)| all || it.rotated.is_some()).map(|(number, it)| {

@@ -8,7 +8,8 @@ const KEYS: ResourceType = ResourceType { name: "keys", form: "arn:aws:kms:R:DDD
 const ALIASES: ResourceType =
     ResourceType { name: "aliases", form: "arn:aws:kms:R:DDDDDDDDDDDD:alias/N" };
 
-/// The actions of KMS, IAM and STS.
+/// Every action of KMS, IAM and STS, with the types of resource to which it applies. Policy
+/// validation uses this to warn of statements that can never match.
 #[must_use]
 pub fn action_scopes() -> Vec<ActionScope> {
     let scope = |action: &str| {

@@ -13,7 +13,8 @@ use crate::state::LoadedKey;
 use crate::wire::{Marker, Text, input};
 
 const PAGE_KEYS: usize = 25;
-/// Bounds the work for a caller from whom most matches are hidden.
+/// The most matches that one call examines. This bounds the work if the caller may not see most of
+/// them.
 const CANDIDATES_MAX: usize = 8 * PAGE_KEYS;
 const WORDS_MAX: usize = 8;
 
@@ -21,7 +22,7 @@ input! {
     struct Search { query: Text<0, 256>, state: Option<KeyState>, marker: Marker }
 }
 
-/// A word that is an ARN stands for the key or alias that it names.
+/// Splits a query into lower-case words. An ARN is reduced to the key id or alias name in it.
 fn words(query: &str) -> Vec<String> {
     let word = |word: &str| {
         let resource = casemate_aws_wire::Arn::parse(word).map(|arn| arn.resource);
@@ -39,8 +40,10 @@ pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output>
         words.len() <= WORDS_MAX,
         format!("have at most {WORDS_MAX} words"),
     )?;
+
     let (database, scope) = (&request.kms.database, request.scope());
-    // An entry has the key's own state, and not that of its key store.
+    // Search entries have only the key's own state. `Unavailable` depends on the key's store, so
+    // `entry` filters for that state later.
     let stored_state = input.state.filter(|it| *it != KeyState::Unavailable);
     let wanted: Vec<_> = words.iter().cloned().chain(stored_state.map(state_word)).collect();
     let after = input.marker.as_deref().unwrap_or_default();
@@ -55,7 +58,8 @@ pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output>
                 Some(key) => entry(request, &key, &input, &words, aliases).await?,
                 None => None,
             };
-            // Only a visible key makes another page, or that page would reveal a hidden match.
+            // Only a visible match may cause a next page. Otherwise the marker would reveal that a
+            // hidden key matches.
             if entry.is_some() && keys.len() == PAGE_KEYS {
                 more = true;
                 break 'candidates;
@@ -72,6 +76,8 @@ pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output>
     request.reply(json!({ "Keys": keys, "NextMarker": marker, "TotalKeys": total }))
 }
 
+/// Returns the key's row, or `None` unless the parts of the key that the caller may read match the
+/// search.
 async fn entry(
     request: &Request<'_>,
     key: &LoadedKey,
@@ -84,6 +90,7 @@ async fn entry(
     if !words.iter().all(|word| text.contains(word)) || (input.state.is_some() && !readable) {
         return Ok(None);
     }
+
     let metadata = if readable { metadata::describe(request.kms, key).await? } else { Value::Null };
     if input.state.is_some_and(|state| metadata["KeyState"] != state.name()) {
         return Ok(None);

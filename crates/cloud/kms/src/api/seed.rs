@@ -20,7 +20,7 @@ fn named<T: DeserializeOwned>(what: &str, name: &str) -> Result<T> {
     value.ok_or_else(|| Error::validation(format!("{name} is not a {what}")))
 }
 
-/// Whether a ciphertext can name this id.
+/// Whether `id` is a key id in lower case. A ciphertext's header can encode only such ids.
 pub(super) fn is_key_id(id: &str) -> bool {
     let (digits, lengths) =
         id.strip_prefix("mrk-").map_or((id, &[8, 4, 4, 4, 12][..]), |digits| (digits, &[32]));
@@ -33,6 +33,7 @@ fn new_key(arn: &str, spec: &str, usage: &str) -> Result<Key> {
     let (spec, usage): (Spec, Usage) = (named("KeySpec", spec)?, named("KeyUsage", usage)?);
     let arn = Arn::parse(arn).ok_or_else(|| Error::validation("the ARN is invalid"))?;
     let id = arn.resource.strip_prefix("key/").unwrap_or_default();
+
     valid(is_key_id(id), "an id is a lower-case UUID, or mrk- and 32 hexadecimal digits")?;
     valid(
         !spec.algorithms(usage).is_empty(),
@@ -42,6 +43,7 @@ fn new_key(arn: &str, spec: &str, usage: &str) -> Result<Key> {
         spec.kind().is_some() && usage != Usage::Encapsulate,
         &format!("{spec} keys cannot be seeded"),
     )?;
+
     let account = AccountId::new(arn.account);
     let region = Region::new(arn.region);
     let regions = Regions { primary: region.clone(), replicas: [].into() };
@@ -60,8 +62,10 @@ impl Kms {
         new_key(arn, spec, usage).map(drop)
     }
 
-    /// Creates a key with the default policy, unless it exists with this material, and returns
-    /// whether it did. `material` is a secret key's bytes, or PKCS#8.
+    /// Creates a key with the given material and the default policy.
+    ///
+    /// `material` is a secret key's bytes, or PKCS#8. Returns false if the key already exists with
+    /// this material, and fails if it exists with another spec, usage or material.
     pub async fn seed(
         &self,
         arn: &str,
@@ -71,6 +75,7 @@ impl Kms {
     ) -> Result<bool> {
         let mut key = new_key(arn, spec, usage)?;
         let mut material = self.load_material(&key, material).await?;
+
         let mut tx = self.database.begin().await?;
         if let Some(existing) = tx.get::<Key>(&key.id()).await? {
             let same = (existing.spec, existing.usage) == (key.spec, key.usage)
@@ -80,6 +85,7 @@ impl Kms {
             let differs = || Error::validation("it exists with another spec, usage or material");
             return ensure(same, differs).map(|()| false);
         }
+
         storage::adopt(&mut tx, &material).await?;
         key.materials.push(material);
         storage::insert(&mut tx, &mut key, self.quotas.keys).await?;
@@ -87,12 +93,14 @@ impl Kms {
         Ok(true)
     }
 
-    /// The material's id derives from its value, as an imported one's does.
+    /// Loads plaintext material into a service cluster. As for imported material, the material's id
+    /// is derived from its value.
     pub(super) async fn load_material(&self, key: &Key, value: &Secret) -> Result<Material> {
         let mut functions = keys::functions(key.spec, key.usage).to_vec();
-        // A secret key's fingerprint is a MAC.
+        // A secret key's fingerprint is a MAC, so the key must be allowed to sign.
         functions.extend((key.spec == Spec::Symmetric).then_some(AttributeType::Sign));
         let template = keys::template(key.spec, &functions, &key.arn());
+
         let (spec, value) = (key.spec, std::sync::Arc::new(Secret::from_slice(value.expose())));
         let load = move |client: &Client, template| {
             let mechanism = MechanismType::AesKeyWrapKwp;
@@ -106,6 +114,7 @@ impl Kms {
                     error.refusal().map_or(error, |_| Refusal::WrappedKeyInvalid.into())
                 })
         };
+
         let location = self.hsms.service_locations().await?.swap_remove(0);
         self.create_material(key, ObjectQuota::NONE, location, template, load).await.map_err(
             |error| match error.code {

@@ -38,7 +38,8 @@ input! {
     }
 }
 
-/// The digest for an algorithm with a hash, and otherwise the message.
+/// Returns the bytes to sign or verify: the digest if the algorithm signs one, and otherwise the
+/// message.
 fn signed_bytes(algorithm: Algorithm, kind: MessageType, message: &[u8]) -> Result<Vec<u8>> {
     let hashed = |hash| digest::hash(hash, message).as_ref().to_vec();
     let require_length = |length| {
@@ -83,6 +84,7 @@ async fn prepare(
 pub(super) async fn sign(request: &Request<'_>, input: Signing) -> Result<Output> {
     let ((key, kind, data), algorithm) =
         (prepare(request, &input).await?, input.signing_algorithm.0);
+
     let mechanism = match kind {
         MessageType::ExternalMu => MechanismType::MlDsaExternalMu.into(),
         _ => mechanisms::of(algorithm)?,
@@ -96,6 +98,7 @@ pub(super) async fn sign(request: &Request<'_>, input: Signing) -> Result<Output
     if algorithm.is_ecdsa() {
         signature = ecdsa_signature_to_der(&signature).map_err(Error::internal)?.into();
     }
+
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("Signature", Bytes(&signature)),
@@ -109,9 +112,11 @@ pub(super) async fn verify(request: &Request<'_>, input: Signing) -> Result<Outp
         input.signature.as_ref().ok_or_else(|| Error::validation("Signature is required."))?;
     let ((key, kind, data), algorithm) =
         (prepare(request, &input).await?, input.signing_algorithm.0);
+
     let spki = &key.current_material()?.public_key;
     public_key::verify(spki, key.spec, algorithm, kind, &data, signature)
         .ok_or_else(|| Error::new(Code::KMSInvalidSignatureException, ""))?;
+
     let fields = [
         ("KeyId", Str(&key.arn)),
         ("SignatureValid", True),
@@ -135,6 +140,7 @@ pub(super) async fn generate_mac(request: &Request<'_>, input: Mac) -> Result<Ou
         .hsms
         .with_key(object, |hsm, key| async move { hsm.sign(&key, mechanism, message).await });
     let mac = mac.await?;
+
     let fields =
         [("KeyId", Str(&key.arn)), ("Mac", Bytes(&mac)), ("MacAlgorithm", Str(algorithm.name()))];
     request.reply_used(&key, &fields)
@@ -150,6 +156,7 @@ pub(super) async fn verify_mac(request: &Request<'_>, mut input: Mac) -> Result<
         .hsms
         .with_key(object, |hsm, key| async move { hsm.verify(&key, mechanism, message, mac).await })
         .await?;
+
     let fields =
         [("KeyId", Str(&key.arn)), ("MacValid", True), ("MacAlgorithm", Str(algorithm.name()))];
     request.reply_used(&key, &fields)

@@ -56,12 +56,12 @@ input! {
     }
 }
 
-/// Which kinds of members a request has.
+/// Which groups of members a request has, in order to check them against the store's type.
 struct Given<'a> {
     cluster: bool,
     proxy: bool,
     connectivity: Option<Connectivity>,
-    /// An empty name stands for none.
+    /// The name of a VPC endpoint service. An empty name counts as absent.
     vpc_service: &'a str,
 }
 
@@ -140,7 +140,8 @@ pub(super) fn require_state(
     })
 }
 
-/// For a store that is new or has a new name.
+/// Checks that no other store of either type has this name, and that a new store fits the account's
+/// quota.
 pub(super) async fn check_name_and_quota(
     request: &Request<'_>,
     tx: &mut Transaction,
@@ -151,11 +152,13 @@ pub(super) async fn check_name_and_quota(
     let mut others = Vec::new();
     others.extend(tx.list::<Store>(&scope).await?.into_iter().map(|it| (it.id, it.name)));
     others.extend(tx.list::<ExternalStore>(&scope).await?.into_iter().map(|it| (it.id, it.name)));
+
     let is_new = others.iter().all(|(other, _)| other != id);
     ensure(others.iter().all(|(other, taken)| other == id || taken != name), || {
         let message = "Another custom key store has this name.";
         Error::new(Code::CustomKeyStoreNameInUseException, message)
     })?;
+
     let quota =
         request.call.caller.quota(Quota::CustomKeyStores, request.kms.quotas.custom_key_stores);
     ensure(!is_new || others.len() < quota, || {

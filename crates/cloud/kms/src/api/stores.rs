@@ -1,5 +1,5 @@
-//! Custom key stores that keep KMS keys in the customer's own cluster. A call that concerns an
-//! external key store is passed on.
+//! The operations on custom key stores that keep KMS keys in the customer's own CloudHSM cluster. A
+//! call for an external key store is authorized here, and then passed to `external_stores`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +48,8 @@ pub(super) async fn check_ready_for_keys(request: &Request<'_>, id: &str) -> Res
     redundant_cluster(request, &connected(request, id).await?.cluster_id).await.map(drop)
 }
 
-/// The caller's cluster, if it is active with HSMs in at least two zones.
+/// Describes the caller's cluster `id`. Fails unless the cluster is active, with HSMs in at least
+/// two zones.
 async fn redundant_cluster(request: &Request<'_>, id: &str) -> Result<CustomerCluster> {
     let account = request.account().clone();
     let region = request.call.region.clone();
@@ -72,7 +73,7 @@ async fn encrypt(request: &Request<'_>, store_id: &str, password: &Password) -> 
     Ok(request.kms.secrets.encrypt(store_id, &Secret::from_slice(password.0.as_bytes())).await?)
 }
 
-/// Saves a store whose name or cluster may be new.
+/// Saves a store and commits, unless another store has the same name or uses a related cluster.
 async fn save_unique(request: &Request<'_>, mut tx: Transaction, store: &Store) -> Result<()> {
     let others = tx.list::<Store>(&request.scope()).await?;
     check_name_and_quota(request, &mut tx, &store.id, &store.name).await?;
@@ -107,6 +108,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     if input.custom_key_store_type == Some(StoreType::External) {
         return external_stores::create(request, input).await;
     }
+
     input.check_type(StoreType::CloudHsm)?;
     let (Some(cluster_id), Some(trust_anchor), Some(password)) =
         (input.cloud_hsm_cluster_id, input.trust_anchor_certificate, input.key_store_password)
@@ -115,12 +117,15 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
             "CloudHsmClusterId, TrustAnchorCertificate and KeyStorePassword are required.",
         ));
     };
+
     let cluster = redundant_cluster(request, &cluster_id).await?;
     ensure(same_certificate(&trust_anchor, &cluster.trust_anchor), || {
         Error::new(Code::IncorrectTrustAnchorException, "This is not the cluster's trust anchor.")
     })?;
+
     let name = input.custom_key_store_name.0;
     let existing = request.kms.database.list::<Store>(&request.scope()).await?;
+    // A retry of a call that has succeeded returns the store that it created.
     let retried = |store: &&Store| {
         (&store.name, &store.cluster_id, store.state)
             == (&name, &cluster_id.0, ConnectionState::Disconnected)
@@ -128,6 +133,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
     if let Some(store) = existing.iter().find(retried) {
         return request.reply(json!({ "CustomKeyStoreId": store.id }));
     }
+
     let id = ids::hex("cks-", 17);
     let store = Store {
         password: encrypt(request, &id, &password).await?,
@@ -143,6 +149,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         state: ConnectionState::Disconnected,
         error_code: None,
     };
+
     request.call.record_defaults(json!({ "clusterId": store.cluster_id }));
     request.call.record_response(&json!({ "customKeyStoreId": store.id }));
     save_unique(request, begin(request, &store.id).await?, &store).await?;
@@ -154,6 +161,7 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
     if external_stores::exists(request, &input.custom_key_store_id).await? {
         return external_stores::update(request, input).await;
     }
+
     let members_fit = input.check_type(StoreType::CloudHsm);
     let (id, mut cluster, mut password) = (&input.custom_key_store_id, None, None);
     if let Some(cluster_id) = input.cloud_hsm_cluster_id {
@@ -162,6 +170,7 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
     if let Some(given) = &input.key_store_password {
         password = Some(encrypt(request, id, given).await?);
     }
+
     let mut tx = begin(request, id).await?;
     let mut store = load(request, &mut tx, id).await?;
     members_fit?;
@@ -176,13 +185,14 @@ pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Outpu
         request.call.record_defaults(json!({ "clusterId": cluster_id }));
         store.cluster_id = cluster_id;
     }
+
     store.password = password.unwrap_or(store.password);
     store.name = input.new_custom_key_store_name.map_or(store.name, |name| name.0);
     save_unique(request, tx, &store).await?;
     request.reply_empty()
 }
 
-/// Records the request; maintenance makes the connection.
+/// Only sets the store's state to `CONNECTING`. Maintenance then makes the connection.
 pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Output> {
     use ConnectionState::{Connected, Connecting, Disconnected};
     request.authorize_operation()?;
@@ -190,6 +200,7 @@ pub(super) async fn connect(request: &Request<'_>, input: Named) -> Result<Outpu
     if external_stores::exists(request, id).await? {
         return external_stores::connect(request, id).await;
     }
+
     let next_password = encrypt(request, id, &ids::base32("", 32).into()).await?;
     let mut tx = begin(request, id).await?;
     let mut store = load(request, &mut tx, id).await?;
@@ -209,6 +220,7 @@ pub(super) async fn disconnect(request: &Request<'_>, input: Named) -> Result<Ou
     if external_stores::exists(request, &input.custom_key_store_id).await? {
         return external_stores::disconnect(request, &input.custom_key_store_id).await;
     }
+
     let mut tx = begin(request, &input.custom_key_store_id).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
     require_state(&store.id, store.state, &[Connecting, Connected, Failed])?;
@@ -223,6 +235,7 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output
     if external_stores::exists(request, &input.custom_key_store_id).await? {
         return external_stores::delete(request, &input.custom_key_store_id).await;
     }
+
     let mut tx = begin(request, &input.custom_key_store_id).await?;
     let store = load(request, &mut tx, &input.custom_key_store_id).await?;
     check_no_keys(&mut tx, &store.id).await?;
@@ -238,6 +251,7 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
     let (id, name) = (input.custom_key_store_id.as_deref(), input.custom_key_store_name.as_deref());
     ensure(id.and(name).is_none(), || Error::validation("Specify an id or a name, not both."))?;
     request.authorize_operation()?;
+
     let entry = |store: &Store| {
         json!({
             "CustomKeyStoreId": store.id,
@@ -250,6 +264,7 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
             "CreationDate": Timestamp(store.created),
         })
     };
+
     let (database, scope) = (&request.kms.database, request.scope());
     let mut stores = BTreeMap::new();
     for store in database.list::<Store>(&scope).await? {
@@ -258,6 +273,7 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
     for store in database.list::<ExternalStore>(&scope).await? {
         stores.insert(store.id.clone(), external_stores::entry(&store));
     }
+
     if let Some(wanted) = id.or(name) {
         let member = if id.is_some() { "CustomKeyStoreId" } else { "CustomKeyStoreName" };
         stores.retain(|_, entry| entry[member] == wanted);

@@ -1,4 +1,4 @@
-//! An `[[xks_endpoints]]` table of `cloud.toml`.
+//! Parses and validates an `[[xks_endpoints]]` table of `cloud.toml`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,13 +22,14 @@ const TIMEOUT_MS_MAX: u64 = 30_000;
 pub struct EndpointConfig {
     pub(super) url: String,
     addresses: Vec<String>,
-    /// The CAs of the proxy's certificate.
+    /// The file with the CA certificates that the proxy's certificate must chain to.
     pub ca_file: PathBuf,
     accounts: Option<Vec<AccountId>>,
     timeout_ms: Option<u64>,
 }
 
-/// The name in an `XksProxyUriEndpoint`, if that has AWS's form.
+/// Returns the host name in an `XksProxyUriEndpoint`, or `None` unless the URL has the form that
+/// AWS requires.
 pub(crate) fn host(url: &str) -> Option<&str> {
     let permitted = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
     let host = url.strip_prefix("https://").filter(|_| (10..=128).contains(&url.len()));
@@ -55,7 +56,7 @@ fn trusting(ca_file: &Path) -> Result<ClientConfig, String> {
 }
 
 impl EndpointConfig {
-    /// Makes the path of its file relative to `base`.
+    /// Resolves a relative `ca_file` against the directory `base`.
     pub fn resolve_paths(&mut self, base: &Path) {
         self.ca_file = base.join(&self.ca_file);
     }
@@ -67,24 +68,28 @@ impl EndpointConfig {
             && self.accounts.as_ref().is_none_or(|listed| listed.iter().any(|it| it == account))
     }
 
-    /// Checks the entry and reads its file.
+    /// Validates the entry, reads its `ca_file`, and returns the settings for connections.
     pub(super) fn server(&self) -> Result<Server, String> {
         let name = host(&self.url).and_then(|host| ServerName::try_from(host.to_owned()).ok());
         let name = name.ok_or(
             "`url` must be https:// and a host name, without a path; a port belongs in `addresses`",
         )?;
+
         let addresses = self.addresses.iter().map(|it| address(it));
         let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
         if addresses.is_empty() {
             return Err("`addresses` needs an IP address, because the name is not resolved".into());
         }
+
         if !self.accounts.iter().flatten().all(|it| is_account(it)) {
             return Err("`accounts` takes account ids of 12 digits".into());
         }
+
         let timeout_ms = self.timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS);
         if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
             return Err(format!("`timeout_ms` must be from 1 to {TIMEOUT_MS_MAX}"));
         }
+
         let tls = Arc::new(trusting(&self.ca_file)?).into();
         let timeout = Duration::from_millis(timeout_ms);
         Ok(Server {

@@ -1,5 +1,7 @@
-//! HTTPS to one endpoint. It resolves no name, follows no redirect and uses no HTTP proxy, so it
-//! reaches only the addresses that the operator has listed.
+//! The HTTPS client for one XKS endpoint.
+//!
+//! The client resolves no names, follows no redirects and uses no HTTP proxy, so it reaches only
+//! the addresses that the operator has listed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -28,17 +30,20 @@ type Request = http::Request<Full<Bytes>>;
 /// The status and the body.
 type Response = (u16, Bytes);
 
+/// An endpoint's settings and the state of its proxies, which all accounts share.
 pub(super) struct Server {
-    /// What its certificate must name.
+    /// The host name that a proxy's certificate must have.
     pub(super) name: ServerName<'static>,
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) tls: TlsConnector,
-    /// For a whole call, including the wait for a connection.
+    /// The time limit for a whole call, including the wait for a connection.
     pub(super) timeout: Duration,
     pub(super) rotation: Mutex<Rotation>,
-    /// Apart, because a proxy that passes its health check may still fail other calls.
+    /// The separate state for health checks, because a proxy that passes its health check may still
+    /// fail other calls.
     pub(super) probe_rotation: Mutex<Rotation>,
-    /// The certificates that each address has presented since they were last taken.
+    /// The certificate chain that each address has presented since monitoring last collected the
+    /// chains.
     pub(super) chains: Mutex<BTreeMap<SocketAddr, Vec<Vec<u8>>>>,
 }
 
@@ -52,7 +57,7 @@ impl Server {
     }
 }
 
-/// Dropping it closes the socket, whatever the proxy is doing.
+/// A connection to one proxy. Dropping the value closes the socket, whatever the proxy is doing.
 struct Connection {
     address: SocketAddr,
     sender: http1::SendRequest<Full<Bytes>>,
@@ -77,10 +82,12 @@ impl Connection {
         let unreachable = |error: std::io::Error| Failure::Unreachable(error.kind().to_string());
         let stream = TcpStream::connect(address).await.map_err(unreachable)?;
         stream.set_nodelay(true).map_err(unreachable)?;
+
         let stream = server.tls.connect(server.name.clone(), stream).await;
         let stream = stream.map_err(|error| Failure::Tls(error.to_string()))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         server.chains().insert(address, chain.iter().map(|it| it.to_vec()).collect());
+
         let mut builder = http1::Builder::new();
         builder.max_header_size(XKS_RESPONSE_BYTES_MAX).max_buf_size(XKS_RESPONSE_BYTES_MAX);
         let handshake = builder.handshake(TokioIo::new(stream));
@@ -105,7 +112,7 @@ impl Connection {
 pub(super) struct Connections {
     server: Arc<Server>,
     calls: Semaphore,
-    /// With the time of their last use, oldest first.
+    /// The unused connections, each with the time of its last use, oldest first.
     idle: Mutex<VecDeque<(Instant, Connection)>>,
 }
 
@@ -119,7 +126,7 @@ impl Connections {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether any connection is left.
+    /// Closes the connections that have been idle for too long, and returns whether any remain.
     pub(super) fn close_idle(&self) -> bool {
         let mut idle = self.idle();
         idle.retain(|(used, it)| {
@@ -128,8 +135,11 @@ impl Connections {
         !idle.is_empty()
     }
 
-    /// Asks the proxies in turn until `check` finds an answer in a reply. The next one is asked when
-    /// one fails or has used its share of the time, and a slow one may still be the first to answer.
+    /// Sends `request` to the endpoint's proxies, one after another, until `check` finds an answer
+    /// in a reply. A denial counts as an answer.
+    ///
+    /// The next proxy is tried when the previous one fails, or has used its share of the timeout.
+    /// Earlier attempts keep running, so a slow proxy may still be the first to answer.
     pub(super) async fn send<T>(
         &self,
         request: Request,
@@ -142,9 +152,11 @@ impl Connections {
         let Ok(_turn) = timeout_at(deadline.into(), self.calls.acquire()).await else {
             return Err(Failure::TimedOut);
         };
+
         let rotation = if is_probe { &server.probe_rotation } else { &server.rotation };
         let rotation = || rotation.lock().unwrap_or_else(PoisonError::into_inner);
         let order = rotation().order(&server.addresses, Instant::now());
+
         let (mut attempts, mut running) = (Vec::new(), FuturesUnordered::new());
         let answer = loop {
             if let Some(&address) = order.get(attempts.len()) {
@@ -157,6 +169,7 @@ impl Connections {
                     failure: Failure::TimedOut,
                 });
             }
+
             let is_last = attempts.len() == order.len();
             let until = if is_last { deadline } else { deadline.min(Instant::now() + share) };
             let (position, response) = match timeout_at(until.into(), running.next()).await {
@@ -164,6 +177,7 @@ impl Connections {
                 Err(_) if until < deadline => continue,
                 Ok(None) | Err(_) => break None,
             };
+
             let result = response.and_then(|(status, body)| check((status, &body)));
             let attempt = &mut attempts[position];
             attempt.verdict = Verdict::of(result.as_ref().err());
@@ -172,6 +186,7 @@ impl Connections {
                 answer => break Some(answer),
             }
         };
+
         rotation().note(&attempts, Instant::now());
         answer.unwrap_or_else(|| {
             let closest = attempts.into_iter().max_by_key(|it| it.verdict);
@@ -191,16 +206,18 @@ impl Connections {
         request: Request,
         is_probe: bool,
     ) -> Result<Response, Failure> {
-        // An open connection would hide that the proxy's certificate has expired or was renewed.
+        // A probe opens a new connection, because an existing one would hide that the proxy's
+        // certificate has expired or was renewed.
         if is_probe {
             return Box::pin(Connection::open(&self.server, address))
                 .await?
                 .exchange(request)
                 .await;
         }
+
         if let Some(connection) = self.take_idle(address) {
             match self.exchange(connection, request.clone()).await {
-                // The proxy may have closed it meanwhile. Every call is safe to repeat.
+                // The proxy may have closed the idle connection. Every XKS call is safe to repeat.
                 Err(Failure::Unreachable(_)) => {}
                 result => return result,
             }

@@ -1,5 +1,5 @@
-//! The endpoints that the operator permits. Accounts share no connection and no queue, so a slow
-//! proxy delays only the account that calls it.
+//! The XKS endpoints that the operator permits. Each account has separate connections and a
+//! separate queue, so a slow proxy delays only the account that calls it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,7 @@ impl Endpoint {
 pub struct Endpoints(Vec<Endpoint>);
 
 impl Endpoints {
-    /// Checks the configuration and reads its files. It contacts no proxy.
+    /// Validates the configuration and reads its CA files, without contacting any proxy.
     pub fn new(configs: &[EndpointConfig]) -> Result<Self, String> {
         let mut endpoints = Vec::<Endpoint>::new();
         for (position, config) in (1..).zip(configs) {
@@ -65,7 +65,7 @@ impl Endpoints {
         connections.send(request.map(Full::from), is_probe, check).await
     }
 
-    /// The last failure of each proxy that fails, by its endpoint and address.
+    /// The last error of each failing proxy, by the proxy's endpoint and address.
     pub(crate) fn failures(&self) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         for Endpoint { config, server, .. } in &self.0 {

@@ -1,11 +1,12 @@
-//! The codes that AWS gives a proxy's failure, which depend on the operation.
+//! Maps an XKS proxy's failure to the error code that AWS KMS returns, which depends on the
+//! operation.
 
 use casemate_aws_wire::{Code, Error};
 use casemate_xks::client::Failure;
 
 use crate::errors::invalid_state;
 
-/// The code of a failed health check as an error, and as a `ConnectionErrorCode`.
+/// Returns the API error code and the `ConnectionErrorCode` for a failed health check.
 const fn of_health_check(failure: &Failure) -> (Code, &'static str) {
     use Code::{
         XksProxyIncorrectAuthenticationCredentialException as Credential,
@@ -32,12 +33,12 @@ pub(crate) const fn connection_error_code(failure: &Failure) -> &'static str {
     of_health_check(failure).1
 }
 
-/// For `CreateCustomKeyStore` and `UpdateCustomKeyStore`.
+/// The error of `CreateCustomKeyStore` and `UpdateCustomKeyStore` when the proxy fails.
 pub(crate) fn of_store(failure: Failure) -> Error {
     Error::new(of_health_check(&failure).0, failure.to_string())
 }
 
-/// For `CreateKey`.
+/// The error of `CreateKey` when the proxy fails or rejects the external key.
 pub(crate) fn of_new_key(failure: Failure) -> Error {
     let code = match failure {
         Failure::KeyNotFound => Code::XksKeyNotFoundException,
@@ -50,7 +51,7 @@ pub(crate) fn of_new_key(failure: Failure) -> Error {
     Error::new(code, failure.to_string())
 }
 
-/// For cryptographic operations.
+/// The error of a cryptographic operation when the proxy fails.
 pub(crate) fn of_use(failure: Failure) -> Error {
     invalid_state(failure.to_string())
 }

@@ -1,5 +1,8 @@
 //! Calls to the XKS proxies of external key stores.
 //!
+//! A store names an *endpoint*, which is a URL that the operator must have listed in `cloud.toml`.
+//! An endpoint has one or more IP addresses, and the server at each address is a *proxy*.
+//!
 //! ```text
 //! stores        cached records and credentials; one call to a store's proxy
 //! endpoints     the operator's list, and each account's share of an endpoint

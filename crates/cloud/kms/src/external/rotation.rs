@@ -1,4 +1,5 @@
-//! Which of an endpoint's proxies a call tries first, and which of them fail. It has no I/O.
+//! Decides in which order a call tries an endpoint's proxies, and tracks which proxies are failing.
+//! This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,14 +9,19 @@ use casemate_xks::client::Failure;
 
 use crate::limits::{XKS_REPORT_SECONDS, XKS_RETRY_SECONDS};
 
-/// What came of a call to one proxy. The order is that of the value to a caller who got no answer.
+/// The outcome of a call to one proxy. If no proxy answers, the caller gets the failure with the
+/// greatest outcome, which is the most informative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
+    /// The proxy had not replied when the call ended.
     Silent,
+    /// The proxy was unreachable, reported an internal failure, or sent a malformed reply.
     Broken,
-    /// The proxy or the key store is misconfigured. Only another proxy's answer shows which.
+    /// The proxy rejected the credential or the path. Either the proxy or the key store is
+    /// misconfigured, and only an answer from another proxy shows which.
     Refused,
-    /// It may be a denial, which must not be taken to another proxy.
+    /// The proxy gave a definite answer. That includes a denial, which must not be retried at
+    /// another proxy.
     Answered,
 }
 
@@ -39,7 +45,7 @@ impl Verdict {
 pub(super) struct Attempt {
     pub(super) address: SocketAddr,
     pub(super) verdict: Verdict,
-    /// Meaningless if the proxy has answered.
+    /// Why the attempt failed. The value is meaningless if the proxy has answered.
     pub(super) failure: Failure,
 }
 
@@ -51,27 +57,33 @@ pub(super) struct Rotation {
 }
 
 impl Rotation {
-    /// The proxies take turns. One that fails comes last, except for a trial now and then.
+    /// Returns the order in which the next call tries the proxies: round-robin, with failing
+    /// proxies last. Every `XKS_RETRY_SECONDS`, one call tries a failing proxy first, to see if it
+    /// has recovered.
     pub(super) fn order(&mut self, addresses: &[SocketAddr], now: Instant) -> Vec<SocketAddr> {
         let mut order = addresses.to_vec();
         order.rotate_left(self.calls % addresses.len().max(1));
         self.calls = self.calls.wrapping_add(1);
+
         let mut failing = self.failing.iter_mut();
         let due = failing.find(|(_, (tried, _))| (now - *tried).as_secs() >= XKS_RETRY_SECONDS);
         let trial = due.map(|(address, (tried, _))| {
             *tried = now;
             *address
         });
+
         order.sort_by_key(|it| (Some(*it) != trial, self.failing.contains_key(it)));
         order
     }
 
-    /// Takes the attempts of one call, in the order in which they began.
+    /// Updates the failing proxies from the attempts of one call, given in the order in which they
+    /// began.
     pub(super) fn note(&mut self, attempts: &[Attempt], now: Instant) {
         let answered = attempts.iter().position(|it| it.verdict == Verdict::Answered);
         for (position, Attempt { address, verdict, failure }) in attempts.iter().enumerate() {
             let is_at_fault = match verdict {
-                // One that began after the proxy that answered has had less time.
+                // A silent proxy is not blamed if it was tried after the proxy that answered,
+                // because it had less time.
                 Verdict::Silent => answered.is_none_or(|it| position < it),
                 Verdict::Broken => true,
                 Verdict::Refused => answered.is_some(),
@@ -121,6 +133,7 @@ mod tests {
         let firsts = |rotation: &mut Rotation, now| {
             [(); 4].map(|()| rotation.order(&[1, 2].map(address), now)[0].port())
         };
+
         rotation.note(&attempts(&[Broken, Answered]), start);
         assert_eq!(firsts(&mut rotation, start), [2; 4]);
         assert_eq!(firsts(&mut rotation, later), [1, 2, 2, 2]);

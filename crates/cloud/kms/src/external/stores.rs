@@ -20,7 +20,7 @@ use crate::model::records::ConnectionState;
 /// The `kmsOperation` of a periodic health check.
 pub(crate) const PROBE: &str = "KmsHealthCheck";
 
-/// A store whose secret is decrypted at its first use.
+/// An external key store as the cache holds it. The proxy's secret is decrypted at its first use.
 pub(crate) struct LoadedStore {
     record: ExternalStore,
     credential: OnceCell<Credential>,
@@ -33,7 +33,8 @@ impl From<ExternalStore> for LoadedStore {
 }
 
 impl LoadedStore {
-    /// The decrypted credential is no larger than the record's proxy.
+    /// Estimates the memory of this cache entry. The proxy's settings are counted twice, as an
+    /// upper bound for the decrypted credential.
     fn charge(&self) -> Charge {
         Charge::new(&self.account, footprint::<Self>(&(&self.record, &self.proxy)))
     }
@@ -86,7 +87,8 @@ impl External {
         store.credential.get_or_try_init(decrypt).await
     }
 
-    /// Calls the store's proxy, and has `check` read the reply. The outer error is KMS's own.
+    /// Calls the store's proxy, and passes the reply to `check`. The outer error is a failure of
+    /// KMS itself, and the inner one is a failure of the proxy.
     pub(crate) async fn call<T>(
         &self,
         store: &LoadedStore,

@@ -6,20 +6,21 @@ use casemate_database::Database;
 use crate::model::external::{EXTERNAL_SCHEMA, ExternalStore};
 use crate::model::records::{KeyCount, SCHEMA};
 
-/// The keys of one external key store. The installation has only their inner keys.
+/// A summary of one external key store. The installation holds only the inner key of each of its
+/// KMS keys, and the outer key is behind the proxy.
 pub struct ExternalKeys {
     /// The store's id.
     pub store: String,
-    /// Its owner.
+    /// The account that owns the store.
     pub account: AccountId,
-    /// Its `XksProxyUriEndpoint`.
+    /// The store's `XksProxyUriEndpoint`.
     pub endpoint: String,
-    /// The number of its KMS keys.
+    /// The number of KMS keys in the store.
     pub keys: usize,
 }
 
 impl ExternalKeys {
-    /// Lists every external key store. It contacts no proxy.
+    /// Lists every external key store, without contacting any proxy.
     pub async fn list(database: &Database) -> Result<Vec<Self>> {
         database.migrate(&SCHEMA).await?;
         database.migrate(&EXTERNAL_SCHEMA).await?;

@@ -1,4 +1,4 @@
-//! Requests about a cluster as a whole. They block.
+//! Requests about the state of a whole cluster. These functions block.
 
 use casemate_aws_wire::UnixSeconds;
 use casemate_sdk::admin::Admin;
@@ -9,13 +9,15 @@ fn anonymous(client: &Client) -> Admin {
     client.admin(Credentials::new("", ""))
 }
 
-/// Has a majority confirm the cluster's state. Afterwards, no HSM that lacks an earlier write
-/// answers this client's searches. Returns false without such a majority.
+/// Asks a majority of the HSMs to confirm the cluster's state, and returns false if none does.
+///
+/// After a confirmation, this client's searches are answered only by HSMs that have all earlier
+/// writes.
 pub(crate) fn confirm(client: &Client) -> bool {
     anonymous(client).poll_unconfirmed().is_ok()
 }
 
-/// When the cluster was activated, and when its certificate or its CA expires.
+/// Returns when the cluster was activated, and the earlier expiry of its certificate and its CA.
 pub(crate) fn validity(client: &Client) -> Option<(UnixSeconds, UnixSeconds)> {
     let status = anonymous(client).status().ok()?;
     let ends = [status.certificate_expiry, status.trust_anchor_expiry];

@@ -5,7 +5,8 @@ use std::time::Duration;
 use casemate_aws_wire::{AccountId, Region, Result, UnixMillis};
 use casemate_sdk::Client;
 
-/// Finds clusters. The methods that can fail may block.
+/// KMS's interface to the control plane, which runs the HSM clusters. The methods that can fail may
+/// block.
 pub trait Clusters: Send + Sync {
     /// Whether the installation serves `region`.
     fn serves(&self, region: &Region) -> bool;
@@ -16,10 +17,11 @@ pub trait Clusters: Send + Sync {
     /// Logs in to a service cluster.
     fn service_client(&self, name: &str) -> Result<Client>;
 
-    /// Changes when a rotation of the credentials has outdated the clients that exist.
+    /// A counter that changes when the credentials are rotated. Clients from an earlier epoch must
+    /// be replaced.
     fn login_epoch(&self) -> usize;
 
-    /// A cluster of this account in this region.
+    /// Describes the cluster `id`, or returns `None` unless it belongs to this account and region.
     fn describe(
         &self,
         account: &AccountId,
@@ -27,19 +29,22 @@ pub trait Clusters: Send + Sync {
         id: &str,
     ) -> Result<Option<CustomerCluster>>;
 
-    /// A client of a customer's cluster, not logged in. A store's clients share one network path.
+    /// Returns a client for a customer's cluster, which is not logged in yet. All clients of one
+    /// store share a network path to the cluster.
     fn attach(&self, store_id: &str, cluster_id: &str) -> Result<Client>;
 
-    /// Reads a customer's cluster, so that [`Self::attach`] finds it while the database is down.
+    /// Caches the record of a customer's cluster, so that [`Self::attach`] works while the database
+    /// is down.
     fn remember(&self, cluster_id: &str) -> casemate_database::Result<()>;
 
-    /// The stores that have such a path on this front end.
+    /// The ids of the stores for which [`Self::attach`] has set up a network path on this front
+    /// end.
     fn attached(&self) -> Vec<String>;
 
-    /// Removes a store's path as soon as its clients are dropped.
+    /// Removes a store's network path as soon as the store's clients are dropped.
     fn detach(&self, store_id: &str);
 
-    /// The time by which to delete. `None` while nothing may be deleted.
+    /// The time against which deletions are due, or `None` while nothing may be deleted.
     fn deletion_time(&self) -> Result<Option<UnixMillis>>;
 
     /// By how much this process's clock is known to be slow.
@@ -51,12 +56,12 @@ pub trait Clusters: Send + Sync {
 
 /// A customer's cluster, as a custom key store sees it.
 pub struct CustomerCluster {
-    /// Whether it has been activated.
+    /// Whether the cluster has been activated.
     pub active: bool,
     /// The number of zones with an active HSM.
     pub active_zones: usize,
     /// The customer's CA certificate, in PEM.
     pub trust_anchor: String,
-    /// Equal for a cluster and the clones made from its backups.
+    /// An identifier that a cluster shares with all clones made from its backups.
     pub lineage: String,
 }

@@ -1,12 +1,14 @@
-//! Uses key material only if it has the `CKA_ID` in its record. The record's reference is a hint: a
-//! rollback can give it to another key, and a merge brings the material back under a new one.
+//! Ensures that a call uses the HSM object with the `CKA_ID` in the key's record.
+//!
+//! The record also stores the object's reference, but only as a hint. After a rollback of the
+//! cluster, another key can get that reference, and a merge restores material under a new one.
 
 use casemate_sdk::{AttributeType, Attributes, Client, Object, Refusal, Result, Search};
 
 use crate::model::records::HsmObject;
 
-/// Whether a result may be due to another key under the reference. `was_checked` is false if the HSM
-/// was too old to compare the id.
+/// Whether `result` may have been caused by an outdated reference, so that the object must be
+/// searched by its id. `was_checked` is false if the HSM was too old to compare the id itself.
 pub(super) fn is_doubtful<T>(result: &Result<T>, was_checked: bool) -> bool {
     match result.as_ref().map_err(casemate_sdk::Error::refusal) {
         Err(Some(Refusal::KeyHandleInvalid | Refusal::ObjectNotFound)) => true,
@@ -15,13 +17,14 @@ pub(super) fn is_doubtful<T>(result: &Result<T>, was_checked: bool) -> bool {
     }
 }
 
-/// Searches for the material's present reference. It blocks.
+/// Searches for the object with this `CKA_ID`, and returns its current reference. This blocks.
 pub(super) fn locate(client: &Client, id: &str) -> Result<u64> {
     let search = Search::new(Attributes::new().id(id.as_bytes()));
     let mut search = search.with_attributes(&[AttributeType::Id]);
     while !search.is_done() {
         let page = search.next_page(client, usize::MAX)?;
-        // Another user of a customer's cluster can share a key with any id.
+        // The owner is checked, because another user of a customer's cluster can share a key with
+        // any id.
         let user = client.user().ok_or(Refusal::LogInRequired)?;
         let own = page.iter().find(|it| it.owner.eq_ignore_ascii_case(&user));
         if let Some(reference) = own.and_then(|it| it.object.reference()) {
@@ -31,7 +34,8 @@ pub(super) fn locate(client: &Client, id: &str) -> Result<u64> {
     Err(Refusal::KeyHandleInvalid.into())
 }
 
-/// Runs blocking calls with the material.
+/// Runs the blocking `call` with a handle for `object`. If the stored reference turns out to be
+/// outdated, the call is repeated with the current one.
 pub(crate) fn with_material<T>(
     client: &Client,
     object: &HsmObject,
@@ -42,6 +46,7 @@ pub(crate) fn with_material<T>(
     if !is_doubtful(&result, client.unpinned_calls() == unpinned) {
         return result;
     }
+
     match locate(client, &object.id)? {
         found if found == object.reference => result,
         found => call(client, &object.at(found)),

@@ -15,11 +15,12 @@ use crate::model::algorithms::{Kind, Spec, Usage};
 
 const FINGERPRINT_LABEL: &[u8] = b"casemate/kms-material/v1";
 
+/// A key that was just generated or unwrapped in a cluster.
 pub(crate) struct Created {
     pub(crate) key: Object,
     /// SubjectPublicKeyInfo; empty for a secret key.
     pub(crate) public_key: Vec<u8>,
-    /// For imported keys, a value that is equal exactly for equal material.
+    /// For an imported key, a value that is the same exactly if the material is the same.
     pub(crate) fingerprint: Option<Vec<u8>>,
 }
 
@@ -35,7 +36,7 @@ pub(crate) const fn functions(spec: Spec, usage: Usage) -> &'static [A] {
     }
 }
 
-/// A sensitive, non-extractable token key that permits only `functions`.
+/// The template for a sensitive, non-extractable token key that permits only `functions`.
 pub(crate) fn template(spec: Spec, functions: &[A], label: &str) -> Attributes {
     let all: &[A] = match spec.pair() {
         Some(_) => &[A::Decrypt, A::Sign, A::Unwrap, A::Derive, A::Decapsulate],
@@ -47,7 +48,7 @@ pub(crate) fn template(spec: Spec, functions: &[A], label: &str) -> Attributes {
         .fold(key, |key, function| key.with_flag(*function, functions.contains(function)))
 }
 
-/// A session key whose value is returned to the caller.
+/// The template for a session key with a value that KMS reads and returns to the caller.
 fn readable() -> Attributes {
     Attributes::new().extractable(true).with_flag(A::Sensitive, false)
 }
@@ -104,10 +105,13 @@ pub(crate) fn unwrap(
         }
         Kind::Pair(_) => return Err(unsupported_kind()),
     };
+
     let key = client.unwrap_key(wrapping_key, mechanism, wrapped, template.class(class))?;
     if !matches_kind(&client.attributes(&key, &[A::ValueLen, A::Modulus, A::EcParams])?, kind) {
         return Err(Refusal::WrappedKeyInvalid.into());
     }
+
+    // A secret key cannot be read, so its fingerprint is the MAC of a fixed text.
     let fingerprint = match kind {
         Kind::Pair(_) => client.public_key_der(&key)?,
         Kind::Aes256 => client.sign(&key, MechanismType::AesCmac, FINGERPRINT_LABEL)?,
@@ -142,7 +146,8 @@ pub(crate) fn generate_data_key_pair(
         let seed = client.attribute(&pair.private, A::Seed)?;
         ml_kem_pkcs8(set, &seed).or(Err(Error::UnexpectedReply))?
     } else {
-        // The HSM encodes PKCS#8 only when it wraps.
+        // The HSM produces PKCS#8 only when it wraps a key, so the key is wrapped and then
+        // decrypted.
         let usage = Attributes::new().with_flag(A::Wrap, true).with_flag(A::Decrypt, true);
         let transport = client.generate_key(KeySpec::Aes256, usage)?;
         let wrapped = client.wrap_key(&transport, MechanismType::AesKeyWrapKwp, &pair.private)?;
@@ -151,13 +156,14 @@ pub(crate) fn generate_data_key_pair(
     Ok((public_key_der(client, spec, &pair)?, private))
 }
 
-/// The AlgorithmIdentifier of a parameter set, which has no parameters.
+/// The AlgorithmIdentifier of an ML-KEM parameter set, which consists only of an OID.
 fn ml_kem_algorithm(set: MlKemParameterSet) -> der::Result<[ObjectIdentifier; 1]> {
     const KEMS: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.4");
     Ok([KEMS.push_arc(set as u32)?])
 }
 
-/// The seed form of PKCS#8, encoded without copying the seed into a buffer that is not wiped.
+/// Encodes an ML-KEM private key as PKCS#8 in the seed form. The seed is copied only into buffers
+/// that are wiped.
 fn ml_kem_pkcs8(set: MlKemParameterSet, seed: &[u8]) -> der::Result<Buffer> {
     let tag = Tag::ContextSpecific { constructed: false, number: TagNumber(0) };
     let key = Buffer::from(AnyRef::new(tag, seed)?.to_der()?);

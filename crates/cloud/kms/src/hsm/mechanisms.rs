@@ -6,7 +6,8 @@ use casemate_sdk::{Hash, Mechanism, MechanismType as M, Oaep, Parameters};
 use crate::errors::unsupported;
 use crate::model::algorithms::{Algorithm, WrappingAlgorithm};
 
-/// For the algorithms whose parameters do not depend on the request.
+/// The mechanism for `algorithm`. Fails for algorithms that are unsupported, or need parameters
+/// from the request.
 pub(crate) fn of(algorithm: Algorithm) -> Result<Mechanism> {
     let pss = |hash, salt_len| Parameters::Pss { hash, mgf: hash, salt_len };
     Ok(match algorithm {

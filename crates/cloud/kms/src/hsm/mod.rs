@@ -1,4 +1,7 @@
 //! Calls to the service clusters and to the clusters of custom key stores.
+//!
+//! All calls go through `Pool`, which keeps one logged-in client for each cluster. The pool gets
+//! its clients from the control plane, through the `Clusters` trait.
 
 pub(crate) mod cluster_state;
 mod clusters;

@@ -1,4 +1,4 @@
-//! One logged-in client per cluster.
+//! Keeps one logged-in client for each cluster, and translates the HSMs' errors into KMS errors.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -18,19 +18,21 @@ use crate::errors::{cluster_full, invalid_ciphertext, invalid_state};
 use crate::limits::STORES_CACHED;
 use crate::model::records::{ConnectionState, HsmObject, Location, Store};
 
-/// Threads that may wait for one cluster, so that an unreachable one cannot take them all.
+/// The most threads that may wait for one cluster, so that an unreachable cluster cannot occupy the
+/// whole thread pool.
 const CALLS_PER_CLUSTER: usize = 32;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 const SERVICE_LIST_AGE: Duration = Duration::from_secs(1);
 const MOVED_MAX: usize = 100_000;
 
 struct Connection {
-    /// The custom key store's password, which changes with every connect.
+    /// The encrypted password with which a custom key store logs in. The password changes whenever
+    /// the store is connected, and the connection is then replaced.
     password: Option<Encrypted>,
     login_epoch: usize,
     client: OnceCell<Arc<AsyncClient>>,
     calls: Semaphore,
-    /// By `CKA_ID`, the references that differ from those in the records.
+    /// The current references of objects with an outdated reference in their record, by `CKA_ID`.
     moved: RwLock<BTreeMap<String, u64>>,
 }
 
@@ -60,7 +62,7 @@ pub(crate) struct Pool {
     connections: Mutex<BTreeMap<Location, Arc<Connection>>>,
 }
 
-/// Decrypts one of a store's passwords.
+/// Decrypts one of a store's passwords, and returns the credentials of `kmsuser` with it.
 pub(crate) async fn kmsuser(
     secrets: &Secrets,
     store_id: &str,
@@ -85,6 +87,7 @@ impl Pool {
         }
     }
 
+    /// Runs a blocking call to the control plane on a separate thread.
     pub(crate) async fn control_plane<T: Send + 'static>(
         &self,
         call: impl FnOnce(&dyn Clusters) -> Result<T> + Send + 'static,
@@ -107,6 +110,7 @@ impl Pool {
         if let Some((_, names)) = cached.filter(|(_, names)| !names.is_empty()) {
             return Ok(names);
         }
+
         let names = self.control_plane(|clusters| clusters.service_clusters()).await?;
         *services() = Some((Instant::now(), names.clone()));
         Ok(names)
@@ -137,7 +141,8 @@ impl Pool {
         Ok(self.stores.get_or_load(id, || self.database.get(id)).await?)
     }
 
-    /// Prepares for a login to a connected store's cluster while the database is down.
+    /// Caches the record of a connected store's cluster, so that a login works while the database
+    /// is down.
     pub(crate) async fn remember_cluster(&self, store: &Store) -> casemate_database::Result<()> {
         if store.state != ConnectionState::Connected {
             return Ok(());
@@ -151,7 +156,10 @@ impl Pool {
         Ok(self.store(id).await?.filter(|store| store.state == ConnectionState::Connected))
     }
 
-    /// Uses a key without holding a thread. It logs in again if a new password has ended the login.
+    /// Runs the asynchronous `call` with a handle for `object`, without occupying a thread.
+    ///
+    /// The call is repeated if the object's reference was outdated, and once after a new login if
+    /// the login has ended, as it does when the password changes.
     pub(crate) async fn with_key<T, F: Future<Output = casemate_sdk::Result<T>>>(
         &self,
         object: &HsmObject,
@@ -164,6 +172,7 @@ impl Pool {
             let unpinned = client.blocking().unpinned_calls();
             let result = call.clone()(Arc::clone(&client), object.at(reference)).await;
             let was_checked = client.blocking().unpinned_calls() == unpinned;
+
             if located.is_none() && identity::is_doubtful(&result, was_checked) {
                 let id = object.id.clone();
                 let search = self.call(&object.location, move |it| identity::locate(it, &id));
@@ -173,6 +182,7 @@ impl Pool {
                     continue;
                 }
             }
+
             match result {
                 Ok(value) => return Ok(value),
                 Err(error) if has_ended_login(&error) && std::mem::take(&mut may_repeat) => {
@@ -193,7 +203,8 @@ impl Pool {
             .await
     }
 
-    /// Runs calls of the blocking client on a thread. It logs in again as [`Self::with_key`] does.
+    /// Runs `call` with the blocking client on a separate thread. Like [`Self::with_key`], it logs
+    /// in again once if the login has ended.
     pub(crate) async fn call<T: Send + 'static>(
         &self,
         location: &Location,
@@ -214,6 +225,7 @@ impl Pool {
         }
     }
 
+    /// Returns the connection to a cluster and its client, after logging in if necessary.
     async fn open(&self, location: &Location) -> Result<(Arc<Connection>, Arc<AsyncClient>)> {
         let store = match location {
             Location::Service(_) => None,
@@ -226,6 +238,7 @@ impl Pool {
         if let Some(client) = connection.client.get().cloned() {
             return Ok((connection, client));
         }
+
         let login =
             || async { self.login(location, store.as_deref()).await.map(|it| Arc::new(it.into())) };
         let client =
@@ -234,7 +247,8 @@ impl Pool {
         Ok((connection, client))
     }
 
-    /// Logs out of the clusters of stores that were disconnected, and leaves their networks.
+    /// Logs out of the clusters of stores that were disconnected, and removes the network paths to
+    /// them.
     pub(crate) async fn close_disconnected(&self) -> Result<()> {
         let open: Vec<_> = self.connections().keys().cloned().collect();
         for location in open {
@@ -247,6 +261,7 @@ impl Pool {
                 }
             }
         }
+
         for id in self.clusters.attached() {
             let state = self.store(&id).await?.map(|store| store.state);
             if !matches!(state, Some(ConnectionState::Connected | ConnectionState::Connecting)) {
@@ -268,6 +283,7 @@ impl Pool {
         {
             return Arc::clone(open);
         }
+
         let connection = Arc::new(Connection {
             password: password.cloned(),
             login_epoch,
@@ -284,29 +300,35 @@ impl Pool {
         let Some(store) = store else {
             return self.control_plane(move |it| it.service_client(&name)).await;
         };
+
         let cluster = store.cluster_id.clone();
         let client = self.control_plane(move |clusters| clusters.attach(&name, &cluster)).await;
         let client = client.map_err(|error| unavailable(location, &error.message))?;
+
         let credentials = kmsuser(&self.secrets, &store.id, &store.password).await?;
         let next = match &store.next_password {
             Some(next) => Some(kmsuser(&self.secrets, &store.id, next).await?),
             None => None,
         };
+
         let login = spawn_blocking(move || match (client.login(&credentials), next) {
-            // `rotate-credentials` has changed it, and is about to record that.
+            // `rotate credentials` has set the next password in the cluster, and is about to record
+            // that.
             (Err(error), Some(next)) if error.refusal() == Some(Refusal::PasswordIncorrect) => {
                 client.login(&next).map(|()| client)
             }
             (result, _) => result.map(|()| client),
         });
         let result = login.await.map_err(Error::internal)?;
+
         if let Some(code) = result.as_ref().err().and_then(rejected_login) {
             self.fail_store(store, code).await?;
         }
         result.map_err(|error| unavailable(location, &error))
     }
 
-    /// Further attempts with the same password would only lock `kmsuser` out.
+    /// Marks a store as `FAILED` after its cluster has rejected the login. Further attempts with
+    /// the same password would only lock `kmsuser` out.
     async fn fail_store(&self, used: &Store, code: &str) -> Result<()> {
         let fail = |store: &mut Store| {
             if store.state == ConnectionState::Connected && store.password == used.password {
@@ -322,6 +344,7 @@ impl Pool {
         self.connections().retain(|_, open| !Arc::ptr_eq(open, used));
     }
 
+    /// Converts an HSM's error for the API caller, and drops the connection if it is unusable.
     fn translate(
         &self,
         location: &Location,
@@ -370,7 +393,8 @@ fn rejected_login(error: &casemate_sdk::Error) -> Option<&'static str> {
     }
 }
 
-/// A customer sees the cause only if the cluster is theirs.
+/// The error for a cluster that cannot serve a call. The caller sees the cause only for a custom
+/// key store. For a service cluster, the cause goes to the operator's log.
 fn unavailable(location: &Location, cause: &dyn std::fmt::Display) -> Error {
     match location {
         Location::Store(_) => {

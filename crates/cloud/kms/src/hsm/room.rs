@@ -1,15 +1,16 @@
-//! How many more objects each service cluster takes, and where the next one goes.
+//! Tracks the free capacity of each service cluster, and chooses the cluster for a new object.
 
 use std::collections::BTreeMap;
 
 use crate::model::records::Location;
 
-/// Free objects by service cluster, at the last poll that it answered.
+/// How many more objects each service cluster can hold, as of the last poll that it answered.
 #[derive(Default)]
 pub(crate) struct Room(pub(crate) BTreeMap<String, u64>);
 
 impl Room {
-    /// A cluster that has not been polled yet is taken to have a little room.
+    /// The free capacity of `location`. Returns 1 if that is unknown, as for a custom key store or
+    /// a cluster that has not been polled yet.
     pub(crate) fn of(&self, location: &Location) -> u64 {
         match location {
             Location::Service(name) => self.0.get(name).copied().unwrap_or(1),
@@ -17,8 +18,10 @@ impl Room {
         }
     }
 
-    /// Those of `locations` that have room, in the order in which to try them. Each comes first in
-    /// proportion to its room, so that they share the load and become full together.
+    /// Returns the `locations` that are not full, in the order in which to try them.
+    ///
+    /// A cluster's chance to come first is proportional to its free capacity, so that the clusters
+    /// share the load and fill up together.
     pub(crate) fn order(&self, mut locations: Vec<Location>, random: u64) -> Vec<Location> {
         locations.retain(|it| self.of(it) > 0);
         let total = locations.iter().map(|it| self.of(it)).sum();

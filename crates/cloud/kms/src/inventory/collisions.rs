@@ -1,4 +1,5 @@
-//! Finds the records whose reference names another key. Releases before 0.6.0 used that other key.
+//! Finds key records with a stored HSM reference that now belongs to another key. Releases before
+//! 0.6.0 trusted the reference, and so used the other key's material.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use crate::hsm::{Clusters, Pool};
 use crate::model::records::Location;
 
 impl Inventory {
-    /// Each such material of this location, with the label of the other key, which is its ARN.
+    /// Lists the materials in this cluster with a stored reference that belongs to another key.
+    /// Each comes with the other key's label, which is that key's ARN.
     pub async fn collisions(
         &self,
         database: &Database,
@@ -21,11 +23,13 @@ impl Inventory {
     ) -> Result<Vec<(InventoryEntry, String)>> {
         let (pool, own) = (Pool::new(clusters, database.clone(), secrets), self.location.clone());
         let location = if self.is_service { Location::Service(own) } else { Location::Store(own) };
+
         let by_reference = |client: &Client| {
             let mut held = BTreeMap::new();
             list(client, |reference, it| held.extend([(reference, fingerprint(&it.id))]))?;
             Ok(held)
         };
+
         let (held, mut found) = (pool.call(&location, by_reference).await?, Vec::new());
         read_materials(database, |arn, object| {
             let other = held.get(&object.reference).filter(|it| **it != fingerprint(&object.id));
@@ -34,6 +38,7 @@ impl Inventory {
             }
         })
         .await?;
+
         let describe = move |client: &Client| {
             let labelled = found.into_iter().map(|(entry, reference)| {
                 let label =

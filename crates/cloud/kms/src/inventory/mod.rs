@@ -1,4 +1,9 @@
-//! Compares the clusters' keys with the database. It changes no key.
+//! Compares the objects in the clusters with the key records in the database, and changes no key.
+//!
+//! A *location* is a service cluster or a custom key store. A *difference* is material that is
+//! *missing* (a record names it, but the cluster lacks it) or *unknown* (the cluster has it, but no
+//! record names it). `remarks` stores what is already known about a difference, and `summary`
+//! stores the result of the last complete check for all front ends.
 
 mod collisions;
 pub(crate) mod remarks;
@@ -20,19 +25,20 @@ use crate::model::key::Key;
 use crate::model::records::{ConnectionState, Disposal, HsmObject, Location, SCHEMA, Store};
 use crate::object_counts::account_of;
 
-/// A key's record can take 100 KB.
+/// Kept small, because one key's record can take 100 KB.
 const KEYS_PER_READ: usize = 100;
-/// A group of clusters is complete with this many objects, which take 17 bytes each.
+/// Clusters are compared in groups, to bound memory. A group takes no further cluster once it has
+/// this many objects, which need 17 bytes each.
 const GROUP_OBJECTS: usize = 4_000_000;
 
-/// One key material.
+/// One version of a key's material, as the inventory reports it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InventoryEntry {
-    /// The ARN of its KMS key.
+    /// The ARN of the KMS key.
     pub arn: String,
-    /// Its `CKA_ID`.
+    /// The `CKA_ID` of the HSM object.
     pub id: String,
-    /// What is known about its difference.
+    /// What is already known about why this material is missing or unknown.
     pub remark: Option<Remark>,
 }
 
@@ -47,29 +53,32 @@ impl InventoryEntry {
 pub struct Inventory {
     /// The cluster's name or the store's id.
     pub location: String,
-    /// Whether it is a service cluster.
+    /// True for a service cluster, and false for a custom key store.
     pub is_service: bool,
     /// How many materials the cluster has.
     pub held: usize,
-    /// How many objects each account has there.
+    /// How many objects each account has in the cluster.
     pub by_account: BTreeMap<AccountId, u64>,
-    /// How many the records name. Replicas of a key name the same ones.
+    /// How many materials the key records place in the cluster. Material that the regions of a
+    /// multi-Region key share counts once for each region.
     pub named: usize,
-    /// A store's cluster.
+    /// For a custom key store, the id of its cluster.
     pub cluster_id: Option<String>,
-    /// In the cluster only.
+    /// The materials that are in the cluster, but in no record.
     pub unknown: Vec<InventoryEntry>,
-    /// In the database only.
+    /// The materials that a record names, but the cluster lacks.
     pub missing: Vec<InventoryEntry>,
-    /// What the database expects in a cluster that was not examined.
+    /// The materials that the records name, if the cluster could not be examined.
     pub unchecked: Vec<InventoryEntry>,
     /// Why the cluster could not be examined. Unset for a store that its owner has disconnected.
     pub failure: Option<String>,
 }
 
 impl Inventory {
-    /// Examines the locations whose names `is_wanted` accepts. Apart from the differences, its
-    /// memory is bounded: it reads the database once for each group of clusters.
+    /// Examines the locations with names that `is_wanted` accepts.
+    ///
+    /// Apart from the list of differences, memory use is bounded: the clusters are compared in
+    /// groups, and the database is read once for each group.
     pub async fn take(
         database: &Database,
         secrets: Secrets,
@@ -91,8 +100,10 @@ impl Inventory {
         let stores = database.all::<Store>().await?;
         let mut locations: BTreeSet<_> = services.into_iter().map(Location::Service).collect();
         locations.extend(stores.iter().map(|store| Location::Store(store.id.clone())));
+
         let mut done = BTreeMap::new();
-        // Reading the database adds the locations that only its keys name.
+        // The first round runs even without clusters, because reading the database can add
+        // locations that only key records name.
         for round in 0.. {
             let (mut group, mut objects) = (Group::new(), 0);
             for location in &locations {
@@ -106,9 +117,11 @@ impl Inventory {
                     break;
                 }
             }
+
             if group.is_empty() && round > 0 {
                 break;
             }
+
             read_database(database, &stores, &mut group, &mut locations).await?;
             for (location, comparison) in group {
                 let is_listed = comparison.is_listed;
@@ -124,7 +137,8 @@ impl Inventory {
         Ok(done.into_values().collect())
     }
 
-    /// Returns the ids of this location's remarks whose differences have ended.
+    /// Attaches the stored remarks to this location's differences. Returns the ids of the remarks
+    /// that are obsolete, because their difference no longer exists.
     fn add_remarks(&mut self, all: &[Remarked]) -> Vec<String> {
         let own = all.iter().filter(|it| it.location == self.location);
         let own: BTreeMap<_, _> = own.map(|it| (it.material.as_str(), it)).collect();
@@ -142,14 +156,15 @@ fn name(location: &Location) -> &str {
     name
 }
 
-/// Stands for a `CKA_ID`.
+/// A truncated hash of a `CKA_ID`, which takes less memory than the id.
 type Fingerprint = [u8; 16];
 
 fn fingerprint(id: &str) -> Fingerprint {
     digest::sha256(&[id.as_bytes()]).first_chunk().copied().unwrap_or_default()
 }
 
-/// An internal error's message is written for tenants, and tells an operator nothing.
+/// Describes an error for the operator. The message of an internal error is replaced, because it is
+/// written for tenants and tells an operator nothing.
 fn cause(error: &Error) -> String {
     match error.code {
         Code::InternalFailure => "the call to its HSMs failed".into(),
@@ -159,17 +174,20 @@ fn cause(error: &Error) -> String {
 
 type Group = BTreeMap<Location, Comparison>;
 
+/// The comparison of one cluster with the database.
+///
 /// The cluster is listed before and after the database is read, and a difference counts only if
-/// both lists show it. So a key that is being created or deleted is not reported.
+/// both lists show it. A key that is being created or deleted is therefore not reported.
 #[derive(Default)]
 struct Comparison {
-    /// The cluster's objects, sorted, and whether the database knows each.
+    /// The cluster's objects, sorted, each with a flag that says whether a record names it.
     held: Vec<(Fingerprint, bool)>,
     is_listed: bool,
     inventory: Inventory,
 }
 
 impl Comparison {
+    /// Lists the cluster for the first time, unless it belongs to a store that is not connected.
     async fn begin(pool: &Pool, location: &Location, stores: &[Store]) -> Self {
         let store = stores.iter().find(|store| store.id == name(location));
         let held = match store.map(|store| (store.state, &store.error_code)) {
@@ -177,6 +195,7 @@ impl Comparison {
             Some((ConnectionState::Failed, code)) => Err(Some(code.clone().unwrap_or_default())),
             _ => pool.call(location, fingerprints).await.map_err(|error| Some(cause(&error))),
         };
+
         let mut by_account = BTreeMap::new();
         let held = held.map(|(held, counts)| {
             by_account = counts;
@@ -198,11 +217,13 @@ impl Comparison {
         self.held.binary_search_by_key(&id, |(held, _)| *held).ok()
     }
 
-    /// Returns whether the cluster has the object.
+    /// Notes that a record names the object `id`, and returns whether the cluster has that object.
     fn mark_known(&mut self, id: Fingerprint) -> bool {
         self.position(id).inspect(|index| self.held[*index].1 = true).is_some()
     }
 
+    /// Lists the cluster again if there are differences, and keeps those that the second list
+    /// confirms.
     async fn confirm(mut self, pool: &Pool, location: &Location) -> Inventory {
         let mut inventory = std::mem::take(&mut self.inventory);
         inventory.missing.sort();
@@ -210,10 +231,12 @@ impl Comparison {
             inventory.unchecked = std::mem::take(&mut inventory.missing);
             return inventory;
         }
+
         self.held.retain(|(_, is_known)| !is_known);
         if self.held.is_empty() && inventory.missing.is_empty() {
             return inventory;
         }
+
         let mut missing: BTreeSet<_> =
             inventory.missing.iter().map(|it| fingerprint(&it.id)).collect();
         let compared = Arc::new(self);
@@ -222,6 +245,7 @@ impl Comparison {
             if !cluster_state::confirm(client) {
                 return Ok(None);
             }
+
             let mut unknown = Vec::new();
             list(client, |_, entry| {
                 let id = fingerprint(&entry.id);
@@ -232,6 +256,7 @@ impl Comparison {
             })?;
             Ok(Some((unknown, missing)))
         };
+
         let unconfirmed =
             || Error::unavailable("no majority of its HSMs confirms the list of keys");
         match pool.call(location, list_again).await.and_then(|it| it.ok_or_else(unconfirmed)) {
@@ -250,20 +275,25 @@ impl Comparison {
     }
 }
 
-/// Material moves from the disposals to a key and back, so they are read before and after the keys.
+/// Marks the group's objects that a key or a disposal names, and collects the missing materials.
+///
+/// An object can pass from a disposal to a key, or back, while the keys are read. The disposals are
+/// therefore read both before and after the keys.
 async fn read_database(
     database: &Database,
     stores: &[Store],
     group: &mut Group,
     locations: &mut BTreeSet<Location>,
 ) -> Result<()> {
-    // Two stores can be on copies of one cluster, and either may then have the other's objects.
+    // Two stores can use clones of one cluster, so either cluster may hold the other store's
+    // objects. Such stores have the same lineage.
     let lineages = BTreeMap::from_iter(stores.iter().map(|it| (&*it.id, &*it.lineage)));
     let lineage = |location: &Location| lineages.get(name(location)).copied();
     let mut related = BTreeMap::<_, Vec<_>>::new();
     for (location, comparison) in group.iter_mut() {
         related.entry(lineage(location)).or_default().push((location, comparison));
     }
+
     let mut disposals = database.all::<Disposal>().await?;
     read_materials(database, |arn, object| {
         let id = fingerprint(&object.id);
@@ -279,6 +309,7 @@ async fn read_database(
         locations.insert(object.location);
     })
     .await?;
+
     disposals.extend(database.all().await?);
     for disposal in disposals {
         for (_, comparison) in related.entry(lineage(&disposal.location)).or_default() {
@@ -304,7 +335,7 @@ async fn read_materials(database: &Database, mut visit: impl FnMut(&str, HsmObje
 
 type Listing = (Vec<(Fingerprint, bool)>, BTreeMap<AccountId, u64>);
 
-/// Also counts the objects by account.
+/// Lists the fingerprints of the cluster's objects, sorted, and counts the objects of each account.
 fn fingerprints(client: &Client) -> casemate_sdk::Result<Listing> {
     let (mut held, mut by_account) = Listing::default();
     list(client, |_, entry| {
@@ -313,12 +344,15 @@ fn fingerprints(client: &Client) -> casemate_sdk::Result<Listing> {
             *by_account.entry(account).or_default() += 1;
         }
     })?;
+
     held.sort_unstable();
-    // Both halves of a key pair can have the id.
+    // The public and the private key of a pair can have the same id.
     held.dedup();
     Ok((held, by_account))
 }
 
+/// Calls `visit` with the reference and the entry of each object that KMS has created in the
+/// cluster.
 fn list(client: &Client, mut visit: impl FnMut(u64, InventoryEntry)) -> casemate_sdk::Result<()> {
     let user = client.user().ok_or(Refusal::LogInRequired)?;
     let wanted = [AttributeType::Label, AttributeType::Id];
@@ -335,6 +369,6 @@ fn list(client: &Client, mut visit: impl FnMut(u64, InventoryEntry)) -> casemate
             }
         }
     }
-    // Without a login, a search succeeds and finds nothing.
+    // If the login ended meanwhile, the search succeeded but found nothing, so the list is invalid.
     Ok(client.user().map(drop).ok_or(Refusal::LogInRequired)?)
 }

@@ -1,4 +1,5 @@
-//! What is already known about a difference between the database and a cluster.
+//! Remarks record what is already known about missing or unknown material, so that the key check
+//! can tell a new difference from one that was dealt with.
 
 use casemate_aws_wire::{Result, UnixMillis};
 use casemate_database::{Database, Migration, Record, Schema};
@@ -11,18 +12,22 @@ pub(crate) const SCHEMA: Schema =
     Schema { component: "kms-remarks", migrations: &[Migration::Tables(&[Remarked::TABLE])] };
 const WRITES_PER_TRANSACTION: usize = 200;
 
-/// A remark is only ever replaced by a greater one, and ends with its difference.
+/// What is known about missing or unknown material. A remark is only ever replaced by a later
+/// variant, and is deleted when the difference disappears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Remark {
-    /// A merge has found the missing material, or the record of unknown material, in no copy.
+    /// A merge has searched the backups, and found neither the missing material nor a record for
+    /// the unknown material.
     NotFound,
-    /// The operator knows of it.
+    /// The operator has acknowledged the difference.
     Acknowledged,
-    /// A lost history deleted the material on purpose, so no merge brings it back.
+    /// The material was deleted on purpose, by a write that a restore has since lost. No merge
+    /// brings the material back.
     Deleted,
 }
 
+/// The stored remark on one material in one location.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Remarked {
     pub(super) location: String,
@@ -54,7 +59,8 @@ async fn put_all<R: Record>(database: &Database, records: &[R]) -> Result<()> {
 }
 
 impl Inventory {
-    /// Stores the remarks that `on_missing` and `on_unknown` give.
+    /// Calls `on_missing` for each missing material and `on_unknown` for each unknown one, and
+    /// stores the remarks that they return.
     pub async fn remark(
         &mut self,
         database: &Database,
@@ -63,6 +69,7 @@ impl Inventory {
     ) -> Result<()> {
         let missing = self.missing.iter_mut().map(|it| (on_missing(it), it));
         let unknown = self.unknown.iter_mut().map(|it| (on_unknown(it), it));
+
         let mut records = Vec::new();
         for (remark, entry) in missing.chain(unknown) {
             if let Some(remark) = remark.filter(|it| Some(*it) > entry.remark) {

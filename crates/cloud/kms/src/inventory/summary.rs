@@ -1,4 +1,5 @@
-//! The result of the last comparison of all keys, which every front end reads from the database.
+//! The result of the last key check, which is stored in the database so that every front end can
+//! report it.
 
 use casemate_aws_wire::{Result, UnixMillis};
 use casemate_database::Database;
@@ -7,28 +8,30 @@ use serde::{Deserialize, Serialize};
 use super::{Inventory, InventoryEntry, Remark};
 
 const NOTE: &str = "kms/key-check";
-/// The pause grows with the work, which keeps the check at a fixed share of a core.
+/// The base pause between two checks. The next two constants lengthen the pause with the amount of
+/// work, which keeps the check at a fixed share of a core.
 const PAUSE_MILLIS: i64 = 15_000;
 const PAUSE_MILLIS_PER_MATERIAL: i64 = 8;
 const PAUSE_MILLIS_PER_LOCATION: i64 = 500;
 const GRACE_MILLIS: i64 = 120_000;
 const LOCATIONS_MAX: usize = 300;
 
-/// Times are the database's.
+/// The result of the last comparison of all key records with the clusters. All times are from the
+/// database's clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyCheck {
     /// When the last complete check began.
     pub began: UnixMillis,
-    /// When it ended.
+    /// When that check ended. `None` if no check has completed.
     pub completed: Option<UnixMillis>,
-    /// From then until the next check.
+    /// The milliseconds from the end of that check until the next one is due.
     pub pause: i64,
-    /// The materials that it found in the clusters.
+    /// The number of materials that the check found in the clusters.
     pub materials: usize,
-    /// The differences that need no more attention.
+    /// The number of differences that were acknowledged, or are due to an intended deletion.
     pub acknowledged: usize,
-    /// The clusters and stores with other differences, service clusters first.
+    /// The clusters and stores that need attention, service clusters first.
     pub locations: Vec<LocationCheck>,
     /// Why a later attempt failed.
     pub failure: Option<String>,
@@ -40,36 +43,38 @@ pub struct KeyCheck {
 pub struct LocationCheck {
     /// The cluster's name or the store's id.
     pub location: String,
-    /// Whether it is a service cluster.
+    /// True for a service cluster, and false for a custom key store.
     pub is_service: bool,
     /// Materials that a record names and the cluster lacks.
     pub missing: usize,
-    /// Those of them that a merge has found in no copy.
+    /// How many of the missing materials a merge has searched for in vain.
     pub not_found: usize,
     /// Materials without a record.
     pub unknown: usize,
-    /// Those of them for which a merge has found no record.
+    /// How many of the unknown materials a merge has found no record for.
     pub unknown_searched: usize,
-    /// The ARN of one of those keys.
+    /// The ARN of one key with missing or unknown material.
     pub example: Option<String>,
     /// Why the keys could not be checked.
     pub failure: Option<String>,
-    /// Whether the check before had failed too.
+    /// Whether the previous check also failed for this location.
     pub failed_before: bool,
 }
 
+/// The differences that still need attention.
 fn open(entries: &[InventoryEntry]) -> impl Iterator<Item = &InventoryEntry> {
     entries.iter().filter(|it| it.remark < Some(Remark::Acknowledged))
 }
 
 impl KeyCheck {
-    /// The default value if no check has run.
+    /// Reads the stored result. Returns the default value if no check has run.
     pub async fn read(database: &Database) -> Result<Self> {
         let note = database.note(NOTE).await?;
         Ok(note.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
     }
 
-    /// Stores the result of a check of every location, unless one that began later has ended.
+    /// Stores the result of a check of all locations, unless the stored result is from a check that
+    /// began later.
     pub async fn publish(
         database: &Database,
         began: UnixMillis,
@@ -86,12 +91,15 @@ impl KeyCheck {
         Ok(database.set_note(NOTE, Some(&serde_json::json!(self).to_string())).await?)
     }
 
+    /// Builds the result that replaces this one. If a service cluster could not be examined, the
+    /// previous result is kept and only gets a `failure`.
     fn followed_by(self, found: &[Inventory], began: UnixMillis, now: UnixMillis) -> Self {
         let services = found.iter().filter(|it| it.is_service);
         let mut failures = services.filter_map(|it| Some((&it.location, it.failure.as_ref()?)));
         if let Some((location, cause)) = failures.next() {
             return Self { failure: Some(format!("cannot examine {location}: {cause}")), ..self };
         }
+
         let failed = |name: &str| {
             self.locations.iter().any(|it| it.location == name && it.failure.is_some())
         };
@@ -110,11 +118,13 @@ impl KeyCheck {
             failed_before: failed(&it.location),
         });
         let locations = locations.filter(|it| it.missing + it.unknown > 0 || it.failure.is_some());
+
         let differences = found.iter().flat_map(|it| it.missing.iter().chain(&it.unknown));
         let work = found.iter().map(|it| {
             let count = i64::try_from(it.held.max(it.named)).unwrap_or(0);
             PAUSE_MILLIS_PER_LOCATION + count * PAUSE_MILLIS_PER_MATERIAL
         });
+
         Self {
             began,
             completed: Some(now),
@@ -126,7 +136,8 @@ impl KeyCheck {
         }
     }
 
-    /// A result from the future is as doubtful as an old one.
+    /// Whether the result is at least `age` milliseconds old. A result dated that far in the future
+    /// counts as old too, because it cannot be trusted either.
     fn is_older_than(&self, age: i64, now: UnixMillis) -> bool {
         self.completed.is_none_or(|completed| now.millis_since(completed).abs() >= age)
     }
@@ -141,7 +152,8 @@ impl KeyCheck {
         self.is_older_than(2 * self.pause + GRACE_MILLIS, now)
     }
 
-    /// Whether the service clusters were lately seen to have all material, so that no older backup is needed.
+    /// Whether a recent check found no unacknowledged material missing from the service clusters.
+    /// If so, no older backup is needed.
     #[must_use]
     pub fn has_passed(&self, now: UnixMillis) -> bool {
         !self.is_overdue(now) && self.locations.iter().all(|it| !it.is_service || it.missing == 0)

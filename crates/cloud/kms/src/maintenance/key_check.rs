@@ -1,4 +1,5 @@
-//! Compares every key's record with the HSMs: when a front end starts, and then at a bounded rate.
+//! Schedules the key check, which compares every key's record with the objects in the HSMs. The
+//! check runs when a front end starts, and then at a bounded rate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use crate::state::Kms;
 
 const POLL: Duration = Duration::from_secs(2);
 const LEASE_NAME: &str = "key-check";
-/// A longer check may be repeated by another front end.
+/// If a check takes longer than this lease, another front end may run the check too.
 const LEASE: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// The objects of each account, if every service cluster was listed.
+/// Sums each account's objects over the service clusters. Returns `None` if one of those clusters
+/// could not be listed.
 fn service_objects(found: &[Inventory]) -> Option<BTreeMap<AccountId, u64>> {
     let mut sums = BTreeMap::<AccountId, u64>::new();
     for inventory in found.iter().filter(|it| it.is_service) {
@@ -40,6 +42,7 @@ impl Kms {
                 tokio::time::sleep(POLL).await;
                 continue;
             };
+
             tracing::debug!(%error, "the key check failed");
             if let Ok(last) = KeyCheck::read(&self.database).await {
                 drop(KeyCheck { failure: Some(error.message), ..last }.write(&self.database).await);
@@ -53,14 +56,18 @@ impl Kms {
         if !is_first && !KeyCheck::read(database).await?.is_due(began) {
             return Ok(());
         }
-        // An outage must not make it read the whole database again and again.
+
+        // The clusters are probed first. Otherwise every retry during an outage would read the
+        // whole database.
         for name in self.hsms.control_plane(|it| it.service_clusters()).await? {
             let probed = self.probe(&name).await;
             probed.map_err(|_error| Error::unavailable(format!("{name} does not answer")))?;
         }
+
         if !database.acquire_lease(LEASE_NAME, holder, LEASE).await? && !is_first {
             return Ok(());
         }
+
         let recount = Recount::begin(database).await;
         let found = Inventory::take_with(database, &self.hsms, |_| true).await?;
         if let Some(listed) = service_objects(&found)
@@ -68,6 +75,7 @@ impl Kms {
         {
             tracing::warn!(%error, "cannot correct the accounts' counts of objects");
         }
+
         KeyCheck::publish(database, began, &found).await?;
         Ok(database.release_lease(LEASE_NAME, holder).await?)
     }

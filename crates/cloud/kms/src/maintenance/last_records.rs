@@ -1,7 +1,8 @@
-//! Holds a key's deletion back until the backup store has the key's last record.
+//! Delays a key's deletion until the backup store has the last version of the key's record.
 //!
-//! One backup that spans a change and the deletion has only the deletion. `restore key` would then
-//! return the key with a replaced policy, or with imported material that its owner has withdrawn.
+//! If a key is changed and then deleted between two backups, the second backup contains only the
+//! deletion. `restore key` would then bring back an older version: with a policy that was replaced,
+//! or with imported material that the owner has withdrawn.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,16 +13,17 @@ use casemate_database::Database;
 
 use crate::model::key::Key;
 
-/// Further keys wait for a later round.
+/// The most record versions that are tracked at once. Further keys wait for a later round.
 const WAITING_MAX: usize = 20_000;
 
 type Digest = [u8; 32];
 
-/// For each version of a record that waits, a journal number at which it had been committed.
+/// The key records that have not reached the backup store yet. Maps the digest of each record to a
+/// position in the database's journal that includes the record's commit.
 #[derive(Default)]
 pub(super) struct LastRecords(Mutex<BTreeMap<Digest, u64>>);
 
-/// Tells the versions of a record apart.
+/// Hashes a key's record, to tell its versions apart.
 pub(super) fn digest(key: &Key) -> Result<Digest> {
     Ok(sha256(&[&serde_json::to_vec(key).map_err(Error::internal)?]))
 }
@@ -31,11 +33,14 @@ impl LastRecords {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `key` must have been read before this call.
+    /// Whether the backup store has this version of the key's record.
+    ///
+    /// `key` must have been read before this call, so that the journal's head includes its commit.
     pub(super) async fn has_shipped(&self, database: &Database, key: &Key) -> Result<bool> {
         let (version, head) = (digest(key)?, database.journal_head().await?);
         let committed = self.lock().get(&version).map_or(head, |seen| head.min(*seen));
         let has_shipped = database.has_shipped(committed).await?;
+
         let mut waiting = self.lock();
         if has_shipped {
             waiting.remove(&version);
@@ -45,7 +50,7 @@ impl LastRecords {
         Ok(has_shipped)
     }
 
-    /// How many versions wait.
+    /// The number of records that are waiting for the backup store.
     pub(super) fn count(&self) -> usize {
         self.lock().len()
     }

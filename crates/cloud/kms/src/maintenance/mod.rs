@@ -1,8 +1,15 @@
 //! Background work: deletion, rotation and expiry of keys, and connecting custom key stores.
-//! Every step is safe to repeat, so the lease only avoids duplicate work.
 //!
-//! Nothing is deleted by this process's clock. The time comes from the control plane, which gives
-//! none while the installation's clocks disagree or the operator has suspended deletions.
+//! Every front end (a process that serves the API) runs these tasks. Each step is safe to repeat,
+//! so the lease in the database only avoids duplicate work.
+//!
+//! A key is deleted in two stages. When the waiting period ends, `timers` deletes the key's
+//! records, and writes a `Disposal` record for each of the key's HSM objects. `disposals` then
+//! destroys those objects. If the installation has a backup store, each stage first waits until the
+//! preceding write has been shipped, which means copied to that store.
+//!
+//! This process's clock alone never causes a deletion. The control plane supplies the time, and
+//! supplies none while the installation's clocks disagree or the operator has suspended deletions.
 
 mod deadlines;
 mod disposals;
@@ -27,9 +34,10 @@ const LEASE: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_mins(1);
 
 impl Kms {
-    /// Runs until it is cancelled. `holder` identifies this front end.
+    /// Runs all background tasks until the future is cancelled. `holder` identifies this front end
+    /// in the leases that it takes.
     pub async fn maintain(self: Arc<Self>, holder: String) {
-        // Each has a task, because several can wait long for a customer's cluster.
+        // Each job gets a separate task, because several can wait long for a customer's cluster.
         let mut others = JoinSet::new();
         others.spawn(Arc::clone(&self).close_disconnected_stores());
         others.spawn(Arc::clone(&self).watch_connected_stores());
@@ -38,6 +46,7 @@ impl Kms {
         others.spawn(Arc::clone(&self).keep_repairing_deadlines());
         others.spawn(Arc::clone(&self).keep_connecting_stores(holder.clone()));
         others.spawn(Arc::clone(&self).keep_disposing(holder.clone()));
+
         self.keep_running_timers(&holder).await;
     }
 
@@ -50,7 +59,7 @@ impl Kms {
         }
     }
 
-    /// `None` while nothing may be deleted.
+    /// Returns the time against which deletions are due, or `None` while nothing may be deleted.
     async fn deletion_time(&self) -> Option<UnixMillis> {
         self.hsms.control_plane(|it| it.deletion_time()).await.unwrap_or_else(|error| {
             report(Err(error));
@@ -59,7 +68,8 @@ impl Kms {
     }
 }
 
-/// For one key or key store. The age of its queue or its state shows a failure that lasts.
+/// Logs a failure that concerns a single key or key store. Such a failure does not mark the whole
+/// task as failing: if it persists, it shows as overdue work or in the store's state.
 fn report(result: Result<()>) {
     if let Err(error) = result {
         tracing::warn!(%error, "KMS maintenance failed and will be retried");

@@ -1,4 +1,4 @@
-//! Connects custom key stores, and keeps their states true.
+//! Connects custom key stores to their CloudHSM clusters, and detects when a login stops working.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::state::Kms;
 const WATCH_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Kms {
-    /// Uses each connected store, so that one whose password a restore has changed becomes `FAILED`
-    /// before a customer needs it.
+    /// Regularly calls the cluster of each connected store. If a restore has changed the cluster's
+    /// password, the store thus becomes `FAILED` before a customer needs it.
     pub(super) async fn watch_connected_stores(self: Arc<Self>) {
         loop {
             tasks::note("probe the custom key stores", &self.probe_connected_stores().await);
@@ -29,14 +29,16 @@ impl Kms {
     async fn probe_connected_stores(self: &Arc<Self>) -> Result<()> {
         let mut stores = self.database.all::<Store>().await?;
         stores.retain(|store| store.state == ConnectionState::Connected);
+
         let mut probes = JoinSet::new();
         for store in stores {
             let kms = Arc::clone(self);
             probes.spawn(async move {
                 report(kms.hsms.remember_cluster(&store).await.map_err(Into::into));
+
                 let location = Location::Store(store.id);
                 let probe = |client: &Client| client.count(Attributes::new().id(b"kms-probe"));
-                // The first failure may only have ended a session from before the restore.
+                // The first call may fail only because its session dates from before a restore.
                 if kms.hsms.call(&location, probe).await.is_err()
                     && let Err(error) = kms.hsms.call(&location, probe).await
                 {
@@ -44,6 +46,7 @@ impl Kms {
                 }
             });
         }
+
         probes.join_all().await;
         Ok(())
     }
@@ -60,11 +63,12 @@ impl Kms {
         }
     }
 
-    /// Returns how many stores were waiting.
+    /// Connects the stores that are in the state `CONNECTING`, and returns how many there were.
     async fn connect_stores(self: &Arc<Self>, holder: &str) -> Result<usize> {
         let mut stores = self.database.all::<Store>().await?;
         stores.retain(|store| store.state == ConnectionState::Connecting);
         let count = stores.len();
+
         if count > 0 && self.database.acquire_lease(LEASE_NAME, holder, LEASE).await? {
             let mut tasks =
                 JoinSet::from_iter(stores.into_iter().map(|it| Arc::clone(self).connect_store(it)));
@@ -75,14 +79,17 @@ impl Kms {
         Ok(count)
     }
 
+    /// Gives `kmsuser` the store's next password, and records whether the store is now connected.
     async fn connect_store(self: Arc<Self>, store: Store) -> Result<()> {
         let (id, password) = (store.id.clone(), store.password.clone());
         let account = store.account.clone();
         let next = store.next_password.clone().unwrap_or_else(|| password.clone());
+
         let old = kmsuser(&self.secrets, &id, &password).await?;
         let new = kmsuser(&self.secrets, &id, &next).await?;
         let failure =
             self.hsms.control_plane(move |it| rotate_password(it, &store, &old, &new)).await?;
+
         let finish = |store: &mut Store| {
             // The customer supplied another password meanwhile.
             if store.password != password {
@@ -102,7 +109,8 @@ impl Kms {
     }
 }
 
-/// Changes the password of `kmsuser`. Returns the `ConnectionErrorCode` on failure.
+/// Changes the password of `kmsuser`, the crypto user as which KMS logs in to a store's cluster.
+/// Returns the `ConnectionErrorCode` on failure.
 pub(crate) fn rotate_password(
     clusters: &dyn Clusters,
     store: &Store,
@@ -117,12 +125,14 @@ pub(crate) fn rotate_password(
         Some(_) => clusters.attach(&store.id, &store.cluster_id),
     };
     let Ok(client) = attached else { return Ok(Some("NETWORK_ERRORS")) };
+
     let changed = match client.login(old) {
         Ok(()) => client.change_password(old.password(), new.password()),
-        // An interrupted attempt may have changed it already.
+        // An interrupted attempt may have changed the password already.
         Err(error) if error.refusal() == Some(Refusal::PasswordIncorrect) => client.login(new),
         Err(error) => Err(error),
     };
+
     Ok(changed.and_then(|()| client.logout()).err().map(|error| {
         tracing::warn!(store = store.id, %error, "cannot connect a custom key store");
         match error.refusal() {

@@ -1,4 +1,5 @@
-//! Deletion of keys, expiry of imported material, and automatic rotation.
+//! Runs the keys' `Timer` records: deletion of keys, expiry of imported material, and automatic
+//! rotation.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,7 +23,7 @@ use crate::{material, storage};
 
 const BATCH: usize = 100;
 
-/// AWS's event for something that KMS did by itself.
+/// Builds the CloudTrail event for something that KMS did to `key` without a request.
 fn event(name: &str, key: &Key, details: Value) -> Activity {
     let event = Activity::service("kms", name).account(&key.account).region(&key.region);
     event.resource(&key.arn()).details(details)
@@ -36,16 +37,21 @@ impl Kms {
             tokio::time::sleep(pause).await;
             let (began, waiting) = (Instant::now(), last_records.count());
             let result = self.run_timers(holder, &mut after, &last_records).await;
+
             let has_advanced = matches!(result, Ok(true)) || last_records.count() > waiting;
-            // A backlog is worked off at once, with pauses that leave the database to calls.
+            // While a backlog shrinks, the pause is at most half of the last batch's duration. That
+            // is fast, and still leaves the database time for API calls.
             let has_backlog = has_advanced && !after.is_empty();
             pause = if has_backlog { INTERVAL.min(began.elapsed() / 2) } else { INTERVAL };
+
             tasks::note("run scheduled rotations and deletions", &result);
         }
     }
 
-    /// Runs a batch of the due timers, and returns whether any has ended. The next batch begins
-    /// `after` it, so that held deletions do not hide later rotations.
+    /// Runs one batch of due timers, and returns whether any of them was completed.
+    ///
+    /// `after` is the cursor for the next batch. Without a cursor, deletions that have to wait
+    /// would fill every batch and block the rotations that are due later.
     async fn run_timers(
         self: &Arc<Self>,
         holder: &str,
@@ -54,13 +60,16 @@ impl Kms {
     ) -> Result<bool> {
         let mut timers = self.database.page::<Timer>("", after, BATCH).await?;
         timers.retain(|timer| timer.due <= UnixMillis::now());
+
         if timers.is_empty() && after.is_empty() {
             last_records.clear();
         }
         *after = timers.get(BATCH - 1).map(Timer::id).unwrap_or_default();
+
         if timers.is_empty() || !self.database.acquire_lease(LEASE_NAME, holder, LEASE).await? {
             return Ok(false);
         }
+
         let (time, mut has_ended) = (self.deletion_time().await, false);
         let run = |timer| Arc::clone(self).run_timer(timer, time, Arc::clone(last_records));
         let mut tasks = JoinSet::from_iter(timers.into_iter().map(run));
@@ -70,7 +79,8 @@ impl Kms {
         Ok(has_ended)
     }
 
-    /// Returns whether the timer has ended. Without a `deletion_time`, it only rotates.
+    /// Does whatever is due for the timer's key, and returns whether the timer was completed.
+    /// Without a `deletion_time`, nothing is deleted or expired, but the key is still rotated.
     async fn run_timer(
         self: Arc<Self>,
         timer: Timer,
@@ -81,19 +91,24 @@ impl Kms {
         let must_rotate = |key: &Key| key.next_rotation().is_some_and(|time| time <= now);
         let is_over =
             |end: Option<UnixMillis>| end.zip(deletion_time).is_some_and(|(end, now)| end <= now);
+
         let Some(key) = self.database.get::<Key>(&timer.key).await? else {
             self.database.delete::<Timer>(&timer.id()).await?;
             return Ok(true);
         };
+
         if !is_over(Some(timer.due)) && !must_rotate(&key) {
             return Ok(false);
         }
+
+        // An owner who is shut out of the account cannot cancel a deletion, so the deletion waits.
         let is_held = |owner: Option<Account>| {
             owner.zip(deletion_time).is_some_and(|(owner, now)| owner.holds_deletions(now))
         };
         if key.deletion.is_some() && is_held(self.database.get(&key.account).await?) {
             return Ok(false);
         }
+
         let must_delete = |key: &Key| is_over(key.deletion.and_then(|deletion| deletion.at));
         if must_delete(&key)
             && self.hsms.requires_shipping()
@@ -101,6 +116,7 @@ impl Kms {
         {
             return Ok(false);
         }
+
         let checked = digest(&key)?;
         let mut tx = self.database.begin_for(&key.account).await?;
         tx.delete::<Timer>(&timer.id()).await?;
@@ -108,7 +124,9 @@ impl Kms {
             tx.commit().await?;
             return Ok(true);
         };
+
         if must_delete(&key) {
+            // The checks above ran outside the transaction. Try again later if they are outdated.
             if digest(&key)? != checked || is_held(tx.get(&key.account).await?) {
                 return Ok(false);
             }
@@ -118,6 +136,7 @@ impl Kms {
             tracing::info!(key = arn, "deleted a KMS key after its waiting period");
             return Ok(true);
         }
+
         let mut expired = Vec::new();
         for material in key.all_materials() {
             if is_over(material.valid_to) {
@@ -125,12 +144,16 @@ impl Kms {
                 storage::discard(&mut tx, material).await?;
             }
         }
+
+        // For a rotation, the timer is first set to a retry. A successful rotation replaces it.
         let rotate = must_rotate(&key);
         let next = if rotate { Some(now + RETRY) } else { key.next_event() };
         tx.apply(writes::save_with_timer(&mut key, next)?).await?;
+
         let expiry = |id| event("DeleteExpiredKeyMaterial", &key, json!({ "keyMaterialId": id }));
         let events = Vec::from_iter(expired.into_iter().map(|id| expiry(id).pending()));
         PendingEvent::commit(tx, &events).await?;
+
         if rotate {
             let generated =
                 self.next_material(&key, ObjectQuota::NONE, RotationType::Automatic).await?;

@@ -1,4 +1,6 @@
-//! Stores the times at which keys were last used, and their refused calls.
+//! Saves each key's last use, and the last call that a key refused while pending deletion.
+//!
+//! Requests only note these in memory, so that cryptographic operations need no database write.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,9 +31,12 @@ impl Kms {
         if calls.is_empty() {
             return Ok(());
         }
+
         let mut tx = self.database.begin_named(RefusedCall::TABLE).await?;
         tx.put_many(&calls).await?;
         tx.commit().await?;
+
+        // An entry that was replaced during the transaction stays for the next round.
         let mut unsaved = self.unsaved_refusals();
         for call in &calls {
             if unsaved.get(&call.key) == Some(call) {
@@ -48,21 +53,27 @@ impl Kms {
             if uses.is_empty() {
                 return Ok(());
             }
+
             let times: Vec<_> = uses.iter().map(|used| used.time).collect();
             let ids: Vec<_> = uses.iter().map(LastUse::id).collect();
-            // All accounts share this lock, so that it delays none of their writes.
+
+            // The table's lock is taken instead of each account's, so that no account's writes are
+            // delayed.
             let mut tx = self.database.begin_named(LastUse::TABLE).await?;
             let saved = tx.get_many::<LastUse>(&ids).await?;
             let saved: HashMap<_, _> = saved.into_iter().map(|it| (it.key, it.time)).collect();
             uses.retain(|used| saved.get(&used.key).is_none_or(|time| *time < used.time));
             tx.put_many(&uses).await?;
             tx.commit().await?;
+
+            // An entry that was replaced during the transaction stays for the next round.
             let mut unsaved = self.unsaved_uses();
             for (id, time) in ids.iter().zip(times) {
                 if unsaved.get(id).is_some_and(|used| used.time == time) {
                     unsaved.remove(id);
                 }
             }
+
             if ids.len() < USES_PER_TRANSACTION {
                 return Ok(());
             }

@@ -42,7 +42,8 @@ enumeration! {
     }
 }
 
-/// Declares members that take the algorithms of one usage, as the API's model lists them.
+/// Declares types for request members. Each type accepts only the algorithms that AWS's API model
+/// lists for one key usage.
 macro_rules! algorithms {
     ($($name:ident = $($algorithm:ident)*;)*) => {$(
         #[derive(Clone, Copy, serde::Serialize)]
@@ -65,11 +66,11 @@ algorithms! {
     EncapsulationAlgorithm = MlKem;
 }
 
-/// What the HSM holds for a key spec.
+/// The type of HSM key that implements a key spec.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Aes256,
-    /// A generated key has `bytes`, and an imported one can have up to `bytes_max`.
+    /// A generated key is `bytes` long. An imported key can be up to `bytes_max` long.
     Hmac {
         bytes: usize,
         bytes_max: usize,
@@ -94,7 +95,7 @@ impl Kind {
 }
 
 impl Spec {
-    /// Empty if a key of this spec cannot have that usage.
+    /// The algorithms of a key with this spec and `usage`. Empty if the combination is invalid.
     pub(crate) const fn algorithms(self, usage: Usage) -> &'static [Algorithm] {
         use Algorithm as A;
         match (self, usage) {
@@ -118,7 +119,7 @@ impl Spec {
         }
     }
 
-    /// `None` if the spec is not supported.
+    /// The type of HSM key for this spec, or `None` if the spec is not supported.
     pub(crate) const fn kind(self) -> Option<Kind> {
         use KeyPairSpec::{Ec, MlDsa, MlKem, Rsa};
         Some(match self {
@@ -145,7 +146,7 @@ impl Spec {
         })
     }
 
-    /// The HSM's name for an asymmetric spec.
+    /// The HSM's key pair type, or `None` unless the spec is asymmetric.
     pub(crate) const fn pair(self) -> Option<KeyPairSpec> {
         match self.kind() {
             Some(Kind::Pair(pair)) => Some(pair),
@@ -221,7 +222,7 @@ impl Algorithm {
         })
     }
 
-    /// The hash of a signature algorithm that signs a digest.
+    /// The hash function of a signature algorithm that signs a digest. `None` for other algorithms.
     pub(crate) fn hash(self) -> Option<Hash> {
         match self.scheme()? {
             Scheme::Pkcs1(hash) | Scheme::Pss(hash) | Scheme::Ecdsa(hash) => Some(hash),

@@ -1,7 +1,8 @@
-//! The keys that are about to lose their material, and the calls that they still receive.
+//! Records of the keys that will be deleted or lose their imported material, and of the calls that
+//! keys pending deletion still receive. The console and the operator's warnings read them.
 //!
-//! Both tables are only hints, because release 0.6 changes keys without them. Readers check each
-//! record against its key.
+//! Both tables can be outdated, because release 0.6 changes keys without updating them. Readers
+//! therefore check each record against the key.
 
 use casemate_aws_wire::UnixMillis;
 use casemate_database::{Migration, Record, Schema};
@@ -20,15 +21,17 @@ enumeration! {
     enum Loss { Deletion = "Deletion", Expiry = "Expiry" }
 }
 
-/// A record that says something about a key, and can be outdated.
+/// A record that is derived from a key, and can be outdated.
 pub(crate) trait Hint: Record {
     /// The id of the key's record.
     fn key(&self) -> &String;
 
+    /// Whether this record still agrees with `key`.
     fn holds_for(&self, key: &Key) -> bool;
 }
 
-/// A copy of a key's `Timer`, unless that is for a rotation. Ids sort by kind and then by time.
+/// The time at which a key is deleted or its imported material expires. This copies the key's
+/// `Timer`, except that timers for rotations have no copy. Ids sort by `loss` and then by time.
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(crate) struct Deadline {
     pub(crate) loss: Loss,
@@ -49,7 +52,7 @@ impl Deadline {
         Some(Self { loss, due, key: key.id(), owner: key.scope() })
     }
 
-    /// The ids that the copy of a key's timer for `due` can have.
+    /// The ids that the key's deadline at `due` can have, one for each kind of loss.
     pub(crate) fn possible_ids(key: &Key, due: UnixMillis) -> [String; 2] {
         [Loss::Deletion, Loss::Expiry].map(|loss| id(loss, due, &key.id()))
     }
@@ -65,11 +68,12 @@ impl Hint for Deadline {
     }
 }
 
-/// The last authorized call that a key refused because it waits for its deletion.
+/// The last authorized call that failed because the key is pending deletion.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RefusedCall {
     pub(crate) key: String,
-    /// The deletion's time, which tells it from a cancelled one.
+    /// The scheduled time of the deletion. This distinguishes the current deletion from an earlier
+    /// one that was cancelled.
     pub(crate) deletion: Option<UnixMillis>,
     pub(crate) operation: String,
     pub(crate) caller: String,

@@ -1,4 +1,5 @@
-//! The disposals in the order of their times, so that maintenance looks only at those that are due.
+//! An in-memory index of the `Disposal` records by time, so that maintenance reads only the records
+//! that are due.
 
 use std::sync::Arc;
 
@@ -13,7 +14,9 @@ type ByTime = MapS<(UnixMillis, Arc<str>), Arc<Disposal>>;
 #[derive(Clone, Default)]
 pub(crate) struct DisposalQueue {
     by_id: MapS<Arc<str>, Arc<Disposal>>,
+    /// The objects to destroy, by due time.
     destructions: ByTime,
+    /// The objects that are being created, by the time at which the creation times out.
     creations: ByTime,
 }
 
@@ -22,16 +25,17 @@ fn until(queue: &ByTime, now: UnixMillis) -> impl Iterator<Item = &Disposal> {
 }
 
 impl DisposalQueue {
-    /// Oldest first.
+    /// The destructions that are due at `now`, oldest first.
     pub(crate) fn due(&self, now: UnixMillis) -> impl Iterator<Item = &Disposal> {
         until(&self.destructions, now)
     }
 
-    /// The creations that should have ended by `now`.
+    /// The creations that have timed out by `now`.
     pub(crate) fn expired(&self, now: UnixMillis) -> impl Iterator<Item = &Disposal> {
         until(&self.creations, now)
     }
 
+    /// Returns the queue in which `disposal` belongs, and its time in that queue.
     const fn place(&mut self, disposal: &Disposal) -> (&mut ByTime, UnixMillis) {
         match disposal.expires {
             Some(end) => (&mut self.creations, end),

@@ -1,8 +1,8 @@
 //! The records of external key stores.
 //!
-//! They have a schema and tables of their own, because release 0.4.0 may share the database. It
-//! does not find such a store, so it refuses to use the store's keys, and it cannot drop a member
-//! that it does not know when it writes a key.
+//! These records have a separate schema and separate tables, because a front end of release 0.4.0
+//! may share the database. That release does not see these tables. It therefore refuses to use an
+//! external key store's keys, and cannot lose the new data when it rewrites a key's record.
 
 use casemate_aws_wire::{AccountId, Region, UnixMillis};
 use casemate_database::{Encrypted, Migration, Schema};
@@ -18,7 +18,8 @@ pub(crate) const EXTERNAL_SCHEMA: Schema = Schema {
     migrations: &[Migration::Tables(&["kms_external_stores", "kms_outer_keys"])],
 };
 
-/// A custom key store whose keys encrypt twice: in a service cluster, and then behind an XKS proxy.
+/// A custom key store for keys that encrypt twice: first in a service cluster, and then in the
+/// customer's key manager behind an XKS proxy.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExternalStore {
     pub(crate) id: String,
@@ -41,7 +42,7 @@ pub(crate) struct Proxy {
     pub(crate) secret: Encrypted,
 }
 
-/// The external key of a KMS key.
+/// Links a KMS key to its outer key: the key behind the XKS proxy that adds the second encryption.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct OuterKey {
     /// The id of the KMS key's record.

@@ -25,8 +25,10 @@ pub(crate) struct Grant {
 }
 record!(Grant, "kms_grants", |it| id: it.id.clone(), scope: path(&it.region, &it.key_id));
 
-/// A copy of a grant, listed under its retiring principal. All accounts share a service principal,
-/// so the key's account follows it, except in the copies that release 0.3.0 wrote.
+/// A copy of a grant for `ListRetirableGrants`, stored in the scope of its retiring principal.
+///
+/// A service principal has the same name in all accounts, so that scope also includes the key's
+/// account. The copies that release 0.3.0 wrote lack the account in their scope.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Retirable(pub(crate) Grant);
 record!(Retirable, "kms_retirable_grants", |it| id: it.0.id.clone(), scope: {
@@ -45,7 +47,7 @@ pub(crate) fn service_scope(account: &AccountId, region: &Region, service: &str)
     format!("{account}:{}", path(region, service))
 }
 
-/// Two named grants with equal terms are the same grant.
+/// What a grant allows, and to whom. Two named grants with equal terms are the same grant.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Terms {
@@ -60,7 +62,8 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    /// `context` is unset for operations that take no encryption context.
+    /// Whether the terms allow `operation`. `context` is `None` for operations that take no
+    /// encryption context, and `source` is the ARN of the resource for which a service calls.
     pub(crate) fn permit(
         &self,
         operation: &str,
@@ -97,29 +100,35 @@ pub(crate) struct Constraints {
     pub(crate) source_arn: Option<String>,
 }
 
-/// A constraint's keys ignore case. Its values do not.
+/// Lowercases a key of an encryption context. Constraints compare keys without regard to case, but
+/// compare values exactly.
 pub(super) fn folded(key: &str) -> impl Iterator<Item = char> {
     key.chars().flat_map(char::to_lowercase)
 }
 
 impl Constraints {
-    /// OpenTofu sends the constraint that it does not use as an empty map beside the other.
+    /// Drops empty constraints, because OpenTofu sends the unused constraint as an empty map beside
+    /// the used one.
     pub(crate) fn normalized(mut self) -> Self {
         self.subset.take_if(|pairs| pairs.is_empty());
         self.equals.take_if(|pairs| pairs.is_empty() && self.subset.is_some());
         self
     }
 
+    /// Whether an encryption context satisfies both context constraints.
     pub(super) fn accept(&self, context: &Tags) -> bool {
         let within = |pairs: &Tags, others: &Tags| {
             pairs.iter().all(|(key, value)| {
                 others.iter().any(|other| other.1 == value && folded(other.0).eq(folded(key)))
             })
         };
+
         let is_exact = |pairs: &Tags| {
             pairs.len() == context.len() && within(pairs, context) && within(context, pairs)
         };
-        // A second spelling of a constrained key must not bring another value with it.
+
+        // If the context has a constrained key in several spellings, each spelling must have a
+        // value that the constraint names.
         let is_subset = |pairs: &Tags| {
             let is_consistent = |(key, value): (&String, &String)| {
                 let mut named = pairs.iter().filter(|it| folded(it.0).eq(folded(key))).peekable();
@@ -127,6 +136,7 @@ impl Constraints {
             };
             within(pairs, context) && context.iter().all(is_consistent)
         };
+
         self.equals.iter().all(is_exact) && self.subset.iter().all(is_subset)
     }
 
@@ -138,7 +148,8 @@ impl Constraints {
 /// The constraints in a request.
 pub(crate) struct RequestedConstraints(pub(crate) Constraints);
 
-/// Events have each constraint as it was sent, and in CloudTrail's spelling.
+/// Serializes the constraints for the call's event, where each one appears twice: in the request's
+/// spelling and in CloudTrail's.
 impl Serialize for RequestedConstraints {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
         let mut members = json!(self.0);
@@ -179,7 +190,7 @@ pub(crate) fn is_service(name: &str) -> bool {
         .is_some_and(|it| it.split('.').all(validate::is_region))
 }
 
-/// The keys on which a grant can name an operation.
+/// The kinds of key for which a grant can include an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Grantable {
     Never,
@@ -209,7 +220,7 @@ impl Grantable {
     }
 }
 
-/// Names a grant. It is not secret and confers nothing by itself.
+/// Identifies a grant. A token is not secret, and gives no permission by itself.
 #[derive(Serialize)]
 pub(crate) struct GrantToken(String);
 

@@ -1,8 +1,10 @@
-//! The grants of one key, arranged so that a request examines only those that might apply.
+//! An in-memory index of one key's grants, so that a request examines only the grants that might
+//! apply. A key can have tens of thousands of grants.
 //!
-//! Each grant is on several [`List`]s of its grantee, and a request reads the shortest lists that
-//! must have its grant. A summary of keyed hashes then rules out almost every other entry. Neither
-//! a list nor a summary ever decides that a grant applies.
+//! Each grant is on several [`List`]s that belong to its grantee. A request reads the shortest
+//! lists that are sure to contain every matching grant. A [`Summary`] of keyed hashes then rules
+//! out almost all other entries. Lists and summaries only exclude grants: the grant's own terms
+//! always make the final decision.
 
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::ops::Bound;
@@ -14,7 +16,7 @@ use immutable_chunkmap::map::Map;
 
 use super::grant::{Constraints, Grant, Terms, folded, is_service};
 
-/// Any other operation shares the last bit.
+/// The operations that have a bit in an operation mask, sorted. All others share the last bit.
 const OPERATIONS: [&str; 19] = [
     "CreateGrant",
     "Decapsulate",
@@ -36,10 +38,12 @@ const OPERATIONS: [&str; 19] = [
     "Verify",
     "VerifyMac",
 ];
-/// Small, because most keys have few grants and a chunk is allocated whole.
+/// Entries in one chunk of a map. Small, because most keys have few grants and a chunk is allocated
+/// whole.
 const CHUNK: usize = 16;
+/// The most context pairs that a constraint can have.
 const PAIRS: usize = 8;
-/// The first chunk of a list that has several grants.
+/// The memory of the first chunk of a list that has several grants.
 const LIST_BYTES: usize = 640;
 
 static HASH_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -66,14 +70,14 @@ fn grantee(terms: &Terms) -> &str {
     terms.grantee_principal.as_deref().or(service).unwrap_or_default()
 }
 
-/// Some of the grants to one grantee.
+/// Identifies a subset of the grants to one grantee.
 #[derive(Hash)]
 enum List {
     All,
-    /// Those that name the operation with this bit.
+    /// The grants that include the operation with this bit.
     Operation(u32),
-    /// Those that are filed under the hash of this context pair or source, which they require, or
-    /// those that require none. Each grant is on exactly one such list.
+    /// The grants that are filed under this hash of a context pair or source ARN that they require.
+    /// `None` lists the grants that require neither. Each grant is on exactly one such list.
     Constraint(Option<u32>),
 }
 
@@ -83,18 +87,20 @@ impl List {
     }
 }
 
+/// A grant, with hashes of its terms that allow a fast comparison with a request.
 struct Summary {
     grant: Grant,
+    /// The grant's [`List::Constraint`].
     filed_under: Option<u32>,
     operations: u32,
-    /// Of the unique id to which the grantee is bound.
+    /// The hash of the unique id of the user or role to which the grantee's name is bound.
     principal: Option<u32>,
     pairs: [u32; PAIRS],
     pair_count: usize,
     exact: bool,
-    /// Of the `SourceArn` constraint.
+    /// The hash of the `SourceArn` constraint.
     source: Option<u32>,
-    /// Its two constraints exclude each other.
+    /// Set if no encryption context can satisfy both of the grant's context constraints.
     contradictory: bool,
 }
 
@@ -105,6 +111,7 @@ impl Summary {
         let mut bound = grantee(terms).to_owned();
         grant.principal_ids.substitute(&mut bound);
         let hashes = constraints.context().map(pair_hashes).unwrap_or_default();
+
         Self {
             operations: operation_bits(terms.operations.iter().map(String::as_str)),
             principal: (bound != grantee(terms)).then(|| hash(bound.as_str())),
@@ -131,6 +138,7 @@ impl Summary {
         footprint::<Self>(&self.grant) + ID_BYTES + LIST_ENTRY_BYTES * self.lists().count()
     }
 
+    /// Returns false if the grant certainly rejects the context with these sorted pair hashes.
     fn may_accept(&self, context: &[u32], allow_exact: bool) -> bool {
         !self.contradictory
             && (!self.exact || (allow_exact && self.pair_count == context.len()))
@@ -144,13 +152,14 @@ type ById = Map<Arc<str>, Arc<Summary>, CHUNK>;
 /// time to find its start.
 #[derive(Clone)]
 enum Members {
-    /// The usual case, which needs no chunk.
+    /// A list with a single grant, which is the usual case and needs no chunk.
     One(Arc<Summary>),
     Many(ById),
 }
 
 impl Members {
-    /// Returns the bytes of a chunk that this allocates.
+    /// Adds a grant. Returns the size of the first chunk if this call allocated it, and otherwise
+    /// 0.
     fn add(&mut self, id: Arc<str>, summary: Arc<Summary>) -> usize {
         let bytes = self.chunk_bytes();
         if let Self::One(first) = self {
@@ -181,12 +190,12 @@ pub(crate) struct Wanted<'a> {
     pub(crate) source_arn: Option<&'a str>,
 }
 
-/// Clones share all that neither changes.
+/// The index of one key's grants. Cloning is cheap, because clones share their unchanged parts.
 #[derive(Clone, Default)]
 pub(crate) struct Grants {
     by_id: ById,
     lists: Map<u64, Members, CHUNK>,
-    /// The footprints of the grants and the lists.
+    /// The estimated memory of the grants and the lists.
     bytes: usize,
 }
 
@@ -198,17 +207,20 @@ impl View for Grants {
     fn insert(&mut self, grant: Grant) {
         let (id, name) = (Arc::<str>::from(&*grant.id), hash(grantee(&grant.terms)));
         let summary = Summary::of(grant);
-        // This avoids the pairs that many grants have in common.
+        // File the grant under its rarest requirement, because many grants can share a context
+        // pair.
         let required = summary.pairs.into_iter().take(summary.pair_count).chain(summary.source);
         let filed_under =
             required.min_by_key(|it| self.length(List::Constraint(Some(*it)).id(name)));
         let summary = Arc::new(Summary { filed_under, ..summary });
+
         for list in summary.lists() {
             match self.lists.get_mut_cow(&list) {
                 Some(members) => self.bytes += members.add(Arc::clone(&id), Arc::clone(&summary)),
                 None => drop(self.lists.insert_cow(list, Members::One(Arc::clone(&summary)))),
             }
         }
+
         self.bytes += summary.footprint();
         self.by_id.insert_cow(id, summary);
     }
@@ -268,8 +280,9 @@ impl Grants {
         many.into_iter().flatten().map(|(_, summary)| summary).chain(one).map(Arc::as_ref)
     }
 
-    /// The lists that hold all grants to `name` which permit `wanted`, and the hashes of the
-    /// context if constraints apply to it.
+    /// Chooses the shortest lists that together contain every grant to `name` that permits
+    /// `wanted`. Also returns the hashes of the context's pairs, if context constraints apply to
+    /// the request.
     fn shortest_lists(&self, name: &str, wanted: &Wanted<'_>) -> (Vec<u64>, Option<Vec<u32>>) {
         let name = hash(name);
         let by_operation = List::Operation(operation_bits([wanted.operation])).id(name);
@@ -295,8 +308,10 @@ impl Grants {
         grants.filter(move |grant| grantee(&grant.terms) == name)
     }
 
-    /// The grants to the principal `name` whose terms permit `wanted`, without most of those that
-    /// are bound to another unique id.
+    /// The grants to the principal `name` that permit `wanted`.
+    ///
+    /// Grants to an earlier user or role of the same name are filtered only by a hash, so the
+    /// caller must still compare the unique id.
     pub(crate) fn permitting<'a>(
         &'a self,
         name: &'a str,
@@ -305,15 +320,18 @@ impl Grants {
         let delegated = wanted.child.iter().flat_map(|child| &child.operations);
         let operations = operation_bits(delegated.map(String::as_str).chain([wanted.operation]));
         let (principal, source) = (hash(wanted.principal_id), wanted.source_arn.map(hash));
+
         let (lists, context) = self.shortest_lists(name, wanted);
         let exact = |child: &Terms| child.constraints.iter().any(|it| it.equals.is_some());
         let allow_exact = wanted.child.is_none_or(exact);
+
         let likely = lists.into_iter().flat_map(|it| self.read(it, "")).filter(move |summary| {
             summary.operations & operations == operations
                 && (summary.source.is_none() || summary.source == source)
                 && summary.principal.is_none_or(|bound| bound == principal)
                 && context.iter().all(|context| summary.may_accept(context, allow_exact))
         });
+
         likely.map(|summary| &summary.grant).filter(move |Grant { terms, .. }| {
             (terms.grantee_principal.is_some() || is_service(name))
                 && grantee(terms) == name
@@ -383,6 +401,7 @@ mod tests {
         let context =
             |id| Tags::from([("app".into(), "disks".into()), ("volume".into(), format!("{id}"))]);
         let sources = Vec::from_iter((0..1_000).map(|id| format!("arn:{id}")));
+
         for (id, source) in sources.iter().enumerate() {
             let constraints = match id % 3 {
                 0 => Constraints { equals: Some(context(id)), ..Constraints::default() },
@@ -391,6 +410,7 @@ mod tests {
             };
             grants.insert(grant(id, &Terms { constraints: Some(constraints), ..template.clone() }));
         }
+
         for (id, source) in sources.iter().enumerate() {
             for (operation, context, permitted) in
                 [("Decrypt", Some(context(id)), 1), ("DescribeKey", None, 0)]
@@ -414,10 +434,12 @@ mod tests {
         for (id, terms) in all.iter().enumerate() {
             grants.insert(grant(id, terms));
         }
+
         let before = grants.clone();
         grants.remove("07");
         assert!(before.get("07").is_some() && grants.get("07").is_none());
         assert_eq!(Vec::from_iter(grants.to("user", "47").map(|it| &it.id)), ["48", "49"]);
+
         for terms in &all {
             let context = terms.constraints.as_ref().and_then(Constraints::context);
             for (operation, child) in

@@ -1,5 +1,7 @@
-//! A KMS key. Its state is derived from stored facts, so cancelling a deletion or reconnecting a
-//! key store restores the earlier state by itself.
+//! The record of a KMS key.
+//!
+//! The key's state is not stored, but derived from the other fields. Cancelling a deletion or
+//! reconnecting a key store therefore needs no code to restore the earlier state.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +49,7 @@ pub(crate) struct Key {
     pub(crate) deletion: Option<Deletion>,
     pub(crate) rotation: Option<Rotation>,
     pub(crate) regions: Option<Regions>,
-    /// Oldest first; the last is current.
+    /// The versions of the key material, oldest first. The last one is current.
     pub(crate) materials: Vec<Material>,
     /// Imported material that the next on-demand rotation makes current.
     pub(crate) pending_material: Option<Material>,
@@ -85,6 +87,7 @@ pub(crate) struct Regions {
     pub(crate) replicas: BTreeSet<Region>,
 }
 
+/// One version of a key's material.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Material {
     pub(crate) id: String,
@@ -114,7 +117,7 @@ impl Material {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ImportParameters {
-    /// Its id is the import token.
+    /// The key pair that unwraps the imported material. The import token is this object's id.
     pub(crate) wrapping_key: HsmObject,
     pub(crate) algorithm: WrappingAlgorithm,
     pub(crate) valid_to: UnixMillis,
@@ -183,7 +186,7 @@ impl Key {
         self.materials.iter_mut().chain(&mut self.pending_material)
     }
 
-    /// Unset unless `material` is imported and present.
+    /// The `ExpirationModel` of `material`, or `None` unless the material is imported and usable.
     pub(crate) fn expiration_model(&self, material: &Material) -> Option<ExpirationModel> {
         let model = material.valid_to.map_or(ExpirationModel::Never, |_| ExpirationModel::Expires);
         (self.origin == Origin::External && material.is_usable()).then_some(model)
@@ -241,15 +244,15 @@ impl Key {
         self.rotation.filter(|_| active).map(|rotation| rotation.next)
     }
 
-    /// The next deletion, rotation or expiry.
+    /// The time of the key's next deletion, rotation or expiry of material.
     pub(crate) fn next_event(&self) -> Option<UnixMillis> {
         let materials = self.materials.iter().chain(&self.pending_material);
         let deletion = self.deletion.and_then(|deletion| deletion.at);
         materials.filter_map(|it| it.valid_to).chain(deletion).chain(self.next_rotation()).min()
     }
 
-    /// Takes the material and the rotation of the same multi-Region key in another region, and
-    /// returns its own material that `shared` lacks.
+    /// Copies the materials and the rotation schedule from `shared`, which is the same multi-Region
+    /// key in another region. Returns this key's former materials that `shared` does not have.
     pub(crate) fn follow(
         &mut self,
         shared: &Self,
@@ -258,12 +261,14 @@ impl Key {
     ) -> Vec<Material> {
         let mut own = std::mem::take(&mut self.materials);
         own.extend(self.pending_material.take());
-        // Regions share generated material, but each imports its own copy.
+
+        // Regions share the HSM object of generated material, but each region imports its own copy.
         let mut localize = |shared: &Material| match own.iter().position(|it| it.id == shared.id) {
             Some(index) => Material { rotated: shared.rotated, ..own.swap_remove(index) },
             None if self.origin == Origin::External => shared.awaiting_import(),
             None => shared.clone(),
         };
+
         self.materials = shared.materials.iter().map(&mut localize).collect();
         self.pending_material = shared.pending_material.as_ref().map(localize);
         (self.regions, self.rotation) = (regions, shared.rotation);

@@ -1,4 +1,7 @@
-//! Records and algorithms.
+//! KMS's database records, key specs and algorithms. Nothing here does I/O.
+//!
+//! Each record has an id, which is unique in its table, and a scope. The scope groups the records
+//! that are listed together, such as the keys of one account in one region.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ pub(crate) mod writes;
 
 pub(crate) const DAY: Duration = Duration::from_hours(24);
 
-/// A period that a request or a record states in days.
+/// Converts a number of days from a request or a record. A negative number counts as zero.
 pub(crate) fn days(count: i64) -> Duration {
     DAY * u32::try_from(count.max(0)).unwrap_or(u32::MAX)
 }

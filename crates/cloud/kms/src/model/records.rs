@@ -28,10 +28,12 @@ pub(crate) const SCHEMA: Schema = Schema {
     ],
 };
 
-/// The cluster that holds a key.
+/// The HSM cluster that holds a key's material.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Location {
+    /// A service cluster, by name. The operator runs these clusters for all accounts.
     Service(String),
+    /// The customer's cluster behind a custom key store, by the store's id.
     Store(String),
 }
 
@@ -40,7 +42,8 @@ pub(crate) struct HsmObject {
     pub(crate) location: Location,
     /// `CKA_ID`, chosen before the object is created.
     pub(crate) id: String,
-    /// Where the object was created. Only the id says which object is meant.
+    /// The HSM's reference to the object when it was created. This is only a hint, because a
+    /// restore can change references. The id identifies the object.
     pub(crate) reference: u64,
     #[serde(skip)]
     handle: OnceLock<Object>,
@@ -51,23 +54,27 @@ impl HsmObject {
         Self { location, id, reference, handle: OnceLock::new() }
     }
 
-    /// A handle that reaches the object under `reference` only if it is this one.
+    /// Returns a handle for `reference` that carries this object's id, so that the HSM rejects the
+    /// handle if the reference belongs to another object.
     pub(crate) fn at(&self, reference: u64) -> Object {
         let pinned = || Object::with_id(reference, self.id.as_bytes());
         if reference == self.reference { self.handle.get_or_init(pinned).clone() } else { pinned() }
     }
 }
 
-/// The intent to destroy the HSM object with this `CKA_ID`. Nothing else is ever destroyed.
+/// A record of the intent to destroy the HSM object with this `CKA_ID`. KMS destroys no key
+/// material without such a record.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Disposal {
     pub(crate) id: String,
     pub(crate) location: Location,
     pub(crate) due: UnixMillis,
-    /// Once set, no key can adopt the object.
+    /// Set when the destruction begins. From then on, no key can take the object into use.
     pub(crate) started: bool,
-    /// Set while the object is being created, and the disposal is then never due. At this time the
-    /// record is deleted and the object is kept, because a crash and a lost commit look the same.
+    /// Set while the object is being created, during which the disposal is never due.
+    ///
+    /// If the record still exists at this time, the record is deleted and the object is kept. KMS
+    /// cannot tell a crash before the key was stored from a stored key that the database has lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) expires: Option<UnixMillis>,
 }
@@ -123,7 +130,7 @@ enumeration! {
     }
 }
 
-/// A custom key store.
+/// A custom key store that keeps its keys in a customer's CloudHSM cluster.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Store {
     pub(crate) id: String,
@@ -137,7 +144,8 @@ pub(crate) struct Store {
     pub(crate) state: ConnectionState,
     pub(crate) error_code: Option<String>,
     pub(crate) password: Encrypted,
-    /// Stored before it is set in the cluster, so that a crash cannot lose it.
+    /// The password that will replace `password`. It is stored before the cluster gets it, so that
+    /// a crash cannot lose it.
     pub(crate) next_password: Option<Encrypted>,
 }
 record!(Store, "kms_stores", |it| id: it.id.clone(), scope: path(&it.account, &it.region));

@@ -5,10 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::key::{Key, KeyState};
 use super::{path, record};
 
-/// How much of a description is searched.
+/// How many characters at the start of a key's description are searchable.
 const DESCRIPTION_CHARACTERS: usize = 256;
 
-/// Ids sort the newest key first. Only the text is stored in the record's body.
+/// One key's row in the search table. Ids sort the newest key first. The record's body holds only
+/// the text.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct SearchEntry {
@@ -30,7 +31,7 @@ impl SearchEntry {
         }
     }
 
-    /// Marks a table that has an entry for every key.
+    /// The special entry that records that every key has an entry in the table.
     pub(crate) fn complete() -> Self {
         Self { id: "complete".into(), scope: String::new(), text: String::new() }
     }
@@ -41,12 +42,14 @@ impl SearchEntry {
     }
 }
 
-/// In upper case, which nothing else in an entry or a query is.
+/// The word that stands for a key's state in an entry. It is in upper case, so it cannot match
+/// other text, which is all in lower case.
 pub(crate) fn state_word(state: KeyState) -> String {
     format!("IS{} ", state.name().to_uppercase())
 }
 
-/// The key's id, with the other parts that a caller may see.
+/// Joins the key's id, and optionally its aliases and description, in lower case. The flags let a
+/// search leave out what the caller may not read.
 pub(crate) fn searchable_text(key: &Key, aliases: bool, description: bool) -> String {
     let mut text = key.id.clone();
     for alias in key.aliases.iter().filter(|_| aliases) {

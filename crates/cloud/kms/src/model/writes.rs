@@ -1,4 +1,6 @@
-//! What is written together with a key or a grant. Calls and the merge both take it from here.
+//! Builds the writes that keep timers, deadlines and search entries consistent with a key or a
+//! grant. API calls and `restore merge` both use these functions, so that they write the same
+//! records.
 
 use casemate_aws_wire::UnixMillis;
 use casemate_database::{Reads, Record as _, Result, Writes};
@@ -21,7 +23,8 @@ pub(crate) fn save_with_timer(key: &mut Key, due: Option<UnixMillis>) -> Result<
     Ok(writes)
 }
 
-/// The records that [`save`] writes, unless the key's next event changes.
+/// Names the records that [`save`] writes, so that a transaction can read them in advance. The list
+/// is incomplete if the change moves the key's next event.
 pub(crate) fn records_of(key: &Key) -> Reads {
     let times = Vec::from_iter(key.timer.into_iter().chain(key.next_event()));
     let timers = times.iter().map(|&due| Timer { due, key: key.id() }.id());
@@ -31,12 +34,14 @@ pub(crate) fn records_of(key: &Key) -> Reads {
     reads.record::<SearchEntry>(SearchEntry::of(key).id()).record::<Key>(key.id())
 }
 
+/// Replaces the key's timer and deadline. The caller writes or deletes the key's own record.
 pub(crate) fn set_timer(key: &mut Key, due: Option<UnixMillis>) -> Result<Writes> {
     let mut writes = Writes::default();
     if let Some(due) = std::mem::replace(&mut key.timer, due) {
         writes.delete::<Timer>(&Timer { due, key: key.id() }.id());
         Deadline::possible_ids(key, due).iter().for_each(|id| writes.delete::<Deadline>(id));
     }
+
     if let Some(due) = due {
         writes.put(&Timer { due, key: key.id() })?;
     }
@@ -45,7 +50,8 @@ pub(crate) fn set_timer(key: &mut Key, due: Option<UnixMillis>) -> Result<Writes
 }
 
 impl KeyCount {
-    /// The ids of the counts that include a key: its store's, and last its account's.
+    /// The ids of the counts that include `key`: that of its custom key store, if any, and then
+    /// that of its account in its region.
     pub(crate) fn owners(key: &Key) -> impl Iterator<Item = String> + use<> {
         key.store.clone().into_iter().chain([key.scope()])
     }

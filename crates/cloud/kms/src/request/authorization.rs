@@ -1,4 +1,5 @@
-//! Supplies IAM's decision with the key policy, the grants and the KMS condition keys.
+//! Authorizes KMS calls. IAM's evaluator makes each decision, and this module supplies the key
+//! policy, the best matching grant and the values of KMS's condition keys.
 
 use std::ops::ControlFlow;
 
@@ -22,24 +23,26 @@ use crate::state::LoadedKey;
 
 type Decision = std::result::Result<(), Denial>;
 
-/// What to do with the grants of a key whose index is too large for the memory.
+/// What to do with a key's grants if their index is too large for the cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Oversized {
+    /// Read the grants from the database, page by page.
     Scan,
+    /// Decide as if the key had no grants.
     Ignore,
 }
 
 /// What the caller asks to do.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Permission<'a> {
-    /// Defaults to the operation's own action.
+    /// The IAM action. `None` stands for the action that is named after the operation.
     pub(crate) action: Option<&'a str>,
-    /// Condition keys in lower case. A multivalued key is repeated.
+    /// Condition keys in lower case, with their values. A multivalued key is repeated.
     pub(crate) conditions: &'a [(&'a str, &'a str)],
     /// One more condition key and its value, for the algorithm of a cryptographic operation.
     pub(crate) algorithm: Option<(&'a str, &'a str)>,
     pub(crate) alias: Option<&'a str>,
-    /// What a denial calls the key, if the caller must not learn its ARN.
+    /// The name under which a denial mentions the key, if the caller must not learn the key's ARN.
     pub(crate) shown_as: Option<&'a str>,
     pub(crate) context: Option<&'a Tags>,
     pub(crate) request_tags: Option<&'a Tags>,
@@ -70,8 +73,9 @@ impl Request<'_> {
         self.authorize_account("*", None, Permission::default())
     }
 
-    /// Decides on `key` by the policies and its grants, and records nothing. The database is read
-    /// only if nothing in memory allows the request, and a grant could.
+    /// Decides on access to `key` by the policies and the key's grants, without recording anything.
+    ///
+    /// The database is read only if the cached data denies the request, and a grant could allow it.
     pub(super) async fn decide(
         &self,
         key: &LoadedKey,
@@ -90,7 +94,8 @@ impl Request<'_> {
             return Ok(decision);
         }
 
-        // What the cache held must not decide whether the policies are too complex.
+        // Evaluation has a budget of steps. The first attempt's steps are refunded, so that the
+        // state of the cache cannot decide whether the policies count as too complex.
         self.call.budget().rewind(steps);
         Ok(self.decide_granted(key, permission, stored))
     }
@@ -105,7 +110,7 @@ impl Request<'_> {
         self.call.decide(&Access { grant, context: &context, ..self.access(key, &permission) })
     }
 
-    /// Without grants and condition keys.
+    /// Describes the access to `key` for IAM's evaluator, without grants and condition keys.
     fn access<'a>(&self, key: &'a LoadedKey, permission: &Permission<'a>) -> Access<'a> {
         Access {
             owner: Some(&key.account),
@@ -172,8 +177,11 @@ impl Request<'_> {
         ))
     }
 
-    /// The service principals that the caller stands for in the grants on `owner`'s keys. A
-    /// registered access key belongs to a tenant, so it is a service to that account only.
+    /// The service principals as which the caller can use grants on the keys of the account
+    /// `owner`.
+    ///
+    /// A service calls with an access key that is registered for it. That access key belongs to one
+    /// tenant, so it counts as the service only for that tenant's keys.
     fn service_names(&self, owner: &str) -> Vec<String> {
         let service = self.call.caller.via_service.iter().filter(|_| owner == self.account());
         let names = |it| {
@@ -182,6 +190,7 @@ impl Request<'_> {
         service.flat_map(names).collect()
     }
 
+    /// How closely `principal`, a name in `grant`, matches the caller.
     pub(crate) fn matches_caller(&self, principal: &str, grant: &Grant) -> PrincipalMatch {
         if is_service(principal) {
             let owner = Arn::parse(&grant.key_arn).map_or("", |arn| arn.account);
@@ -192,8 +201,10 @@ impl Request<'_> {
         Principal::parse(principal).map(matches).unwrap_or_default()
     }
 
-    /// A grant in memory counts until it is written itself, so the key's other grants can change
-    /// without holding up its callers.
+    /// Finds the best matching grant in the cached index, even if the index is outdated.
+    ///
+    /// A cached grant stays valid until that grant itself is written. Changes to a key's other
+    /// grants therefore do not make this grant's callers wait for the database.
     fn best_cached_grant(&self, key: &LoadedKey, permission: &Permission<'_>) -> PrincipalMatch {
         let last = key.may_have_grants().then(|| self.kms.grants.last(&key.id())).flatten();
         let Some(last) = last else { return PrincipalMatch::None };
@@ -227,6 +238,8 @@ impl Request<'_> {
         Ok(best)
     }
 
+    /// Returns how closely the best grant that permits the request matches the caller. Only grants
+    /// that `counts` accepts are considered.
     fn best_grant(
         &self,
         key: &Key,
@@ -237,6 +250,7 @@ impl Request<'_> {
         if grants.is_empty() {
             return PrincipalMatch::None;
         }
+
         let operation = permission.action.unwrap_or(self.action).trim_start_matches("kms:");
         let caller = self.call.caller;
         let principal_id = caller.principal_id();
@@ -247,6 +261,7 @@ impl Request<'_> {
             principal_id,
             source_arn: self.call.source_arn(),
         };
+
         // The most specific name comes first.
         [&caller.arn, &caller.principal_arn]
             .into_iter()
@@ -259,7 +274,8 @@ impl Request<'_> {
             .unwrap_or_default()
     }
 
-    /// Validates a new policy for `key`, and checks that it does not lock the caller out.
+    /// Validates a new policy for `key`, and checks that it does not lock the caller out. Returns
+    /// the unique ids of the users and roles that the policy names.
     pub(crate) async fn check_policy(
         &self,
         key: &Key,
@@ -270,8 +286,10 @@ impl Request<'_> {
         ensure(document.len() <= POLICY_BYTES_MAX, || {
             limit_exceeded(format!("A key policy has at most {POLICY_BYTES_MAX} bytes."))
         })?;
+
         let policy = Policy::parse_new(document, PolicyKind::Resource)
             .map_err(|error| malformed(&error.to_string()))?;
+
         let is_single_valued = |key: &str| {
             key.starts_with("kms:encryptioncontext:") || key.starts_with("aws:requesttag/")
         };
@@ -281,6 +299,7 @@ impl Request<'_> {
                  aws:RequestTag/KEY also matches every request without that key. Remove ForAllValues.",
             )
         })?;
+
         // The caller's own account exists, so the usual policy needs no look-up.
         let is_own = |it: &Principal| matches!(it, Principal::Account(id) if id == self.account());
         let named = Vec::from_iter(policy.principals().filter(|it| !is_own(it)));
@@ -289,6 +308,7 @@ impl Request<'_> {
         ensure(first_missing.is_none(), || {
             malformed("Policy contains a statement with one or more invalid principals.")
         })?;
+
         let update = Permission::with(&[("kms:policyname", "default")]);
         let decision = self.call.decide(&Access {
             owner: Some(&key.account),
@@ -304,6 +324,7 @@ impl Request<'_> {
         Ok(ids)
     }
 
+    /// Returns the values of the condition key `name` for this request.
     fn condition(&self, name: &str, key: Option<&Key>, permission: &Permission<'_>) -> Vec<String> {
         let given = permission.conditions.iter().chain(&permission.algorithm);
         let given = given.filter(|(known, _)| *known == name);
@@ -311,12 +332,14 @@ impl Request<'_> {
         if !given.is_empty() {
             return given;
         }
+
         let (none, service) = (Tags::new(), self.call.caller.via_service.as_ref());
         let context = permission.context.unwrap_or(&none);
         if let Some(name) = name.strip_prefix("kms:encryptioncontext:") {
             self.call.budget().spend(context.keys().map(|key| 8 + key.len()).sum());
             return tag_values(context, name);
         }
+
         let value = match name {
             "kms:calleraccount" => Some(self.account().into()),
             "kms:viaservice" => {

@@ -1,4 +1,4 @@
-//! From a `KeyId` member to a key that the caller may use.
+//! Resolves a request's `KeyId` to a key, and checks that the caller may use the key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,9 +20,11 @@ use crate::state::LoadedKey;
 /// Which keys an operation can name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
+    /// Keys of the caller's account, by id or ARN.
     Own,
+    /// Keys of any account, by id or ARN.
     CrossAccount,
-    /// Also by alias.
+    /// Keys of any account, by id, ARN or alias.
     Any,
 }
 
@@ -33,7 +35,7 @@ pub(crate) struct KeyUse<'a> {
     pub(crate) algorithm: Algorithm,
     pub(crate) tokens: &'a GrantTokens,
     pub(crate) permission: Permission<'a>,
-    /// The key that a ciphertext names.
+    /// The id of the key that the request's ciphertext names, which must be the key that is used.
     pub(crate) key_id: Option<&'a str>,
 }
 
@@ -43,18 +45,19 @@ impl<'a> KeyUse<'a> {
     }
 }
 
-/// A key that is not yet authorized.
+/// A key that was found, but for which the caller is not authorized yet.
 pub(crate) struct Found<'a> {
     pub(crate) key: Arc<LoadedKey>,
-    /// How the request names it. A denial repeats this, unless the key is the caller's.
+    /// The name that the request uses for the key. For another account's key, a denial shows this
+    /// name instead of the ARN.
     name: &'a str,
     alias: Option<&'a str>,
-    /// False for a managed key that is yet to be created.
+    /// False for an AWS managed key that has yet to be created.
     stored: bool,
 }
 
 impl Found<'_> {
-    /// A key that only a ciphertext or a grant token names.
+    /// Wraps a key that the request names only through a ciphertext or a grant token.
     pub(crate) fn unnamed(key: Arc<LoadedKey>) -> Self {
         Self { key, name: "*", alias: None, stored: true }
     }
@@ -65,7 +68,7 @@ impl Request<'_> {
         self.find_for(self.action, name).await
     }
 
-    /// Finds a key that is going to be authorized for `action`. This changes nothing.
+    /// Finds the key `name`, which will then be authorized for `action`. This writes nothing.
     pub(crate) async fn find_for<'a>(&self, action: &str, name: &'a str) -> Result<Found<'a>> {
         let region = self.call.region;
         let (account, resource) = match Arn::parse(name) {
@@ -78,6 +81,7 @@ impl Request<'_> {
             }
             _ => (self.account().as_str(), name),
         };
+
         let own = account == self.account();
         ensure(own || self.reach != Reach::Own, || {
             self.denied(name, "because the operation cannot be called across accounts")
@@ -85,6 +89,7 @@ impl Request<'_> {
         // Another account is not told whether the resource exists.
         let hide =
             |error| if own { error } else { self.call.deny(action, name, Denial::NOT_SHARED) };
+
         let mut alias = None;
         if resource.starts_with("alias/") {
             ensure(self.reach == Reach::Any, || {
@@ -104,6 +109,7 @@ impl Request<'_> {
             }
             ensure(alias.is_some(), || hide(not_found(format!("Alias {arn} is not found."))))?;
         }
+
         let id = alias.as_ref().map_or(resource, |alias| &alias.key_id);
         ensure(is_key_id(id), || not_found(format!("Invalid keyId '{id}'")))?;
         let key = self.kms.key_in(region, id).await?.filter(|key| key.account == account);
@@ -113,7 +119,8 @@ impl Request<'_> {
         Ok(Found { key, name, alias: alias.map(|_| resource), stored: true })
     }
 
-    /// A ciphertext whose key is not in this region may well be sound, so it is denied, as at AWS.
+    /// The error for a ciphertext that names a key that this region does not have. The ciphertext
+    /// may be valid elsewhere, so the error is a denial of access, as at AWS.
     pub(crate) fn unknown_ciphertext_key(&self, action: &str) -> Error {
         let message = format!(
             "User: {} is not authorized to perform: {action} on the resource associated with this \
@@ -137,7 +144,10 @@ impl Request<'_> {
         self.admit(self.find(name).await?, permission, &GrantTokens(Vec::new())).await
     }
 
-    /// Authorizes the operation. A grant token makes a grant count that is not yet cached.
+    /// Authorizes the operation on a key that was found, and creates an AWS managed key at its
+    /// first use.
+    ///
+    /// With a grant token, a grant takes effect even before this front end's cache has it.
     pub(crate) async fn admit(
         &self,
         mut found: Found<'_>,
@@ -171,7 +181,8 @@ impl Request<'_> {
         Ok(key)
     }
 
-    /// If a token names a stored grant of `key`, updates its grants and reads it again.
+    /// If a token names a stored grant of `key`, refreshes the key's cached grants and returns the
+    /// key as the database has it now.
     async fn reload_for(&self, key: &LoadedKey, tokens: &GrantTokens) -> Result<Option<LoadedKey>> {
         let named =
             tokens.0.iter().flat_map(GrantToken::ids).filter(|(key_id, _)| *key_id == key.id);
@@ -207,11 +218,13 @@ impl Request<'_> {
         let key =
             self.admit(found, Permission { algorithm: condition, ..permission }, tokens).await?;
         ensure(key_id.is_none_or(|id| id == key.id), incorrect_key)?;
+
         let state = self.kms.key_state(&key).await?;
         ensure(state == KeyState::Enabled, || {
             self.record_refusal(&key);
             key.state_error(state)
         })?;
+
         let invalid = |message| Error::new(Code::InvalidKeyUsageException, message);
         let (arn, spec, operation) = (&key.arn, key.spec, self.call.operation);
         ensure(key.usage == usage, || {
@@ -228,6 +241,7 @@ impl Request<'_> {
                 )
             },
         )?;
+
         if spec.pair().is_some() {
             self.kms.asymmetric_rate.admit(self.call.caller)?;
         }

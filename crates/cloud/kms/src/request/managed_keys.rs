@@ -12,11 +12,13 @@ use crate::model::{arn, root_arn};
 use crate::state::LoadedKey;
 use crate::storage;
 
-/// Any principal can look these up. Another service's key is created when that service asks.
+/// The services with an AWS managed key that any principal can look up. The key of any other
+/// service is created only when that service asks for it.
 pub(crate) const PREDEFINED: [&str; 8] =
     ["dynamodb", "ebs", "rds", "s3", "secretsmanager", "sns", "sqs", "ssm"];
 
-/// It allows no change to the key, which is what makes the key immutable for the customer.
+/// The policy of an AWS managed key. It allows no action that changes the key, which is how the key
+/// is made immutable for the customer.
 fn policy(account: &AccountId, region: &Region, service: &str) -> String {
     let policy = json!({
         "Version": "2012-10-17",
@@ -45,13 +47,15 @@ fn policy(account: &AccountId, region: &Region, service: &str) -> String {
 }
 
 impl Request<'_> {
-    /// The key that `alias` would get, if it names a managed key. It has no material.
+    /// If `alias` names an AWS managed key, returns the key that would be created for it. That key
+    /// is not stored, and has no material yet.
     pub(super) fn future_managed_key(&self, alias: &str) -> Result<Option<LoadedKey>> {
         let via = self.call.caller.via_service.as_deref();
         let known = |service: &&str| PREDEFINED.contains(service) || via == Some(*service);
         let Some(service) = alias.strip_prefix("alias/aws/").filter(known) else {
             return Ok(None);
         };
+
         let (account, region) = (self.account(), self.call.region);
         let record = Key {
             aws_managed: true,
@@ -60,18 +64,21 @@ impl Request<'_> {
             aliases: [alias.into()].into(),
             ..Key::new(account, region, policy(account, region, service))
         };
+
         let parsed =
             Policy::parse(&record.policy, PolicyKind::Resource).map_err(Error::internal)?;
         Ok(Some(LoadedKey::new(record, parsed.into(), false, UnixMillis::EPOCH)))
     }
 
-    /// Stores a key from [`Self::future_managed_key`], unless another request was first.
+    /// Stores a key from [`Self::future_managed_key`], unless a concurrent request has created it
+    /// first.
     pub(super) async fn create_managed_key(&self, future: &Key) -> Result<()> {
         self.kms.write_rate.admit(self.call.caller)?;
         let mut key = future.clone();
         let alias = key.aliases.pop_first().unwrap_or_default();
         let mut material = self.kms.generate_material(&key, self.object_quota(&key)).await?;
         let object = material.object.clone();
+
         let store = async {
             let alias_arn = arn(&key.region, &key.account, &alias);
             let reads = storage::reads_to_insert(&key).record::<Alias>(&alias_arn);
@@ -80,10 +87,12 @@ impl Request<'_> {
                 storage::discard(&mut tx, &mut material).await?;
                 return Ok(tx.commit().await?);
             }
+
             storage::adopt(&mut tx, &material).await?;
             key.materials.push(material);
             storage::attach_alias(&mut tx, &mut key, &alias, UnixMillis::now()).await?;
             storage::insert(&mut tx, &mut key, usize::MAX).await?;
+
             let event = Activity::service("kms", "CreateKey").account(&key.account);
             let details = json!({ "aliasName": alias, "description": key.description });
             event.region(&key.region).resource(&key.arn()).details(details).commit(tx).await?;

@@ -1,4 +1,7 @@
-//! One call: its input, the key it names, and its reply.
+//! The context of one API call, which every handler receives.
+//!
+//! `Request` finds and authorizes keys (`lookup` and `authorization`), runs the call's transaction,
+//! and builds the reply. A change always commits together with the call's CloudTrail event.
 
 mod authorization;
 mod lookup;
@@ -27,7 +30,7 @@ use crate::wire::{Field, Fields, Limit, Marker};
 
 /// A key's last use is recorded at most this often, which keeps writes off the hot path.
 const LAST_USE_INTERVAL: Duration = Duration::from_hours(1);
-/// A call to a key that waits for its deletion is recorded at most this often.
+/// A refused call to a key that is pending deletion is recorded at most this often.
 const REFUSAL_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(crate) struct Request<'a> {
@@ -52,7 +55,8 @@ impl Request<'_> {
         path(self.account(), self.call.region)
     }
 
-    /// The quota under which the call creates an object for `key`.
+    /// The quota that applies when the call creates an HSM object for `key`. A key that needs its
+    /// material imported again may exceed the normal quota a little.
     pub(crate) fn object_quota(&self, key: &Key) -> ObjectQuota {
         let default = self.kms.quotas.objects.map_or(usize::MAX, |it| it as usize);
         let quota = self.call.caller.quota_of(&key.account, Quota::HsmObjects, default);
@@ -61,7 +65,7 @@ impl Request<'_> {
         if has_lost_material { quota.with_reserve() } else { quota }
     }
 
-    /// Starts a transaction of the call's own on the records of `account`.
+    /// Starts a transaction on the records of `account`, which is not shared with other calls.
     pub(crate) async fn begin(&self, account: &AccountId, reads: Reads) -> Result<Transaction> {
         self.call.begin(&self.kms.database, account, reads).await
     }
@@ -81,7 +85,7 @@ impl Request<'_> {
         self.commit_for(tx, &key.arn()).await
     }
 
-    /// Commits a change that has no result. Its event names the key, as CloudTrail's does.
+    /// Commits a change that returns no result. The call's event names the key, as in CloudTrail.
     pub(crate) async fn commit_for(&self, tx: Transaction, key_arn: &str) -> Result<()> {
         self.call.record_response(&json!({ "keyId": key_arn }));
         self.call.commit(tx).await
@@ -100,7 +104,7 @@ impl Request<'_> {
         Ok((tx, key))
     }
 
-    /// Commits a change with an event that shows its `result`, and replies with that.
+    /// Commits a change, and returns `result` as the reply. The call's event also shows `result`.
     pub(crate) async fn commit(&self, tx: Transaction, result: Value) -> Result<Output> {
         self.call.record_result(&result);
         self.call.commit(tx).await?;
@@ -145,14 +149,15 @@ impl Request<'_> {
         Ok(unsaved.into_iter().chain(saved).max_by_key(|used| used.time))
     }
 
-    /// The whole days for which `key` has certainly not been used, or else since its creation.
+    /// The number of whole days for which `key` has certainly not been used. For a key that was
+    /// never used, the days count from its creation.
     pub(crate) async fn days_without_use(&self, key: &Key) -> Result<i64> {
         let latest_possible = self.last_use(key).await?.map(|used| used.time + LAST_USE_INTERVAL);
         let unused = self.call.origin.time.0.since(latest_possible.unwrap_or(key.created));
         Ok((unused.as_secs() / DAY.as_secs()).cast_signed())
     }
 
-    /// Notes that the key's state has refused this call, if the key waits for its deletion.
+    /// Notes that this call was refused because of the key's state, if the key is pending deletion.
     pub(crate) fn record_refusal(&self, key: &LoadedKey) {
         let (Some(deletion), time) = (key.deletion, self.call.origin.time.0) else { return };
         let recorded = UnixMillis(key.refusal_recorded_at.load(Ordering::Relaxed));
@@ -165,6 +170,7 @@ impl Request<'_> {
         }
     }
 
+    /// Notes the use of `key` in memory, from where maintenance stores it.
     pub(crate) fn record_use(&self, key: &LoadedKey) {
         let time = self.call.origin.time.0;
         let recorded = UnixMillis(key.use_recorded_at.load(Ordering::Relaxed));

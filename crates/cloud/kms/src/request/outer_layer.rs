@@ -1,4 +1,5 @@
-//! The second encryption of a key in an external key store, which the store's proxy performs.
+//! The outer layer of encryption for keys in an external key store. The store's XKS proxy encrypts
+//! the ciphertext from the service cluster a second time.
 
 use casemate_aws_wire::{Error, Result, Tags};
 use casemate_sdk::Buffer;
@@ -14,7 +15,8 @@ use crate::model::key::{KeyState, Origin};
 use crate::state::LoadedKey;
 
 impl Request<'_> {
-    /// The `requestMetadata` of a call to a proxy, with the `further` members.
+    /// Builds the `requestMetadata` of a call to a proxy: the common members, and those in
+    /// `further`.
     pub(crate) fn proxy_metadata<'a>(
         &'a self,
         further: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -24,7 +26,8 @@ impl Request<'_> {
         common.into_iter().chain(further).map(|(name, it)| (name.into(), it.into())).collect()
     }
 
-    /// Returns the `CiphertextBlob` for an envelope that the key's material has encrypted.
+    /// Builds the `CiphertextBlob` from an envelope that the HSM has encrypted. For a key in an
+    /// external key store, the proxy first adds the outer layer.
     pub(crate) async fn complete_blob(
         &self,
         key: &LoadedKey,
@@ -35,6 +38,7 @@ impl Request<'_> {
         if key.origin != Origin::Xks {
             return Ok(NewBlob { header: Some(header), body: envelope });
         }
+
         let (envelope, aad) = (&*envelope, &outer_aad(&header, context));
         let call = Call::Encrypt { plaintext: envelope, aad, integrity_value: true };
         let check = |it: Reply<'_>| reply::encryption(it, envelope, aad);
@@ -42,7 +46,8 @@ impl Request<'_> {
         Ok(NewBlob { header: Some(header), body: Buffer::from(&sealed[..]) })
     }
 
-    /// Returns the envelope for the key's material to decrypt.
+    /// Has the proxy decrypt the outer layer of `blob`, and returns the envelope for the HSM to
+    /// decrypt.
     pub(crate) async fn remove_outer_layer(
         &self,
         key: &LoadedKey,
@@ -66,11 +71,14 @@ impl Request<'_> {
             outer.ok_or_else(|| Error::internal(format!("{} has no outer key", key.arn)))?;
         let store = external.connected_store(&outer.store).await?;
         let store = store.ok_or_else(|| key.state_error(KeyState::Unavailable))?;
-        // Its event concerns two keys, whose owners must not learn of each other's store.
+
+        // The event of `ReEncrypt` concerns two keys, and their owners must not learn of each
+        // other's store.
         if self.call.operation != "ReEncrypt" {
             self.call.record_additional("customKeyStoreId", &outer.store);
             self.call.record_additional("xksKeyId", &outer.xks_key_id);
         }
+
         let who = [("awsPrincipalArn", caller.aws_principal_arn()), ("kmsKeyArn", &key.arn)];
         let service = caller.via_service.as_deref().map(|it| ("kmsViaService", it));
         let metadata = self.proxy_metadata(who.into_iter().chain(service));

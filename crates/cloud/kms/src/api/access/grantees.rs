@@ -14,15 +14,17 @@ use crate::model::grant_index::Grants;
 use crate::model::root_arn;
 use crate::state::{Kms, LoadedKey};
 
-/// The grants to one name that are bound to the same unique id.
+/// The combined grants to one principal. A user or role that was recreated under the same name has
+/// another unique id, and so is another grantee.
 struct Grantee {
     principal: Option<Principal>,
     ids: PrincipalIds,
-    /// For each operation, whether a grant permits it in every request, and that grant's id.
+    /// Maps each granted operation to whether a grant permits it unconditionally, and to that
+    /// grant's id.
     operations: BTreeMap<String, (bool, String)>,
 }
 
-/// By the name of the principal or service.
+/// All grantees of one key, by the name of the principal or service.
 #[derive(Default)]
 pub(super) struct Grantees(BTreeMap<String, Vec<Grantee>>);
 
@@ -36,10 +38,12 @@ pub(super) struct Permit<'a> {
 impl Grantees {
     pub(super) async fn read(kms: &Kms, key: &LoadedKey) -> Result<Self> {
         let (mut all, id) = (Self::default(), key.id());
+
         let mut add = |index: &Grants| {
             index.all().for_each(|grant| all.add(grant));
             ControlFlow::Continue(())
         };
+
         match unless_too_large(kms.grants.latest(&id).await)? {
             Some(index) => add(&index).break_value().unwrap_or_default(),
             None => kms.scan_grants(&id, "", add).await?,
@@ -61,7 +65,8 @@ impl Grantees {
 
         let is_free = terms.constraints.iter().all(|it| *it == Constraints::default());
         for operation in &terms.operations {
-            // A grantee can pass on only what it has.
+            // `CreateGrant` is always conditional, because a grantee can pass on only its own
+            // permissions.
             let is_certain = is_free && operation != "CreateGrant";
             let known = named[at].operations.get(operation);
             if known.is_none_or(|(was_certain, _)| is_certain && !was_certain) {
@@ -78,7 +83,7 @@ impl Grantees {
             .collect()
     }
 
-    /// Each service, with its operations and a grant for each.
+    /// The services among the grantees, each with its granted operations.
     pub(super) fn services(
         &self,
     ) -> impl Iterator<Item = (&str, &BTreeMap<String, (bool, String)>)> {

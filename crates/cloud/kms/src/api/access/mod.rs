@@ -18,9 +18,9 @@ use crate::request::{Permission, Reach, Request, key_fact};
 use crate::state::LoadedKey;
 use crate::wire::{KeyId, Marker, input};
 
-/// A browser needs about a millisecond for each.
+/// The most rows in one page. A browser needs about a millisecond to render each row.
 const PAGE_ROWS: usize = 400;
-/// Tenants write the policies, so a page ends early if they are slow to evaluate.
+/// A page ends early after this time, because tenants can write policies that are slow to evaluate.
 const PAGE_TIME: Duration = Duration::from_secs(2);
 
 input! {
@@ -28,12 +28,12 @@ input! {
 }
 
 struct Action {
-    /// Without its prefix.
+    /// The action's name without the prefix `kms:`.
     name: &'static str,
     qualified: String,
     is_use: bool,
     is_for_other_accounts: bool,
-    /// Whether an IAM policy must also allow it on the alias that the request names.
+    /// Whether an IAM policy must also allow the action on the alias that the request names.
     needs_alias: bool,
 }
 
@@ -57,7 +57,7 @@ struct Row {
     reasons: BTreeSet<String>,
 }
 
-/// Those that use the key, and those that change it.
+/// The actions that the list covers: the operations that use `key`, and those that change it.
 fn actions(key: &LoadedKey) -> Vec<Action> {
     let action = |name, is_use, is_for_other_accounts| Action {
         name,
@@ -66,14 +66,16 @@ fn actions(key: &LoadedKey) -> Vec<Action> {
         is_for_other_accounts,
         needs_alias: false,
     };
+
     let changes =
         OPERATIONS.iter().filter(|it| it.effect != Effect::Read && it.target != Target::Nothing);
-    // The grant itself says who may retire it.
+    // `RetireGrant` is left out, because each grant itself says who may retire it.
     let changes = changes.filter(|it| it.name != "RetireGrant");
     let changes = changes.map(|it| Action {
         needs_alias: it.target == Target::Alias,
         ..action(it.name, false, it.reach != Reach::Own)
     });
+
     uses(key.spec, key.usage)
         .into_iter()
         .map(|it| action(it, true, true))
@@ -85,7 +87,7 @@ fn describe(Citation { policy, statement, denies, .. }: &Citation) -> Option<Str
     let verb = if *denies { "Can be denied by" } else { "Allowed by" };
     match policy.as_deref() {
         None => Some(format!("{verb} statement {statement} of the key policy")),
-        // It stands for the policies of another account.
+        // A policy without a name is a placeholder for the unknown policies of another account.
         Some("") => None,
         Some(name) => Some(format!("{verb} statement {statement} of {name}")),
     }
@@ -99,7 +101,7 @@ struct Review<'a> {
 }
 
 impl Review<'_> {
-    /// The values of a condition key that is the same in all requests.
+    /// The values of the condition key `name`, if they are the same in every request for this key.
     fn fact(&self, name: &str) -> Option<Vec<String>> {
         match name {
             "aws:requestedregion" => Some(vec![self.region.into()]),
@@ -141,7 +143,8 @@ impl Review<'_> {
         outlook.certainty
     }
 
-    /// Leaves out what `issuer` may do anyway.
+    /// Builds the row of `subject`. For a federated user, `issuer` is the row of the user who
+    /// federates it, and the actions in that row are left out.
     fn row(&self, subject: &Subject, issuer: Option<&Row>) -> Row {
         let is_outsider = matches!(subject.kind, SubjectKind::Account | SubjectKind::Public);
         let is_issuers = |action: &Action| {
@@ -165,7 +168,8 @@ impl Review<'_> {
         Row { kind, name, is_unread: subject.is_unread, actions, reasons }
     }
 
-    /// The rows of a user and its federated users, or of one other subject.
+    /// Builds the rows for one group of subjects: either a user followed by its federated users, or
+    /// a single other subject.
     fn rows(&self, subjects: &[Subject]) -> Vec<Row> {
         let mut rows = Vec::new();
         for subject in subjects {
@@ -176,7 +180,8 @@ impl Review<'_> {
         rows
     }
 
-    /// A service acts through an access key that the operator has registered for it.
+    /// Builds the rows of the services that have grants. Their access is always conditional,
+    /// because a service needs an access key that the operator has registered for it.
     fn service_rows(&self) -> impl Iterator<Item = Row> {
         self.grantees.services().map(|(name, operations)| {
             let granted =
@@ -215,7 +220,8 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
 
     let (began, mut rows) = (Instant::now(), Vec::new());
     let mut after = input.marker.as_deref().unwrap_or_default().to_owned();
-    // The previous subjects keep the policies parsed that the next ones share with them.
+    // The previous subjects are kept alive, so that the policies that they share with the next
+    // subjects need not be parsed again.
     let mut previous = Vec::new();
     while rows.len() < PAGE_ROWS
         && began.elapsed() < PAGE_TIME
