@@ -74,7 +74,7 @@ pub(crate) async fn with_keys<H: Hint>(
     let keys = BTreeMap::from_iter(keys.into_iter().map(|it| (it.id(), it)));
 
     let with_key = |hint: H| {
-        let key = keys.get(hint.key()).filter(|key| hint.holds_for(key))?;
+        let key = keys.get(hint.key()).filter(|key| hint.is_valid_for(key))?;
         Some((hint, key.clone()))
     };
     Ok(hints.into_iter().filter_map(with_key).collect())
@@ -83,7 +83,8 @@ pub(crate) async fn with_keys<H: Hint>(
 impl CalledKey {
     /// Up to `limit` keys whose last call was at `since` or later.
     pub async fn list(database: &Database, since: UnixMillis, limit: usize) -> Result<Vec<Self>> {
-        let (mut found, mut after) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut after = String::new();
         while found.len() < limit {
             let mut page = database.scan::<RefusedCall>(&after, PAGE).await?;
             let Some(last) = page.last() else { break };
@@ -104,7 +105,8 @@ impl CalledKey {
 impl ExpiringKey {
     /// Up to `limit` keys, the most urgent first.
     pub async fn list(database: &Database, limit: usize) -> Result<Vec<Self>> {
-        let (mut found, mut after) = (Vec::new(), Loss::Expiry.to_string());
+        let mut found = Vec::new();
+        let mut after = Loss::Expiry.to_string();
         let horizon = UnixMillis::now() + OPERATORS_NOTICE;
         while found.len() < limit {
             let mut page = database.scan::<Deadline>(&after, PAGE).await?;

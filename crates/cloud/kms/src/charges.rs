@@ -22,7 +22,8 @@ fn assert_charged<T>(what: &str, build: impl Fn() -> T, charge: impl FnOnce(&T) 
     let mut value = None;
     let counted = allocation_counter::measure(|| value = Some(build()));
     let taken = counted.bytes_current + BLOCK_HEADER_BYTES * counted.count_current;
-    let (taken, charged) = (usize::try_from(taken).unwrap(), charge(&value.unwrap()));
+    let taken = usize::try_from(taken).unwrap();
+    let charged = charge(&value.unwrap());
     assert!((taken..=3 * taken).contains(&charged), "{what}: {taken} taken, {charged} charged");
 }
 

@@ -35,7 +35,8 @@ impl Kms {
 
     async fn delete_stores<S: Record>(&self, account: &AccountId) -> Result<()> {
         for store in self.database.all::<S>().await? {
-            let (id, scope) = (store.id(), store.scope());
+            let id = store.id();
+            let scope = store.scope();
             let Some(region) = scope.strip_prefix(&path(account, "")) else { continue };
 
             let mut tx = self.database.begin_for(account).await?;

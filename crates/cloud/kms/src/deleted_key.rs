@@ -43,7 +43,7 @@ fn require(condition: bool, refusal: impl Into<String>) -> Result<()> {
 
 /// Turns the last record of a deleted key into the record to restore, which is disabled. Fails with
 /// the reason if the key must not be restored.
-fn revived(mut last: Key) -> Result<Key> {
+fn record_to_restore(mut last: Key) -> Result<Key> {
     require(
         last.store.is_none(),
         "it was in a custom key store, whose owner controls its material",
@@ -131,7 +131,7 @@ impl<'a> AbsentKey<'a> {
 
         let last = last.filter(|it| it.arn() == self.arn);
         let last = last.ok_or_else(|| Error::validation("the key with that id had another ARN"))?;
-        Ok(DeletedKey { name: self, aliases: last.aliases.clone(), key: revived(last)? })
+        Ok(DeletedKey { name: self, aliases: last.aliases.clone(), key: record_to_restore(last)? })
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn a_key_returns_disabled_and_without_what_its_deletion_removed() {
         let last = Key { pending_material: Some(Material::default()), ..pending_deletion() };
-        let key = revived(last).unwrap();
+        let key = record_to_restore(last).unwrap();
         assert!(key.state() == KeyState::Disabled && key.next_event().is_none());
         assert!(key.aliases.is_empty() && key.timer.is_none() && key.pending_material.is_none());
     }
@@ -217,7 +217,7 @@ mod tests {
         let refusal = |change: fn(&mut Key)| {
             let mut key = pending_deletion();
             change(&mut key);
-            revived(key).err().unwrap().message
+            record_to_restore(key).err().unwrap().message
         };
         let replica = |it: &mut Key| {
             it.regions = Some(Regions { primary: Region::new("there"), replicas: BTreeSet::new() });

@@ -36,7 +36,8 @@ impl Kms {
         mut visit: impl FnMut(&Grants) -> ControlFlow<()> + Send,
     ) -> Result<()> {
         let turn = tokio::time::timeout(LONGEST_WAIT, self.grant_scan.lock()).await;
-        let (_turn, mut after) = (turn.map_err(|_elapsed| Error::throttled())?, after.to_owned());
+        let _turn = turn.map_err(|_elapsed| Error::throttled())?;
+        let mut after = after.to_owned();
 
         loop {
             let page = self.database.page::<Grant>(key, &after, Grants::PAGE_ROWS).await?;

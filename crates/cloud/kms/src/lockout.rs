@@ -53,7 +53,8 @@ pub async fn visit_locked_keys(
     database: &Database,
     mut visit: impl FnMut(&str, PolicyRepair),
 ) -> Result<()> {
-    let (mut after, mut accounts) = (String::new(), BTreeMap::new());
+    let mut after = String::new();
+    let mut accounts = BTreeMap::new();
     loop {
         let mut page = database.scan::<Key>(&after, 200).await?;
         let Some(last) = page.last() else { return Ok(()) };

@@ -22,7 +22,7 @@ pub struct LostRecord {
 
 /// Returns the record to restore. Returns `None` for a replica, and for a key that its owner had
 /// scheduled for deletion, unless the deletion date is still in the future.
-fn revived(last: Key, may_be_outdated: bool, now: UnixMillis) -> Option<Key> {
+fn record_to_restore(last: Key, may_be_outdated: bool, now: UnixMillis) -> Option<Key> {
     let is_due = last.deletion.as_ref().is_some_and(|it| it.at.is_none_or(|at| at <= now));
     let enabled = last.enabled && !may_be_outdated;
     // The material of a replica belongs to its primary key.
@@ -59,14 +59,14 @@ impl LostRecord {
 
     /// Verifies the record, and returns the key if it may be restored and uses one of the `unknown`
     /// materials.
-    fn returning_key(
+    fn key_to_restore(
         &self,
         database: &Database,
         unknown: &[String],
         now: UnixMillis,
     ) -> casemate_database::Result<Option<Key>> {
         let last = database.decode_entry::<Key>(self.entry.clone())?;
-        let mut key = last.and_then(|it| revived(it, self.may_be_outdated, now));
+        let mut key = last.and_then(|it| record_to_restore(it, self.may_be_outdated, now));
         Ok(key.take_if(|key| material_ids(key).iter().any(|it| unknown.contains(it))))
     }
 
@@ -76,7 +76,7 @@ impl LostRecord {
     /// fails verification.
     #[must_use]
     pub fn may_return(&self, database: &Database, unknown: &[String]) -> Option<bool> {
-        self.returning_key(database, unknown, UnixMillis::now()).ok().map(|key| key.is_some())
+        self.key_to_restore(database, unknown, UnixMillis::now()).ok().map(|key| key.is_some())
     }
 
     /// Stores the key, records an event for its owner, and returns the `CKA_ID`s of its materials.
@@ -86,7 +86,7 @@ impl LostRecord {
     pub async fn restore(self, database: &Database, unknown: &[String]) -> Result<Vec<String>> {
         let mut tx = database.begin().await?;
         let now = tx.now().await?.max(UnixMillis::now());
-        let Some(mut key) = self.returning_key(database, unknown, now)? else {
+        let Some(mut key) = self.key_to_restore(database, unknown, now)? else {
             return Ok(Vec::new());
         };
 
@@ -125,7 +125,7 @@ mod tests {
                 deletion: deletion.map(|at| Deletion { window_days: 7, at: Some(UnixMillis(at)) }),
                 ..Key::new(&AccountId::new("1"), &Region::new("here"), String::new())
             };
-            revived(key, may_be_outdated, UnixMillis(10)).map(|it| it.enabled)
+            record_to_restore(key, may_be_outdated, UnixMillis(10)).map(|it| it.enabled)
         };
         assert_eq!([is_enabled(None, false), is_enabled(None, true)], [Some(true), Some(false)]);
         assert!(is_enabled(Some(11), false).is_some() && is_enabled(Some(10), false).is_none());

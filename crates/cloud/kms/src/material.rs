@@ -26,7 +26,7 @@ use crate::state::Kms;
 use crate::storage;
 
 /// How long a creation may take until the key is stored. This is longer than any call to a cluster.
-const ADOPTION: Duration = Duration::from_mins(15);
+const CREATION_TIMEOUT: Duration = Duration::from_mins(15);
 const ON_DEMAND_ROTATIONS_MAX: usize = 25;
 
 /// Derives a `KeyMaterialId`. `identity` is the fingerprint of imported material, or else the
@@ -59,7 +59,8 @@ impl Kms {
     ) -> Result<Material> {
         ensure(self.hsms.room().of(&location) > 0, cluster_full)?;
 
-        let (id, expires) = (ids::hex("kms-", 32), Some(UnixMillis::now() + ADOPTION));
+        let id = ids::hex("kms-", 32);
+        let expires = Some(UnixMillis::now() + CREATION_TIMEOUT);
         let disposal =
             Disposal { expires, ..Disposal::at(UnixMillis::MAX, id.clone(), location.clone()) };
         let is_charged = matches!(location, Location::Service(_));
@@ -68,7 +69,7 @@ impl Kms {
         let template = template.id(id.as_bytes());
         let created = self.hsms.call(&location, move |client| create(client, template)).await;
         let created = created.inspect_err(|_| {
-            self.give_up(&key.account, id.clone(), None);
+            self.abandon_creation(&key.account, id.clone(), None);
             if is_charged {
                 self.refund(&key.account);
             }
@@ -124,7 +125,7 @@ impl Kms {
             // After a client error, nothing was committed, so the object can be destroyed at once.
             // After a server error, the commit may still succeed.
             let due = (error.status < 500).then(UnixMillis::now);
-            object.into_iter().for_each(|it| self.give_up(account, it.id, due));
+            object.into_iter().for_each(|it| self.abandon_creation(account, it.id, due));
         })
     }
 
@@ -133,7 +134,7 @@ impl Kms {
     ///
     /// If the key's commit succeeded after all, that commit has deleted the `Disposal` under the
     /// same account lock. Nothing is then left to update, and the object is kept.
-    fn give_up(&self, account: &AccountId, id: String, due: Option<UnixMillis>) {
+    fn abandon_creation(&self, account: &AccountId, id: String, due: Option<UnixMillis>) {
         let database = self.database.clone();
         let account = account.clone();
         let schedule = move |it: &mut Disposal| {

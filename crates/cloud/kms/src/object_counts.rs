@@ -137,7 +137,9 @@ impl Recount {
     ) -> Result<()> {
         let Self(Counts(before)) = self;
         let found = |account: &AccountId| listed.get(account).copied().unwrap_or(0);
-        let is_wrong = |it: &&AccountId| before.get(*it).map_or(0, |it| it.objects) != found(it);
+        let is_wrong = |account: &&AccountId| {
+            before.get(*account).map_or(0, |count| count.objects) != found(account)
+        };
         let wrong = BTreeSet::from_iter(before.keys().chain(listed.keys()).filter(is_wrong));
 
         for accounts in Vec::from_iter(wrong).chunks(ACCOUNTS_PER_TRANSACTION) {

@@ -88,7 +88,8 @@ async fn load_stores(kms: Arc<Kms>, ids: Vec<String>, _room: usize) -> Result<Lo
 }
 
 async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, room: usize) -> Result<Loaded> {
-    let (mut loaded, mut bytes) = (Loaded::new(), 0);
+    let mut loaded = Loaded::new();
+    let mut bytes = 0;
     for ids in ids.chunks(KEYS_PER_READ) {
         let reservation = kms.keys.reserve(ids);
         // Unsaved uses are read before the query. A use is removed from memory only after it is
@@ -117,7 +118,8 @@ async fn load_keys(kms: Arc<Kms>, ids: Vec<String>, room: usize) -> Result<Loade
 }
 
 async fn load_grants(kms: Arc<Kms>, keys: Vec<String>, room: usize) -> Result<Loaded> {
-    let (mut loaded, mut bytes) = (Loaded::new(), 0);
+    let mut loaded = Loaded::new();
+    let mut bytes = 0;
     for key in &keys {
         let charge = match kms.grants.preload(key).await {
             Err(_) if !loaded.is_empty() => break,

@@ -117,7 +117,8 @@ impl Kms {
     /// Probes the connected `stores` concurrently, and writes each result into the store's entry.
     pub async fn probe_stores(self: &Arc<Self>, stores: &mut [StoreHealth]) {
         let probes = stores.iter_mut().filter(|it| it.is_connected).map(|store| {
-            let (kms, asked) = (Arc::clone(self), store.clone());
+            let kms = Arc::clone(self);
+            let asked = store.clone();
             // A spawned task continues after the timeout, so that a rejected login is still
             // recorded.
             let task = tokio::spawn(async move {

@@ -53,7 +53,8 @@ pub(crate) fn encapsulate(spki: &[u8], spec: Spec) -> Result<(Vec<u8>, Secret)> 
 
 /// Extracts the point from the `peer`'s SubjectPublicKeyInfo, if it is on the same curve as `own`.
 pub(crate) fn peer_point(own: &[u8], peer: &[u8]) -> Option<Vec<u8>> {
-    let (own, peer) = (ec::PublicKey::from_spki(own).ok()?, ec::PublicKey::from_spki(peer).ok()?);
+    let own = ec::PublicKey::from_spki(own).ok()?;
+    let peer = ec::PublicKey::from_spki(peer).ok()?;
     peer.point().ok().filter(|_| own.curve() == peer.curve())
 }
 
@@ -77,7 +78,8 @@ pub(crate) fn verify(
         }
         Scheme::Ecdsa(_) => {
             // Convert from DER to the concatenation of r and s, each padded to the curve's size.
-            let (mut raw, bytes) = (Vec::new(), spec.coordinate_bytes()?);
+            let mut raw = Vec::new();
+            let bytes = spec.coordinate_bytes()?;
             for number in two_elements(signature)? {
                 let number = number.decode_as::<UintRef<'_>>().ok()?;
                 raw.resize(raw.len() + bytes.checked_sub(number.as_bytes().len())?, 0);

@@ -197,7 +197,9 @@ pub(crate) async fn attach_alias(
     created: UnixMillis,
 ) -> Result<()> {
     key.aliases.insert(name.into());
-    let (account, region, key_id) = (key.account.clone(), key.region.clone(), key.id.clone());
+    let account = key.account.clone();
+    let region = key.region.clone();
+    let key_id = key.id.clone();
     let alias =
         Alias { name: name.into(), account, region, key_id, created, updated: UnixMillis::now() };
     Ok(tx.put(&alias).await?)

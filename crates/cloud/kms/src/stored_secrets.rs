@@ -89,9 +89,10 @@ async fn replace(
 
         // Front ends must know the next password before the cluster starts to require it.
         tokio::time::sleep(PROPAGATION).await;
-        let (password, clusters) = (store.password.clone(), Arc::clone(clusters));
-        let (old, new) =
-            (kmsuser(secrets, id, &password).await?, kmsuser(secrets, id, &next).await?);
+        let password = store.password.clone();
+        let clusters = Arc::clone(clusters);
+        let old = kmsuser(secrets, id, &password).await?;
+        let new = kmsuser(secrets, id, &next).await?;
         let change = spawn_blocking(move || rotate_password(&*clusters, &store, &old, &new));
         if let Some(failure) = change.await.map_err(Error::internal)?? {
             return Ok(Some(failure));

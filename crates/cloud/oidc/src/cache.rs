@@ -91,7 +91,9 @@ impl<T: Send + Sync + 'static> Cache<T> {
         now: Instant,
         load: impl Future<Output = std::result::Result<T, String>> + Send + 'static,
     ) {
-        let (issuer, state, began) = (self.issuer.clone(), self.state.clone(), Instant::now());
+        let issuer = self.issuer.clone();
+        let state = self.state.clone();
+        let began = Instant::now();
         tokio::spawn(async move {
             let result = tokio::spawn(load).await.unwrap_or_else(|panic| Err(panic.to_string()));
             if let Err(error) = &result {

@@ -55,7 +55,8 @@ async fn discover(
     server: Server,
     token_url: Option<Url>,
 ) -> std::result::Result<Endpoints, String> {
-    let (document, member) = (server.discover().await?, "authorization_endpoint");
+    let document = server.discover().await?;
+    let member = "authorization_endpoint";
     let discovered = || server.own_endpoint(&document, "token_endpoint", "console.token_url");
     Ok(Endpoints {
         // Only the browser visits the authorization endpoint, so it may be on any server.
@@ -182,7 +183,8 @@ impl CodeFlow {
         if let Some(file) = &self.client_secret_file {
             let encode =
                 |text: &str| Zeroizing::new(String::from_iter(byte_serialize(text.as_bytes())));
-            let (user, password) = (encode(&self.client_id), encode(&read_secret(file)?));
+            let user = encode(&self.client_id);
+            let password = encode(&read_secret(file)?);
             request = request.basic_auth(user.as_str(), Some(password.as_str()));
         }
 

@@ -85,7 +85,8 @@ impl IssuerConfig {
     /// The rule for trust policies if the issuer is shared, and otherwise `None`. This reads no
     /// file.
     pub fn customer_rule(&self) -> Result<Option<CustomerRule>, String> {
-        let (issuer, allows_patterns) = (self.name()?, self.allow_customer_patterns);
+        let issuer = self.name()?;
+        let allows_patterns = self.allow_customer_patterns;
         if self.shared.unwrap_or_else(|| shared::ISSUERS.contains(&issuer)) {
             let default = || shared::CUSTOMER_CLAIMS.map(String::from).into();
             let claims = self.customer_claims.clone().unwrap_or_else(default);

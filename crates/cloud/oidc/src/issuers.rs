@@ -116,12 +116,14 @@ impl Issuers {
             }
         }
 
-        let (trust_mfa, mfa_acr_values) = (config.trust_mfa, config.mfa_acr_values.clone());
+        let trust_mfa = config.trust_mfa;
+        let mfa_acr_values = config.mfa_acr_values.clone();
         if !trust_mfa && !mfa_acr_values.is_empty() {
             return Err("`mfa_acr_values` needs `trust_mfa = true`".into());
         }
 
-        let (source, keys) = (KeySource::new(config)?, Cache::new(&config.url));
+        let source = KeySource::new(config)?;
+        let keys = Cache::new(&config.url);
         let issuer = Issuer {
             name: name.clone(),
             customer_rule: config.customer_rule()?,

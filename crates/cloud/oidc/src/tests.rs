@@ -101,8 +101,11 @@ fn times_have_five_minutes_of_leeway() {
 
 #[tokio::test]
 async fn a_document_is_loaded_rarely_and_outlives_a_short_outage() {
-    let (cache, start, loads) = (Cache::<u8>::new("issuer"), Instant::now(), AtomicUsize::new(0));
-    let (unreachable, later) = (Err("IDPCommunicationError"), 100 + FRESH_SECONDS);
+    let cache = Cache::<u8>::new("issuer");
+    let start = Instant::now();
+    let loads = AtomicUsize::new(0);
+    let unreachable = Err("IDPCommunicationError");
+    let later = 100 + FRESH_SECONDS;
     // Each row has the time in seconds, the document that the caller wants, the document that the
     // issuer publishes, the expected result, and the expected number of loads so far.
     for (second, wanted, published, expected, count) in [
@@ -158,8 +161,10 @@ proptest! {
 
     #[test]
     fn no_edit_of_a_token_verifies(at in any::<usize>(), removed in 0..3_usize, inserted in "[A-Za-z0-9_.=+/é-]{0,2}") {
-        let (token, keys) = (sign(&json!({ "alg": "ES256" }), &json!({ "sub": "me" })), key_set(&json!({})));
-        let (mut edited, at) = (token.clone(), at % token.len());
+        let token = sign(&json!({ "alg": "ES256" }), &json!({ "sub": "me" }));
+        let keys = key_set(&json!({}));
+        let mut edited = token.clone();
+        let at = at % token.len();
         edited.replace_range(at..token.len().min(at + removed), &inserted);
         assert_eq!(verifies(&edited, &keys), edited == token);
         assert!(verifies(&format!("\u{feff}{token}\r\n"), &keys));

@@ -72,7 +72,8 @@ impl Identity {
     }
 
     pub(crate) fn server(&self) -> io::Result<ServerConfig> {
-        let ((roots, chain, key), crypto) = (self.parse()?, Arc::new(default_provider()));
+        let (roots, chain, key) = self.parse()?;
+        let crypto = Arc::new(default_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&crypto));
         let clients = clients.build().map_err(io::Error::other)?;
         ServerConfig::builder_with_provider(crypto)

@@ -37,7 +37,8 @@ pub(crate) async fn serve(
     listener: TcpListener,
     mut settings: watch::Receiver<Settings>,
 ) {
-    let (mut connections, mut refused) = (JoinSet::new(), 0_u64);
+    let mut connections = JoinSet::new();
+    let mut refused = 0_u64;
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -110,7 +111,8 @@ async fn forward(mut client: TcpStream, settings: &Settings) -> io::Result<()> {
     prepare(&hsm)?;
     hsm.write_all(&relay_header(peer, own, &settings.route.claim)).await?;
 
-    let ((from_client, to_client), (from_hsm, to_hsm)) = (client.split(), hsm.split());
+    let (from_client, to_client) = client.split();
+    let (from_hsm, to_hsm) = hsm.split();
     tokio::select! {
         ended = copy(from_client, to_hsm) => ended,
         ended = copy(from_hsm, to_client) => ended,

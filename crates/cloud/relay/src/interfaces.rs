@@ -84,7 +84,9 @@ impl Interfaces {
     /// A fault prevents new interfaces on a link. An interface that is already serving continues,
     /// as long as its link exists.
     pub(crate) fn apply(&mut self, table: &Table) -> io::Result<Faults> {
-        let (devices, mut faults, mut usable) = (links::devices()?, Faults::new(), BTreeMap::new());
+        let devices = links::devices()?;
+        let mut faults = Faults::new();
+        let mut usable = BTreeMap::new();
 
         // Only one link's filter is renewed in each call, so that many links do not delay a new
         // table.

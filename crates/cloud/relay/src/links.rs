@@ -183,7 +183,8 @@ impl Namespace {
 
             // `ip` gets the new namespace as its standard input. It cannot open this process's
             // entry in `/proc`, because the process is not dumpable.
-            let (name, mac) = (&link.name, mac(attachment));
+            let name = &link.name;
+            let mac = mac(attachment);
             let add = format!(
                 "link add link {name} name eni0 address {mac} netns /proc/self/fd/0 type macvlan mode bridge"
             );

@@ -103,7 +103,8 @@ fn accept(
         return Err(io::Error::other("too many connections"));
     }
 
-    let (tls, relay) = (Arc::clone(tls), Arc::clone(relay));
+    let tls = Arc::clone(tls);
+    let relay = Arc::clone(relay);
     spawn(move || {
         if let Err(error) = control::serve(socket, tls, |table| lock(&relay).take(table)) {
             tracing::debug!(%peer, %error, "a control connection ended");
@@ -129,8 +130,8 @@ pub fn start(config: &RelayConfig, runtime: Handle) -> io::Result<()> {
 
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
-    let (connections_max, files_max) =
-        (connections_per_interface.get().into(), files_max.try_into().unwrap_or(usize::MAX));
+    let connections_max = connections_per_interface.get().into();
+    let files_max = files_max.try_into().unwrap_or(usize::MAX);
     let interfaces = Interfaces::new(*address, connections_max, files_max, runtime);
 
     let file = data_directory.join("table.json");

@@ -76,8 +76,8 @@ pub struct Attachment {
 pub struct Route {
     /// The address of the machine that runs the HSM.
     pub host: Ipv4Addr,
-    /// The name under which the HSM has claimed that machine. The relay sends it in the PROXY
-    /// header.
+    /// The name of the HSM that has claimed that machine. The relay sends it in the PROXY header,
+    /// so that an outdated table cannot reach a later HSM on the same machine.
     pub claim: String,
 }
 

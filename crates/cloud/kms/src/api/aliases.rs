@@ -56,10 +56,8 @@ async fn attach(
     name: &str,
     created: UnixMillis,
 ) -> Result<()> {
-    let (mut key, quota) = (
-        storage::reload(tx, key).await?,
-        request.call.caller.quota(Quota::AliasesPerKey, request.kms.quotas.aliases_per_key),
-    );
+    let mut key = storage::reload(tx, key).await?;
+    let quota = request.call.caller.quota(Quota::AliasesPerKey, request.kms.quotas.aliases_per_key);
     key.require_not_deleting()?;
     ensure(key.aliases.len() < quota, || {
         limit_exceeded(format!("A KMS key has at most {quota} aliases."))
@@ -143,7 +141,8 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output
 }
 
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
-    let (page, database) = (page(&input.marker, input.limit, 50, 100)?, &request.kms.database);
+    let page = page(&input.marker, input.limit, 50, 100)?;
+    let database = &request.kms.database;
     request.authorize_operation()?;
 
     let aliases: Vec<Alias> = if let Some(name) = &input.key_id {

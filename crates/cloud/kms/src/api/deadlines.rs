@@ -29,7 +29,8 @@ pub(super) async fn list(request: &Request<'_>) -> Result<Output> {
 /// Lists the first keys that suffer this kind of `loss` by `horizon`, and that the caller may
 /// describe.
 async fn next(request: &Request<'_>, loss: Loss, horizon: UnixMillis) -> Result<Value> {
-    let (database, scope) = (&request.kms.database, request.scope());
+    let database = &request.kms.database;
+    let scope = request.scope();
     let mut candidates = database.page::<Deadline>(&scope, loss.name(), CANDIDATES_MAX).await?;
     candidates.retain(|it| it.loss == loss && it.due <= horizon);
 
@@ -44,14 +45,14 @@ async fn next(request: &Request<'_>, loss: Loss, horizon: UnixMillis) -> Result<
         let records = Vec::from_iter(deadlines.iter().map(|it| it.key().as_str()));
         for (deadline, key) in deadlines.iter().zip(request.kms.keys(&records).await) {
             let Some(key) = key? else { continue };
-            if !deadline.holds_for(&key) || !request.permits("kms:DescribeKey", &key).await? {
+            if !deadline.is_valid_for(&key) || !request.permits("kms:DescribeKey", &key).await? {
                 continue;
             }
             if keys.len() == LISTED_MAX {
                 return Ok(json!({ "Keys": keys, "Truncated": true }));
             }
 
-            let call = calls.iter().find(|it| it.key == *deadline.key() && it.holds_for(&key));
+            let call = calls.iter().find(|it| it.key == *deadline.key() && it.is_valid_for(&key));
             let is_shown = call.is_some() && request.permits("kms:GetKeyLastUsage", &key).await?;
             let call = call.filter(|_| is_shown);
             keys.push(json!({

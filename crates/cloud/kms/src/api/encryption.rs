@@ -211,7 +211,8 @@ impl<'a> Source<'a> {
 pub(super) async fn encrypt(request: &Request<'_>, input: Encrypt) -> Result<Output> {
     let context = &input.encryption_context.0;
     let key_use = key_use(input.encryption_algorithm, context, &input.grant_tokens);
-    let (key, algorithm) = (request.usable_key(&input.key_id, key_use).await?, key_use.algorithm);
+    let key = request.usable_key(&input.key_id, key_use).await?;
+    let algorithm = key_use.algorithm;
     check_length(key.spec, algorithm, input.plaintext.len())?;
     stop_dry_run(input.dry_run)?;
 
@@ -230,7 +231,8 @@ pub(super) async fn decrypt(request: &Request<'_>, input: Decrypt) -> Result<Out
     let context = &input.encryption_context.0;
     let key_use = key_use(input.encryption_algorithm, context, &input.grant_tokens);
 
-    let (blob, modifiers) = (input.ciphertext_blob.as_deref(), input.dry_run_modifiers.as_deref());
+    let blob = input.ciphertext_blob.as_deref();
+    let modifiers = input.dry_run_modifiers.as_deref();
     let source = Source::new(blob, key_use.algorithm, input.dry_run, modifiers)?;
     let found = source.find_key(request, request.action, input.key_id.as_deref()).await?;
     let key = request.admit_use(found, source.key_use(key_use)).await?;
@@ -253,7 +255,8 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
     let mut from = key_use(input.source_encryption_algorithm, old_context, &input.grant_tokens);
     let mut to = key_use(input.destination_encryption_algorithm, new_context, &input.grant_tokens);
 
-    let (blob, modifiers) = (input.ciphertext_blob.as_deref(), input.dry_run_modifiers.as_deref());
+    let blob = input.ciphertext_blob.as_deref();
+    let modifiers = input.dry_run_modifiers.as_deref();
     let source = Source::new(blob, from.algorithm, input.dry_run, modifiers)?;
     let old = source.find_key(request, FROM, input.source_key_id.as_deref()).await?;
     let new = request.find_for(TO, &input.destination_key_id).await?;
@@ -275,8 +278,8 @@ pub(super) async fn re_encrypt(request: &Request<'_>, input: ReEncrypt) -> Resul
         request.call.record_parameters_for(&new.key.account, &destination);
     }
 
-    let (old, new) =
-        (request.admit_use(old, source.key_use(from)).await?, request.admit_use(new, to).await?);
+    let old = request.admit_use(old, source.key_use(from)).await?;
+    let new = request.admit_use(new, to).await?;
 
     let plaintext = source.decrypt(request, &old, old_context).await?;
     check_length(new.spec, to.algorithm, plaintext.len())?;

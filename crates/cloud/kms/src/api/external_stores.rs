@@ -91,7 +91,8 @@ async fn protect(
 }
 
 async fn health(request: &Request<'_>, store: &ExternalStore) -> Result<Option<Failure>> {
-    let (store, metadata) = (LoadedStore::from(store.clone()), request.proxy_metadata([]));
+    let store = LoadedStore::from(store.clone());
+    let metadata = request.proxy_metadata([]);
     let answer = request.kms.external.call(&store, "", Call::Health, metadata, reply::health);
     Ok(Box::pin(answer).await?.err())
 }
@@ -147,7 +148,8 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
 
 pub(super) async fn update(request: &Request<'_>, input: Update) -> Result<Output> {
     input.check_type(StoreType::External)?;
-    let (changes_proxy, id) = (input.changes_proxy(), &input.custom_key_store_id);
+    let changes_proxy = input.changes_proxy();
+    let id = &input.custom_key_store_id;
     let before = own(request, id, request.kms.database.get(id).await?)?;
 
     let mut store = before.clone();

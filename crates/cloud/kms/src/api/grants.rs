@@ -169,7 +169,9 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
         Some(_) => hex::encode(sha256(&[key.arn.as_bytes(), json!(terms).to_string().as_bytes()])),
         None => ids::hex("", 64),
     };
-    let (region, key_id, key_arn) = (key.region.clone(), key.id.clone(), key.arn.clone());
+    let region = key.region.clone();
+    let key_id = key.id.clone();
+    let key_arn = key.arn.clone();
     let grant =
         Grant { id, region, key_id, key_arn, created: UnixMillis::now(), terms, principal_ids };
 
@@ -181,7 +183,8 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outpu
 
 /// Writes a grant, unless its key's quota is exhausted. Returns the uncommitted transaction.
 async fn store(request: &Request<'_>, key: &Key, grant: &Grant) -> Result<Transaction> {
-    let (writes, of_key) = (writes::save_grant(grant)?, Range::scope::<Grant>(&grant.scope()));
+    let writes = writes::save_grant(grant)?;
+    let of_key = Range::scope::<Grant>(&grant.scope());
     let reads = Reads::default().record::<Key>(key.id()).written_by(&writes).count(of_key.clone());
     let mut tx = request.join(&key.account, reads).await?;
     storage::reload(&mut tx, key).await?;
@@ -264,7 +267,8 @@ pub(super) async fn list_retirable(request: &Request<'_>, input: ListRetirable) 
 
     request.authorize_account(&principal, None, Permission::default())?;
     let (database, region, limit) = (&request.kms.database, request.call.region, page.limit + 1);
-    let (scope, after) = (path(region, &principal), &page.after);
+    let scope = path(region, &principal);
+    let after = &page.after;
     let grants: Vec<Retirable> = if is_own(&principal) {
         database.page(&scope, after, limit).await?
     } else {
@@ -338,7 +342,8 @@ async fn find_retirable(request: &Request<'_>, input: &Retire) -> Result<Grant> 
 
 pub(super) async fn retire(request: &Request<'_>, input: Retire) -> Result<Output> {
     let grant = find_retirable(request, &input).await?;
-    let (key, terms) = (request.find(&grant.key_arn).await?.key, &grant.terms);
+    let key = request.find(&grant.key_arn).await?.key;
+    let terms = &grant.terms;
 
     let mut conditions = conditions(terms);
     conditions.retain(|(name, _)| *name == "kms:grantconstrainttype");

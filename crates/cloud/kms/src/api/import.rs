@@ -60,7 +60,8 @@ pub(super) async fn parameters(request: &Request<'_>, input: Parameters) -> Resu
     request.kms.rsa_generation_rate.admit(request.call.caller)?;
     let quota = request.object_quota(&key);
     let pair = request.kms.generate(&key, quota, spec, &[AttributeType::Unwrap]).await?;
-    let (wrapping_key, valid_to) = (pair.hsm_object()?.clone(), UnixMillis::now() + DAY);
+    let wrapping_key = pair.hsm_object()?.clone();
+    let valid_to = UnixMillis::now() + DAY;
     let token = Blob::from(wrapping_key.id.clone().into_bytes());
 
     let store = async {
@@ -174,7 +175,8 @@ async fn unwrap(request: &Request<'_>, key: &Key, input: &Import) -> Result<Mate
     // A secret key's fingerprint is a MAC, so the key must be allowed to sign.
     functions.extend((key.spec == Spec::Symmetric).then_some(AttributeType::Sign));
     let template = keys::template(key.spec, &functions, &key.arn());
-    let (mechanism, spec) = (mechanisms::unwrapping(algorithm)?, key.spec);
+    let mechanism = mechanisms::unwrapping(algorithm)?;
+    let spec = key.spec;
     let wrapped = input.encrypted_key_material.to_vec();
     let location = wrapping_key.location.clone();
     let unwrap = move |client: &Client, template: Attributes| {
@@ -185,7 +187,8 @@ async fn unwrap(request: &Request<'_>, key: &Key, input: &Import) -> Result<Mate
 
     // The material is first unwrapped as a session key. That reveals its fingerprint without using
     // any of the cluster's capacity.
-    let (examine, session) = (unwrap.clone(), template.clone().token(false));
+    let examine = unwrap.clone();
+    let session = template.clone().token(false);
     let examined = kms.hsms.call(&location, move |client| examine(client, session)).await?;
     let id = material_id(key, &examined.fingerprint.unwrap_or_default());
     let material = Material { id, ..Material::default() };

@@ -197,7 +197,8 @@ fn requested_key(request: &Request<'_>, input: Create) -> Result<Key> {
         "ML-KEM key material cannot be imported.",
     )?;
 
-    let (account, region) = (request.account(), request.call.region);
+    let account = request.account();
+    let region = request.call.region;
     Ok(Key {
         id: if multi_region { ids::hex("mrk-", 32) } else { ids::uuid() },
         spec,

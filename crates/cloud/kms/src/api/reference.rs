@@ -66,7 +66,8 @@ fn the_page_lists_every_operation() {
         let [writes, cross_account, in_grant] =
             [effect != Effect::Read, reach != Reach::Own, grantable != Grantable::Never]
                 .map(|it| if it { "yes" } else { "no" });
-        let (read_only, notes) = (effect.is_read_only(), notes.join(" "));
+        let read_only = effect.is_read_only();
+        let notes = notes.join(" ");
         page += &format!(
             "| `{name}` | {writes} | `{read_only}` | {cross_account} | {in_grant} | {notes} |\n"
         );

@@ -56,7 +56,8 @@ pub(super) async fn replicate(request: &Request<'_>, input: Replicate) -> Result
     let conditions = [("kms:replicaregion", region.as_str())];
     let primary = request.key_with(&input.key_id, Permission::with(&conditions)).await?;
 
-    let (bypass, policy_given) = (input.bypass_policy_lockout_safety_check, input.policy.is_some());
+    let bypass = input.bypass_policy_lockout_safety_check;
+    let policy_given = input.policy.is_some();
     let mut replica = Key {
         id: primary.id.clone(),
         spec: primary.spec,

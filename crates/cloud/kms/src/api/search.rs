@@ -41,7 +41,8 @@ pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output>
         format!("have at most {WORDS_MAX} words"),
     )?;
 
-    let (database, scope) = (&request.kms.database, request.scope());
+    let database = &request.kms.database;
+    let scope = request.scope();
     // Search entries have only the key's own state. `Unavailable` depends on the key's store, so
     // `entry` filters for that state later.
     let stored_state = input.state.filter(|it| *it != KeyState::Unavailable);
@@ -50,7 +51,9 @@ pub(super) async fn keys(request: &Request<'_>, input: Search) -> Result<Output>
     let ids = database.search::<SearchEntry>(&scope, after, &wanted, CANDIDATES_MAX + 1).await?;
 
     let aliases = request.permits_operation("kms:ListAliases");
-    let (mut keys, mut examined, mut more) = (Vec::new(), None, ids.len() > CANDIDATES_MAX);
+    let mut keys = Vec::new();
+    let mut examined = None;
+    let mut more = ids.len() > CANDIDATES_MAX;
     'candidates: for ids in ids[..ids.len().min(CANDIDATES_MAX)].chunks(PAGE_KEYS + 1) {
         let records = Vec::from_iter(ids.iter().map(|id| SearchEntry::key_record(id)));
         for (id, key) in ids.iter().zip(request.kms.keys(&records).await) {

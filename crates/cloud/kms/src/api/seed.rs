@@ -101,7 +101,8 @@ impl Kms {
         functions.extend((key.spec == Spec::Symmetric).then_some(AttributeType::Sign));
         let template = keys::template(key.spec, &functions, &key.arn());
 
-        let (spec, value) = (key.spec, std::sync::Arc::new(Secret::from_slice(value.expose())));
+        let spec = key.spec;
+        let value = std::sync::Arc::new(Secret::from_slice(value.expose()));
         let load = move |client: &Client, template| {
             let mechanism = MechanismType::AesKeyWrapKwp;
             let usage = [AttributeType::Encrypt, AttributeType::Unwrap];

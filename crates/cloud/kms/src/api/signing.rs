@@ -82,8 +82,8 @@ async fn prepare(
 }
 
 pub(super) async fn sign(request: &Request<'_>, input: Signing) -> Result<Output> {
-    let ((key, kind, data), algorithm) =
-        (prepare(request, &input).await?, input.signing_algorithm.0);
+    let (key, kind, data) = prepare(request, &input).await?;
+    let algorithm = input.signing_algorithm.0;
 
     let mechanism = match kind {
         MessageType::ExternalMu => MechanismType::MlDsaExternalMu.into(),
@@ -110,8 +110,8 @@ pub(super) async fn sign(request: &Request<'_>, input: Signing) -> Result<Output
 pub(super) async fn verify(request: &Request<'_>, input: Signing) -> Result<Output> {
     let signature =
         input.signature.as_ref().ok_or_else(|| Error::validation("Signature is required."))?;
-    let ((key, kind, data), algorithm) =
-        (prepare(request, &input).await?, input.signing_algorithm.0);
+    let (key, kind, data) = prepare(request, &input).await?;
+    let algorithm = input.signing_algorithm.0;
 
     let spki = &key.current_material()?.public_key;
     public_key::verify(spki, key.spec, algorithm, kind, &data, signature)
@@ -132,8 +132,10 @@ async fn mac_key(request: &Request<'_>, input: &Mac) -> Result<Arc<LoadedKey>> {
 }
 
 pub(super) async fn generate_mac(request: &Request<'_>, input: Mac) -> Result<Output> {
-    let (key, algorithm) = (mac_key(request, &input).await?, input.mac_algorithm.0);
-    let (object, mechanism) = (key.current_material()?.hsm_object()?, mechanisms::of(algorithm)?);
+    let key = mac_key(request, &input).await?;
+    let algorithm = input.mac_algorithm.0;
+    let object = key.current_material()?.hsm_object()?;
+    let mechanism = mechanisms::of(algorithm)?;
     let message = &input.message;
     let mac = request
         .kms
@@ -148,8 +150,10 @@ pub(super) async fn generate_mac(request: &Request<'_>, input: Mac) -> Result<Ou
 
 pub(super) async fn verify_mac(request: &Request<'_>, mut input: Mac) -> Result<Output> {
     let mac = input.mac.take().ok_or_else(|| Error::validation("Mac is required."))?;
-    let (key, algorithm) = (mac_key(request, &input).await?, input.mac_algorithm.0);
-    let (object, mechanism) = (key.current_material()?.hsm_object()?, mechanisms::of(algorithm)?);
+    let key = mac_key(request, &input).await?;
+    let algorithm = input.mac_algorithm.0;
+    let object = key.current_material()?.hsm_object()?;
+    let mechanism = mechanisms::of(algorithm)?;
     let (message, mac) = (&input.message, &mac);
     request
         .kms

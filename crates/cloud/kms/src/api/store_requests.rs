@@ -174,7 +174,8 @@ pub(super) async fn check_no_keys(tx: &mut Transaction, id: &str) -> Result<()> 
 
 /// Starts a transaction on the key store of either type that has this id.
 pub(super) async fn begin(request: &Request<'_>, id: &str) -> Result<Transaction> {
-    let (reads, scope) = (Reads::default(), request.scope());
+    let reads = Reads::default();
+    let scope = request.scope();
     let reads = reads.record::<Store>(id).list::<Store>(&scope);
     let reads = reads.record::<ExternalStore>(id).list::<ExternalStore>(&scope);
     request.begin(request.account(), reads.record::<KeyCount>(id)).await

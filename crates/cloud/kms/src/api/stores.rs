@@ -248,7 +248,8 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Output
 
 pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<Output> {
     let page = page(&input.marker, input.limit, 100, 1000)?;
-    let (id, name) = (input.custom_key_store_id.as_deref(), input.custom_key_store_name.as_deref());
+    let id = input.custom_key_store_id.as_deref();
+    let name = input.custom_key_store_name.as_deref();
     ensure(id.and(name).is_none(), || Error::validation("Specify an id or a name, not both."))?;
     request.authorize_operation()?;
 
@@ -265,7 +266,8 @@ pub(super) async fn describe(request: &Request<'_>, input: Describe) -> Result<O
         })
     };
 
-    let (database, scope) = (&request.kms.database, request.scope());
+    let database = &request.kms.database;
+    let scope = request.scope();
     let mut stores = BTreeMap::new();
     for store in database.list::<Store>(&scope).await? {
         stores.insert(store.id.clone(), entry(&store));

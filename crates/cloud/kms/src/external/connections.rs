@@ -23,7 +23,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
 
-use super::rotation::{Attempt, Rotation, Verdict};
+use super::rotation::{Attempt, Outcome, Rotation};
 use crate::limits::{XKS_CONNECTIONS_MAX, XKS_IDLE_SECONDS, XKS_RESPONSE_BYTES_MAX};
 
 type Request = http::Request<Full<Bytes>>;
@@ -157,15 +157,16 @@ impl Connections {
         let rotation = || rotation.lock().unwrap_or_else(PoisonError::into_inner);
         let order = rotation().order(&server.addresses, Instant::now());
 
-        let (mut attempts, mut running) = (Vec::new(), FuturesUnordered::new());
+        let mut attempts = Vec::new();
+        let mut running = FuturesUnordered::new();
         let answer = loop {
             if let Some(&address) = order.get(attempts.len()) {
-                let (position, asking) =
-                    (attempts.len(), self.ask(address, request.clone(), is_probe));
+                let position = attempts.len();
+                let asking = self.ask(address, request.clone(), is_probe);
                 running.push(async move { (position, asking.await) });
                 attempts.push(Attempt {
                     address,
-                    verdict: Verdict::Silent,
+                    outcome: Outcome::Silent,
                     failure: Failure::TimedOut,
                 });
             }
@@ -180,16 +181,16 @@ impl Connections {
 
             let result = response.and_then(|(status, body)| check((status, &body)));
             let attempt = &mut attempts[position];
-            attempt.verdict = Verdict::of(result.as_ref().err());
+            attempt.outcome = Outcome::of(result.as_ref().err());
             match result {
-                Err(failure) if attempt.verdict != Verdict::Answered => attempt.failure = failure,
+                Err(failure) if attempt.outcome != Outcome::Answered => attempt.failure = failure,
                 answer => break Some(answer),
             }
         };
 
         rotation().note(&attempts, Instant::now());
         answer.unwrap_or_else(|| {
-            let closest = attempts.into_iter().max_by_key(|it| it.verdict);
+            let closest = attempts.into_iter().max_by_key(|it| it.outcome);
             Err(closest.map_or(Failure::TimedOut, |it| it.failure))
         })
     }

@@ -12,7 +12,7 @@ use crate::limits::{XKS_REPORT_SECONDS, XKS_RETRY_SECONDS};
 /// The outcome of a call to one proxy. If no proxy answers, the caller gets the failure with the
 /// greatest outcome, which is the most informative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Verdict {
+pub(super) enum Outcome {
     /// The proxy had not replied when the call ended.
     Silent,
     /// The proxy was unreachable, reported an internal failure, or sent a malformed reply.
@@ -25,7 +25,7 @@ pub(super) enum Verdict {
     Answered,
 }
 
-impl Verdict {
+impl Outcome {
     pub(super) const fn of(failure: Option<&Failure>) -> Self {
         match failure {
             Some(
@@ -44,7 +44,7 @@ impl Verdict {
 
 pub(super) struct Attempt {
     pub(super) address: SocketAddr,
-    pub(super) verdict: Verdict,
+    pub(super) outcome: Outcome,
     /// Why the attempt failed. The value is meaningless if the proxy has answered.
     pub(super) failure: Failure,
 }
@@ -79,15 +79,15 @@ impl Rotation {
     /// Updates the failing proxies from the attempts of one call, given in the order in which they
     /// began.
     pub(super) fn note(&mut self, attempts: &[Attempt], now: Instant) {
-        let answered = attempts.iter().position(|it| it.verdict == Verdict::Answered);
-        for (position, Attempt { address, verdict, failure }) in attempts.iter().enumerate() {
-            let is_at_fault = match verdict {
+        let answered = attempts.iter().position(|it| it.outcome == Outcome::Answered);
+        for (position, Attempt { address, outcome, failure }) in attempts.iter().enumerate() {
+            let is_at_fault = match outcome {
                 // A silent proxy is not blamed if it was tried after the proxy that answered,
                 // because it had less time.
-                Verdict::Silent => answered.is_none_or(|it| position < it),
-                Verdict::Broken => true,
-                Verdict::Refused => answered.is_some(),
-                Verdict::Answered => {
+                Outcome::Silent => answered.is_none_or(|it| position < it),
+                Outcome::Broken => true,
+                Outcome::Refused => answered.is_some(),
+                Outcome::Answered => {
                     self.failing.remove(address);
                     false
                 }
@@ -110,25 +110,26 @@ impl Rotation {
 mod tests {
     use std::time::Duration;
 
-    use super::Verdict::{Answered, Broken, Refused, Silent};
+    use super::Outcome::{Answered, Broken, Refused, Silent};
     use super::*;
 
     fn address(port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
-    fn attempts(verdicts: &[Verdict]) -> Vec<Attempt> {
-        let attempt = |(port, verdict): (u16, &Verdict)| Attempt {
+    fn attempts(outcomes: &[Outcome]) -> Vec<Attempt> {
+        let attempt = |(port, outcome): (u16, &Outcome)| Attempt {
             address: address(port),
-            verdict: *verdict,
+            outcome: *outcome,
             failure: Failure::TimedOut,
         };
-        (1..).zip(verdicts).map(attempt).collect()
+        (1..).zip(outcomes).map(attempt).collect()
     }
 
     #[test]
     fn a_failing_proxy_gets_one_trial_at_a_time_until_it_answers() {
-        let (mut rotation, start) = (Rotation::default(), Instant::now());
+        let mut rotation = Rotation::default();
+        let start = Instant::now();
         let later = start + Duration::from_secs(XKS_RETRY_SECONDS);
         let firsts = |rotation: &mut Rotation, now| {
             [(); 4].map(|()| rotation.order(&[1, 2].map(address), now)[0].port())
@@ -144,7 +145,7 @@ mod tests {
     #[test]
     fn a_proxy_is_reported_only_for_its_own_recent_fault() {
         let now = Instant::now();
-        for (verdicts, expected) in [
+        for (outcomes, expected) in [
             ([Broken, Silent], vec![1, 2]),
             ([Silent, Answered], vec![1]),
             ([Answered, Silent], vec![]),
@@ -152,9 +153,9 @@ mod tests {
             ([Refused, Refused], vec![]),
         ] {
             let mut rotation = Rotation::default();
-            rotation.note(&attempts(&verdicts), now);
+            rotation.note(&attempts(&outcomes), now);
             let ports = Vec::from_iter(rotation.failures(now).iter().map(|it| it.0.port()));
-            assert_eq!(ports, expected, "{verdicts:?}");
+            assert_eq!(ports, expected, "{outcomes:?}");
             assert!(rotation.failures(now + Duration::from_secs(XKS_REPORT_SECONDS)).is_empty());
         }
     }

@@ -9,7 +9,7 @@ use crate::model::records::HsmObject;
 
 /// Whether `result` may have been caused by an outdated reference, so that the object must be
 /// searched by its id. `was_checked` is false if the HSM was too old to compare the id itself.
-pub(super) fn is_doubtful<T>(result: &Result<T>, was_checked: bool) -> bool {
+pub(super) fn may_be_misdirected<T>(result: &Result<T>, was_checked: bool) -> bool {
     match result.as_ref().map_err(casemate_sdk::Error::refusal) {
         Err(Some(Refusal::KeyHandleInvalid | Refusal::ObjectNotFound)) => true,
         Err(None) => false,
@@ -43,7 +43,7 @@ pub(crate) fn with_material<T>(
 ) -> Result<T> {
     let unpinned = client.unpinned_calls();
     let result = call.clone()(client, &object.at(object.reference));
-    if !is_doubtful(&result, client.unpinned_calls() == unpinned) {
+    if !may_be_misdirected(&result, client.unpinned_calls() == unpinned) {
         return result;
     }
 
@@ -58,11 +58,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_answer_of_an_older_hsm_is_doubtful() {
+    fn any_call_to_an_older_hsm_may_be_misdirected() {
         for result in [Ok(()), Err(Refusal::SignatureInvalid.into())] {
-            assert!(is_doubtful(&result, false) && !is_doubtful(&result, true));
+            assert!(may_be_misdirected(&result, false) && !may_be_misdirected(&result, true));
         }
-        assert!(is_doubtful::<()>(&Err(Refusal::KeyHandleInvalid.into()), true));
-        assert!(!is_doubtful::<()>(&Err(casemate_sdk::Error::UnexpectedReply), false));
+        assert!(may_be_misdirected::<()>(&Err(Refusal::KeyHandleInvalid.into()), true));
+        assert!(!may_be_misdirected::<()>(&Err(casemate_sdk::Error::UnexpectedReply), false));
     }
 }

@@ -147,7 +147,8 @@ impl Pool {
         if store.state != ConnectionState::Connected {
             return Ok(());
         }
-        let (clusters, id) = (Arc::clone(&self.clusters), store.cluster_id.clone());
+        let clusters = Arc::clone(&self.clusters);
+        let id = store.cluster_id.clone();
         let task = spawn_blocking(move || clusters.remember(&id)).await;
         task.map_err(|error| casemate_database::Error::Unavailable(error.to_string()))?
     }
@@ -173,7 +174,7 @@ impl Pool {
             let result = call.clone()(Arc::clone(&client), object.at(reference)).await;
             let was_checked = client.blocking().unpinned_calls() == unpinned;
 
-            if located.is_none() && identity::is_doubtful(&result, was_checked) {
+            if located.is_none() && identity::may_be_misdirected(&result, was_checked) {
                 let id = object.id.clone();
                 let search = self.call(&object.location, move |it| identity::locate(it, &id));
                 let found = *located.insert(Box::pin(search).await?);
@@ -214,7 +215,8 @@ impl Pool {
         loop {
             let (connection, client) = self.open(location).await?;
             let permit = timeout(QUEUE_TIMEOUT, connection.calls.acquire()).await;
-            let (_permit, call) = (permit.map_err(|it| unavailable(location, &it))?, call.clone());
+            let _permit = permit.map_err(|it| unavailable(location, &it))?;
+            let call = call.clone();
             match spawn_blocking(move || call(client.blocking())).await.map_err(Error::internal)? {
                 Ok(value) => return Ok(value),
                 Err(error) if has_ended_login(&error) && std::mem::take(&mut may_repeat) => {
@@ -276,7 +278,8 @@ impl Pool {
     }
 
     fn connection(&self, location: &Location, store: Option<&Store>) -> Arc<Connection> {
-        let (mut connections, password) = (self.connections(), store.map(|store| &store.password));
+        let mut connections = self.connections();
+        let password = store.map(|store| &store.password);
         let login_epoch = self.clusters.login_epoch();
         if let Some(open) = connections.get(location)
             && (open.password.as_ref(), open.login_epoch) == (password, login_epoch)

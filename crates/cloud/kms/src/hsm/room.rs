@@ -25,7 +25,8 @@ impl Room {
     pub(crate) fn order(&self, mut locations: Vec<Location>, random: u64) -> Vec<Location> {
         locations.retain(|it| self.of(it) > 0);
         let total = locations.iter().map(|it| self.of(it)).sum();
-        let (point, mut passed) = (random.checked_rem(total).unwrap_or(0), 0);
+        let point = random.checked_rem(total).unwrap_or(0);
+        let mut passed = 0;
         let first = locations.iter().position(|it| {
             passed += self.of(it);
             point < passed

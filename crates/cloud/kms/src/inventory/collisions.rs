@@ -21,7 +21,8 @@ impl Inventory {
         secrets: Secrets,
         clusters: Arc<dyn Clusters>,
     ) -> Result<Vec<(InventoryEntry, String)>> {
-        let (pool, own) = (Pool::new(clusters, database.clone(), secrets), self.location.clone());
+        let pool = Pool::new(clusters, database.clone(), secrets);
+        let own = self.location.clone();
         let location = if self.is_service { Location::Service(own) } else { Location::Store(own) };
 
         let by_reference = |client: &Client| {
@@ -30,7 +31,8 @@ impl Inventory {
             Ok(held)
         };
 
-        let (held, mut found) = (pool.call(&location, by_reference).await?, Vec::new());
+        let held = pool.call(&location, by_reference).await?;
+        let mut found = Vec::new();
         read_materials(database, |arn, object| {
             let other = held.get(&object.reference).filter(|it| **it != fingerprint(&object.id));
             if other.is_some() && name(&object.location) == self.location {

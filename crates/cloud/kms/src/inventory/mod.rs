@@ -105,7 +105,8 @@ impl Inventory {
         // The first round runs even without clusters, because reading the database can add
         // locations that only key records name.
         for round in 0.. {
-            let (mut group, mut objects) = (Group::new(), 0);
+            let mut group = Group::new();
+            let mut objects = 0;
             for location in &locations {
                 if done.contains_key(location) || !is_wanted(name(location)) {
                     continue;

@@ -74,7 +74,8 @@ impl Inventory {
         for (remark, entry) in missing.chain(unknown) {
             if let Some(remark) = remark.filter(|it| Some(*it) > entry.remark) {
                 entry.remark = Some(remark);
-                let (location, material) = (self.location.clone(), entry.id.clone());
+                let location = self.location.clone();
+                let material = entry.id.clone();
                 records.push(Remarked { location, material, remark });
             }
         }

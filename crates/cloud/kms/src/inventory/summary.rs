@@ -80,7 +80,8 @@ impl KeyCheck {
         began: UnixMillis,
         found: &[Inventory],
     ) -> Result<()> {
-        let (last, now) = (Self::read(database).await?, database.now().await?);
+        let last = Self::read(database).await?;
+        let now = database.now().await?;
         if began < last.began && last.began <= now {
             return Ok(());
         }
@@ -103,19 +104,21 @@ impl KeyCheck {
         let failed = |name: &str| {
             self.locations.iter().any(|it| it.location == name && it.failure.is_some())
         };
-        let locations = found.iter().map(|it| LocationCheck {
-            location: it.location.clone(),
-            is_service: it.is_service,
-            missing: open(&it.missing).count(),
-            not_found: open(&it.missing).filter(|it| it.remark.is_some()).count(),
-            unknown: open(&it.unknown).count(),
-            unknown_searched: open(&it.unknown).filter(|it| it.remark.is_some()).count(),
-            example: open(&it.missing)
-                .chain(open(&it.unknown))
+        let locations = found.iter().map(|inventory| LocationCheck {
+            location: inventory.location.clone(),
+            is_service: inventory.is_service,
+            missing: open(&inventory.missing).count(),
+            not_found: open(&inventory.missing).filter(|entry| entry.remark.is_some()).count(),
+            unknown: open(&inventory.unknown).count(),
+            unknown_searched: open(&inventory.unknown)
+                .filter(|entry| entry.remark.is_some())
+                .count(),
+            example: open(&inventory.missing)
+                .chain(open(&inventory.unknown))
                 .next()
-                .map(|it| format!("{:.200}", it.arn)),
-            failure: it.failure.clone().filter(|_| !it.unchecked.is_empty()),
-            failed_before: failed(&it.location),
+                .map(|entry| format!("{:.200}", entry.arn)),
+            failure: inventory.failure.clone().filter(|_| !inventory.unchecked.is_empty()),
+            failed_before: failed(&inventory.location),
         });
         let locations = locations.filter(|it| it.missing + it.unknown > 0 || it.failure.is_some());
 

@@ -34,7 +34,8 @@ async fn repair(database: &Database) -> Result<()> {
     remove_outdated::<Deadline>(database).await?;
     remove_outdated::<RefusedCall>(database).await?;
 
-    let (mut after, horizon) = (String::new(), UnixMillis::now() + OWNERS_NOTICE + DAY);
+    let mut after = String::new();
+    let horizon = UnixMillis::now() + OWNERS_NOTICE + DAY;
     loop {
         let mut timers = database.page::<Timer>("", &after, PAGE).await?;
         timers.retain(|it| it.due <= horizon);
@@ -75,7 +76,7 @@ async fn remove_outdated<H: Hint>(database: &Database) -> Result<()> {
         for id in outdated {
             let mut tx = database.begin().await?;
             let Some(hint) = tx.get::<H>(&id).await? else { continue };
-            if !tx.get::<Key>(hint.key()).await?.is_some_and(|key| hint.holds_for(&key)) {
+            if !tx.get::<Key>(hint.key()).await?.is_some_and(|key| hint.is_valid_for(&key)) {
                 tx.delete::<H>(&id).await?;
                 tx.commit().await?;
             }

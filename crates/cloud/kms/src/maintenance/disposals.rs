@@ -85,7 +85,8 @@ impl Kms {
 
     /// Runs one round: starts a task for each cluster that has due disposals and is not busy.
     async fn assign_disposals(self: &Arc<Self>, holder: &str, workers: &mut Workers) -> Result<()> {
-        let (queue, now) = (self.disposals.get("").await?, UnixMillis::now());
+        let queue = self.disposals.get("").await?;
+        let now = UnixMillis::now();
         let expired = Vec::from_iter(queue.expired(now).map(|it| it.id.clone()));
         for ids in expired.chunks(BATCH) {
             self.forget_creations(ids).await?;

@@ -52,7 +52,8 @@ impl Kms {
     }
 
     async fn check_keys_if_due(&self, holder: &str, is_first: bool) -> Result<()> {
-        let (database, began) = (&self.database, self.database.now().await?);
+        let database = &self.database;
+        let began = self.database.now().await?;
         if !is_first && !KeyCheck::read(database).await?.is_due(began) {
             return Ok(());
         }

@@ -37,7 +37,8 @@ impl LastRecords {
     ///
     /// `key` must have been read before this call, so that the journal's head includes its commit.
     pub(super) async fn has_shipped(&self, database: &Database, key: &Key) -> Result<bool> {
-        let (version, head) = (digest(key)?, database.journal_head().await?);
+        let version = digest(key)?;
+        let head = database.journal_head().await?;
         let committed = self.lock().get(&version).map_or(head, |seen| head.min(*seen));
         let has_shipped = database.has_shipped(committed).await?;
 

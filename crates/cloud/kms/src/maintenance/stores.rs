@@ -81,7 +81,8 @@ impl Kms {
 
     /// Gives `kmsuser` the store's next password, and records whether the store is now connected.
     async fn connect_store(self: Arc<Self>, store: Store) -> Result<()> {
-        let (id, password) = (store.id.clone(), store.password.clone());
+        let id = store.id.clone();
+        let password = store.password.clone();
         let account = store.account.clone();
         let next = store.next_password.clone().unwrap_or_else(|| password.clone());
 

@@ -31,11 +31,13 @@ fn event(name: &str, key: &Key, details: Value) -> Activity {
 
 impl Kms {
     pub(super) async fn keep_running_timers(self: Arc<Self>, holder: &str) {
-        let (mut after, mut pause) = (String::new(), INTERVAL);
+        let mut after = String::new();
+        let mut pause = INTERVAL;
         let last_records = Arc::<LastRecords>::default();
         loop {
             tokio::time::sleep(pause).await;
-            let (began, waiting) = (Instant::now(), last_records.count());
+            let began = Instant::now();
+            let waiting = last_records.count();
             let result = self.run_timers(holder, &mut after, &last_records).await;
 
             let has_advanced = matches!(result, Ok(true)) || last_records.count() > waiting;
@@ -70,7 +72,8 @@ impl Kms {
             return Ok(false);
         }
 
-        let (time, mut has_ended) = (self.deletion_time().await, false);
+        let time = self.deletion_time().await;
+        let mut has_ended = false;
         let run = |timer| Arc::clone(self).run_timer(timer, time, Arc::clone(last_records));
         let mut tasks = JoinSet::from_iter(timers.into_iter().map(run));
         while let Some(result) = tasks.join_next().await {
@@ -89,7 +92,7 @@ impl Kms {
     ) -> Result<bool> {
         let now = UnixMillis::now();
         let must_rotate = |key: &Key| key.next_rotation().is_some_and(|time| time <= now);
-        let is_over =
+        let has_expired =
             |end: Option<UnixMillis>| end.zip(deletion_time).is_some_and(|(end, now)| end <= now);
 
         let Some(key) = self.database.get::<Key>(&timer.key).await? else {
@@ -97,7 +100,7 @@ impl Kms {
             return Ok(true);
         };
 
-        if !is_over(Some(timer.due)) && !must_rotate(&key) {
+        if !has_expired(Some(timer.due)) && !must_rotate(&key) {
             return Ok(false);
         }
 
@@ -109,7 +112,7 @@ impl Kms {
             return Ok(false);
         }
 
-        let must_delete = |key: &Key| is_over(key.deletion.and_then(|deletion| deletion.at));
+        let must_delete = |key: &Key| has_expired(key.deletion.and_then(|deletion| deletion.at));
         if must_delete(&key)
             && self.hsms.requires_shipping()
             && !last_records.has_shipped(&self.database, &key).await?
@@ -130,7 +133,8 @@ impl Kms {
             if digest(&key)? != checked || is_held(tx.get(&key.account).await?) {
                 return Ok(false);
             }
-            let (arn, deleted) = (key.arn(), event("DeleteKey", &key, json!({ "keyId": key.id })));
+            let arn = key.arn();
+            let deleted = event("DeleteKey", &key, json!({ "keyId": key.id }));
             storage::remove(&mut tx, key).await?;
             deleted.commit(tx).await?;
             tracing::info!(key = arn, "deleted a KMS key after its waiting period");
@@ -139,7 +143,7 @@ impl Kms {
 
         let mut expired = Vec::new();
         for material in key.all_materials() {
-            if is_over(material.valid_to) {
+            if has_expired(material.valid_to) {
                 expired.push(material.id.clone());
                 storage::discard(&mut tx, material).await?;
             }

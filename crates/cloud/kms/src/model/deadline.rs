@@ -27,7 +27,7 @@ pub(crate) trait Hint: Record {
     fn key(&self) -> &String;
 
     /// Whether this record still agrees with `key`.
-    fn holds_for(&self, key: &Key) -> bool;
+    fn is_valid_for(&self, key: &Key) -> bool;
 }
 
 /// The time at which a key is deleted or its imported material expires. This copies the key's
@@ -63,7 +63,7 @@ impl Hint for Deadline {
         &self.key
     }
 
-    fn holds_for(&self, key: &Key) -> bool {
+    fn is_valid_for(&self, key: &Key) -> bool {
         Self::of(key).as_ref() == Some(self)
     }
 }
@@ -86,7 +86,7 @@ impl Hint for RefusedCall {
         &self.key
     }
 
-    fn holds_for(&self, key: &Key) -> bool {
+    fn is_valid_for(&self, key: &Key) -> bool {
         key.deletion.is_some_and(|it| it.at == self.deletion)
     }
 }

@@ -48,7 +48,8 @@ impl View for DisposalQueue {
     type Record = Disposal;
 
     fn insert(&mut self, disposal: Disposal) {
-        let (id, disposal) = (Arc::<str>::from(&*disposal.id), Arc::new(disposal));
+        let id = Arc::<str>::from(&*disposal.id);
+        let disposal = Arc::new(disposal);
         self.by_id.insert_cow(Arc::clone(&id), Arc::clone(&disposal));
         let (queue, time) = self.place(&disposal);
         queue.insert_cow((time, id), disposal);

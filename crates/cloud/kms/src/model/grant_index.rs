@@ -106,7 +106,8 @@ struct Summary {
 
 impl Summary {
     fn of(grant: Grant) -> Self {
-        let (terms, none) = (&grant.terms, Constraints::default());
+        let terms = &grant.terms;
+        let none = Constraints::default();
         let constraints = terms.constraints.as_ref().unwrap_or(&none);
         let mut bound = grantee(terms).to_owned();
         grant.principal_ids.substitute(&mut bound);
@@ -205,7 +206,8 @@ impl View for Grants {
     const PAGE_ROWS: usize = 100;
 
     fn insert(&mut self, grant: Grant) {
-        let (id, name) = (Arc::<str>::from(&*grant.id), hash(grantee(&grant.terms)));
+        let id = Arc::<str>::from(&*grant.id);
+        let name = hash(grantee(&grant.terms));
         let summary = Summary::of(grant);
         // File the grant under its rarest requirement, because many grants can share a context
         // pair.
@@ -319,7 +321,8 @@ impl Grants {
     ) -> impl Iterator<Item = &'a Grant> {
         let delegated = wanted.child.iter().flat_map(|child| &child.operations);
         let operations = operation_bits(delegated.map(String::as_str).chain([wanted.operation]));
-        let (principal, source) = (hash(wanted.principal_id), wanted.source_arn.map(hash));
+        let principal = hash(wanted.principal_id);
+        let source = wanted.source_arn.map(hash);
 
         let (lists, context) = self.shortest_lists(name, wanted);
         let exact = |child: &Terms| child.constraints.iter().any(|it| it.equals.is_some());
@@ -397,7 +400,8 @@ mod tests {
 
     #[test]
     fn a_request_examines_at_most_two_of_the_grants_for_a_thousand_volumes() {
-        let (template, mut grants) = (all_terms().remove(0), Grants::default());
+        let template = all_terms().remove(0);
+        let mut grants = Grants::default();
         let context =
             |id| Tags::from([("app".into(), "disks".into()), ("volume".into(), format!("{id}"))]);
         let sources = Vec::from_iter((0..1_000).map(|id| format!("arn:{id}")));
@@ -415,7 +419,8 @@ mod tests {
             for (operation, context, permitted) in
                 [("Decrypt", Some(context(id)), 1), ("DescribeKey", None, 0)]
             {
-                let (context, source_arn) = (context.as_ref(), Some(source.as_str()));
+                let context = context.as_ref();
+                let source_arn = Some(source.as_str());
                 let wanted =
                     Wanted { operation, context, child: None, principal_id: "AIDA", source_arn };
                 let (lists, _) = grants.shortest_lists("user", &wanted);
@@ -430,7 +435,8 @@ mod tests {
     #[test]
     fn the_index_finds_exactly_what_a_scan_finds() {
         assert!(OPERATIONS.is_sorted());
-        let (all, mut grants) = (all_terms(), Grants::default());
+        let all = all_terms();
+        let mut grants = Grants::default();
         for (id, terms) in all.iter().enumerate() {
             grants.insert(grant(id, terms));
         }

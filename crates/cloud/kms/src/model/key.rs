@@ -229,7 +229,8 @@ impl Key {
 
     pub(crate) fn require_origin(&self, allowed: &[Origin]) -> Result<()> {
         ensure(allowed.contains(&self.origin), || {
-            let (arn, origin) = (self.arn(), self.origin);
+            let arn = self.arn();
+            let origin = self.origin;
             unsupported(format!("{arn} origin is {origin} which is not valid for this operation."))
         })
     }

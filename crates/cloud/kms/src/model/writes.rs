@@ -62,7 +62,8 @@ impl KeyCount {
 }
 
 pub(crate) fn save_grant(grant: &Grant) -> Result<Writes> {
-    let (mut writes, terms) = (Writes::default(), &grant.terms);
+    let mut writes = Writes::default();
+    let terms = &grant.terms;
     writes.put(grant)?;
     if terms.retiring_principal.is_some() || terms.retiring_service_principal.is_some() {
         writes.put(&Retirable(grant.clone()))?;

@@ -333,7 +333,8 @@ impl Request<'_> {
             return given;
         }
 
-        let (none, service) = (Tags::new(), self.call.caller.via_service.as_ref());
+        let none = Tags::new();
+        let service = self.call.caller.via_service.as_ref();
         let context = permission.context.unwrap_or(&none);
         if let Some(name) = name.strip_prefix("kms:encryptioncontext:") {
             self.call.budget().spend(context.keys().map(|key| 8 + key.len()).sum());

@@ -56,7 +56,8 @@ impl Request<'_> {
             return Ok(None);
         };
 
-        let (account, region) = (self.account(), self.call.region);
+        let account = self.account();
+        let region = self.call.region;
         let record = Key {
             aws_managed: true,
             description: format!("Default key of {service}"),

@@ -163,7 +163,8 @@ impl Request<'_> {
         let recorded = UnixMillis(key.refusal_recorded_at.load(Ordering::Relaxed));
         if time >= recorded + REFUSAL_INTERVAL {
             key.refusal_recorded_at.store(time.0, Ordering::Relaxed);
-            let (operation, caller) = (self.call.operation.into(), self.call.caller.arn.clone());
+            let operation = self.call.operation.into();
+            let caller = self.call.caller.arn.clone();
             let call =
                 RefusedCall { key: key.id(), deletion: deletion.at, operation, caller, time };
             self.kms.unsaved_refusals().insert(key.id(), call);

@@ -39,7 +39,8 @@ impl Request<'_> {
             return Ok(NewBlob { header: Some(header), body: envelope });
         }
 
-        let (envelope, aad) = (&*envelope, &outer_aad(&header, context));
+        let envelope = &*envelope;
+        let aad = &outer_aad(&header, context);
         let call = Call::Encrypt { plaintext: envelope, aad, integrity_value: true };
         let check = |it: Reply<'_>| reply::encryption(it, envelope, aad);
         let sealed = Box::pin(self.use_outer_key(key, call, check)).await?;

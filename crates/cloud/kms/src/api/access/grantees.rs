@@ -37,7 +37,8 @@ pub(super) struct Permit<'a> {
 
 impl Grantees {
     pub(super) async fn read(kms: &Kms, key: &LoadedKey) -> Result<Self> {
-        let (mut all, id) = (Self::default(), key.id());
+        let mut all = Self::default();
+        let id = key.id();
 
         let mut add = |index: &Grants| {
             index.all().for_each(|grant| all.add(grant));
@@ -55,7 +56,8 @@ impl Grantees {
         let terms = &grant.terms;
         let names = [&terms.grantee_principal, &terms.grantee_service_principal];
         let Some(name) = names.into_iter().flatten().next() else { return };
-        let (principal, ids) = (Principal::parse(name), grant.principal_ids.only(name));
+        let principal = Principal::parse(name);
+        let ids = grant.principal_ids.only(name);
 
         let named = self.0.entry(name.clone()).or_default();
         let at = named.iter().position(|it| it.ids == ids).unwrap_or_else(|| {

@@ -110,7 +110,7 @@ impl Review<'_> {
         }
     }
 
-    fn judge(
+    fn evaluate(
         &self,
         subject: &Subject,
         action: &Action,
@@ -148,15 +148,18 @@ impl Review<'_> {
     fn row(&self, subject: &Subject, issuer: Option<&Row>) -> Row {
         let is_outsider = matches!(subject.kind, SubjectKind::Account | SubjectKind::Public);
         let is_issuers = |action: &Action| {
-            issuer.is_some_and(|it| it.actions.iter().any(|it| it.action == action.name))
+            issuer.is_some_and(|row| {
+                row.actions.iter().any(|permitted| permitted.action == action.name)
+            })
         };
 
-        let (mut actions, mut reasons) = (Vec::new(), BTreeSet::new());
+        let mut actions = Vec::new();
+        let mut reasons = BTreeSet::new();
         for action in &self.actions {
             if is_outsider && !action.is_for_other_accounts || is_issuers(action) {
                 continue;
             }
-            let is_conditional = match self.judge(subject, action, &mut reasons) {
+            let is_conditional = match self.evaluate(subject, action, &mut reasons) {
                 Certainty::Denied => continue,
                 Certainty::Conditional => true,
                 Certainty::Allowed => action.needs_alias && subject.kind != SubjectKind::Root,
@@ -164,7 +167,8 @@ impl Review<'_> {
             actions.push(Permitted { action: action.name, is_use: action.is_use, is_conditional });
         }
 
-        let (kind, name) = (json!(subject.kind), subject.name.clone());
+        let kind = json!(subject.kind);
+        let name = subject.name.clone();
         Row { kind, name, is_unread: subject.is_unread, actions, reasons }
     }
 
@@ -218,7 +222,8 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     let policy = (&*key.parsed_policy, &key.principal_ids);
     let mut audience = Audience::of(request.call, policy, &review.grantees.principals()).await?;
 
-    let (began, mut rows) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut rows = Vec::new();
     let mut after = input.marker.as_deref().unwrap_or_default().to_owned();
     // The previous subjects are kept alive, so that the policies that they share with the next
     // subjects need not be parsed again.
