@@ -1,4 +1,5 @@
-//! The operator's side of IAM: accounts, root credentials and integrated services.
+//! The operator's commands that create accounts, register the access keys of integrated services
+//! and re-encrypt stored secrets. Also generates new credentials.
 
 use std::borrow::Cow;
 
@@ -23,7 +24,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// New long-term credentials.
+    /// Generates random long-term credentials.
     #[must_use]
     pub fn generate() -> Self {
         Self::with_prefix("AKIA")
@@ -36,14 +37,15 @@ impl Credentials {
         }
     }
 
-    /// The secret as text, for the one time that it is shown.
+    /// Returns the secret as text, for the one response in which it is shown.
     #[must_use]
     pub fn expose_secret(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(self.secret.expose())
     }
 }
 
-/// Fails unless the account exists and its deletion has not begun.
+/// Returns the account that a lookup of `id` has `found`. Fails if the account does not exist, or
+/// if its deletion has begun.
 pub(crate) fn existing(id: &str, found: Option<Account>) -> Result<Account> {
     let refuse = |what| Err(Error::new(Code::NoSuchEntity, format!("Account {id} {what}.")));
     match found {
@@ -56,7 +58,7 @@ pub(crate) fn existing(id: &str, found: Option<Account>) -> Result<Account> {
 }
 
 impl Iam {
-    /// The record for new credentials, not yet stored.
+    /// Encrypts the secret of `credentials` and builds their record, without storing it.
     pub(crate) async fn access_key(
         &self,
         account: &AccountId,
@@ -77,7 +79,7 @@ impl Iam {
         })
     }
 
-    /// All accounts.
+    /// Lists all accounts.
     pub async fn accounts(&self) -> Result<Vec<Account>> {
         Ok(self.database.all().await?)
     }
@@ -92,6 +94,7 @@ impl Iam {
         if !validate::is_account(id) {
             return Err(Error::validation("An account id has 12 digits."));
         }
+
         let key = self.access_key(id, id, credentials).await?;
         let mut transaction = self.database.begin_for(id).await?;
         if transaction.get::<Account>(id).await?.is_some() {
@@ -100,10 +103,13 @@ impl Iam {
                 format!("Account {id} already exists."),
             ));
         }
+
         transaction.put(&Account::new(id, name)).await?;
         self.commit_root_key(transaction, &key, "CreateAccount").await
     }
 
+    /// Stores a root user's access key, and commits the transaction with an operator event named
+    /// `event`.
     pub(crate) async fn commit_root_key(
         &self,
         mut transaction: Transaction,
@@ -114,37 +120,45 @@ impl Iam {
             return Err(Error::new(Code::EntityAlreadyExists, "The access key id is in use."));
         }
         transaction.put(key).await?;
+
         let event = Activity::operator(event).account(&key.account);
         let event = event.resource(&format!("arn:aws:iam::{}:root", key.account));
         event.details(json!({ "accessKeyId": key.id })).commit(transaction).await?;
-        // The command exits now, and a front end of release 0.3.0 sees only numbered changes.
+
+        // Give this change its revision number in the journal before the command exits. A front end
+        // of release 0.3.0 notices a change only once it has that number.
         Ok(self.database.journal_head().await.map(drop)?)
     }
 
-    /// Marks calls signed with this key as made through `service`, such as `s3`, or unmarks them.
+    /// Marks the calls signed with this access key as made through `service`, such as `s3`. `None`
+    /// removes the mark.
     pub async fn register_service(&self, access_key_id: &str, service: Option<&str>) -> Result<()> {
         if !service.is_none_or(validate::is_region) {
             return Err(Error::validation("A service name has lower-case letters, digits and -."));
         }
+
         let mut transaction = self.database.begin().await?;
         let key = transaction.get::<AccessKey>(access_key_id).await?;
         let mut key =
             key.ok_or_else(|| Error::new(Code::NoSuchEntity, "The access key does not exist."))?;
         key.via_service = service.map(str::to_owned);
         transaction.put(&key).await?;
+
         let details = json!({ "accessKeyId": access_key_id, "service": service });
         let event = Activity::operator("RegisterService").account(&key.account).details(details);
         Ok(event.commit(transaction).await?)
     }
 
-    /// Encrypts the secret of every access key under the key that is now in use, and returns
-    /// their number.
+    /// Re-encrypts the secret of every access key under the current encryption key. Returns the
+    /// number of access keys.
     pub async fn reencrypt_secrets(&self) -> casemate_database::Result<usize> {
-        let (mut after, mut count) = (String::new(), 0);
+        let mut after = String::new();
+        let mut count = 0;
         loop {
             let page = self.database.scan::<AccessKey>(&after, PAGE).await?;
             let Some(last) = page.last() else { return Ok(count) };
             after.clone_from(&last.id);
+
             for old in &page {
                 let context = AccessKey::secret_context(&old.id, &old.account, &old.owner);
                 let secret = self.secrets.reencrypt(&context, &old.secret).await?;

@@ -1,4 +1,8 @@
-//! From a signature to a caller. With warm caches this makes no query and derives no key.
+//! Verifies a request's credentials and resolves them to a [`Caller`].
+//!
+//! This file also defines [`Iam`], which owns the caches of access keys, entities, suspensions and
+//! quotas. When those caches are warm, authenticating a request makes no database query and derives
+//! no signing key.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -28,7 +32,7 @@ use crate::stored_bytes::{self, StorageLimit};
 use crate::suspensions::Suspensions;
 use crate::uses::{self, LastUse, UNKNOWN};
 
-/// IAM's tables.
+/// The schemas of IAM's tables.
 pub const SCHEMAS: &[&Schema] = &[
     &SCHEMA,
     &crate::events::SCHEMA,
@@ -41,25 +45,35 @@ pub const SCHEMAS: &[&Schema] = &[
     &stored_bytes::SCHEMA,
 ];
 
+/// The number of SigV4 signing keys cached for one access key. Each credential scope (date, region
+/// and service) has a different signing key.
 const SCOPES_CACHED: usize = 8;
-/// Credentials that are younger may depend on writes that this front end has not heard of.
+/// Credentials younger than this may belong to a user or role that this front end's cache does not
+/// have yet. Loading such credentials first brings the account's directory up to date.
 const NEW: Duration = Duration::from_secs(5);
 
+/// A cached access key or session, with the values that authentication derives from it.
 pub(crate) struct Credential {
     pub(crate) key: AccessKey,
-    /// Decrypted at the first use, which needs an HSM but no database.
+    /// The secret access key. It is decrypted at the first use, which needs an HSM but no database.
     secret: OnceLock<Secret>,
+    /// Set once decrypting the secret has failed. Further attempts are then rate-limited.
     decryption_failed: AtomicBool,
     derived: Mutex<Derived>,
+    /// When this key's last use was most recently noted, in Unix milliseconds.
     use_noted_at: AtomicI64,
 }
 
-/// Each part is charged as cached on use, also if its credential was loaded ahead of use.
+/// The values computed from a credential when it is used.
+///
+/// Their memory counts against the limit for entries cached on use, even if the credential itself
+/// was preloaded. Each value is stored with the `Ticket` that accounts for its memory.
 #[derive(Default)]
 struct Derived {
-    /// By credential scope, newest first.
+    /// SigV4 signing keys with their credential scopes, newest first.
     signing_keys: Vec<(String, Arc<SigningKey>, Ticket)>,
-    /// Valid while its directory, suspensions and quotas are the cached ones.
+    /// The caller that the credential last resolved to, and the directory that it was built from.
+    /// The caller is reused until the cached directory, suspensions or quotas change.
     caller: Option<(Weak<Directory>, Arc<Caller>, Ticket)>,
 }
 
@@ -82,6 +96,7 @@ impl Credential {
         self.derived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the memory to charge to the account for caching this credential.
     pub(crate) fn charge(&self) -> Charge {
         const SECRET_BYTES: usize = 96;
         let bytes = footprint::<Self>(&self.key) + SECRET_BYTES;
@@ -89,20 +104,28 @@ impl Credential {
         Charge { expires, ..Charge::new(&self.key.account, bytes) }
     }
 
-    /// Lets `store` add a derived part with its ticket. If that must give way, all parts do.
+    /// Charges the memory of a derived value, and calls `store` to save the value with its ticket.
+    /// If the value is later evicted to free memory, all of this credential's derived values are
+    /// dropped.
     fn remember(
         self: &Arc<Self>,
         on_use: &Arc<OnUse>,
         charge: Charge,
         store: impl FnOnce(&mut Derived, Ticket),
     ) {
-        let (weak, mut derived) = (Arc::downgrade(self), self.derived());
-        let release = move || drop(weak.upgrade().map(|it| std::mem::take(&mut *it.derived())));
+        let weak = Arc::downgrade(self);
+        let mut derived = self.derived();
+        let release = move || {
+            drop(weak.upgrade().map(|credential| std::mem::take(&mut *credential.derived())));
+        };
         store(&mut derived, on_use.charge(charge, release));
+
+        // Eviction may call `release`, which takes this lock.
         drop(derived);
         on_use.make_room();
     }
 
+    /// Returns the SigV4 signing key for `scope`, and derives it if it is not cached.
     fn signing_key(
         self: &Arc<Self>,
         on_use: &Arc<OnUse>,
@@ -113,6 +136,7 @@ impl Credential {
         if let Some((_, key, _)) = self.derived().signing_keys.iter().find(|it| it.0 == scope) {
             return Arc::clone(key);
         }
+
         let key = Arc::new(SigningKey::derive(secret, scope));
         let charge = Charge::new(&self.key.account, KEY_BYTES + scope.len());
         self.remember(on_use, charge, |Derived { signing_keys, .. }, ticket| {
@@ -123,6 +147,8 @@ impl Credential {
         key
     }
 
+    /// Returns true at most about once in `LAST_USE_MINUTES`, when the key's last use should be
+    /// noted again.
     fn is_use_due(&self, origin: &Origin<'_>) -> bool {
         let now = origin.time.0;
         let noted = UnixMillis(self.use_noted_at.load(Ordering::Relaxed));
@@ -133,6 +159,7 @@ impl Credential {
         due
     }
 
+    /// Checks that a session presents its session token, and that a long-term key presents none.
     fn check_token(&self, token: Option<&str>) -> Result<()> {
         let expected = self.key.session.as_ref().map(|session| session.token_sha256.as_str());
         let presented = token.map(|token| sha256_hex(token.as_bytes()));
@@ -140,29 +167,32 @@ impl Credential {
     }
 }
 
-/// Accounts and credentials. It also serves the IAM API.
+/// Authenticates callers, manages accounts and credentials, and serves the IAM API.
 pub struct Iam {
     pub(crate) database: Database,
     pub(crate) secrets: Secrets,
     pub(crate) credentials: Cache<Credential>,
-    /// Fills `credentials`.
+    /// The background task that preloads `credentials`, once it has been started.
     pub(crate) preload: OnceLock<Arc<Preload>>,
     pub(crate) directories: Arc<Views<Directory>>,
     pub(crate) instance_profiles: Views<Sorted<InstanceProfile>>,
-    /// Its only scope is the empty one, which has all accounts.
+    /// A single view that covers all accounts. Its key is the empty string.
     pub(crate) suspensions: Views<Suspensions>,
-    /// Its only scope is the empty one too.
+    /// The quotas that the operator has set, likewise in a single view under the empty string.
     pub(crate) quotas: Views<Overrides>,
     pub(crate) issuers: OnceLock<casemate_oidc::Issuers>,
     pub(crate) byte_rate: OnceLock<Arc<ByteRate>>,
     pub(crate) storage: OnceLock<Arc<StorageLimit>>,
+    /// Limits, per client address, the database and HSM work that an unauthenticated request can
+    /// cause.
     lookups: RateLimiter,
     pub(crate) session_counts: SessionCounts,
+    /// Last uses that are not yet in the database, by access key id or role id.
     pub(crate) unsaved_uses: Mutex<HashMap<String, LastUse>>,
 }
 
 impl Iam {
-    /// Migrates IAM's tables.
+    /// Migrates IAM's tables, and creates the service with empty caches.
     pub async fn open(
         database: Database,
         secrets: Secrets,
@@ -192,7 +222,7 @@ impl Iam {
         }))
     }
 
-    /// Verifies a request's signature.
+    /// Verifies a request's SigV4 signature, and returns the caller who signed it.
     pub async fn authenticate(
         &self,
         signature: &Signature<'_>,
@@ -205,8 +235,10 @@ impl Iam {
         credential.check_token(signature.session_token())?;
         let secret = self.secret(&credential, origin).await?;
         let key = credential.signing_key(self.database.on_use(), secret, signature.scope());
+
         signature.verify(&key, request, body)?;
         let caller = self.resolve(&credential, origin).await?;
+
         if credential.is_use_due(origin) {
             self.note_call(
                 &credential.key,
@@ -219,7 +251,8 @@ impl Iam {
         Ok(caller)
     }
 
-    /// Checks credentials that were presented as they are, as on a sign-in page.
+    /// Checks an access key id and secret that were presented directly, as on the console's sign-in
+    /// page.
     pub async fn sign_in(
         &self,
         access_key_id: &str,
@@ -232,19 +265,22 @@ impl Iam {
         if !constant_time_eq(self.secret(&credential, origin).await?.expose(), secret.expose()) {
             return Err(unrecognized());
         }
+
         let caller = self.resolve(&credential, origin).await?;
         self.note_call(&credential.key, &caller, origin, "signin", &Region::new(UNKNOWN));
         Ok(caller)
     }
 
-    /// The current state of a caller who signed in earlier. This checks no secret.
+    /// Returns the current state of a caller who signed in earlier. No secret is compared, so the
+    /// code that calls this must have authenticated the request in another way.
     pub async fn resume(&self, access_key_id: &str, origin: &Origin<'_>) -> Result<Arc<Caller>> {
         let credential = self.credential(access_key_id, origin).await?;
         self.secret(&credential, origin).await?;
         self.resolve(&credential, origin).await
     }
 
-    /// A role's session uses the role. Other sessions use nothing that is tracked.
+    /// Notes the last use of a long-term access key or, for a role session, of the role. Uses of
+    /// other sessions are not tracked.
     fn note_call(
         &self,
         key: &AccessKey,
@@ -261,17 +297,21 @@ impl Iam {
         self.note_use(&key.account, id, origin.time.0, service, region);
     }
 
+    /// Returns the active credential with this access key id, from the cache or the database.
     async fn credential(&self, id: &str, origin: &Origin<'_>) -> Result<Arc<Credential>> {
         let load = || async {
             if !self.preload.get().is_some_and(|it| it.is_reloading(id)) {
                 self.lookups.admit(&origin.source_ip.to_string())?;
             }
+
             let key = self.database.get::<AccessKey>(id).await?;
             let Some(key) = key.filter(|key| key.active) else { return Ok::<_, Error>(None) };
-            // Removing the account's record must not lift its suspension.
+            // A suspension is stored in the account's record. Refuse the key if that record is
+            // missing, or deleting the record would lift the suspension.
             if self.database.get::<Account>(&key.account).await?.is_none() {
                 return Err(self.database.refuse_missing(Account::TABLE, &key.account).into());
             }
+
             if origin.time.0.since(key.created) < NEW {
                 self.directories.latest(&key.account).await?;
             }
@@ -280,7 +320,9 @@ impl Iam {
         self.credentials.get_or_load(id, load).await?.ok_or_else(unrecognized)
     }
 
-    /// The decryption also proves that the secret was issued to the key's owner.
+    /// Returns the credential's secret, and decrypts it at the first use. The encryption context
+    /// names the key's account and owner, so decryption also proves that the secret was issued to
+    /// them.
     async fn secret<'a>(&self, of: &'a Credential, origin: &Origin<'_>) -> Result<&'a Secret> {
         if let Some(secret) = of.secret.get() {
             return Ok(secret);
@@ -288,27 +330,35 @@ impl Iam {
         if of.decryption_failed.load(Ordering::Relaxed) {
             self.lookups.admit(&origin.source_ip.to_string())?;
         }
+
         let context = AccessKey::secret_context(&of.key.id, &of.key.account, &of.key.owner);
         let secret = Box::pin(self.secrets.decrypt(&context, &of.key.secret)).await;
         let secret = secret.inspect_err(|_| of.decryption_failed.store(true, Ordering::Relaxed))?;
         Ok(of.secret.get_or_init(|| secret))
     }
 
-    /// All accounts share one view. If the database fails just after one of them has changed, the
-    /// others must still be served.
+    /// Brings the view of suspensions up to date.
+    ///
+    /// All accounts share this view. If the database fails just after one account has changed, the
+    /// others must still be served. In that case this returns the last view with the changed
+    /// accounts treated as suspended, unless `key` depends on one of those accounts.
     async fn updated_suspensions(&self, key: &AccessKey) -> Result<Arc<Suspensions>> {
         if let Some(view) = self.database.unless_silent(self.suspensions.get("")).await? {
             return Ok(view);
         }
         let last = self.suspensions.last("");
         let session = key.session.as_ref();
-        match last.and_then(|it| it.view.despite(it.outdated_ids(), &key.account, session)) {
+        match last
+            .and_then(|it| it.view.assuming_suspended(it.outdated_ids(), &key.account, session))
+        {
             Some(view) => Ok(Arc::new(view)),
             None => Ok(self.suspensions.get("").await?),
         }
     }
 
-    /// The directory of an account that a request names. Invented ids do not fill the cache.
+    /// Returns the directory of an account whose id comes from a request. An account that does not
+    /// exist gets a default directory that is not cached, so that made-up ids cannot fill the
+    /// cache.
     pub(crate) async fn directory(&self, account: &AccountId) -> Result<Arc<Directory>> {
         if self.directories.cached(account).is_none()
             && self.database.get::<Account>(account).await?.is_none()
@@ -318,6 +368,8 @@ impl Iam {
         Ok(self.directories.get(account).await?)
     }
 
+    /// Builds the caller for an authenticated credential, or reuses the cached caller. Fails if the
+    /// session has expired, the account is suspended, or the key's owner has been deleted.
     async fn resolve(
         &self,
         credential: &Arc<Credential>,
@@ -327,12 +379,14 @@ impl Iam {
             let message = "The security token included in the request is expired.";
             return Err(Error::new(Code::ExpiredTokenException, message));
         }
+
         let directory = self.directories.get(&credential.key.account).await?;
         let suspensions = match self.suspensions.cached("") {
             Some(suspensions) => suspensions,
             None => Box::pin(self.updated_suspensions(&credential.key)).await?,
         };
         let quotas = self.overrides().await?;
+
         if let Some((source, caller, _)) = &credential.derived().caller
             && source.as_ptr() == Arc::as_ptr(&directory)
             && caller.basis.suspensions.is_same(&suspensions)
@@ -340,16 +394,19 @@ impl Iam {
         {
             return Ok(Arc::clone(caller));
         }
+
         let key = &credential.key;
         suspensions.admit(&key.account, key.session.as_ref())?;
-        if let Some(name) = directory.missing_guard(key.principal_id()) {
+        if let Some(name) = directory.missing_group_or_policy(key.principal_id()) {
             return Err(self.database.refuse_missing(Entity::TABLE, name).into());
         }
+
         let mut caller = directory.caller(key, suspensions, quotas)?.ok_or_else(unrecognized)?;
         caller.basis.byte_rate = self.byte_rate.get().cloned();
         caller.basis.storage = self.storage.get().cloned();
         caller.basis.directories = Arc::downgrade(&self.directories);
         let caller = Arc::new(caller);
+
         credential.remember(self.database.on_use(), caller.charge(), |derived, ticket| {
             derived.caller = Some((Arc::downgrade(&directory), Arc::clone(&caller), ticket));
         });

@@ -1,4 +1,5 @@
-//! Managed policies that every account can attach, under AWS's names.
+//! The built-in managed policies, such as `AdministratorAccess`. They have AWS's names and ARNs,
+//! every account can attach them, and they are not stored in the database.
 
 use std::sync::LazyLock;
 
@@ -8,9 +9,10 @@ use serde_json::json;
 
 use crate::records::{Entity, Kind};
 
-/// The account field of their ARNs.
+/// The account field in the ARN of a built-in policy.
 pub(crate) const ACCOUNT: &AccountId = &AccountId::from_static("aws");
 
+/// Each policy's name, and the actions that it allows on all resources.
 const ACTIONS: &[(&str, &[&str])] = &[
     ("AdministratorAccess", &["*"]),
     (
@@ -82,12 +84,14 @@ pub(crate) static POLICIES: LazyLock<Vec<Entity>> =
 fn policy(name: &str, actions: &[&str]) -> Entity {
     let statement = json!({ "Effect": "Allow", "Action": actions, "Resource": "*" });
     let document = json!({ "Version": "2012-10-17", "Statement": [statement] });
+
     let unique_id = format!("ANPA{:.17}", hex::encode_upper(sha256(&[name.as_bytes()])));
     let mut policy = Entity {
         unique_id,
         created: UnixMillis::EPOCH,
         ..Entity::new(Kind::Policy, ACCOUNT, "/", name)
     };
+
     policy.versions.default = policy.versions.add(document.to_string(), UnixMillis::EPOCH);
     policy
 }

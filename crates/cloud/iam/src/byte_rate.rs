@@ -1,9 +1,12 @@
 //! Throttles the bytes that an account's calls add to the event log, the database and the backup.
 //!
-//! The limits on requests already bound ordinary calls, so only what exceeds an allowance counts.
-//! A call is charged before its work for its parameters, and at its commit for its records. Records
-//! mostly repeat the parameters, so the larger of the two counts. A call that replaces a policy pays
-//! both at its commit, when it is known whether it is a revocation.
+//! The limits on requests already bound ordinary calls, so only the bytes beyond a fixed allowance
+//! per call count here. A call is charged twice: for its parameters before it does any work, and
+//! for its records when it commits. The records mostly repeat the parameters, so the call pays only
+//! the larger of the two amounts in total.
+//!
+//! A revocation (see `revoking_calls`) is charged but not refused. Whether a call that replaces a
+//! policy is a revocation is known only at its commit, so both charges are deferred until then.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,28 +17,34 @@ use crate::limits::{PARAMETER_ALLOWANCE_BYTES, RECORD_ALLOWANCE_BYTES};
 use crate::rate::AccountLimiter;
 use crate::{Call, Caller, DefaultQuota, Iam, Quota};
 
+/// How long an account is reported after it has exceeded a default that is not enforced.
 const REPORTED: Duration = Duration::from_secs(3600);
-/// A revocation is charged but not refused. Parameters beyond this size are padding: the longest
-/// honest ones are an inline policy.
+/// The largest parameters with which a revocation is exempt from throttling. The longest legitimate
+/// parameters are an inline policy, so anything larger is padding.
 const REVOCATION_BYTES_MAX: usize = 16 * 1024;
 
 pub(crate) struct ByteRate {
-    /// In KiB per second.
+    /// The rate for accounts without a quota of their own, in KiB per second.
     default: Option<DefaultQuota>,
     buckets: AccountLimiter,
-    /// The last account that a default which is not enforced would have throttled.
+    /// The last account that exceeded the default while it was not enforced, and when.
     excess: Mutex<Option<(AccountId, Instant)>>,
 }
 
 impl ByteRate {
+    /// Takes `bytes` from the bucket of the caller's account. If the bucket is empty and
+    /// `may_refuse` is false, the call succeeds and the account goes into debt.
     fn take(&self, caller: &Caller, bytes: usize, may_refuse: bool, now: Instant) -> Result<()> {
         let own = caller.basis.quotas.get(&caller.account, Quota::Bytes);
         let own = own.map(|value| DefaultQuota { value, is_enforced: true });
         let Some(DefaultQuota { value, is_enforced }) = own.or(self.default) else { return Ok(()) };
+
+        // The bucket measures a token by the time that it takes to refill.
         let token = Duration::from_secs(bytes as u64).checked_div(value).unwrap_or_default() / 1024;
         if self.buckets.take(&caller.account, caller.rate_key(), token, now).is_ok() {
             return Ok(());
         }
+
         if !is_enforced {
             let excess = Some((caller.account.clone(), now));
             *self.excess.lock().unwrap_or_else(PoisonError::into_inner) = excess;
@@ -55,15 +64,17 @@ impl ByteRate {
 impl Iam {
     /// Applies [`Quota::Bytes`] to the callers that are authenticated from now on.
     pub fn limit_bytes(&self, default: Option<DefaultQuota>) {
-        let (buckets, excess) = (AccountLimiter::new(0), Mutex::default());
+        let buckets = AccountLimiter::new(0);
+        let excess = Mutex::default();
         self.byte_rate.get_or_init(|| ByteRate { default, buckets, excess }.into());
     }
 
-    /// An account that has exceeded that quota within the last hour, without being throttled.
+    /// Returns an account that has exceeded [`Quota::Bytes`] within the last hour, but was not
+    /// throttled because the default is not enforced.
     #[must_use]
     pub fn unthrottled_account(&self) -> Option<AccountId> {
         let excess = self.byte_rate.get()?.excess.lock().unwrap_or_else(PoisonError::into_inner);
-        excess.as_ref().filter(|(_, at)| at.elapsed() < REPORTED).map(|(it, _)| it.clone())
+        excess.as_ref().filter(|(_, at)| at.elapsed() < REPORTED).map(|(id, _)| id.clone())
     }
 }
 
@@ -72,7 +83,8 @@ impl Call<'_> {
         self.details().parameter_bytes() + self.origin.user_agent.len()
     }
 
-    /// The event of a call that this throttles does not get the parameters.
+    /// Charges for the call's parameters, or fails with the throttling error. The parameters of a
+    /// throttled call are left out of its event.
     pub(crate) fn charge_parameters(&self) -> Result<()> {
         let bytes = self.parameter_bytes();
         // The event of a Query request has each parameter in two spellings.
@@ -88,7 +100,7 @@ impl Call<'_> {
     }
 
     /// Charges for the records that the call is about to store, or fails with the throttling error.
-    /// [`Self::commit`] does so for its transaction.
+    /// [`Self::commit`] calls this for the records in its transaction.
     pub fn charge_records(&self, bytes: usize) -> Result<()> {
         self.details().record_bytes = bytes;
         let deferred = if self.may_replace_policy() { self.parameter_bytes() } else { 0 };
@@ -97,16 +109,20 @@ impl Call<'_> {
         self.charge(bytes, || self.is_revocation())
     }
 
+    /// Raises the total that the call has paid to `bytes`.
     fn charge(&self, bytes: usize, is_exempt: impl FnOnce() -> bool) -> Result<()> {
         let Some(rate) = self.caller.basis.byte_rate.as_ref().filter(|_| bytes > 0) else {
             return Ok(());
         };
+
         let mut details = self.details();
         let paid = details.charged_bytes;
         if bytes <= paid {
             return Ok(());
         }
-        // A call that has emptied the bucket for its parameters could never pay for its records.
+
+        // Only a call's first charge can be refused. Otherwise a call whose parameters have emptied
+        // the bucket could never pay for its records.
         let may_refuse = paid == 0 && !is_exempt();
         details.charged_bytes = bytes;
         let taken = rate.take(self.caller, bytes - paid, may_refuse, Instant::now());
@@ -123,7 +139,7 @@ mod tests {
         ByteRate { default, buckets: AccountLimiter::new(0), excess: Mutex::default() }
     }
 
-    /// How many of a hundred calls of 10 KiB are admitted.
+    /// Makes a hundred calls of 10 KiB each, and returns how many are admitted.
     fn admitted(rate: &ByteRate, account: &AccountId, may_refuse: bool, now: Instant) -> usize {
         let caller = Caller::root(account);
         (0..100).filter(|_| rate.take(&caller, 10 << 10, may_refuse, now).is_ok()).count()
@@ -131,7 +147,8 @@ mod tests {
 
     #[test]
     fn an_account_gets_two_seconds_of_bytes_and_owes_for_what_cannot_be_refused() {
-        let (rate, now) = (rate(true), Instant::now());
+        let rate = rate(true);
+        let now = Instant::now();
         assert_eq!(["a", "b"].map(|it| admitted(&rate, &AccountId::new(it), true, now)), [20, 20]);
         assert_eq!(admitted(&rate, &AccountId::new("a"), false, now), 100);
         let later =

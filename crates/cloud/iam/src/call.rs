@@ -1,4 +1,6 @@
-//! One authenticated API call, as a service sees it.
+//! [`Call`] is one authenticated API call, as a service sees it: the operation, the caller and the
+//! input, with the methods that authorize it. Other files add the methods for transactions
+//! (`writing`) and events (`events`).
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,15 +31,17 @@ pub struct Origin<'a> {
     pub request_id: ids::Uuid,
     /// Whether the console makes the call. Only the console can call operations that AWS lacks.
     pub console: bool,
-    /// The policy that the console's user has seen, and which the call must find unchanged.
+    /// The text of the policy that the console showed to its user before an edit. The call must
+    /// fail if the stored policy has changed since then.
     pub replaced_policy: Option<&'a str>,
 }
 
 impl<'a> Origin<'a> {
-    /// A request that arrives now.
+    /// Describes a request that arrives now, and gives it a new request id.
     #[must_use]
     pub fn new(source_ip: IpAddr, user_agent: &'a str, secure: bool) -> Self {
-        let (time, request_id) = (Timestamp::now(), ids::small_uuid());
+        let time = Timestamp::now();
+        let request_id = ids::small_uuid();
         // A dual-stack listener reports an IPv4 client as IPv6, which no IPv4 condition matches.
         let source_ip = source_ip.to_canonical();
         Self {
@@ -54,6 +58,7 @@ impl<'a> Origin<'a> {
     }
 }
 
+/// The state that a call accumulates while it runs.
 #[derive(Default)]
 struct Progress {
     details: Mutex<Details>,
@@ -67,14 +72,15 @@ pub struct Call<'a> {
     pub operation: &'a str,
     /// The region of the credential scope.
     pub region: &'a Region,
-    /// Who calls.
+    /// The authenticated principal.
     pub caller: &'a Caller,
-    /// From where.
+    /// Where and when the request arrived.
     pub origin: &'a Origin<'a>,
     /// The request body.
     pub input: Input<'a>,
     progress: Progress,
-    /// The progress of the call that this one is a part of, which then counts instead.
+    /// Set by `in_region` to the original call's progress, which is then used instead of
+    /// `progress`.
     shared: Option<&'a Progress>,
 }
 
@@ -99,7 +105,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The same call, with the same event, as if it were made in `region`.
+    /// Returns a view of this call as if it had been made in `region`. Both share one event and one
+    /// policy budget.
     #[must_use]
     pub fn in_region(&'a self, region: &'a Region) -> Self {
         Self { region, progress: Progress::default(), shared: Some(self.progress()), ..*self }
@@ -117,7 +124,8 @@ impl<'a> Call<'a> {
         input.check(&Path::Root).map(|()| input)
     }
 
-    /// The resource on whose behalf a registered service says that it calls.
+    /// Returns the ARN of the resource on whose behalf an integrated service makes the call. The
+    /// header is ignored unless the operator has registered the access key for a service.
     #[must_use]
     pub fn source_arn(&self) -> Option<&'a str> {
         self.origin.source_arn.filter(|_| self.caller.via_service.is_some())
@@ -133,18 +141,20 @@ impl<'a> Call<'a> {
         self.input.protocol.encode_tree(self.operation, &self.origin.request_id, result)
     }
 
-    /// What the call may still spend on policies.
+    /// Returns the steps that the call may still spend on evaluating policies.
     #[must_use]
     pub fn budget(&self) -> &Budget {
         &self.progress().budget
     }
 
-    /// Evaluates the policies with the global condition keys added.
+    /// Decides whether the policies allow `access`. The global condition keys, such as
+    /// `aws:SourceIp`, are added to those of `access`.
     pub fn decide(&self, access: &Access<'_>) -> std::result::Result<(), Denial> {
         self.decide_within(access, self.budget())
     }
 
-    /// Like [`Self::decide`], for a policy whose cost must not count against the call.
+    /// Like [`Self::decide`], but spends a separate `budget`, for an evaluation whose cost must not
+    /// count against the call.
     pub fn decide_within(
         &self,
         access: &Access<'_>,
@@ -154,7 +164,7 @@ impl<'a> Call<'a> {
         policy::decide(self.caller, &Access { context: &context, ..*access }, budget)
     }
 
-    /// Fails if a Deny statement applies, and asks for no Allow.
+    /// Fails if a Deny statement applies. Unlike [`Self::decide`], it does not require an Allow.
     pub fn check_denies(&self, access: &Access<'_>) -> std::result::Result<(), Denial> {
         let context = |key: &str| self.condition_values(key, access);
         policy::check_denies(self.caller, &Access { context: &context, ..*access }, self.budget())
@@ -170,7 +180,8 @@ impl<'a> Call<'a> {
     /// Adds a denial to the event, and returns the error for it.
     #[must_use]
     pub fn deny(&self, action: &str, resource: &str, denial: Denial) -> Error {
-        let (caller, reason) = (&self.caller.arn, denial.reason(action));
+        let caller = &self.caller.arn;
+        let reason = denial.reason(action);
         self.record_resource(resource);
         self.details().denial = Some(denial);
         Error::access_denied(format!(
@@ -191,15 +202,18 @@ impl<'a> Call<'a> {
         self.progress().details.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Looks up a condition key: first among the global keys, then in the context of `access`.
     fn condition_values(&self, key: &str, access: &Access<'_>) -> Vec<String> {
         if let Some(name) = key.strip_prefix("aws:principaltag/") {
             return policy::tag_values(&self.caller.tags, name);
         }
+
         if let Some(values) =
             self.caller.session.as_ref().and_then(|it| it.web_identity_keys.get(key))
         {
             return values.clone();
         }
+
         self.condition_value(key, access)
             .map_or_else(|| (access.context)(key), |value| vec![value])
     }

@@ -1,4 +1,5 @@
-//! An authenticated principal with its parsed policies.
+//! [`Caller`] is an authenticated principal with its parsed policies. [`Session`] is the stored
+//! description of temporary credentials.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -20,13 +21,14 @@ use crate::suspensions::Suspensions;
 /// The type of a principal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallerKind {
-    /// The account itself.
+    /// The account's root user.
     Root,
     /// An IAM user.
     User,
     /// A session of a role.
     AssumedRole,
-    /// A session that a user or the root user has obtained for somebody else.
+    /// A session from `GetFederationToken`, which a user or the root user has obtained for somebody
+    /// else.
     FederatedUser,
     /// The holder of an OIDC token, who can only ask for a role.
     WebIdentity,
@@ -41,29 +43,32 @@ pub struct Session {
     pub(crate) expires: UnixMillis,
     pub(crate) policy: Option<String>,
     pub(crate) policy_arns: Vec<String>,
-    /// The unique ids of those policies. The sessions of release 0.5.0 have none.
+    /// The unique ids of the policies in `policy_arns`. Empty in sessions issued by release 0.5.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) policy_ids: Vec<String>,
     pub(crate) tags: Tags,
     /// The tags that pass to the next session in a role chain.
     pub(crate) transitive_tags: Tags,
     pub(crate) source_identity: Option<String>,
-    /// The condition keys, in lower case, that describe the token for which it was issued.
+    /// The condition keys that describe the OIDC token for which the session was issued. The keys
+    /// are in lower case.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) web_identity_keys: BTreeMap<String, Vec<String>>,
-    /// Set if the issuer of that token is trusted to report a second factor, and has done so.
+    /// Set if the token's issuer reported a second factor, and is trusted to report one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mfa: Option<Mfa>,
-    /// The sessions of release 0.4.0 have none.
+    /// The start of the role chain. Absent in sessions issued by release 0.4.0.
     #[serde(default)]
     pub(crate) source: Option<Source>,
-    /// How often each account of the role chain had been suspended.
+    /// For each account in the role chain, the number of times that it had been suspended when the
+    /// session began. The session ends when one of these numbers changes.
     #[serde(default)]
     pub(crate) suspensions: BTreeMap<AccountId, u32>,
 }
 
 impl Session {
-    /// Whether it was issued with this managed policy, and not with an earlier one of that name.
+    /// Whether the session was issued with this managed policy, rather than with a deleted policy
+    /// of the same name.
     pub(crate) fn was_issued_with(&self, policy: &Entity) -> bool {
         if self.policy_ids.is_empty() {
             return policy.created <= self.issued;
@@ -71,13 +76,14 @@ impl Session {
         self.policy_ids.contains(&policy.unique_id)
     }
 
-    /// The ARN and the user id that it has as a federated user of `account`.
+    /// Returns the ARN and the user id that the session has as a federated user of `account`.
     pub(crate) fn federated_names(&self, account: &AccountId) -> (String, String) {
         let name = &self.name;
         (format!("arn:aws:sts::{account}:federated-user/{name}"), format!("{account}:{name}"))
     }
 }
 
+/// Records that the holder of a session authenticated with a second factor.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Mfa {
     /// The token's `auth_time`.
@@ -85,37 +91,42 @@ pub(crate) struct Mfa {
 }
 
 impl Mfa {
-    /// The value of `aws:MultiFactorAuthAge`, rounded up. A login at an unknown time counts from 1970, because
-    /// a Deny on an absent key would not apply.
+    /// Returns the value of `aws:MultiFactorAuthAge`, in seconds, rounded up.
+    ///
+    /// If the time of the login is unknown, the age counts from 1970. Leaving the key out instead
+    /// would let the caller escape a Deny on old logins.
     pub(crate) fn age(self) -> String {
         let now = (UnixMillis::now() + Duration::from_millis(999)).to_seconds();
         now.seconds_since(self.authenticated.unwrap_or(UnixSeconds::EPOCH)).max(0).to_string()
     }
 }
 
-/// The first credentials of a role chain: a long-term access key, or the session of a token.
+/// The credentials at the start of a role chain: a long-term access key, or the session that was
+/// issued for an OIDC token.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Source {
     pub(crate) access_key_id: String,
-    /// As in [`crate::records::AccessKey`].
+    /// The owner of the first credentials, in the form of [`crate::records::AccessKey`]'s `owner`.
     pub(crate) owner: String,
-    /// The number of sessions between those credentials and this one.
+    /// The number of sessions between the first credentials and this session.
     pub(crate) steps: u32,
-    /// The long-term key's id, or the token's provider and subject.
+    /// Identifies who started the chain, for rate limits: the long-term key's id, or the token's
+    /// provider, audience and subject.
     pub(crate) holder: String,
 }
 
-/// The cached records from which a caller was assembled.
+/// The cached records from which a caller was assembled, and the shared limiters that apply to its
+/// calls.
 #[derive(Clone, Default)]
 pub struct Basis {
     /// The user or role, its groups and its managed policies.
     pub(crate) entries: Vec<Arc<Entry>>,
     pub(crate) suspensions: Arc<Suspensions>,
     pub(crate) quotas: Arc<Overrides>,
-    /// Unset for a caller who has no credentials of an account.
+    /// `None` if no limit was configured, or if the caller did not authenticate with an access key.
     pub(crate) byte_rate: Option<Arc<ByteRate>>,
     pub(crate) storage: Option<Arc<StorageLimit>>,
-    /// The cache that has all entities of its account.
+    /// The cache of directories, through which an access review finds the account's other entities.
     pub(crate) directories: Weak<Views<Directory>>,
     /// See [`Caller::rate_key`].
     pub(crate) rate_key: String,
@@ -136,18 +147,20 @@ pub struct Caller {
     pub account: AccountId,
     /// The ARN of the root user, user, role session or federated user.
     pub arn: String,
-    /// The same, except that a session has the ARN of its role, or of who federated it.
+    /// Like `arn`, except that a role session has the ARN of its role, and a federated user has the
+    /// ARN of the user who obtained the session.
     pub principal_arn: String,
     /// The value of `aws:userid`.
     pub user_id: String,
-    /// For a federated user, the `user_id` of who obtained the session.
+    /// For a federated user, the `user_id` of the user or root user who obtained the session.
     pub federated_by: Option<String>,
     /// The name of an IAM user.
     pub user_name: Option<String>,
-    /// The access key that signed.
+    /// The id of the access key that signed the request.
     pub access_key_id: String,
-    /// Changes when the access key is deactivated, its account is suspended, or its id is used for
-    /// a new key.
+    /// The access key's creation time and a count of its interruptions. The value changes when the
+    /// key is deactivated, its account is suspended, or its id is reused for a new key. A console
+    /// session ends when it changes.
     pub access_key_version: (UnixMillis, u32),
     /// The integrated service, such as `s3`, for which the operator registered the access key.
     pub via_service: Option<String>,
@@ -159,16 +172,16 @@ pub struct Caller {
     pub web_identity: Option<Arc<WebIdentity>>,
     /// The identity policies.
     pub policies: Vec<Arc<Policy>>,
-    /// If set, one of these must allow the call too.
+    /// The session policies. If they are set, one of them must also allow the call.
     pub session_policies: Option<Vec<Arc<Policy>>>,
-    /// If set, one of these must allow the call too.
+    /// The permissions boundary. If it is set, it must also allow the call.
     pub boundary: Option<Vec<Arc<Policy>>>,
-    /// What a write checks again.
+    /// The cached records behind this caller. A write checks that they are still current.
     pub basis: Basis,
 }
 
 impl Caller {
-    /// The root user of an account.
+    /// Returns the root user of an account, without any credentials.
     #[must_use]
     pub fn root(account: &AccountId) -> Self {
         let arn = format!("arn:aws:iam::{account}:root");
@@ -201,34 +214,41 @@ impl Caller {
         self.federated_by.as_deref().unwrap_or_else(own)
     }
 
-    /// The value of `aws:PrincipalArn`, under which a federated user has its own ARN.
+    /// The value of `aws:PrincipalArn`. It equals `principal_arn`, except that a federated user has
+    /// its own ARN.
     #[must_use]
     pub fn aws_principal_arn(&self) -> &str {
         if self.kind == CallerKind::FederatedUser { &self.arn } else { &self.principal_arn }
     }
 
-    /// Whether it has the root user's permissions, before session policies narrow them.
-    pub(crate) fn draws_on_root(&self) -> bool {
+    /// Whether the caller has the root user's permissions, before session policies narrow them.
+    pub(crate) fn has_root_permissions(&self) -> bool {
         self.kind == CallerKind::Root || self.federated_by.as_deref() == Some(&self.account)
     }
 
-    /// Names the caller's share of the account's rate limits. Each long-term key has one. The
-    /// sessions that one key or token subject obtains for one role have one together, so that
-    /// asking for more sessions gains nothing.
+    /// Returns the key under which the caller's share of the account's rate limits is counted.
+    ///
+    /// Each long-term access key has its own share. All sessions of one role that come from the
+    /// same access key or token subject have one share together, so that a caller gains nothing by
+    /// asking for more sessions.
     pub(crate) fn rate_key(&self) -> &str {
         if self.basis.rate_key.is_empty() { &self.user_id } else { &self.basis.rate_key }
     }
 
-    /// What keeping it costs. It also keeps the records of its basis, after they have changed.
+    /// Returns the memory to charge for caching this caller. That includes its policies and the
+    /// entities in its basis, because the caller keeps them alive after the directory has replaced
+    /// them.
     pub(crate) fn charge(&self) -> Charge {
         const LISTS_BYTES: usize = 256;
         const ELEMENT_BYTES: usize = 16;
+
         let names = (&self.account, &self.arn, &self.principal_arn, &self.user_id);
         let more = (&self.federated_by, &self.user_name, &self.access_key_id, &self.via_service);
         // Formatted names can have twice the capacity that they need.
         let bytes = footprint::<Self>(&(&self.tags, &self.session))
             + 2 * heap_bytes(&(names, more, &self.basis.rate_key));
         let mut charge = Charge::new(&self.account, bytes + LISTS_BYTES);
+
         let limits = self.session_policies.iter().chain(&self.boundary).flatten();
         for policy in self.policies.iter().chain(limits) {
             charge = charge.sharing(policy, policy.footprint());
@@ -236,6 +256,7 @@ impl Caller {
         for entry in &self.basis.entries {
             charge = charge.sharing(entry, entry.bytes);
         }
+
         Charge { bytes: charge.bytes + charge.shared.len() * ELEMENT_BYTES, ..charge }
     }
 

@@ -1,4 +1,5 @@
-//! Compares what cached policies, accounts and callers are charged with the allocator's count.
+//! Tests that the memory charged for cached policies, directories and callers covers what the
+//! allocator really gives them.
 
 use std::sync::Arc;
 
@@ -14,15 +15,20 @@ use crate::records::{AccessKey, Entity, Kind};
 
 const COUNTS: [usize; 5] = [1, 2, 5, 12, 65];
 
-/// Builds a value, and checks that its charge covers what the allocator gave it, at most threefold.
+/// Builds a value, and checks that its charge is between one and three times the memory allocated
+/// for it.
 fn assert_charged<T>(what: &str, build: impl Fn() -> T, charge: impl FnOnce(&T) -> usize) {
     const BLOCK_HEADER_BYTES: i64 = 8;
-    // This initializes the statics.
+
+    // The first build initializes the statics, which must not be counted.
     drop(build());
+
     let mut value = None;
     let counted = allocation_counter::measure(|| value = Some(build()));
     let taken = counted.bytes_current + BLOCK_HEADER_BYTES * counted.count_current;
-    let (taken, charged) = (usize::try_from(taken).unwrap(), charge(&value.unwrap()));
+
+    let taken = usize::try_from(taken).unwrap();
+    let charged = charge(&value.unwrap());
     assert!((taken..=3 * taken).contains(&charged), "{what}: {taken} taken, {charged} charged");
 }
 
@@ -30,7 +36,8 @@ fn pairs(count: usize) -> Value {
     (0..count).map(|it| (format!("{it:03}"), "v")).collect()
 }
 
-/// Each way to repeat a part of a policy `count` times.
+/// Returns one policy for each part of a policy that can repeat, with that part repeated `count`
+/// times.
 fn policies(count: usize) -> Vec<String> {
     let (repeat, plain) = (
         |it: Value| json!(vec![it; count]),
@@ -41,6 +48,7 @@ fn policies(count: usize) -> Vec<String> {
         statement[name] = value;
         statement
     };
+
     let tests = [
         ("StringLike", "a"),
         ("StringEquals", "${a,'b'}"),
@@ -49,6 +57,7 @@ fn policies(count: usize) -> Vec<String> {
     ];
     let tests =
         tests.map(|(name, it)| with("Condition", json!({ name: { "k": repeat(json!(it)) } })));
+
     let statements = [
         repeat(plain.clone()),
         with("Sid", json!("s".repeat(count))),
@@ -57,15 +66,17 @@ fn policies(count: usize) -> Vec<String> {
         with("Resource", json!(format!("arn:{}*", "a${b}".repeat(count)))),
         with("Condition", json!({ "StringEquals": pairs(count) })),
     ];
+
     let document = |it| json!({ "Version": "2012-10-17", "Statement": it }).to_string();
     statements.into_iter().chain(tests).map(document).collect()
 }
 
-/// A user who has `count` of everything, in its stored form.
+/// Returns the stored JSON of a user with up to `count` entries in each of its collections.
 fn user(name: usize, count: usize) -> String {
     let mut user = json!(Entity::new(Kind::User, &AccountId::new("1"), "/", &name.to_string()));
     let names = || (0..count).map(move |it| format!("{name}-{it}"));
     let version = json!({ "document": "d", "created": 0 });
+
     (user["tags"], user["trusted_ids"], user["unique_id"]) =
         (pairs(count), pairs(count), json!(format!("U{name}")));
     (user["attached"], user["groups"]) = (names().collect(), names().collect());
@@ -112,14 +123,18 @@ fn a_credential_and_a_caller_that_outlasts_its_records_are_charged_what_they_tak
             "id": "ASIA", "account": "1", "owner": "federated-by:U0", "secret": "00", "active": true,
             "created": 0, "session": session,
         });
-        let (key, users) = (key.to_string(), [user(0, count)]);
+        let key = key.to_string();
+        let users = [user(0, count)];
         let decode = || serde_json::from_str::<AccessKey>(&key).unwrap();
+
         assert_charged(
             "a credential",
             || Arc::new(Credential::new(decode())),
             |it| it.charge().total(),
         );
-        let (suspensions, quotas) = (Arc::default(), Arc::default());
+
+        let suspensions = Arc::default();
+        let quotas = Arc::default();
         let resolve = || {
             let caller =
                 directory(&users).caller(&decode(), Arc::clone(&suspensions), Arc::clone(&quotas));

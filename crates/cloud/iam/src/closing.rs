@@ -11,6 +11,8 @@ use crate::records::{Account, AccountState, Entity};
 use crate::uses::LastUse;
 use crate::{Activity, Credentials, Iam, quotas};
 
+/// Sets the account's state. Leaving the active state counts as a suspension, which ends the
+/// account's sessions. Returning to it records the time.
 fn enter(account: &mut Account, state: AccountState, now: UnixMillis) {
     match (account.is_active(), state == AccountState::Active) {
         (true, false) => account.suspensions = account.suspensions.saturating_add(1),
@@ -28,7 +30,8 @@ async fn delete_identities(transaction: &mut Transaction, account: &AccountId) -
 }
 
 impl Iam {
-    /// Leaves the account only its quotas, and a root user with `credentials`.
+    /// Deletes the account's credentials and identities, and gives its root user the new
+    /// `credentials`. The account keeps its quotas.
     pub async fn reset_account(&self, id: &AccountId, credentials: &Credentials) -> Result<()> {
         existing(id, self.database.get(id).await?)?;
         let key = self.access_key(id, id, credentials).await?;
@@ -37,7 +40,8 @@ impl Iam {
         self.commit_root_key(transaction, &key, "ResetAccount").await
     }
 
-    /// Shuts the account out and ends its sessions. For a closed account, it cancels the deletion.
+    /// Refuses the account's calls from now on, and ends its sessions. If the account is closed,
+    /// this also cancels its scheduled deletion.
     pub async fn suspend_account(&self, id: &AccountId) -> Result<Account> {
         self.change_state(id, AccountState::Suspended, Activity::operator("SuspendAccount")).await
     }
@@ -60,7 +64,8 @@ impl Iam {
         state: AccountState,
         event: Activity,
     ) -> Result<Account> {
-        // This waits for the account's writes in other accounts too.
+        // Lock the whole database. This account's callers can be writing under the locks of other
+        // accounts, and those writes must finish first.
         let mut transaction = self.database.begin().await?;
         let mut account = existing(id, transaction.get(id).await?)?;
         enter(&mut account, state, UnixMillis::now());
@@ -69,13 +74,16 @@ impl Iam {
         Ok(account)
     }
 
-    /// The closed accounts whose waiting period is over by this process's clock.
+    /// Lists the accounts whose deletion has begun, and the closed accounts whose waiting period is
+    /// over by this process's clock.
     pub async fn accounts_to_delete(&self) -> Result<Vec<AccountId>> {
         Ok(self.suspensions.get("").await?.due(UnixMillis::now()))
     }
 
-    /// Returns whether the account's resources are to be deleted at the trusted time `now`. Once
-    /// it has returned true, the account cannot be resumed.
+    /// Starts deleting a closed account if its waiting period is over at the trusted time `now`.
+    ///
+    /// Returns whether the account's resources are to be deleted. Once this has returned true, the
+    /// account cannot be resumed.
     pub async fn begin_account_deletion(&self, id: &AccountId, now: UnixMillis) -> Result<bool> {
         let mut transaction = self.database.begin_for(id).await?;
         let Some(mut account) = transaction.get::<Account>(id).await? else { return Ok(false) };
@@ -97,9 +105,11 @@ impl Iam {
         if account.state != AccountState::Deleting {
             return Ok(());
         }
+
         delete_identities(&mut transaction, id).await?;
         quotas::delete_all(&mut transaction, id).await?;
         transaction.delete::<crate::stored_bytes::StoredBytes>(id).await?;
+
         transaction.put(&Account { state: AccountState::Deleted, ..account }).await?;
         Ok(Activity::service("casemate", "DeleteAccount").account(id).commit(transaction).await?)
     }

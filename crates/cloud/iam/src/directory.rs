@@ -1,4 +1,7 @@
-//! One account's entities in memory, which IAM's operations read and callers are assembled from.
+//! The directory: an in-memory copy of one account's users, groups, roles and managed policies.
+//!
+//! IAM's operations read entities from the directory, and authentication uses it to assemble a
+//! [`Caller`] with all the policies that apply to it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
@@ -17,17 +20,20 @@ type Policies = Vec<Arc<Policy>>;
 
 const DENY_ALL: &str = r#"{"Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}"#;
 
-/// Denials call the policy `name`.
+/// Parses a stored identity policy. Denial messages refer to the policy as `name`.
 fn parse((name, document): (String, &String)) -> Result<Arc<Policy>> {
     let policy = Policy::parse(document, PolicyKind::Identity).map_err(Error::internal)?;
     Ok(Arc::new(policy.named(name)))
 }
 
+/// An entity in a directory.
 pub(crate) struct Entry {
     pub(crate) entity: Entity,
-    /// Shared by the callers that use them, and charged to those.
+    /// The entity's parsed policies, so that callers can share them. The references are weak: the
+    /// policies stay in memory only while a caller uses them, and their memory is charged to those
+    /// callers.
     parsed: Mutex<Vec<Weak<Policy>>>,
-    /// At least its memory, with its places in a directory.
+    /// An upper bound on the entry's memory, including its slots in the directory's indexes.
     pub(crate) bytes: usize,
 }
 
@@ -35,7 +41,8 @@ impl Entry {
     fn new(entity: Entity) -> Self {
         const INDEX_BYTES: usize = 320;
         const PARSED_BYTES: usize = 112;
-        // The directory has a copy of the ARN of each policy, with a count.
+        // For each attached policy and boundary, the directory keeps a usage count under a copy of
+        // the ARN.
         let counted = 2 * heap_bytes(&(&entity.attached, &entity.boundary));
         let bytes = footprint::<Self>(&entity)
             + (INDEX_BYTES + 2 * allocation(entity.arn().len() + 16) + counted)
@@ -43,7 +50,8 @@ impl Entry {
         Self { entity, parsed: Mutex::default(), bytes }
     }
 
-    /// An identity's inline policies, or a managed policy's default version.
+    /// Returns an identity's inline policies, or a managed policy's default version. They are
+    /// parsed unless a caller still holds them.
     fn policies(&self) -> Result<Policies> {
         let versions = &self.entity.versions;
         let default = versions.by_id.get(&versions.default).into_iter();
@@ -51,25 +59,28 @@ impl Entry {
         let inline = self.entity.inline.iter();
         let inline = inline.map(|(name, text)| (format!("{name} of {}", self.entity.arn()), text));
         let documents = inline.chain(default);
+
         let mut parsed = self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
         let in_use = parsed.iter().map(Weak::upgrade).collect::<Option<Policies>>();
         if let Some(policies) = in_use.filter(|it| !it.is_empty()) {
             return Ok(policies);
         }
+
         let policies = documents.map(parse).collect::<Result<Policies>>()?;
         *parsed = policies.iter().map(Arc::downgrade).collect();
         Ok(policies)
     }
 }
 
-/// It includes the built-in policies.
+/// The entities of one account and the built-in policies, indexed by record id, ARN and unique id.
 #[derive(Clone)]
 pub(crate) struct Directory {
     by_id: BTreeMap<Arc<str>, Arc<Entry>>,
     by_arn: HashMap<Arc<str>, Arc<Entry>>,
     by_unique_id: HashMap<Arc<str>, Arc<Entry>>,
-    /// The number of identities to which a policy is attached, by its ARN.
+    /// For each managed policy's ARN, the number of identities to which the policy is attached.
     attachments: Counts,
+    /// For each managed policy's ARN, the number of identities that have it as their boundary.
     boundaries: Counts,
     bytes: usize,
 }
@@ -99,7 +110,7 @@ impl Default for Directory {
             let mut directory =
                 Directory { by_id, by_arn, by_unique_id, attachments, boundaries, bytes };
             builtin::POLICIES.iter().for_each(|policy| directory.insert(policy.clone()));
-            // All directories share the built-in entries.
+            // All directories share the built-in entries, so each is charged only for its indexes.
             directory.bytes = size_of::<Directory>() + (directory.by_id.len() + 4) * INDEX_BYTES;
             directory
         });
@@ -150,9 +161,12 @@ impl Directory {
         self.by_unique_id.get(unique_id).map(|entry| &entry.entity)
     }
 
-    /// A group or managed policy that applies to this user or role and has no record. The API
-    /// deletes neither while it is in use, and it may have held a Deny.
-    pub(crate) fn missing_guard(&self, unique_id: &str) -> Option<&str> {
+    /// Returns the id of a group, or the ARN of a managed policy, that applies to this user or role
+    /// but has no record.
+    ///
+    /// The API deletes neither while it is in use, so the record was lost or removed from the
+    /// database directly. It may have held a Deny, so the user or role must be refused.
+    pub(crate) fn missing_group_or_policy(&self, unique_id: &str) -> Option<&str> {
         let owner = self.by_unique_id(unique_id)?;
         let groups = owner.groups.iter().filter_map(|id| self.by_unique_id(id));
         let mut policies =
@@ -161,7 +175,7 @@ impl Directory {
         group.or_else(|| policies.find(|arn| self.find(arn).is_none())).map(String::as_str)
     }
 
-    /// In the order of their record ids.
+    /// Iterates over all entities in the order of their record ids.
     pub(crate) fn entities(&self) -> impl Iterator<Item = &Entity> {
         self.by_id.values().map(|entry| &entry.entity)
     }
@@ -175,6 +189,7 @@ impl Directory {
         self.attachments.get(policy.arn().as_str()).copied().unwrap_or_default()
     }
 
+    /// Returns the parsed managed policies with these ARNs, and adds their entries to `basis`.
     fn managed<'a>(
         &self,
         arns: impl IntoIterator<Item = &'a String>,
@@ -188,7 +203,8 @@ impl Directory {
         Ok(policies)
     }
 
-    /// The caller that `key` stands for, or `None` if its owner was deleted.
+    /// Assembles the caller that signs with `key`. Returns `None` if the key's owner has been
+    /// deleted.
     pub(crate) fn caller(
         &self,
         key: &AccessKey,
@@ -198,7 +214,9 @@ impl Directory {
         let interruptions = key.deactivations.wrapping_add(suspensions.count(&key.account));
         let rate_key = key.session.as_ref().map_or_else(
             || key.id.clone(),
-            |it| format!("{}/{}", key.owner, it.source.as_ref().map_or("", |it| &it.holder)),
+            |session| {
+                format!("{}/{}", key.owner, session.source.as_ref().map_or("", |it| &it.holder))
+            },
         );
         let mut caller = Caller {
             access_key_id: key.id.clone(),
@@ -208,6 +226,7 @@ impl Directory {
             session: key.session.clone(),
             ..Caller::root(&key.account)
         };
+
         if key.principal_id() != key.account {
             let Some(owner) = self.by_unique_id(key.principal_id()) else { return Ok(None) };
             self.apply_identity(&mut caller, owner)?;
@@ -216,24 +235,28 @@ impl Directory {
                 self.apply_session(&mut caller, session)?;
             }
         }
+
         if key.is_federated() {
             let Some(session) = &key.session else { return Ok(None) };
             (caller.kind, caller.user_name) = (CallerKind::FederatedUser, None);
             (caller.arn, caller.user_id) = session.federated_names(&key.account);
             caller.federated_by = Some(key.principal_id().into());
-            // Unlike a role session, it has no permissions without a session policy.
+            // Unlike a role session, a federated user has no permissions without a session policy.
             caller.session_policies = Some(Vec::new());
             self.apply_session(&mut caller, session)?;
         }
         Ok(Some(caller))
     }
 
-    /// A user, group or role as a caller without credentials.
+    /// Assembles a caller without credentials from a user, group or role, for a simulation or an
+    /// access review.
     pub(crate) fn simulated(&self, identity: &Entity) -> Result<Caller> {
         let mut caller = Caller::root(&identity.account);
         self.apply_identity(&mut caller, identity).map(|()| caller)
     }
 
+    /// Gives `caller` the names, tags, boundary and policies of `owner`, and the policies of the
+    /// owner's groups.
     fn apply_identity(&self, caller: &mut Caller, owner: &Entity) -> Result<()> {
         let ids = owner.groups.iter().chain([&owner.unique_id]);
         for identity in ids.filter_map(|id| self.by_unique_id.get(id.as_str())) {
@@ -241,8 +264,10 @@ impl Directory {
             caller.policies.extend(self.managed(&identity.entity.attached, &mut caller.basis)?);
             caller.basis.entries.push(Arc::clone(identity));
         }
+
         let boundary = owner.boundary.as_ref().map(|arn| self.managed([arn], &mut caller.basis));
         caller.boundary = boundary.transpose()?;
+
         caller.kind =
             if owner.kind == Kind::Role { CallerKind::AssumedRole } else { CallerKind::User };
         (caller.arn, caller.principal_arn) = (owner.arn(), owner.arn());
@@ -252,14 +277,18 @@ impl Directory {
         Ok(())
     }
 
+    /// Adds a session's tags and session policies to `caller`. A session tag replaces a principal's
+    /// tag with the same key.
     fn apply_session(&self, caller: &mut Caller, session: &Session) -> Result<()> {
         for (key, value) in &session.tags {
             caller.tags.retain(|other, _| !same_key(other, key));
             caller.tags.insert(key.clone(), value.clone());
         }
+
         if session.policy.is_some() || !session.policy_arns.is_empty() {
             let mut policies = self.managed(&session.policy_arns, &mut caller.basis)?;
-            // A deleted policy may have held any Deny.
+            // A deleted session policy may have held any Deny, so the session is then denied
+            // everything.
             let is_deleted =
                 |arn: &&String| !self.find(arn).is_some_and(|it| session.was_issued_with(it));
             if let Some(arn) = session.policy_arns.iter().find(is_deleted) {

@@ -1,4 +1,6 @@
-//! The one way into the services, for the HTTP listener and for callers in this process.
+//! The gateway is the single entry point to all services, both for the HTTP listener and for
+//! callers in this process, such as the console. It applies the health check and the account's
+//! limits, calls the service, and records the call's event.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -14,20 +16,22 @@ use crate::operation::Effect;
 use crate::pacing::Pacer;
 use crate::rate::AccountLimiter;
 
-/// Slows down a client that repeats throttled calls at once.
+/// The delay before a throttling error is returned. It slows down a client that retries
+/// immediately.
 const THROTTLING_DELAY: Duration = Duration::from_millis(50);
 
 /// The log target that shows how many round trips to the database each call has waited for.
 const ROUND_TRIPS: &str = "round_trips";
 
-/// The one region of IAM and STS, whichever a client signs for.
+/// The region recorded for all IAM and STS calls, regardless of the region that the client signed
+/// for.
 const GLOBAL_REGION: &Region = &Region::from_static("us-east-1");
 
 /// How a service appears on the wire.
 pub struct ServiceInfo {
     /// The SigV4 signing name, which is also the prefix of its actions.
     pub name: &'static str,
-    /// Its protocol. A JSON service also accepts CBOR.
+    /// The service's wire protocol. A JSON service also accepts CBOR.
     pub protocol: Protocol,
     /// The prefix of `X-Amz-Target`. Empty for a Query service.
     pub target: &'static str,
@@ -56,7 +60,8 @@ pub trait Service: Send + Sync {
     /// How the service appears on the wire.
     fn info(&self) -> &'static ServiceInfo;
 
-    /// The effect of an operation, from its row.
+    /// Returns whether an operation reads or writes, or `None` if the service has no such
+    /// operation.
     fn effect(&self, operation: &str) -> Option<Effect>;
 
     /// Authorizes and performs a call.
@@ -73,7 +78,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// A gateway that refuses calls when its caches are unconfirmed for `max_staleness`.
+    /// Creates a gateway without services. It refuses calls once the database has not confirmed
+    /// this process's caches for `max_staleness`.
     #[must_use]
     pub fn new(database: Database, events: Arc<EventLog>, max_staleness: Duration) -> Self {
         let events = CallLog(events);
@@ -118,11 +124,14 @@ impl Gateway {
         Ok(())
     }
 
-    /// Calls the service with this signing name. Throttled calls are not recorded, so that the
-    /// rate limit also bounds the log.
+    /// Calls the service whose SigV4 signing name is `name`.
+    ///
+    /// A call that the rate limit refuses leaves no event, so that the limit also bounds the growth
+    /// of the log.
     pub async fn call(&self, name: &str, call: &Call<'_>) -> Result<Output> {
         let found = self.services.iter().find(|(service, _)| service.info().name == name);
         let (service, limiter) = found.ok_or_else(|| Error::unknown_operation(call.operation))?;
+
         let caller = call.caller;
         let result = match self.check_health().and_then(|()| limiter.admit(caller)) {
             Ok(()) => {
@@ -132,6 +141,7 @@ impl Gateway {
             }
             Err(error) => Err(error),
         };
+
         if result.as_ref().is_err_and(|error| error.code == Code::ThrottlingException) {
             Box::pin(tokio::time::sleep(THROTTLING_DELAY)).await;
         }
@@ -139,17 +149,20 @@ impl Gateway {
     }
 
     async fn perform(&self, service: &dyn Service, call: &Call<'_>) -> Result<Output> {
-        let (name, effect) = (service.info().name, service.effect(call.operation));
+        let name = service.info().name;
+        let effect = service.effect(call.operation);
         let admission = match effect {
             Some(Effect::Write | Effect::Prepare) => {
                 Some(self.database.admit_write(&call.caller.account)?)
             }
             Some(Effect::Read) | None => None,
         };
+
         let is_global = matches!(name, "iam" | "sts");
         let call = if is_global { &call.in_region(GLOBAL_REGION) } else { call };
         call.details().operation = Some((name, effect));
         let mut recorder = Recorder { events: &self.events, service: name, call, outcome: None };
+
         let mut reply = service.call(call);
         if admission.is_some() {
             reply = as_write(call, reply);
@@ -157,19 +170,22 @@ impl Gateway {
         if tracing::enabled!(target: ROUND_TRIPS, tracing::Level::DEBUG) {
             reply = counting_round_trips(name, call, reply);
         }
+
         let result = reply.await;
         debug_assert!(
-            result.is_err() || !call.details().owes_commit(),
+            result.is_err() || !call.details().is_commit_missing(),
             "{} must commit its event with `Call::commit`",
             call.operation
         );
+
         let translate = |error: &Error| service.info().translate(error.clone());
         recorder.outcome = Some(result.as_ref().map(drop).map_err(translate));
         result
     }
 }
 
-/// Gives a write one deadline for all its locks, and answers once what it has seen is committed.
+/// Wraps the reply to a write. All of the call's lock waits share one deadline. If the call has
+/// seen uncommitted writes of other calls, the reply waits until those have committed.
 fn as_write<'a>(call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {
     Box::pin(as_one_call(async move {
         let result = reply.await;
@@ -180,16 +196,17 @@ fn as_write<'a>(call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {
 fn counting_round_trips<'a>(service: &'a str, call: &'a Call<'a>, reply: Reply<'a>) -> Reply<'a> {
     Box::pin(async move {
         let (result, count) = count_round_trips(reply).await;
-        // A call that makes calls of its own has waited for theirs too.
+        // If this call was made by another call, add the round trips to that call's count too.
         note_round_trips(count);
 
-        let (operation, request_id) = (call.operation, call.origin.request_id.to_string());
+        let operation = call.operation;
+        let request_id = call.origin.request_id.to_string();
         tracing::debug!(target: ROUND_TRIPS, service, operation, request_id, count, "answered a call");
         result
     })
 }
 
-/// Records the event when dropped, so that a cancelled call leaves one too.
+/// Records a call's event when it is dropped, so that a cancelled call is recorded too.
 struct Recorder<'a> {
     events: &'a CallLog,
     service: &'a str,

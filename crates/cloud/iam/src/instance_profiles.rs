@@ -1,4 +1,5 @@
-//! Instance profiles. No instance can use one here, but tools create one with each role.
+//! The stored record of an instance profile. An installation has no EC2 instances that could use a
+//! profile, but tools create one along with each role.
 
 use casemate_aws_wire::{AccountId, Tags, UnixMillis, ids};
 use casemate_database::{Migration, Record, Schema};
@@ -45,7 +46,8 @@ impl InstanceProfile {
         self.role.as_ref() == Some(&role.unique_id)
     }
 
-    /// A merge, or a front end of release 0.4.0, can delete a role that a profile still names.
+    /// Returns the profile's role if it still exists. A merge of backup histories, or a front end
+    /// of release 0.4.0, can delete a role that a profile still names.
     pub(crate) fn role_in<'a>(&self, directory: &'a Directory) -> Option<&'a Entity> {
         directory.by_unique_id(self.role.as_ref()?)
     }

@@ -1,15 +1,17 @@
-//! A row of a service's table of operations.
+//! Each service declares its operations in a table. This file defines the table's rows: an
+//! operation's name, whether it writes, and its handler.
 
 use casemate_aws_wire::{Error, Result};
 
 /// What an operation does to stored state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing. Cryptographic operations are reads too.
+    /// The operation stores nothing. Cryptographic operations count as reads.
     Read,
-    /// It changes records, and commits its event with them.
+    /// The operation changes records, and commits its event in the same transaction.
     Write,
-    /// Like `Write`, but the records expire by themselves, and CloudTrail lists it as a read.
+    /// Like `Write`, but the records expire by themselves, and CloudTrail lists the operation as
+    /// read-only. `AssumeRole` is an example.
     Prepare,
 }
 
@@ -23,21 +25,21 @@ impl Effect {
 
 /// An operation of a service.
 pub struct Operation<Handler> {
-    /// As in `CreateKey`.
+    /// The operation's name in the API, such as `CreateKey`.
     pub name: &'static str,
-    /// What it does to stored state.
+    /// What the operation does to stored state.
     pub effect: Effect,
-    /// Whatever the service needs to perform it.
+    /// What the service needs to perform the operation, usually a function.
     pub handler: Handler,
 }
 
 impl<Handler> Operation<Handler> {
-    /// The row with this name.
+    /// Finds the operation with this name, or fails with the unknown-operation error.
     pub fn find<'a>(table: &'a [Self], name: &str) -> Result<&'a Self> {
         table.iter().find(|row| row.name == name).ok_or_else(|| Error::unknown_operation(name))
     }
 
-    /// A section of the reference, which lists the rows.
+    /// Renders `table` as a Markdown section for the manual's reference.
     #[must_use]
     pub fn reference(table: &[Self], service: &str) -> String {
         let row = |Self { name, effect, .. }: &Self| {
@@ -50,7 +52,7 @@ impl<Handler> Operation<Handler> {
         )
     }
 
-    /// The effect of the row with this name.
+    /// Returns the effect of the operation with this name, if `table` has it.
     #[must_use]
     pub fn effect_of(table: &[Self], name: &str) -> Option<Effect> {
         table.iter().find(|row| row.name == name).map(|row| row.effect)

@@ -1,9 +1,12 @@
 //! Keeps one account's expensive calls from taking the processors that other accounts need.
 //!
-//! Rate limits count calls, but calls differ a thousandfold in cost. The CPU time of a call beyond
-//! a small allowance is charged to its account. Once the account has used its share, calls of the
-//! operations that were expensive wait their turn. Its other operations never wait. When the queue is
-//! too long, only principals that are already in it are throttled, so none can keep another out.
+//! Rate limits count calls, but calls differ a thousandfold in cost. So the CPU time that a call
+//! uses beyond a small allowance, its *excess*, is charged to the caller's account. Once the
+//! account has used up its share of the processors, its calls to operations that were recently
+//! expensive are delayed. Its calls to other operations are never delayed.
+//!
+//! When the delay grows too long, further calls are throttled, but only for principals that already
+//! have a call waiting. One principal therefore cannot lock out the others in its account.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -19,14 +22,16 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use crate::Caller;
 use crate::limits::{CPU_ALLOWANCE_MICROS, CPU_BURST_MILLIS};
 
-/// Unoptimized code is about this much slower.
+/// A debug build is about this many times slower, so its allowances are scaled up.
 const SLOWDOWN: u64 = if cfg!(debug_assertions) { 20 } else { 1 };
 const ALLOWANCE: Duration = Duration::from_micros(CPU_ALLOWANCE_MICROS * SLOWDOWN);
 const BURST: Duration = Duration::from_millis(CPU_BURST_MILLIS * SLOWDOWN);
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
-/// With this much debt, an account is throttled for all its principals.
+/// If an account needs longer than this to pay off its charges, the expensive calls of all its
+/// principals are throttled.
 const DEBT_MAX: Duration = Duration::from_secs(120);
-/// A call this expensive leaves its worker thread, whose other tasks would stall behind it.
+/// A call with at least this estimated excess runs in `block_in_place`, so that it does not stall
+/// the other tasks of its worker thread.
 const BLOCKING: Duration = Duration::from_millis(1);
 const NEGLIGIBLE: Duration = Duration::from_micros(20);
 const OPERATIONS_TRACKED: usize = 256;
@@ -34,16 +39,16 @@ const OPERATIONS_TRACKED: usize = 256;
 const SAMPLE_INTERVAL: Duration = Duration::from_micros(200);
 
 struct Account {
-    /// When its share will have covered all that it was charged.
+    /// The time at which the account's share of the processors will have paid off all its charges.
     paid_at: Instant,
-    /// The recent excess of each expensive operation.
+    /// For each expensive operation, the expected excess of a call, estimated from recent calls.
     estimates: HashMap<String, Duration>,
-    /// By principal, when its last waiting call starts.
+    /// For each principal, the time at which its most recently delayed call starts.
     turns: HashMap<String, Instant>,
 }
 
 pub(crate) struct Pacer {
-    /// In processors.
+    /// Each account's share of the CPU, as a number of processors.
     share: f64,
     accounts: Mutex<HashMap<AccountId, Account>>,
 }
@@ -60,7 +65,8 @@ impl Pacer {
         self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Charges the call's estimated excess in advance, and returns it with the time to wait.
+    /// Charges the call's estimated excess in advance. Returns that advance and how long the call
+    /// must wait, or fails with the throttling error.
     fn admit(
         &self,
         caller: &Caller,
@@ -70,13 +76,15 @@ impl Pacer {
         let mut accounts = self.accounts();
         let found = accounts
             .get_mut(&caller.account)
-            .and_then(|it| Some((*it.estimates.get(operation)?, it)));
+            .and_then(|account| Some((*account.estimates.get(operation)?, account)));
         let Some((estimate, account)) = found else { return Ok(Default::default()) };
+
         let wait = account.paid_at.saturating_duration_since(now + BURST.div_f64(self.share));
         let is_waiting = || account.turns.get(caller.rate_key()).is_some_and(|turn| *turn > now);
         if wait > DEBT_MAX || (wait > LONGEST_WAIT && is_waiting()) {
             return Err(Error::throttled());
         }
+
         let wait = wait.min(LONGEST_WAIT);
         if !wait.is_zero() {
             if account.turns.len() == account.turns.capacity() {
@@ -84,25 +92,31 @@ impl Pacer {
             }
             account.turns.insert(caller.rate_key().into(), now + wait);
         }
+
         account.paid_at = account.paid_at.max(now) + estimate.div_f64(self.share);
         Ok((estimate, wait))
     }
 
+    /// Replaces the advance with the call's real excess, and updates the operation's estimate.
     fn settle(&self, bill: &Bill<'_>, now: Instant) {
         let excess = bill.used.saturating_sub(ALLOWANCE);
         if excess.is_zero() && bill.advance.is_zero() {
             return;
         }
+
         let mut accounts = self.accounts();
         if accounts.len() == accounts.capacity() {
             accounts.retain(|_, account| account.paid_at > now);
         }
         let new = || Account { paid_at: now, estimates: HashMap::new(), turns: HashMap::new() };
         let account = accounts.entry(bill.account.clone()).or_insert_with(new);
+
         let charged = account.paid_at.max(now) + excess.div_f64(self.share);
         account.paid_at = charged.checked_sub(bill.advance.div_f64(self.share)).unwrap_or(now);
+
         let earlier = account.estimates.remove(bill.operation).unwrap_or_default();
-        // It rises in steps, so that one slow call does not make all concurrent ones wait.
+        // The estimate rises in limited steps, so that one slow call does not delay all concurrent
+        // calls to the same operation.
         let estimate = excess.min(earlier * 8 + BLOCKING).max(earlier * 7 / 8);
         if estimate > NEGLIGIBLE && account.estimates.len() < OPERATIONS_TRACKED {
             account.estimates.insert(bill.operation.into(), estimate);
@@ -119,12 +133,14 @@ impl Pacer {
         if self.share == 0.0 {
             return call.await;
         }
+
         let (advance, wait) = self.admit(caller, operation, Instant::now())?;
         let account = &caller.account;
         let mut bill = Bill { pacer: self, account, operation, advance, used: Duration::ZERO };
         if !wait.is_zero() {
             Box::pin(tokio::time::sleep(wait)).await;
         }
+
         let blocking =
             advance >= BLOCKING && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let mut call = pin!(call);
@@ -136,6 +152,7 @@ impl Pacer {
     }
 }
 
+/// The CPU time that a running call has used. The account is charged when this is dropped.
 struct Bill<'a> {
     pacer: &'a Pacer,
     account: &'a AccountId,
@@ -154,14 +171,16 @@ fn thread_cpu() -> Duration {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
 }
 
-/// Adds the CPU time of `work` to `total`. It may be [`SAMPLE_INTERVAL`] too low, and is never too
-/// high: time during which the thread was preempted does not count.
+/// Runs `work` and adds its CPU time to `total`. The measurement can be too low by up to
+/// [`SAMPLE_INTERVAL`]. Time during which the thread was preempted does not count, except in work
+/// so short that its elapsed time is used instead.
 fn measure<T>(total: &mut Duration, work: impl FnOnce() -> T) -> T {
     thread_local!(static SAMPLE: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) });
     let start = Instant::now();
     let recent = SAMPLE.get().filter(|(at, _)| start - *at < SAMPLE_INTERVAL);
     let (sampled_at, cpu) = recent.unwrap_or_else(|| (start, thread_cpu()));
     SAMPLE.set(Some((sampled_at, cpu)));
+
     let result = work();
     let elapsed = start.elapsed();
     *total += if elapsed < SAMPLE_INTERVAL / 4 {
@@ -176,7 +195,7 @@ fn measure<T>(total: &mut Duration, work: impl FnOnce() -> T) -> T {
 mod tests {
     use super::*;
 
-    /// Returns how long the call had to wait.
+    /// Simulates a call that takes `used` CPU time, and returns how long it had to wait.
     fn call(
         pacer: &Pacer,
         account: &AccountId,
@@ -194,7 +213,8 @@ mod tests {
 
     #[test]
     fn only_the_expensive_operations_of_an_account_over_its_share_wait() {
-        let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
+        let pacer = Pacer { share: 0.5, accounts: Mutex::default() };
+        let now = Instant::now();
         let second = Duration::from_secs(1);
         assert!(
             call(&pacer, &AccountId::new("a"), "List", ALLOWANCE + BURST + second, now)
@@ -218,7 +238,8 @@ mod tests {
 
     #[test]
     fn a_principal_that_fills_the_queue_does_not_keep_another_out() {
-        let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
+        let pacer = Pacer { share: 0.5, accounts: Mutex::default() };
+        let now = Instant::now();
         while call(&pacer, &AccountId::new("a"), "Update", ALLOWANCE + Duration::from_secs(1), now)
             .is_ok()
         {}
@@ -229,7 +250,8 @@ mod tests {
 
     #[test]
     fn one_slow_call_does_not_delay_a_cheap_operation() {
-        let (pacer, now) = (Pacer { share: 0.5, accounts: Mutex::default() }, Instant::now());
+        let pacer = Pacer { share: 0.5, accounts: Mutex::default() };
+        let now = Instant::now();
         call(&pacer, &AccountId::new("a"), "Encrypt", BURST / 2, now).unwrap();
         assert!((0..200).all(|_| {
             pacer.admit(&Caller::root(&AccountId::new("a")), "Encrypt", now).unwrap().1.is_zero()
@@ -238,8 +260,9 @@ mod tests {
 
     #[test]
     fn computing_is_charged_and_sleeping_is_not() {
-        let (mut computed, mut slept, span) =
-            (Duration::ZERO, Duration::ZERO, Duration::from_millis(20));
+        let mut computed = Duration::ZERO;
+        let mut slept = Duration::ZERO;
+        let span = Duration::from_millis(20);
         measure(&mut slept, || std::thread::sleep(span));
         let start = thread_cpu();
         measure(&mut computed, || while thread_cpu() < start + span {});

@@ -1,4 +1,5 @@
-//! Loads what authentication needs ahead of use.
+//! Loads access keys and account directories into their caches before they are used, so that a
+//! front end can still authenticate callers while the database is unreachable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,40 +27,51 @@ const ACCOUNTS: Source<Iam> = Source {
 };
 
 impl Iam {
-    /// Keeps all credentials and accounts in memory, as far as they fit.
+    /// Starts the tasks that keep all credentials and account directories in memory, as far as they
+    /// fit.
     pub fn preload(self: &Arc<Self>, preloader: &Arc<Preloader>) {
         self.preload.get_or_init(|| preloader.fill(CREDENTIALS, self, load_credentials));
         preloader.fill(ACCOUNTS, self, load_accounts);
     }
 }
 
+/// Caches the active access keys among `ids`, and returns the memory charge for each id.
 async fn load_credentials(iam: Arc<Iam>, ids: Vec<String>, _room: usize) -> Result<Loaded> {
     let reservation = iam.credentials.reserve(&ids);
     let keys = iam.database.get_many::<AccessKey>(&reservation.keys()).await?;
+
     let accounts = BTreeSet::from_iter(keys.iter().map(|key| key.account.to_string()));
     let accounts = iam.database.get_many::<Account>(&Vec::from_iter(accounts)).await?;
-    // A key whose account has no record is refused when it is used.
+    // Skip a key whose account has no record. Authentication then loads the key itself, and refuses
+    // it.
     let accounts = BTreeSet::from_iter(accounts.into_iter().map(|account| account.id));
     for key in keys.into_iter().filter(|key| key.active && accounts.contains(&key.account)) {
         reservation.store(&key.id(), Credential::new(key));
     }
+
     Ok(ids.iter().map(|id| iam.credentials.keep_charged(id)).collect())
 }
 
+/// Caches the directories of the accounts `ids`, and returns their memory charges. Stops early once
+/// more than `room` bytes have been loaded.
 async fn load_accounts(iam: Arc<Iam>, ids: Vec<String>, mut room: usize) -> Result<Loaded> {
+    // Authentication needs these two views for every account.
     iam.suspensions.get("").await?;
     iam.quotas.get("").await?;
+
     let mut loaded = Vec::new();
     for id in &ids {
         iam.directories.keep(id);
         let bytes = match iam.directories.get(id).await {
-            // It is reported, and must not keep the other accounts out.
+            // An oversized directory is reported elsewhere. Skip it, so that the other accounts are
+            // still loaded.
             Err(Error::TooLarge(_)) => {
                 iam.directories.release(id);
                 0
             }
             directory => directory?.footprint(),
         };
+
         loaded.push(Some(Charge::new(id, bytes)));
         let Some(left) = room.checked_sub(bytes) else { break };
         room = left;

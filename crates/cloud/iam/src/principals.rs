@@ -1,5 +1,8 @@
-//! Looks up the users and roles that policies and grants name. These queries bypass the cache,
-//! which may still hold the predecessor of a recreated principal.
+//! Looks up the unique ids of the users and roles that resource policies and grants name.
+//!
+//! A policy is *bound* to those ids when it is saved, so that a user or role created later under
+//! the same name does not inherit its permissions. The queries here bypass the cache, which may
+//! still hold a deleted principal after one with the same name has been created.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +13,12 @@ use serde::{Deserialize, Serialize};
 use crate::policy::{Principal, PrincipalIds};
 use crate::records::{Account, Entity, Kind};
 
-/// Entities in one verified read. They can be large, so other calls get their turns in between.
+/// The number of entities in one read that verifies their MACs. Entities can be large, so small
+/// batches let other calls run in between.
 const VERIFIED_BATCH: usize = 16;
 
-/// The members of an [`Entity`] that precede `created`, for reading only.
+/// The leading members of a stored [`Entity`], up to but excluding `created`. This type is only
+/// read, never written.
 #[derive(Serialize, Deserialize)]
 struct Identity {
     kind: Kind,
@@ -35,7 +40,8 @@ impl Record for Identity {
     }
 }
 
-/// The id of the record that an ARN names. A session's ARN names its role.
+/// Returns the record id of the user or role that an ARN names. A role session's ARN gives the id
+/// of its role.
 fn record_id(arn: &str) -> Option<String> {
     let arn = Arn::parse(arn)?;
     match Vec::from_iter(arn.resource.split('/'))[..] {
@@ -51,20 +57,22 @@ fn record_ids(arns: &BTreeSet<&String>) -> Vec<String> {
     Vec::from_iter(BTreeSet::from_iter(arns.iter().filter_map(|arn| record_id(arn))))
 }
 
+/// Maps each of `arns` to the unique id of the matching record in `found`. The ARN of a user or
+/// role must match exactly, including its path.
 fn current_ids(arns: BTreeSet<&String>, found: Vec<Identity>) -> PrincipalIds {
     let found = BTreeMap::from_iter(found.into_iter().map(|it| (it.id(), it)));
     let bind = |arn: &String| {
-        let it = found.get(&record_id(arn)?)?;
+        let identity = found.get(&record_id(arn)?)?;
         let named = Arn::parse(arn)?.service == "sts"
-            || *arn == it.kind.arn(&it.account, &it.path, &it.name);
-        named.then(|| (arn.clone(), it.unique_id.clone()))
+            || *arn == identity.kind.arn(&identity.account, &identity.path, &identity.name);
+        named.then(|| (arn.clone(), identity.unique_id.clone()))
     };
     PrincipalIds(arns.into_iter().filter_map(bind).collect())
 }
 
-/// What [`bind`] has found.
+/// The result of [`bind`].
 pub struct Binding {
-    /// The current ids of those principals that are existing users or roles.
+    /// The current unique ids of the principals that are existing users or roles.
     pub ids: PrincipalIds,
     /// The index of the first account, user or role that does not exist.
     pub first_missing: Option<usize>,
@@ -72,7 +80,8 @@ pub struct Binding {
 
 /// Looks up the accounts, users and roles among `principals`.
 pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<Binding> {
-    let (mut arns, mut accounts) = (BTreeSet::new(), BTreeSet::new());
+    let mut arns = BTreeSet::new();
+    let mut accounts = BTreeSet::new();
     for principal in principals {
         match principal {
             Principal::Arn(arn) => arns.extend([arn]),
@@ -80,9 +89,11 @@ pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<Bind
             Principal::Everyone | Principal::External(_) => {}
         }
     }
-    let (accounts, entities) = (Vec::from_iter(accounts), record_ids(&arns));
+    let accounts = Vec::from_iter(accounts);
+    let entities = record_ids(&arns);
 
-    // The binding decides whom a Deny applies to, so a forged id must not get into it.
+    // The binding decides to whom a Deny applies, so read whole records and verify their MACs. A
+    // forged id must not get into it.
     let (first, rest) = entities.split_at(entities.len().min(VERIFIED_BATCH));
     let reads = Reads::default().records::<Account>(accounts.iter().cloned());
     let found = database.read_all(&reads.records::<Identity>(first.iter().cloned())).await?;
@@ -102,13 +113,13 @@ pub async fn bind(database: &Database, principals: &[&Principal]) -> Result<Bind
     Ok(Binding { ids, first_missing })
 }
 
-/// The unique ids of an account's entities. A user keeps its id when it is renamed.
+/// Returns the unique ids of all entities in an account. A user keeps its id when it is renamed.
 pub async fn unique_ids(database: &Database, account: &AccountId) -> Result<BTreeSet<String>> {
     Ok(database.list::<Identity>(account).await?.into_iter().map(|it| it.unique_id).collect())
 }
 
-/// The entries of `ids` whose user or role has been deleted. The records are not verified, so
-/// this is for display only.
+/// Returns the entries of `ids` whose user or role has been deleted. The records' MACs are not
+/// verified, so use the result only for display.
 pub async fn deleted(database: &Database, ids: &PrincipalIds) -> Result<PrincipalIds> {
     Ok(deleted_of_each(database, &[ids]).await?.pop().unwrap_or_default())
 }

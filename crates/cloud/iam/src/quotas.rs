@@ -1,4 +1,5 @@
-//! The quotas that the operator has set for single accounts, in place of the installation's.
+//! Per-account quotas. The operator can set a quota for one account, which then overrides the
+//! installation's default.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ macro_rules! quotas {
             /// Every quota.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// Its stored name, which is also the key of its default if `cloud.toml` has one.
+            /// Returns the name under which the quota is stored. If `cloud.toml` has a default for
+            /// the quota, this is also its key there.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -67,7 +69,7 @@ quotas! {
     HsmObjects "limits.objects_per_account",
     /// The rate of the bytes that large calls add to the events and the database, in KiB.
     Bytes "limits.kib_per_second",
-    /// The size of its records in the database, in MiB.
+    /// The size of the account's records in the database, in MiB.
     StoredBytes "limits.stored_mib",
     /// Users, groups, roles, managed policies or instance profiles.
     EntitiesPerKind "iam.entities_per_kind",
@@ -89,12 +91,14 @@ impl Quota {
     }
 }
 
-/// The installation's value of a quota that was added in release 0.8.0 or later.
+/// The installation's default for a quota that was added in release 0.8.0 or later. Such a default
+/// can be reported without being enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DefaultQuota {
-    /// For each account that has none of its own.
+    /// The quota of each account for which the operator has set none.
     pub value: u32,
-    /// Otherwise an account that exceeds it is only reported.
+    /// If false, an account that exceeds the default is only reported, and its calls are not
+    /// refused.
     pub is_enforced: bool,
 }
 
@@ -106,12 +110,14 @@ impl DefaultQuota {
     }
 }
 
-/// One quota of one account. It is not a member of the account's record, from which a front end of
-/// an earlier release would drop it.
+/// The value that the operator has set for one quota of one account. It is a separate record,
+/// because a front end of an earlier release would drop a new member when it rewrites the account's
+/// record.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Override {
     account: AccountId,
-    /// A name that only a later release knows is ignored.
+    /// The quota's name. A name that this release does not know is ignored, because a later release
+    /// may have stored it.
     quota: String,
     value: u32,
 }
@@ -181,13 +187,14 @@ impl Iam {
         Ok(self.quotas.latest("").await?.0.get(account).cloned().unwrap_or_default())
     }
 
-    /// The accounts for which the operator has set `quota`, with its values.
+    /// Returns each account for which the operator has set `quota`, with the value that was set.
     pub async fn accounts_with(&self, quota: Quota) -> Result<BTreeMap<AccountId, u32>> {
         let all = self.overrides().await?;
         Ok(all.0.iter().filter_map(|(id, own)| Some((id.clone(), *own.get(&quota)?))).collect())
     }
 
-    /// Sets some of an account's quotas, all or none. `None` restores the installation's default.
+    /// Sets several of an account's quotas in one transaction. A value of `None` restores the
+    /// installation's default.
     pub async fn set_account_quotas(
         &self,
         account: &AccountId,
@@ -195,11 +202,13 @@ impl Iam {
     ) -> Result<()> {
         let mut transaction = self.database.begin_for(account).await?;
         existing(account, transaction.get(account).await?)?;
+
         let mut details = json!({});
         for (quota, &value) in values {
             let name = quota.name();
             match value {
-                // In `cloud.toml` it means no limit, and an operator may expect the opposite here.
+                // Zero is ambiguous for a rate: in `cloud.toml` it means no limit, but here an
+                // operator may expect it to stop all calls.
                 Some(0) if quota.is_rate() => {
                     return Err(Error::validation(format!(
                         "{name} must be at least 1. To stop all calls, suspend the account."
@@ -213,15 +222,18 @@ impl Iam {
             }
             details[name] = value.map_or_else(|| json!("default"), |value| json!(value));
         }
+
         let event = Activity::operator("SetAccountQuotas").account(account).details(details);
         Ok(event.commit(transaction).await?)
     }
 
-    /// If the database fails just after a quota has changed, the earlier quotas apply.
+    /// Returns the quotas set for all accounts. If the database fails just after a quota has
+    /// changed, this returns the earlier quotas instead of failing the call.
     pub(crate) async fn overrides(&self) -> Result<Arc<Overrides>> {
         if let Some(view) = self.quotas.cached("") {
             return Ok(view);
         }
+
         let updated = Box::pin(self.database.unless_silent(self.quotas.get(""))).await?;
         match updated.or_else(|| Some(self.quotas.last("")?.view)) {
             Some(view) => Ok(view),
@@ -235,7 +247,8 @@ pub(crate) async fn delete_all(transaction: &mut Transaction, account: &AccountI
     Ok(transaction.delete_many::<Override>(&ids).await?)
 }
 
-/// Each quota merges by itself, and none returns to a deleted account.
+/// The rules for merging quotas from another backup history. Each quota is merged on its own, and
+/// no quota is restored to a deleted account.
 pub(crate) fn merge_rules() -> Rules {
     let plan = |draft: &mut Draft<'_>| {
         for merged in draft.merge::<Override>(&Shape::PLAIN)? {

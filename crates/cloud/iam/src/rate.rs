@@ -1,4 +1,5 @@
-//! Request rate limits.
+//! Token buckets that limit the rate of requests: [`RateLimiter`] for any key, such as a client
+//! address, and [`AccountLimiter`] for the principals of an account.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -10,7 +11,8 @@ use crate::{Caller, Quota};
 
 const BURST: Duration = Duration::from_secs(2);
 
-/// The time that it takes to replace a token, or zero without a limit.
+/// Returns the time that it takes to refill one token. A rate of zero means no limit, and gives
+/// zero.
 fn interval(per_second: u32) -> Duration {
     Duration::from_secs(1).checked_div(per_second).unwrap_or_default()
 }
@@ -23,7 +25,7 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Zero means no limit.
+    /// Creates a limiter that admits `per_second` requests for each key. Zero means no limit.
     #[must_use]
     pub fn new(per_second: u32) -> Self {
         Self { interval: interval(per_second), full_at: Mutex::default() }
@@ -52,46 +54,52 @@ impl RateLimiter {
     }
 }
 
-/// A token bucket per account, which one of its principals cannot empty for the others.
+/// A token bucket per account, shared fairly so that one principal cannot starve the others.
 ///
-/// A principal must leave as many tokens in the bucket as it has recently taken. So one that is
-/// alone gets the whole rate and two seconds of burst, several busy ones get equal parts, and a
-/// quiet one finds a token.
+/// A principal must leave as many tokens in the bucket as it has recently taken. As a result, a
+/// principal that is alone gets the whole rate and two seconds of burst, several busy principals
+/// get equal parts, and a principal that rarely calls still finds a token.
 pub struct AccountLimiter {
     interval: Duration,
     quota: Option<Quota>,
     accounts: Mutex<HashMap<AccountId, SharedBucket>>,
 }
 
-/// Tokens are measured by the time that it takes to replace them.
+/// One account's bucket. Amounts of tokens are measured as the time that it takes to refill them.
 struct SharedBucket {
     full_at: Instant,
-    /// By principal, the tokens that it had recently taken at the time of its last call.
+    /// For each principal, the tokens that it had recently taken as of its last call, and the time
+    /// of that call.
     taken: HashMap<String, (Duration, Instant)>,
 }
 
-/// What still counts at `now` of the tokens that a principal had taken. Nothing outlasts a burst.
+/// Returns how much of a principal's `taken` tokens still counts as recent at `now`. The amount
+/// decays linearly to zero over `BURST`.
 fn recent((taken, at): (Duration, Instant), now: Instant) -> Duration {
     taken.mul_f64(BURST.saturating_sub(now.saturating_duration_since(at)).div_duration_f64(BURST))
 }
 
 impl SharedBucket {
     fn take(&mut self, principal: &str, token: Duration, now: Instant) -> Result<()> {
-        // Nobody competes for a full bucket, so nothing is attributed.
+        // A full bucket shows that no principals are competing, so do not track who takes this
+        // token.
         if self.full_at <= now {
             self.full_at = now + token;
             return Ok(());
         }
+
         let entry = self.taken.get_mut(principal);
         let taken = entry.as_ref().map_or(Duration::ZERO, |it| recent(**it, now)) + token;
         if self.full_at + taken >= now + 2 * BURST {
             return Err(Error::throttled());
         }
+
         self.full_at += token;
         if let Some(entry) = entry {
             *entry = (taken, now);
             return Ok(());
         }
+
         if self.taken.len() == self.taken.capacity() {
             self.taken.retain(|_, (_, at)| *at + BURST > now);
         }
@@ -101,7 +109,7 @@ impl SharedBucket {
 }
 
 impl AccountLimiter {
-    /// Zero means no limit.
+    /// Creates a limiter that admits `per_second` requests for each account. Zero means no limit.
     #[must_use]
     pub fn new(per_second: u32) -> Self {
         Self { interval: interval(per_second), quota: None, accounts: Mutex::default() }
@@ -123,7 +131,8 @@ impl AccountLimiter {
         self.take(&caller.account, caller.rate_key(), token, Instant::now())
     }
 
-    /// Takes a token that [`Self::take`] has just refused.
+    /// Takes a token that [`Self::take`] has just refused, which puts the account into debt. The
+    /// debt is capped at a minute.
     pub(crate) fn owe(&self, account: &AccountId, token: Duration, now: Instant) {
         const DEBT_MAX: Duration = Duration::from_secs(60);
         let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -143,6 +152,7 @@ impl AccountLimiter {
         if let Some(bucket) = accounts.get_mut(account) {
             return bucket.take(principal, token, now);
         }
+
         if accounts.len() == accounts.capacity() {
             accounts.retain(|_, bucket| bucket.full_at > now);
         }
@@ -166,7 +176,8 @@ mod tests {
 
     #[test]
     fn a_principal_that_is_alone_gets_the_accounts_burst_and_rate() {
-        let (limiter, start) = (AccountLimiter::new(8), Instant::now());
+        let limiter = AccountLimiter::new(8);
+        let start = Instant::now();
         let admitted = |account, now| {
             let account = AccountId::new(account);
             (0..100).filter(|_| limiter.admit_at(&account, "", now).is_ok()).count()
@@ -179,7 +190,8 @@ mod tests {
     #[test]
     fn floods_neither_starve_a_quiet_principal_nor_exceed_the_accounts_rate() {
         for (rate, floods) in [(2, 1), (50, 1), (50, 10), (1000, 40)] {
-            let (limiter, start) = (AccountLimiter::new(rate), Instant::now());
+            let limiter = AccountLimiter::new(rate);
+            let start = Instant::now();
             let mut admitted = vec![0; floods];
             for step in 0..2000 {
                 let now = start + step * Duration::from_millis(10);
@@ -196,14 +208,16 @@ mod tests {
                 }
             }
             assert!(admitted.iter().sum::<u32>() <= rate * 24, "{rate} {admitted:?}");
-            let (least, most) = (admitted.iter().min().unwrap(), admitted.iter().max().unwrap());
+            let least = admitted.iter().min().unwrap();
+            let most = admitted.iter().max().unwrap();
             assert!(2 * least > *most, "{rate} {admitted:?}");
         }
     }
 
     #[test]
     fn each_key_gets_its_burst_and_then_its_rate() {
-        let (limiter, start) = (RateLimiter::new(10), Instant::now());
+        let limiter = RateLimiter::new(10);
+        let start = Instant::now();
         let admitted = |key, now| (0..100).filter(|_| limiter.admit_at(key, now).is_ok()).count();
         assert_eq!([admitted("a", start), admitted("b", start)], [20, 20]);
         assert_eq!(admitted("a", start + Duration::from_secs(1)), 10);

@@ -1,4 +1,5 @@
-//! What IAM stores.
+//! IAM's main database records: accounts, entities (users, groups, roles and managed policies) and
+//! access keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,11 +19,14 @@ pub(crate) const SCHEMA: Schema = Schema {
 
 pub(crate) const DAY: Duration = Duration::from_hours(24);
 
-/// The scope of all temporary credentials.
+/// The database scope in which all temporary credentials are listed. A long-term key is listed
+/// under its owner instead.
 pub(crate) const SESSIONS: &str = "sessions";
 
-/// Precedes the owner of a federated user's credentials. A front end of release 0.4.0 then finds no
-/// owner and refuses them, where it would otherwise ignore their session policies.
+/// The prefix of the `owner` field in a federated user's credentials.
+///
+/// A front end of release 0.4.0 would ignore the session policies of such credentials. With the
+/// prefix, it finds no owner for them and refuses them instead.
 pub(crate) const FEDERATED_BY: &str = "federated-by:";
 
 /// A tenant.
@@ -32,33 +36,34 @@ pub struct Account {
     pub id: AccountId,
     /// The operator's label.
     pub name: String,
-    /// When it was created.
+    /// When the account was created.
     pub created: UnixMillis,
-    /// Whether it may call.
+    /// Whether the account is active, suspended, closed or deleted.
     #[serde(default)]
     pub state: AccountState,
-    /// How often it was suspended or closed.
+    /// The number of times that the account has been suspended or closed.
     #[serde(default)]
     pub(crate) suspensions: u32,
-    /// When it was last resumed.
+    /// When the account was last resumed.
     #[serde(default)]
     pub(crate) resumed: Option<UnixMillis>,
 }
 
-/// Only an active account can call, or have its resources used by others.
+/// An account's place in its lifecycle. Only an active account can make calls, or have its
+/// resources used by other accounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountState {
     /// In service.
     #[default]
     Active,
-    /// Shut out until it is resumed.
+    /// The account's calls are refused until the operator resumes it.
     Suspended,
-    /// Shut out, and deleted unless it is resumed in time.
+    /// Like `Suspended`, and the account will be deleted unless it is resumed before `delete_at`.
     Closed {
         /// The end of the waiting period.
         delete_at: UnixMillis,
     },
-    /// Its resources are being deleted.
+    /// The account's resources are being deleted.
     Deleting,
     /// Only this record remains, so that the id is never used again.
     Deleted,
@@ -66,7 +71,9 @@ pub enum AccountState {
 
 impl Account {
     pub(crate) fn new(id: &AccountId, name: &str) -> Self {
-        let (id, name, state) = (id.clone(), name.into(), AccountState::Active);
+        let id = id.clone();
+        let name = name.into();
+        let state = AccountState::Active;
         Self { id, name, created: UnixMillis::now(), state, suspensions: 0, resumed: None }
     }
 
@@ -74,8 +81,11 @@ impl Account {
         self.state == AccountState::Active
     }
 
-    /// Whether scheduled deletions of its keys and backups must wait at the time `now`. An owner
-    /// who is shut out cannot cancel one, and needs time to do so afterwards.
+    /// Whether the scheduled deletions of the account's keys and backups must wait at the time
+    /// `now`.
+    ///
+    /// The owner of a suspended account cannot cancel a deletion. So deletions wait during the
+    /// suspension, and for a grace period after it.
     #[must_use]
     pub fn holds_deletions(&self, now: UnixMillis) -> bool {
         let grace = u32::from(RESUMED_ACCOUNT_GRACE_DAYS) * DAY;
@@ -108,7 +118,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// As it appears in the names of operations and members.
+    /// Returns the word for this kind in the names of API operations and members, as in
+    /// `CreateUser`.
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::User => "User",
@@ -122,7 +133,8 @@ impl Kind {
         format!("arn:aws:iam::{account}:{}{path}{name}", self.noun().to_ascii_lowercase())
     }
 
-    /// The record id. Names are unique regardless of case.
+    /// Returns the record id of the entity with this name. The id is in lower case, because names
+    /// are unique regardless of case.
     pub(crate) fn key(self, account: &AccountId, name: &str) -> String {
         format!("{account}/{}/{name}", self.noun()).to_ascii_lowercase()
     }
@@ -135,19 +147,21 @@ pub(crate) struct Entity {
     pub(crate) account: AccountId,
     pub(crate) name: String,
     pub(crate) path: String,
-    /// Differs when a name is used again, so that old credentials do not pass to the new owner.
+    /// A random id such as `AIDA…`. An entity that reuses a name gets a new id, so that it does not
+    /// inherit the credentials of the deleted entity.
     pub(crate) unique_id: String,
     pub(crate) created: UnixMillis,
     pub(crate) description: Option<String>,
     pub(crate) tags: Tags,
-    /// Documents by policy name.
+    /// The documents of the inline policies, by policy name.
     pub(crate) inline: BTreeMap<String, String>,
-    /// ARNs of managed policies.
+    /// The ARNs of the attached managed policies.
     pub(crate) attached: BTreeSet<String>,
     pub(crate) boundary: Option<String>,
     /// The unique ids of a user's groups.
     pub(crate) groups: BTreeSet<String>,
     pub(crate) trust_policy: Option<String>,
+    /// The unique ids that the principals in `trust_policy` had when that policy was saved.
     #[serde(default)]
     pub(crate) trusted_ids: PrincipalIds,
     pub(crate) max_session_seconds: Option<i64>,
@@ -172,7 +186,7 @@ pub(crate) struct Version {
 }
 
 impl Versions {
-    /// Returns the id of the new version.
+    /// Adds a version, and returns its id.
     pub(crate) fn add(&mut self, document: String, created: UnixMillis) -> String {
         self.issued += 1;
         let id = format!("v{}", self.issued);
@@ -233,11 +247,13 @@ impl Record for Entity {
     }
 }
 
+/// A long-term access key or, if `session` is set, temporary credentials.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct AccessKey {
     pub(crate) id: String,
     pub(crate) account: AccountId,
-    /// The unique id of a user or role, or the account id for the root user. See [`FEDERATED_BY`].
+    /// The unique id of a user or role, or the account id for the root user. For a federated user,
+    /// the id has the prefix [`FEDERATED_BY`].
     pub(crate) owner: String,
     pub(crate) secret: Encrypted,
     pub(crate) active: bool,
@@ -249,12 +265,13 @@ pub(crate) struct AccessKey {
 }
 
 impl AccessKey {
-    /// Binds the encrypted secret to its key and its owner.
+    /// Returns the encryption context of a key's secret. It binds the secret to the key's id,
+    /// account and owner, so that the secret cannot be moved to another record.
     pub(crate) fn secret_context(id: &str, account: &AccountId, owner: &str) -> String {
         format!("access-key/{account}/{owner}/{id}")
     }
 
-    /// The user, role or root user whose permissions the credentials draw on.
+    /// Returns the id of the user, role or root user whose permissions the credentials use.
     pub(crate) fn principal_id(&self) -> &str {
         self.owner.strip_prefix(FEDERATED_BY).unwrap_or(&self.owner)
     }
@@ -263,7 +280,8 @@ impl AccessKey {
         self.owner.starts_with(FEDERATED_BY)
     }
 
-    /// Its console sessions stay ended if it is activated again.
+    /// Deactivates the key and counts the deactivation. The count keeps the key's console sessions
+    /// invalid even if the key is activated again.
     pub(crate) fn deactivate(&mut self) {
         (self.active, self.deactivations) = (false, self.deactivations.wrapping_add(1));
     }

@@ -1,4 +1,5 @@
-//! The members of the record types that front ends of two releases rewrite.
+//! Tests that every member of IAM's stored records is listed here, and that no released member is
+//! removed. During an upgrade, front ends of two releases read and rewrite the same records.
 
 use casemate_database::Members;
 

@@ -1,4 +1,6 @@
-//! The operator's ways to end access keys, each with the sessions that were obtained with it.
+//! The operator's commands that revoke access keys: one key, a root user's keys, or all keys of an
+//! account or of the installation. Revoking a key also ends the sessions that were obtained with
+//! it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,10 +22,12 @@ const UNLOCKED_PASSES: usize = 3;
 pub(crate) const SCHEMA: Schema =
     Schema { component: "iam-cutoffs", migrations: &[Migration::Tables(&[Cutoff::TABLE])] };
 
-/// When the operator last revoked a whole class of credentials. A merge brings no older one back.
+/// The time at which the operator last revoked a whole class of credentials. A merge of backup
+/// histories restores no credentials of that class that were created before this time.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Cutoff {
-    /// `*`, an account, or an account and `/root`.
+    /// The class: `*` for all accounts, `ACCOUNT` for one account, or `ACCOUNT/root` for its root
+    /// user.
     id: String,
     pub(crate) time: UnixMillis,
 }
@@ -41,7 +45,7 @@ impl Record for Cutoff {
 }
 
 impl Cutoff {
-    /// The ids of those that apply to a key.
+    /// Returns the ids of the cutoffs that can apply to `key`.
     pub(crate) fn ids_for(key: &AccessKey) -> [String; 3] {
         ["*".into(), key.account.to_string(), format!("{}/root", key.owner)]
     }
@@ -56,10 +60,10 @@ pub struct Ended {
     pub sessions: usize,
 }
 
-/// By the account to which the credentials belonged.
+/// The numbers of ended credentials, by the account to which they belonged.
 pub type EndedByAccount = BTreeMap<AccountId, Ended>;
 
-/// What becomes of a long-term key. A session is always deleted.
+/// How a long-term key is revoked. A session is always deleted.
 #[derive(Clone, Copy, PartialEq)]
 enum Ending {
     Deactivate,
@@ -70,13 +74,15 @@ fn source(key: &AccessKey) -> Option<&Source> {
     key.session.as_ref()?.source.as_ref()
 }
 
-/// Whether the session `key` may have been obtained with `earlier`, which is in the middle of a
-/// role chain. A session names only the start of its chain.
+/// Whether the session `key` may have been obtained with the session `earlier`. A session records
+/// only the start of its role chain, so any session that has the same start and is further along
+/// may have been.
 fn may_follow(key: &AccessKey, earlier: &AccessKey) -> bool {
     let (Some(own), Some(other)) = (source(key), source(earlier)) else { return false };
     own.access_key_id == other.access_key_id && own.steps > other.steps
 }
 
+/// Deactivates or deletes `key`, and counts it in `ended`.
 async fn end(
     transaction: &mut Transaction,
     mut key: AccessKey,
@@ -88,6 +94,7 @@ async fn end(
         Some(session) => counts.sessions += usize::from(session.expires > UnixMillis::now()),
         None => counts.access_keys += 1,
     }
+
     if key.session.is_some() || ending == Ending::Delete {
         return key.delete(transaction).await;
     }
@@ -96,11 +103,13 @@ async fn end(
 }
 
 impl Iam {
-    /// Ends the `selected` credentials, and returns the last transaction for its event.
+    /// Revokes the `selected` credentials. Returns the last transaction uncommitted, so that the
+    /// caller can add its event.
     ///
-    /// The first pass commits page by page. Their holder can obtain more meanwhile, so a second
-    /// pass excludes all writers, and reads the credentials that were written since the first began.
-    /// Every later write then finds its caller revoked.
+    /// Most credentials are revoked page by page in short transactions. Their holder can obtain new
+    /// credentials meanwhile, so a final transaction locks out all writers and revokes the
+    /// credentials written since the last such pass began. Any write after that finds that its
+    /// caller has been revoked.
     async fn end_credentials(
         &self,
         ending: Ending,
@@ -108,15 +117,19 @@ impl Iam {
     ) -> Result<(Transaction, EndedByAccount)> {
         let is_pending =
             |key: &AccessKey| (key.active || ending == Ending::Delete) && selected(key);
-        let (mut ended, mut bookmark) = (EndedByAccount::new(), self.database.bookmark());
+
+        let mut ended = EndedByAccount::new();
+        let mut bookmark = self.database.bookmark();
         for pass in 1..=UNLOCKED_PASSES {
             let count = self.end_by_pages(ending, &is_pending, &mut ended).await?;
             if count <= PAGE || pass == UNLOCKED_PASSES {
                 break;
             }
-            // Another pass keeps the many writes of this one from being read under the lock.
+            // This pass wrote many records, which the final transaction would have to read under
+            // its lock. Run another pass from a new bookmark instead.
             bookmark = self.database.bookmark();
         }
+
         let mut transaction = self.database.begin().await?;
         let written = transaction.written_since::<AccessKey>(&bookmark).await?;
         if let Some(mut written) = written {
@@ -126,6 +139,9 @@ impl Iam {
             }
             return Ok((transaction, ended));
         }
+
+        // The journal cannot tell what was written since the bookmark, so scan all keys under the
+        // lock.
         let mut after = String::new();
         loop {
             let pending = self.next_keys(&mut after, &is_pending).await?;
@@ -138,20 +154,23 @@ impl Iam {
         }
     }
 
-    /// Returns the number of credentials that it found.
+    /// Revokes the `selected` credentials with one transaction for each page. Returns the number of
+    /// credentials found.
     async fn end_by_pages(
         &self,
         ending: Ending,
         selected: &(dyn Fn(&AccessKey) -> bool + Sync),
         ended: &mut EndedByAccount,
     ) -> Result<usize> {
-        let (mut after, mut count) = (String::new(), 0);
+        let mut after = String::new();
+        let mut count = 0;
         loop {
             let pending = self.next_keys(&mut after, selected).await?;
             if pending.is_empty() {
                 return Ok(count);
             }
             count += pending.len();
+
             let ids = Vec::from_iter(pending.into_iter().map(|key| key.id));
             let mut transaction = self.database.begin().await?;
             let current = transaction.get_many(&ids).await?;
@@ -162,7 +181,8 @@ impl Iam {
         }
     }
 
-    /// The `selected` keys of the next page that has any.
+    /// Scans on from the id `after` until a page has `selected` keys, and returns those keys. An
+    /// empty result means that the scan is complete.
     async fn next_keys(
         &self,
         after: &mut String,
@@ -179,12 +199,14 @@ impl Iam {
         }
     }
 
-    /// Deletes everything that can sign for the account.
+    /// Deletes all of the account's access keys and sessions. Returns the last transaction
+    /// uncommitted.
     pub(crate) async fn delete_credentials(&self, account: &AccountId) -> Result<Transaction> {
         Ok(self.end_credentials(Ending::Delete, |key| key.account == account).await?.0)
     }
 
-    /// Makes `credentials` the root user's only ones, and ends the sessions of its earlier keys.
+    /// Replaces all of the root user's access keys with `credentials`, and ends the sessions
+    /// obtained with the earlier keys.
     pub async fn set_root_credentials(
         &self,
         account: &AccountId,
@@ -192,10 +214,12 @@ impl Iam {
     ) -> Result<()> {
         existing(account, self.database.get(account).await?)?;
         let key = self.access_key(account, account, credentials).await?;
+
         let of_root = |key: &AccessKey| {
             key.owner == *account || source(key).is_some_and(|it| it.owner == *account)
         };
         let (mut transaction, _) = self.end_credentials(Ending::Delete, of_root).await?;
+
         transaction
             .put(&Cutoff {
                 id: format!("{account}/root"),
@@ -214,7 +238,9 @@ impl Iam {
                 || named.as_ref().is_some_and(|named| may_follow(key, named))
         };
         let (transaction, ended) = self.end_credentials(Ending::Deactivate, selected).await?;
-        // A deleted key can still have sessions.
+
+        // The key itself may have been deleted while its sessions remain. They then give the
+        // account.
         let account = named.map(|key| key.account).or_else(|| ended.keys().next().cloned());
         let missing = || Error::new(Code::NoSuchEntity, "The access key does not exist.");
         let event = Activity::operator("DisableAccessKey").account(&account.ok_or_else(missing)?);
@@ -222,23 +248,26 @@ impl Iam {
         Ok(ended)
     }
 
-    /// Deletes the access keys and sessions of one account, or of all. A session belongs to each
-    /// account of its role chain.
+    /// Deletes the access keys and sessions of one account, or of all accounts if `account` is
+    /// `None`. A session counts as belonging to every account in its role chain.
     pub async fn revoke_credentials(&self, account: Option<&AccountId>) -> Result<EndedByAccount> {
         if let Some(id) = account {
             existing(id, self.database.get(id).await?)?;
         }
+
         let selected = |key: &AccessKey| {
             let on_chain = |id: &str| key.session.iter().any(|it| it.suspensions.contains_key(id));
             account.is_none_or(|id| key.account == id || on_chain(id))
         };
         let (mut transaction, mut ended) = self.end_credentials(Ending::Delete, selected).await?;
+
         transaction
             .put(&Cutoff {
                 id: account.map_or("*", AccountId::as_str).into(),
                 time: UnixMillis::now(),
             })
             .await?;
+
         if let Some(id) = account {
             ended.entry(id.clone()).or_default();
         }

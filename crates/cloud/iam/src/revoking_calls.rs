@@ -1,10 +1,13 @@
-//! Recognizes the calls that can only take access or resources away. No quota refuses them.
+//! Recognizes revocations: the calls that can only take access or resources away. The quotas on
+//! written and stored bytes do not refuse them, so an account that has reached a quota can still
+//! withdraw access.
 
 use serde_json::Value;
 
 use crate::Call;
 
-/// How their names begin. Attaching a policy or joining a group can bring a Deny, and adds only an ARN.
+/// An operation is a revocation if its name starts with one of these. Attaching a policy and
+/// joining a group are included, because they can bring a Deny and they store only one identifier.
 const NAMES: [&str; 15] = [
     "AddUserToGroup",
     "Attach",
@@ -22,7 +25,7 @@ const NAMES: [&str; 15] = [
     "Untag",
     "UpdateAccessKey",
 ];
-/// Their handlers call [`Call::note_replaced_policy`].
+/// The operations that can replace a policy. Their handlers call [`Call::note_replaced_policy`].
 const REPLACEMENTS: [&str; 6] = [
     "CreatePolicyVersion",
     "PutGroupPolicy",
@@ -31,10 +34,12 @@ const REPLACEMENTS: [&str; 6] = [
     "PutUserPolicy",
     "UpdateAssumeRolePolicy",
 ];
-/// Keys are many, so the Deny statements that each can gain for free need a bound.
+/// The room for Deny statements in a policy that counts as a revocation. An account can have many
+/// KMS keys, so the bytes that each key policy can gain beyond the quota must be bounded.
 const DENY_BYTES_MAX: usize = 4096;
 
-/// The statements that are not a Deny.
+/// Returns the statements of a policy that are not Deny statements, or `None` if the document
+/// cannot be read.
 fn allows(document: &str) -> Option<Vec<Value>> {
     let mut root: Value = serde_json::from_str(document.trim_start_matches('\u{feff}')).ok()?;
     let mut statements = match root.get_mut("Statement")?.take() {
@@ -48,7 +53,8 @@ fn allows(document: &str) -> Option<Vec<Value>> {
 /// Whether `new` has no Allow beyond those of `old`, and only a few Deny statements.
 fn adds_only_denies(old: &str, new: &str) -> bool {
     let (Some(mut before), Some(after)) = (allows(old), allows(new)) else { return false };
-    // Indentation about doubles a policy.
+    // Allow twice the compact size of the Allow statements, because indentation about doubles a
+    // policy.
     let bytes_max = DENY_BYTES_MAX + 2 * after.iter().map(|it| it.to_string().len()).sum::<usize>();
     let mut take = |wanted: &Value| {
         before.iter().position(|it| it == wanted).map(|at| before.swap_remove(at)).is_some()
@@ -57,7 +63,8 @@ fn adds_only_denies(old: &str, new: &str) -> bool {
 }
 
 impl Call<'_> {
-    /// Notes that the call replaces a policy, which is a revocation if it adds only denials.
+    /// Notes that the call replaces the policy `old` with `new`. The call counts as a revocation if
+    /// `new` adds only Deny statements.
     pub fn note_replaced_policy(&self, old: &str, new: &str) {
         self.mark_revocation(adds_only_denies(old, new));
     }

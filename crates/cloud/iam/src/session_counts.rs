@@ -1,8 +1,10 @@
-//! Remembers large counts of unexpired sessions, so that not every new session counts them again.
+//! Caches large counts of unexpired sessions, so that checking the session quotas does not count
+//! the rows again for every new session.
 //!
-//! A count is reused for a time in proportion to its size, which bounds the rows that an account
-//! makes the database read each second. It includes the sessions that this front end has issued
-//! since, but not those of other front ends, and not the expiries.
+//! A count is reused for a time proportional to its size. That bounds the rows per second that one
+//! account can make the database read. A cached count is approximate: it includes the sessions that
+//! this front end has issued since, but ignores expiries and the sessions issued by other front
+//! ends.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,11 +12,12 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::AccountId;
 
-/// A smaller count is never reused, so a small quota is exact.
+/// Counts below this are never cached, so a small quota is enforced exactly.
 const REUSED_FROM: usize = 1_000;
 const REUSE_PER_SESSION: Duration = Duration::from_micros(100);
 
-/// An account, and one of its principals or `None` for all.
+/// Whose sessions are counted: an account, and either one of its principals or `None` for the whole
+/// account.
 pub(crate) type Holder = (AccountId, Option<String>);
 
 struct Count {
@@ -38,6 +41,7 @@ impl SessionCounts {
         if sessions < REUSED_FROM {
             return;
         }
+
         let mut counts = self.counts();
         if counts.len() == counts.capacity() {
             counts.retain(|_, count| now < count.valid_until);
@@ -61,8 +65,10 @@ mod tests {
     #[test]
     fn twenty_five_sessions_a_second_stay_within_the_quota_at_a_constant_cost() {
         const PER_HOUR: usize = 25 * 3600;
-        let (counts, holder) = (SessionCounts::default(), Holder::default());
-        let (mut now, mut rows_read) = (Instant::now(), 0);
+        let counts = SessionCounts::default();
+        let holder = Holder::default();
+        let mut now = Instant::now();
+        let mut rows_read = 0;
         for issued in 0..3 * PER_HOUR {
             let unexpired = issued.min(PER_HOUR);
             let assumed = counts.recent(&holder, now).unwrap_or_else(|| {

@@ -18,12 +18,15 @@ use crate::{Call, Caller, CallerKind, Iam, Quota, Session};
 pub(crate) const SCHEMA: Schema =
     Schema { component: "iam-sessions", migrations: &[Migration::Tables(&[Expiry::TABLE])] };
 
-/// Expired sessions are kept this long, so that their users get the expired-token error.
+/// Expired sessions are kept this long, so that a client that still uses one is told that it has
+/// expired, rather than that it is invalid.
 const EXPIRED_KEPT: Duration = Duration::from_hours(1);
 const PAGE: usize = 200;
 
-/// Lets the valid sessions of an account or principal be counted. Those that release 0.3.0 issued
-/// have none, and do not count.
+/// An index record for one session. Its id sorts by account and expiry time, so that unexpired
+/// sessions can be counted with a range query.
+///
+/// Sessions issued by release 0.3.0 have no such record, and do not count against the quotas.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Expiry {
     account: AccountId,
@@ -35,7 +38,8 @@ pub(crate) struct Expiry {
 impl Expiry {
     fn of(key: &AccessKey) -> Self {
         let expires = key.session.as_ref().map_or(UnixMillis::EPOCH, |session| session.expires);
-        let (account, owner) = (key.account.clone(), key.principal_id().into());
+        let account = key.account.clone();
+        let owner = key.principal_id().into();
         Self { account, owner, expires, access_key_id: key.id.clone() }
     }
 }
@@ -63,7 +67,8 @@ fn check_quota(valid: usize, quota: usize, holder: &str) -> Result<()> {
 }
 
 impl AccessKey {
-    /// Deletes a long-term key or a session, with the records that depend on it.
+    /// Returns the writes that delete this long-term key or session, with the records that depend
+    /// on it.
     pub(crate) fn deletion(&self) -> Writes {
         let mut writes = Writes::default();
         match self.session {
@@ -74,7 +79,8 @@ impl AccessKey {
         writes
     }
 
-    /// Applies [`Self::deletion`], and remembers whose long-term key it was.
+    /// Applies [`Self::deletion`]. For a long-term key, it also remembers the owner, so that later
+    /// attempts to use the key appear in the account's events.
     pub(crate) async fn delete(
         &self,
         transaction: &mut Transaction,
@@ -98,15 +104,18 @@ pub(crate) async fn delete_root_sessions(
     Ok(transaction.delete_scope::<Expiry>(account).await?)
 }
 
-/// The start of the role chain that `caller` continues, or begins, with the session `key`.
+/// Returns the start of the role chain for the new session `key`, which `caller` is obtaining.
 fn source(caller: &Caller, key: &AccessKey) -> Source {
     if let Some(source) = caller.session.as_ref().and_then(|session| session.source.clone()) {
         return Source { steps: source.steps.saturating_add(1), ..source };
     }
+
     if caller.kind == CallerKind::WebIdentity {
-        let (access_key_id, owner) = (key.id.clone(), key.owner.clone());
+        let access_key_id = key.id.clone();
+        let owner = key.owner.clone();
         return Source { access_key_id, owner, steps: 0, holder: caller.user_id.clone() };
     }
+
     Source {
         access_key_id: caller.access_key_id.clone(),
         owner: caller.principal_id().into(),
@@ -115,11 +124,13 @@ fn source(caller: &Caller, key: &AccessKey) -> Source {
     }
 }
 
-/// The sessions of `holder` that are valid at `now`. It includes those that have expired within the
-/// same second, so that concurrent calls need only one count.
+/// Returns the range of `Expiry` records for the holder's sessions that are valid at `now`. The
+/// range starts at the whole second, so that concurrent calls ask for the same range and can share
+/// one count.
 fn valid_sessions((account, owner): &Holder, now: UnixMillis) -> Range {
     let second = UnixMillis(now.0 - now.0.rem_euclid(1_000));
-    let (after, before) = (format!("{account}/{second:020}"), format!("{account}/~"));
+    let after = format!("{account}/{second:020}");
+    let before = format!("{account}/~");
     Range::between::<Expiry>(owner.as_deref(), after, before)
 }
 
@@ -138,7 +149,8 @@ impl Iam {
         Ok(count)
     }
 
-    /// Counts a new session against the quotas of its account, which the transaction has locked.
+    /// Checks that a new session fits the quotas of its account and its principal, and counts it.
+    /// The transaction must have locked the account.
     async fn admit_session(
         &self,
         transaction: &mut Transaction,
@@ -149,19 +161,25 @@ impl Iam {
         let quota = |quota, default| caller.quota_of(&key.account, quota, default);
         let account = (key.account.clone(), None);
         let principal = (key.account.clone(), Some(key.principal_id().into()));
+
         let valid = self.count_sessions(transaction, &account, now).await?;
         check_quota(valid, quota(Quota::Sessions, SESSIONS_PER_ACCOUNT), "An account")?;
+
         let own_quota = quota(Quota::SessionsPerPrincipal, SESSIONS_PER_PRINCIPAL);
+        // A principal cannot have more sessions than its account, so the second count is rarely
+        // needed.
         if valid >= own_quota {
             let own = self.count_sessions(transaction, &principal, now).await?;
             check_quota(own, own_quota, "A role or user")?;
         }
+
         self.session_counts.note_new_session(&account);
         self.session_counts.note_new_session(&principal);
         Ok(())
     }
 
-    /// Begins the call's transaction and puts the session in it. `role` is as it was authorized.
+    /// Begins the call's transaction and stores the session in it. `role` is the cached role
+    /// against which the call was authorized. The call fails if the stored role differs.
     pub(crate) async fn put_session(
         &self,
         call: &Call<'_>,
@@ -169,7 +187,8 @@ impl Iam {
         mut session: Session,
         role: Option<&Entity>,
     ) -> Result<Transaction> {
-        let (caller, now) = (call.caller, UnixMillis::now());
+        let caller = call.caller;
+        let now = UnixMillis::now();
         let mut reads = Reads::default().records::<Entity>(role.map(Entity::id));
         let account = (key.account.clone(), None);
         if self.session_counts.recent(&account, Instant::now()).is_none() {
@@ -198,15 +217,17 @@ impl Iam {
         Ok(UnixMillis::now().min(self.database.now().await?) - EXPIRED_KEPT)
     }
 
-    /// Deletes temporary credentials that expired more than an hour ago. Of an account that has
-    /// none, it reads only the earliest expiry.
+    /// Deletes temporary credentials that expired more than an hour ago. For an account that has no
+    /// such credentials, it reads only one record.
     pub async fn delete_expired_sessions(&self) -> casemate_database::Result<()> {
-        let (cutoff, mut after) = (self.deletion_cutoff().await?, String::new());
+        let cutoff = self.deletion_cutoff().await?;
+        let mut after = String::new();
         while let Some(earliest) = self.database.scan::<Expiry>(&after, 1).await?.pop() {
             if earliest.expires >= cutoff {
                 after = format!("{}/~", earliest.account);
                 continue;
             }
+
             let mut page = self.database.scan::<Expiry>(&after, PAGE).await?;
             page.retain(|expiry| expiry.expires < cutoff);
             self.delete_expired(&page).await?;
@@ -215,14 +236,16 @@ impl Iam {
         Ok(())
     }
 
-    /// Also finds the sessions that have no record of their expiry, such as those of release 0.3.0.
-    /// It reads all sessions.
+    /// Deletes expired sessions by reading all sessions. Unlike [`Self::delete_expired_sessions`],
+    /// it also finds sessions without an `Expiry` record, such as those issued by release 0.3.0.
     pub async fn delete_unindexed_sessions(&self) -> casemate_database::Result<()> {
-        let (cutoff, mut after) = (self.deletion_cutoff().await?, String::new());
+        let cutoff = self.deletion_cutoff().await?;
+        let mut after = String::new();
         loop {
             let page = self.database.page::<AccessKey>(SESSIONS, &after, PAGE).await?;
             let Some(last) = page.last() else { return Ok(()) };
             after = last.id();
+
             let mut expired = Vec::from_iter(page.iter().map(Expiry::of));
             expired.retain(|expiry| expiry.expires < cutoff);
             self.delete_expired(&expired).await?;
@@ -233,8 +256,10 @@ impl Iam {
         if expired.is_empty() {
             return Ok(());
         }
+
         let (keys, ids): (Vec<_>, Vec<_>) =
             expired.iter().map(|it| (it.access_key_id.clone(), it.id())).unzip();
+
         // No decision depends on an expired session, so no account is locked.
         let mut transaction = self.database.begin_named(SESSIONS).await?;
         transaction.delete_many::<AccessKey>(&keys).await?;

@@ -1,7 +1,8 @@
 //! The quota on the bytes of an account's records.
 //!
-//! A call is charged at its commit for what it adds. Background work, merges and earlier releases
-//! charge nothing, so the records are measured again from time to time.
+//! Each account has a running count of its bytes, and a call adds its growth to the count when it
+//! commits. Background work, merges and front ends of earlier releases do not update the count, so
+//! the records are measured again from time to time.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +22,16 @@ pub(crate) const SCHEMA: Schema = Schema {
     migrations: &[Migration::Tables(&[StoredBytes::TABLE])],
 };
 
-/// Access keys and sessions are small, and their numbers have quotas.
+/// IAM's tables that count against the quota. Access keys and sessions are left out, because they
+/// are small and their numbers have quotas of their own.
 const OWNED: [Owned; 3] = [
     Owned::by_scope(Entity::TABLE),
     Owned::by_scope(InstanceProfile::TABLE),
     Owned::by_scope(Provider::TABLE),
 ];
 
-/// They bring a key back into service. What an import adds counts as an HSM object.
+/// The operations that bring a key or backup back into service. The quota never refuses them.
+/// Imported key material counts against the quota on HSM objects instead.
 const RESTORATIONS: [&str; 6] = [
     "CancelKeyDeletion",
     "ConnectCustomKeyStore",
@@ -38,12 +41,13 @@ const RESTORATIONS: [&str; 6] = [
     "RestoreBackup",
 ];
 
-/// Its writers hold the account's lock.
+/// An account's running count. A transaction that writes it must hold the account's lock.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredBytes {
     account: AccountId,
     bytes: u64,
-    /// The sum of all charges, from which a measurement learns what it has missed.
+    /// The sum of all growth ever charged. A measurement compares this before and after its scan,
+    /// to account for the calls that committed in between.
     charges: i64,
 }
 
@@ -60,7 +64,8 @@ impl Record for StoredBytes {
 }
 
 impl StoredBytes {
-    /// A forged count is reported and replaced. It must not stop a revocation.
+    /// Treats a missing count, or one that fails authentication, as zero. The database has already
+    /// reported the forged record, and failing here would block revocations.
     fn or_zero(read: database::Result<Option<Self>>, account: &AccountId) -> Result<Self> {
         match read {
             Ok(Some(stored)) => Ok(stored),
@@ -73,21 +78,21 @@ impl StoredBytes {
 }
 
 pub(crate) struct StorageLimit {
-    /// In MiB.
+    /// The quota for accounts without one of their own, in MiB.
     default: Option<DefaultQuota>,
     tables: Vec<Owned>,
 }
 
 impl Iam {
     /// Applies [`Quota::StoredBytes`] to the callers that are authenticated from now on. `tables`
-    /// are those of the other services.
+    /// lists the tables of the other services that count against the quota.
     pub fn limit_storage(&self, default: Option<DefaultQuota>, tables: &[Owned]) {
         let tables = [&OWNED, tables].concat();
         self.storage.get_or_init(|| StorageLimit { default, tables }.into());
     }
 
-    /// Corrects an account's count. What is written or deleted meanwhile can count twice, until the
-    /// next time.
+    /// Measures an account's records and corrects its count. A write or deletion during the
+    /// measurement can be counted twice, until the next measurement.
     pub async fn measure_storage(&self, account: &AccountId) -> Result<()> {
         let Some(limit) = self.storage.get() else { return Ok(()) };
         let before = StoredBytes::or_zero(self.database.get(account).await, account)?;
@@ -115,12 +120,13 @@ pub async fn stored_bytes_by_account(database: &Database) -> Result<BTreeMap<Acc
 }
 
 impl Call<'_> {
-    /// What [`Self::check_storage`] needs.
+    /// Returns the reads that [`Self::check_storage`] needs in its `found` argument.
     pub fn storage_reads(&self) -> Reads {
         Reads::default().record::<StoredBytes>(&self.caller.account)
     }
 
-    /// Refuses a creation in the caller's account as its commit would, before it has cost anything.
+    /// Fails if `bytes` more would exceed the quota of the caller's account. The commit checks this
+    /// too, but checking early avoids expensive work for a call that would be refused.
     pub fn check_storage(&self, found: &Found<'_>, bytes: usize) -> Result<()> {
         let account = &self.caller.account;
         let stored = found.get_many(&[account.into()]).map(|mut it| it.pop());
@@ -129,7 +135,8 @@ impl Call<'_> {
 
     /// Adds the growth of the account's records to its count, in the call's transaction.
     pub(crate) async fn charge_storage(&self, transaction: &mut Transaction) -> Result<()> {
-        let (limit, account) = (self.caller.basis.storage.as_ref(), self.details().locked.clone());
+        let limit = self.caller.basis.storage.as_ref();
+        let account = self.details().locked.clone();
         let Some((limit, account)) = limit.zip(account) else { return Ok(()) };
         let growth: i64 = limit.tables.iter().map(|it| transaction.growth(it.table())).sum();
         if growth == 0 {

@@ -1,4 +1,5 @@
-//! Reads every policy that IAM has stored.
+//! Scans the policies that IAM has stored in all accounts, so that the operator can be told about
+//! faulty ones.
 
 use casemate_database::{Database, Record as _, Result};
 use casemate_oidc::CustomerRule;
@@ -8,13 +9,16 @@ use crate::federation::admitting_all;
 use crate::policy::{Policy, PolicyKind};
 use crate::records::Entity;
 
-/// Visits each policy's owner with the policy's name or version, its document and its kind.
+/// Calls `visit` for every stored managed policy version, inline policy and trust policy. The
+/// arguments are a label (the entity's ARN and the policy's name or version), the document and its
+/// kind.
 pub async fn visit_policies(
     database: &Database,
     mut visit: impl FnMut(&str, &str, PolicyKind),
 ) -> Result<()> {
     visit_entities(database, |entity| {
-        let (arn, versions) = (entity.arn(), entity.versions.by_id.iter());
+        let arn = entity.arn();
+        let versions = entity.versions.by_id.iter();
         for (name, document) in versions.map(|(id, it)| (id, &it.document)).chain(&entity.inline) {
             visit(&format!("{arn} {name}"), document, PolicyKind::Identity);
         }
@@ -25,7 +29,8 @@ pub async fn visit_policies(
     .await
 }
 
-/// Visits each statement that admits nobody because it breaks one of `rules`, with its role's ARN.
+/// Finds the trust policy statements that break one of `rules` (see [`OpenTrust`]), and therefore
+/// admit nobody. Calls `visit` with the role's ARN and each finding.
 pub async fn visit_open_trusts(
     database: &Database,
     rules: &[CustomerRule],
@@ -36,12 +41,15 @@ pub async fn visit_open_trusts(
     }
     visit_entities(database, |role| {
         let policy = role.trust_policy.iter().flat_map(|it| Policy::parse(it, PolicyKind::Trust));
-        policy.flat_map(|it| OpenTrust::find(&it, rules)).for_each(|open| visit(role.arn(), open));
+        policy
+            .flat_map(|policy| OpenTrust::find(&policy, rules))
+            .for_each(|open| visit(role.arn(), open));
     })
     .await
 }
 
-/// Visits each role, statement and one of `issuers` whose every subject that statement admits.
+/// Finds the trust policy statements that admit every subject of one of the OIDC `issuers`. Calls
+/// `visit` with the role's ARN, the statement's position and the issuer.
 pub async fn visit_broad_trusts(
     database: &Database,
     issuers: &[&str],
@@ -55,7 +63,7 @@ pub async fn visit_broad_trusts(
             for issuer in issuers {
                 admitting_all(&policy, issuer)
                     .into_iter()
-                    .for_each(|it| visit(role.arn(), it, issuer));
+                    .for_each(|statement| visit(role.arn(), statement, issuer));
             }
         }
     })

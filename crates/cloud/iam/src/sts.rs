@@ -1,4 +1,5 @@
-//! The STS API.
+//! The STS API, which issues temporary credentials. `AssumeRoleWithWebIdentity` is listed in the
+//! table here, and implemented in `federation`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,18 +32,18 @@ const TOKEN_BYTES_MAX: i64 = 4096;
 pub(crate) type TokenSize = Option<Number<0, TOKEN_BYTES_MAX>>;
 type UserDuration = Option<Number<900, { 36 * HOUR }>>;
 
-/// What a request asks of its credentials.
+/// The lifetime and the minimum token size that a request asks for.
 #[derive(Clone, Copy)]
 pub(crate) struct Terms {
     pub(crate) seconds: Option<i64>,
     pub(crate) token_size: TokenSize,
 }
 
-/// Whose permissions a session draws on.
+/// The principal whose permissions a new session gets.
 #[derive(Clone, Copy)]
 enum Owner<'a> {
     Caller,
-    /// The caller's, as far as the session policies allow.
+    /// The caller, limited to what the session policies allow.
     FederatedUser,
     Role(&'a Entity),
 }
@@ -105,7 +106,8 @@ pub(crate) struct PolicyArn {
     arn: String,
 }
 
-/// Unlike all other members, `arn` is not capitalized.
+/// Implemented by hand because AWS spells `arn` in lower case on the wire, unlike all other
+/// members.
 impl Member for PolicyArn {
     fn read(node: Node<'_>, path: &Path<'_>) -> Result<Self> {
         let Node::Map(mut members) = node else { return Err(path.mismatch(&node, "a structure")) };
@@ -144,6 +146,7 @@ impl Service for Sts {
     }
 }
 
+/// Validates the MFA parameters, and then refuses any request that names an MFA device.
 fn refuse_mfa_device(serial_number: Option<&str>, code: Option<&Hidden<String>>) -> Result<()> {
     if let Some(Hidden(code)) = code {
         validate::length("tokenCode", code.len(), 6..=6)?;
@@ -190,14 +193,19 @@ async fn assume_role(iam: &Iam, call: &Call<'_>, mut input: AssumeRole) -> Resul
     if input.provided_contexts.as_ref().is_some_and(|it| !it.0.is_empty()) {
         return Err(Error::validation("ProvidedContexts is not supported."));
     }
+
     let session = requested_session(call, &mut input)?;
-    let (arn, external_id) = (&*input.role_arn, input.external_id.as_ref().map(|id| id.0.as_str()));
+    let arn = &*input.role_arn;
+    let external_id = input.external_id.as_ref().map(|id| id.0.as_str());
     validate::length("externalId", external_id.map_or(0, str::len), 0..=1224)?;
     let account = Arn::parse(arn).map(|arn| arn.account).filter(|id| validate::is_account(id));
     let account = account.ok_or_else(|| Error::validation(format!("{arn} is invalid")))?;
+
     let directory = iam.directory(&AccountId::new(account)).await?;
     let role = authorize(call, arn, external_id, directory.find(arn), &session);
-    // Release 0.4.0 took any external id, so one that the trust policy asks for stays valid.
+
+    // Check the external id's format only if the trust policy does not contain the id. Release
+    // 0.4.0 accepted any external id, and the roles that ask for such an id must keep working.
     let trust = role.as_ref().ok().and_then(|role| role.trust_policy.as_deref());
     if let Some(id) = external_id
         && trust.is_none_or(|trust| !trust.contains(&json!(id).to_string()))
@@ -205,12 +213,14 @@ async fn assume_role(iam: &Iam, call: &Call<'_>, mut input: AssumeRole) -> Resul
         validate::length("externalId", id.len(), 2..=1224)?;
         check_identifier("externalId", id)?;
     }
+
     let seconds = input.duration_seconds.map(|it| it.0);
     let terms = Terms { seconds, token_size: input.minimum_session_token_size };
     start_role_session(iam, call, (&directory, role?), session, terms, json!({})).await
 }
 
-/// Issues the credentials of a session that the trust policy has allowed, and adds them to `result`.
+/// Issues the credentials for a role session that the trust policy has already allowed, and adds
+/// them to `result`.
 pub(crate) async fn start_role_session(
     iam: &Iam,
     call: &Call<'_>,
@@ -220,9 +230,11 @@ pub(crate) async fn start_role_session(
     mut result: Value,
 ) -> Result<Value> {
     bind_session_policies(directory, &mut session)?;
+
     let chained = call.caller.kind == CallerKind::AssumedRole;
     let longest = role.max_session_seconds.filter(|_| !chained).unwrap_or(HOUR);
     let seconds = validate::range("durationSeconds", terms.seconds.unwrap_or(HOUR), 900..=longest)?;
+
     let (arn, id) = role.session_names(&session.name);
     result["AssumedRoleUser"] = json!({ "Arn": arn, "AssumedRoleId": id });
     result["SourceIdentity"] = json!(session.source_identity);
@@ -245,25 +257,31 @@ async fn get_federation_token(
     let mut session = Session { name, tags: session_tags(input.tags)?, ..Session::default() };
     add_session_policies(&mut session, input.policy.as_deref(), input.policy_arns)?;
     require_long_term_key(call)?;
+
     let (arn, id) = session.federated_names(&call.caller.account);
-    let (context, none) = (&session.tags, Tags::new());
+    let context = &session.tags;
+    let none = Tags::new();
     let context = |key: &str| tag_context(key, &none, context);
     let tagging = (!session.tags.is_empty()).then_some("sts:TagSession");
     for action in ["sts:GetFederationToken"].into_iter().chain(tagging) {
         call.authorize(&Access { context: &context, ..Access::new(action, &arn) })?;
     }
+
     bind_session_policies(&*iam.directory(&call.caller.account).await?, &mut session)?;
     let terms = (user_seconds(call, input.duration_seconds), input.minimum_session_token_size);
     let result = json!({ "FederatedUser": { "Arn": arn, "FederatedUserId": id } });
     issue(iam, call, Owner::FederatedUser, session, terms, result).await
 }
 
-/// The lifetime of a session that a user or the root user asks for without a role.
+/// Returns the lifetime in seconds of a session from `GetSessionToken` or `GetFederationToken`. The
+/// root user gets at most an hour.
 fn user_seconds(call: &Call<'_>, requested: UserDuration) -> i64 {
     let seconds = requested.map_or(12 * HOUR, |it| it.0);
     if call.caller.kind == CallerKind::Root { seconds.min(HOUR) } else { seconds }
 }
 
+/// Stores the unique ids of the session's managed policies, so that a later policy with the same
+/// name cannot take their place. Fails if a policy does not exist.
 fn bind_session_policies(directory: &Directory, session: &mut Session) -> Result<()> {
     let named = session.policy_arns.iter().filter_map(|arn| directory.find(arn));
     let policies = named.filter(|it| it.kind == Kind::Policy);
@@ -272,6 +290,7 @@ fn bind_session_policies(directory: &Directory, session: &mut Session) -> Result
     validate::require("policyArns", all_exist, "name policies of the session's account")
 }
 
+/// Generates a session's credentials, stores them, and adds them to `result`.
 async fn issue(
     iam: &Iam,
     call: &Call<'_>,
@@ -285,13 +304,16 @@ async fn issue(
     let percent = (100 * token_bytes + TOKEN_BYTES_MAX - 1) / TOKEN_BYTES_MAX;
     (result["SessionTokenSize"], result["SessionTokenUtilization"]) =
         (token_bytes.into(), percent.into());
+
     let has_policies = session.policy.is_some() || !session.policy_arns.is_empty();
     if has_policies || !session.tags.is_empty() || matches!(owner, Owner::FederatedUser) {
         result["PackedPolicySize"] = percent.into();
     }
+
     let issued = call.origin.time.0;
     let expires = issued + Duration::from_secs(seconds.unsigned_abs());
-    let (caller, credentials) = (call.caller, Credentials::with_prefix("ASIA"));
+    let caller = call.caller;
+    let credentials = Credentials::with_prefix("ASIA");
     let (account, owner, role) = match owner {
         Owner::Caller => (&caller.account, caller.user_id.clone(), None),
         Owner::FederatedUser => {
@@ -299,22 +321,27 @@ async fn issue(
         }
         Owner::Role(role) => (&role.account, role.unique_id.clone(), Some(role)),
     };
+
     let key = iam.access_key(account, &owner, &credentials).await?;
     let session = Session { token_sha256: token_sha256(&token), issued, expires, ..session };
     result["Credentials"] =
         json!({ "AccessKeyId": key.id, "Expiration": Timestamp(expires).iso8601() });
+
     let transaction = iam.put_session(call, key, session, role).await?;
     call.record_result(&result);
     call.commit(transaction).await?;
     if role.is_some() {
         iam.note_use(account, &owner, issued, "sts", call.region);
     }
+
+    // The secrets are added only now, after the event has recorded the result.
     result["Credentials"]["SecretAccessKey"] = credentials.expose_secret().into();
     result["Credentials"]["SessionToken"] = token.into();
     Ok(result)
 }
 
-/// The session that `AssumeRole` asks for, with what it inherits in a role chain.
+/// Builds the session that `AssumeRole` asks for. In a role chain, it inherits the transitive tags,
+/// source identity and MFA state of the caller's session.
 fn requested_session(call: &Call<'_>, input: &mut AssumeRole) -> Result<Session> {
     let parent = call.caller.session.clone().unwrap_or_default();
     let mut session = Session {
@@ -325,12 +352,15 @@ fn requested_session(call: &Call<'_>, input: &mut AssumeRole) -> Result<Session>
         mfa: parent.mfa,
         ..Session::default()
     };
+
     if let Some(identity) = input.source_identity.as_deref() {
         check_name("sourceIdentity", identity, 2..=SOURCE_IDENTITY_LENGTH)?;
         let kept = session.source_identity.get_or_insert_with(|| identity.into()) == identity;
         validate::require("sourceIdentity", kept, "not change in a role chain")?;
     }
+
     add_session_policies(&mut session, input.policy.as_deref(), input.policy_arns.take())?;
+
     let transitive =
         tag_keys("transitiveTagKeys", input.transitive_tag_keys.take().unwrap_or_default())?;
     let tags = session_tags(input.tags.take())?;
@@ -340,6 +370,7 @@ fn requested_session(call: &Call<'_>, input: &mut AssumeRole) -> Result<Session>
             "The specified transitive tag key must be included in the requested tags.",
         ));
     }
+
     for (key, value) in tags {
         if has(&session.tags, &key) {
             return Err(invalid_value(format!(
@@ -351,11 +382,13 @@ fn requested_session(call: &Call<'_>, input: &mut AssumeRole) -> Result<Session>
         }
         session.tags.insert(key, value);
     }
+
     validate::length("tags", session.tags.len(), 0..=casemate_aws_wire::limits::TAGS)?;
     Ok(session)
 }
 
-/// STS reports with another code what IAM calls `InvalidInput`.
+/// Validates session tags as IAM validates tags, but reports errors with STS's code,
+/// `InvalidParameterValue`.
 fn session_tags(list: Option<Vec<Tag>>) -> Result<Tags> {
     requested_tags(list).map_err(|error| match error.code {
         Code::InvalidInput | Code::TagException => invalid_value(error.message),
@@ -376,7 +409,7 @@ pub(crate) fn add_session_policies(
     validate::length("policyArns", session.policy_arns.len(), 0..=10)
 }
 
-/// The condition keys that describe a role and the session that is asked for.
+/// Returns the values of a condition key that describes the role or the requested session.
 pub(crate) fn session_context(key: &str, role: &Entity, session: &Session) -> Vec<String> {
     match key {
         "sts:rolesessionname" => vec![session.name.clone()],
@@ -389,7 +422,8 @@ pub(crate) fn session_context(key: &str, role: &Entity, session: &Session) -> Ve
     }
 }
 
-/// A role that does not exist is denied like one that does not trust the caller.
+/// Checks that the caller may assume `role`. A role that does not exist gets the same denial as a
+/// role that does not trust the caller, so that callers cannot probe for names.
 fn authorize<'a>(
     call: &Call<'_>,
     arn: &str,
@@ -400,16 +434,19 @@ fn authorize<'a>(
     let Some(role @ Entity { trust_policy: Some(document), .. }) = role else {
         return Err(call.deny("sts:AssumeRole", arn, Denial::NOT_SHARED));
     };
+
     let trust = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
     let context = |key: &str| match key {
         "sts:externalid" => Vec::from_iter(external_id.map(str::to_owned)),
         _ => session_context(key, role, session),
     };
+
     let actions = [
         Some("sts:AssumeRole"),
         (!session.tags.is_empty()).then_some("sts:TagSession"),
         session.source_identity.is_some().then_some("sts:SetSourceIdentity"),
     ];
+
     let owner = Some(&role.account);
     let policy = ResourcePolicy::Required(&trust, &role.trusted_ids);
     for action in actions.into_iter().flatten() {

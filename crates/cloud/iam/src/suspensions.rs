@@ -1,7 +1,8 @@
-//! Which accounts are shut out, and which sessions a suspension has ended.
+//! Tracks which accounts are suspended or closed, and which sessions a suspension has ended.
 //!
-//! A session stores how often each account of its role chain had been suspended when it began. It
-//! is valid while those numbers hold, so ending sessions needs neither a clock nor a deletion.
+//! Each account counts its suspensions. A session stores the count of every account in its role
+//! chain at the time that the session began, and is valid only while those counts are unchanged. So
+//! a suspension ends sessions for good, without relying on a clock or deleting any record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use crate::Session;
 use crate::authentication::unrecognized;
 use crate::records::{Account, AccountState};
 
-/// The accounts that were ever suspended or closed, by id.
+/// The suspension count and the current state of every account that has ever been suspended or
+/// closed.
 #[derive(Clone, Default)]
 pub(crate) struct Suspensions(Arc<BTreeMap<AccountId, (u32, AccountState)>>);
 
@@ -40,7 +42,7 @@ impl Suspensions {
         suspensions
     }
 
-    /// Whether one is an unchanged copy of the other.
+    /// Whether `other` is an unchanged copy of this view. This compares pointers, not contents.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -54,9 +56,12 @@ impl Suspensions {
         self.0.iter().filter(|(_, (_, state))| is_due(*state)).map(|(id, _)| id.clone()).collect()
     }
 
-    /// A stand-in for a caller, while the `changed` accounts cannot be read: they count as shut out.
-    /// `None` if the caller depends on one of them.
-    pub(crate) fn despite<'a>(
+    /// Returns a fallback view for use while the records of the `changed` accounts cannot be read.
+    /// It treats those accounts as suspended.
+    ///
+    /// Returns `None` if the caller's `account`, or an account in the role chain of `session`, is
+    /// among them.
+    pub(crate) fn assuming_suspended<'a>(
         &self,
         changed: impl Iterator<Item = &'a str>,
         account: &AccountId,
@@ -76,19 +81,20 @@ impl Suspensions {
         self.0.get(account).map_or(0, |(count, _)| *count)
     }
 
-    pub(crate) fn is_shut_out(&self, account: &AccountId) -> bool {
+    pub(crate) fn is_inactive(&self, account: &AccountId) -> bool {
         self.0.get(account).is_some_and(|(_, state)| *state != AccountState::Active)
     }
 
-    /// Fails if the account is shut out, or a suspension has ended the session.
+    /// Fails if the account is not active, or if a suspension has ended the session.
     pub(crate) fn admit(&self, account: &AccountId, session: Option<&Session>) -> Result<()> {
-        if let Some((_, state)) = self.0.get(account).filter(|_| self.is_shut_out(account)) {
+        if let Some((_, state)) = self.0.get(account).filter(|_| self.is_inactive(account)) {
             let state = if *state == AccountState::Suspended { "suspended" } else { "closed" };
             let message = format!("The account {account} is {state}. Contact the operator.");
             return Err(Error { message, ..unrecognized() });
         }
+
         let Some(Session { suspensions, .. }) = session else { return Ok(()) };
-        // The sessions of release 0.4.0 store no numbers.
+        // Sessions issued by release 0.4.0 store no counts. A missing count is taken as zero.
         let holds = |id: &AccountId| suspensions.get(id).copied().unwrap_or(0) == self.count(id);
         let valid = holds(account) && suspensions.keys().all(holds);
         valid.then_some(()).ok_or_else(unrecognized)
@@ -115,16 +121,20 @@ mod tests {
 
     #[test]
     fn an_account_that_cannot_be_read_stops_only_what_depends_on_it() {
-        let despite = |account, session| {
-            Suspensions::default().despite(["a"].into_iter(), &AccountId::new(account), session)
+        let fallback = |account, session| {
+            Suspensions::default().assuming_suspended(
+                ["a"].into_iter(),
+                &AccountId::new(account),
+                session,
+            )
         };
         let chained =
             Session { suspensions: [(AccountId::new("a"), 0)].into(), ..Session::default() };
-        assert!(despite("a", None).is_none() && despite("b", Some(&chained)).is_none());
-        let view = despite("b", None).unwrap();
+        assert!(fallback("a", None).is_none() && fallback("b", Some(&chained)).is_none());
+        let view = fallback("b", None).unwrap();
         assert!(
             view.admit(&AccountId::new("b"), None).is_ok()
-                && view.is_shut_out(&AccountId::new("a"))
+                && view.is_inactive(&AccountId::new("a"))
         );
     }
 

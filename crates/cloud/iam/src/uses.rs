@@ -1,5 +1,7 @@
-//! When each long-term access key and each role was last used. A call only notes its use in memory,
-//! and only if its credentials have not done so lately.
+//! Tracks when each long-term access key and each role was last used.
+//!
+//! A call only notes its use in memory, and skips even that if a use of the same credentials was
+//! noted recently. [`Iam::save_uses`] writes the notes to the database later.
 
 use std::collections::HashMap;
 use std::sync::{MutexGuard, PoisonError};
@@ -45,7 +47,8 @@ impl Iam {
         self.unsaved_uses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The signer chooses `service` and `region`, so anything but a plain name is dropped.
+    /// Notes a use of the access key or role `id` in memory. The client chooses `service` and
+    /// `region` in its signature, so anything but a plain name is replaced with `N/A`.
     pub(crate) fn note_use(
         &self,
         account: &AccountId,
@@ -61,9 +64,11 @@ impl Iam {
         self.unsaved_uses().insert(id.into(), used);
     }
 
-    /// By id, for those that were ever used.
+    /// Returns the last use of each access key or role in `ids`. One that was never used has no
+    /// entry.
     pub(crate) async fn last_uses(&self, ids: &[String]) -> Result<HashMap<String, LastUse>> {
-        // In this order, because a use leaves memory only once it is stored.
+        // Read memory before the database. A note leaves memory only after it has been stored, so
+        // this order cannot miss one.
         let mut uses =
             Vec::from_iter(ids.iter().filter_map(|id| self.unsaved_uses().get(id).cloned()));
         uses.extend(self.database.get_many::<LastUse>(ids).await?);
@@ -81,14 +86,18 @@ impl Iam {
                     newer.push(used.clone());
                 }
             }
+
             let ids = Vec::from_iter(newer.iter().map(LastUse::id));
-            // All accounts share this lock, so that it delays none of their writes.
+            // Use the table's own lock instead of the accounts' locks, so that saving delays no
+            // account's writes.
             let mut transaction = self.database.begin_named(LastUse::TABLE).await?;
             let saved = transaction.get_many::<LastUse>(&ids).await?;
             let saved: HashMap<_, _> = saved.into_iter().map(|it| (it.id, it.time)).collect();
             newer.retain(|used| saved.get(&used.id).is_none_or(|time| *time < used.time));
             transaction.put_many(&newer).await?;
             transaction.commit().await?;
+
+            // Keep a note that was replaced with a newer one in the meantime.
             let mut unsaved = self.unsaved_uses();
             for used in noted {
                 if unsaved.get(&used.id) == Some(used) {
@@ -99,8 +108,8 @@ impl Iam {
         Ok(())
     }
 
-    /// Whether the key or role still exists. A record that cannot be read counts as existing, so
-    /// that it does not keep other uses from being stored.
+    /// Whether the access key or role still exists. If its record cannot be read, it counts as
+    /// existing, so that one error does not stop the other uses from being stored.
     async fn is_current(&self, used: &LastUse) -> bool {
         let exists = if used.id.starts_with("AROA") {
             let directory = self.directories.get(&used.account).await;

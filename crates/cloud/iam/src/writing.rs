@@ -1,5 +1,8 @@
-//! The start of every write. Callers come from a cache, so each is checked again under the lock:
-//! a revocation that has committed stops every write that commits after it.
+//! Begins the transaction of every API call that writes.
+//!
+//! A call is authorized against cached records, which may be slightly out of date. So the caller is
+//! checked again inside the transaction, under the account's lock. Once a revocation has committed,
+//! no later write by the revoked caller can commit.
 
 use std::collections::BTreeMap;
 
@@ -13,38 +16,44 @@ use crate::suspensions::Suspensions;
 use crate::{Call, Caller, builtin};
 
 impl Call<'_> {
-    /// Starts the call's transaction on the records of `account`, and confirms the caller in it.
-    /// What it reads or writes beyond `reads` takes further round trips.
+    /// Starts the call's transaction, locks `account`, and checks that the caller is still valid.
+    ///
+    /// The records in `reads` are fetched in the same round trip as the lock. Reading or writing
+    /// any other record takes further round trips.
     pub async fn begin(
         &self,
         database: &Database,
         account: &AccountId,
         reads: Reads,
     ) -> Result<Transaction> {
-        let transaction = database.begin_call(account, self.and_own(account, reads)).await?;
+        let transaction =
+            database.begin_call(account, self.add_caller_reads(account, reads)).await?;
         Box::pin(self.confirm(transaction, account)).await
     }
 
-    /// Like [`Self::begin`], for a call that keeps the rules of [`Database::join_call`].
+    /// Like [`Self::begin`], but shares one commit with other calls of the account. The call must
+    /// follow the rules of [`Database::join_call`].
     pub async fn join(
         &self,
         database: &Database,
         account: &AccountId,
         reads: Reads,
     ) -> Result<Transaction> {
-        let transaction = database.join_call(account, self.and_own(account, reads)).await?;
+        let transaction =
+            database.join_call(account, self.add_caller_reads(account, reads)).await?;
         self.details().basis = transaction.basis();
         Box::pin(self.confirm(transaction, account)).await
     }
 
-    /// Holds back an answer that may rest on the writes of other calls until they have committed.
+    /// Waits until the writes of other calls that this call has seen in a shared transaction have
+    /// committed. The response may depend on those writes, so it must not be sent earlier.
     pub(crate) async fn await_basis(&self) -> Result<()> {
         let Some(basis) = self.details().basis.take() else { return Ok(()) };
         Ok(basis.committed().await?)
     }
 
-    /// Adds what [`Self::confirm`] and the commit read.
-    fn and_own(&self, account: &AccountId, reads: Reads) -> Reads {
+    /// Adds the records that [`Self::confirm`] and the commit will read to `reads`.
+    fn add_caller_reads(&self, account: &AccountId, reads: Reads) -> Reads {
         let caller = self.caller;
         let key = Some(caller.access_key_id.clone()).filter(|id| !id.is_empty());
         let entities = stored_entities(&caller.basis.entities()).into_keys();
@@ -54,6 +63,7 @@ impl Call<'_> {
         reads.record::<StoredBytes>(account)
     }
 
+    /// Checks the caller again, and checks that `account` is active if it is not the caller's own.
     async fn confirm(
         &self,
         mut transaction: Transaction,
@@ -71,7 +81,7 @@ impl Call<'_> {
 }
 
 impl Caller {
-    /// Its own account, and those of its role chain.
+    /// Returns the caller's account and the other accounts in its role chain.
     fn accounts(&self) -> Vec<String> {
         let chain = self.session.iter().flat_map(|session| session.suspensions.keys());
         let others = chain.filter(|id| **id != self.account);
@@ -94,7 +104,7 @@ impl Caller {
     }
 }
 
-/// Those that are not built in, by their record ids.
+/// Indexes `entities` by record id. Built-in policies are left out, because they have no records.
 fn stored_entities<'a>(entities: &[&'a Entity]) -> BTreeMap<String, &'a Entity> {
     let stored = entities.iter().filter(|entity| entity.account != builtin::ACCOUNT);
     stored.map(|entity| (entity.id(), *entity)).collect()

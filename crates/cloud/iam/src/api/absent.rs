@@ -1,4 +1,5 @@
-//! Kinds of credentials and resources that do not exist here. OpenTofu lists them before it
+//! Operations on things that an installation never has, such as MFA devices and SSH keys. They
+//! return an empty list or a not-found error. They exist because OpenTofu calls them before it
 //! deletes a user.
 
 use casemate_aws_wire::Result;

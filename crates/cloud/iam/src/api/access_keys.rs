@@ -1,4 +1,4 @@
-//! Long-term access keys of users and of the root user.
+//! The IAM operations on the long-term access keys of users and of the root user.
 
 use casemate_aws_wire::{AccountId, Error, Result, Timestamp, enumeration, input, validate};
 use casemate_database::{Range, Reads, Transaction};
@@ -34,7 +34,9 @@ fn view(key: &AccessKey, owner: &Owner) -> Value {
     })
 }
 
-/// Only the id of an unknown key is held to AWS's form, because a seed file can choose any.
+/// Returns the error for an access key that was not found: a validation error if the id lacks AWS's
+/// format, and `NoSuchEntity` otherwise. The format is not checked earlier, because a seed file can
+/// create a key with any id.
 fn missing(id: &str) -> Error {
     let is_word = id.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
     let form = validate::length("accessKeyId", id.len(), 16..=128)
@@ -51,15 +53,19 @@ fn authorized_owner(request: &Request<'_>) -> Result<Owner> {
 }
 
 pub(super) async fn create(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
-    let (owner, credentials) = (authorized_owner(request)?, Credentials::generate());
+    let owner = authorized_owner(request)?;
+    let credentials = Credentials::generate();
     let key = request.iam.access_key(request.account(), &owner.id, &credentials).await?;
+
     let reads = Reads::default().count(Range::scope::<AccessKey>(&owner.id));
     let mut transaction = request.begin(reads.record::<AccessKey>(&key.id)).await?;
     let existing = transaction.count::<AccessKey>(&owner.id).await?;
     check_quota("AccessKeysPerUser", existing + 1, KEYS_PER_USER)?;
     transaction.put(&key).await?;
+
     let mut result =
         request.commit(transaction, json!({ "AccessKey": view(&key, &owner) })).await?;
+    // The secret is added only now, after the event has recorded the result.
     result["AccessKey"]["SecretAccessKey"] = credentials.expose_secret().into();
     Ok(Outcome::Done(result))
 }
@@ -70,7 +76,7 @@ pub(super) async fn list(request: &Request<'_>, _: NoMembers) -> Result<Outcome>
     request.page("AccessKeyMetadata", keys.iter().map(|key| (key.id.clone(), view(key, &owner))))
 }
 
-/// Authorizes a change, begins it, and reads the key.
+/// Authorizes a change to the access key `id`, begins the transaction, and reads the key.
 async fn begin(request: &Request<'_>, id: &str) -> Result<(Transaction, AccessKey)> {
     let owner = authorized_owner(request)?;
     let mut transaction = request.begin(Reads::default().record::<AccessKey>(id)).await?;
@@ -79,7 +85,8 @@ async fn begin(request: &Request<'_>, id: &str) -> Result<(Transaction, AccessKe
     Ok((transaction, key.ok_or_else(|| missing(id))?))
 }
 
-/// When the root user gives up its last active key, its sessions end too.
+/// Commits a change to an access key of `owner`. If that leaves the root user without an active
+/// key, the root user's sessions are deleted too.
 async fn commit(
     request: &Request<'_>,
     mut transaction: Transaction,
@@ -111,15 +118,18 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Outcom
 
 /// Another account's key is reported like one that does not exist.
 pub(super) async fn last_used(request: &Request<'_>, input: Named) -> Result<Outcome> {
-    let (id, account) = (&input.access_key_id, request.account());
+    let id = &input.access_key_id;
+    let account = request.account();
     let key = request.iam.database.get::<AccessKey>(id).await?;
     let Some(key) = key.filter(|key| key.account == account && key.session.is_none()) else {
         request.authorize_operation()?;
         return Err(missing(id));
     };
+
     let user = request.directory.by_unique_id(&key.owner);
     let arn = user.map_or_else(|| format!("arn:aws:iam::{account}:root"), Entity::arn);
     request.authorize(&arn, Conditions::default().on(user))?;
+
     let used = request.iam.last_uses(&[key.id]).await?.remove(id);
     Ok(Outcome::Done(json!({
         "UserName": user.map(|user| &user.name),

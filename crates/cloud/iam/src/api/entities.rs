@@ -72,7 +72,8 @@ fn require_free_name(request: &Request<'_>, entity: &Entity) -> Result<()> {
     Ok(())
 }
 
-/// Authorizes the creation of an entity, and returns it with what all kinds have in common.
+/// Authorizes the creation of an entity and checks its name and the account's quota. Returns the
+/// entity with the fields that all kinds share.
 fn new_entity(
     request: &Request<'_>,
     (kind, name, path): (Kind, &str, EntityPath),
@@ -83,18 +84,21 @@ fn new_entity(
     let name = check_name(&format!("{}Name", kind.noun().to_ascii_lowercase()), name, 1..=longest)?;
     let mut entity = Entity::new(kind, request.account(), path.as_deref().unwrap_or("/"), name);
     entity.tags = requested_tags(tags)?;
+
     let tagging = format!("Tag{}", kind.noun());
     request.authorize_creation(&tagging, &entity.arn(), &entity.tags, boundary)?;
+
     require_free_name(request, &entity)?;
     let existing = request.all(kind).filter(|other| other.account == entity.account).count();
     check_quota(&format!("{}PerAccount", plural(kind)), existing + 1, request.entities_quota())?;
+
     if let Some(arn) = boundary {
         entity.boundary = Some(request.find(Kind::Policy, arn)?.arn());
     }
     Ok(entity)
 }
 
-/// The entity under the name of its kind, as operations on one return it.
+/// Returns a response that holds the entity under the name of its kind, such as `{"User": …}`.
 fn described(request: &Request<'_>, entity: &Entity) -> Value {
     json!({ entity.kind.noun(): view::entity(request, entity) })
 }
@@ -146,8 +150,10 @@ async fn set_trust_policy(request: &Request<'_>, role: &mut Entity, document: &s
             format!("The policy is malformed: {open}."),
         ));
     }
+
     let named = Vec::from_iter(policy.principals());
     role.trusted_ids = principals::bind(&request.iam.database, &named).await?.ids;
+
     request
         .call
         .note_replaced_policy(role.trust_policy.as_deref().unwrap_or_default(), &document);
@@ -156,7 +162,8 @@ async fn set_trust_policy(request: &Request<'_>, role: &mut Entity, document: &s
 }
 
 pub(super) fn get_user(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
-    let (caller, created) = (request.call.caller, Timestamp(UnixMillis::EPOCH).iso8601());
+    let caller = request.call.caller;
+    let created = Timestamp(UnixMillis::EPOCH).iso8601();
     let root = || json!({ "User": { "UserId": caller.account, "Arn": caller.arn, "CreateDate": created } });
     Ok(Outcome::Done(request.user_or_caller()?.map_or_else(root, |it| described(request, &it))))
 }
@@ -181,6 +188,7 @@ pub(super) async fn delete(request: &Request<'_>, kind: Kind, _: NoMembers) -> R
     if request.call.origin.console {
         entity = without_policies(request, entity)?;
     }
+
     require_unused(request, &entity)?;
     if request.iam.database.count::<AccessKey>(&entity.unique_id).await? > 0 {
         return Err(conflict("Cannot delete entity, must delete access keys first."));
@@ -196,10 +204,14 @@ pub(super) async fn delete(request: &Request<'_>, kind: Kind, _: NoMembers) -> R
     Ok(Outcome::Delete(entity, json!({})))
 }
 
-/// The console deletes a user or role together with its policies and memberships, because removing
-/// them one by one could leave it without a Deny. The caller must be allowed each of those steps.
+/// Returns `entity` without its policies and group memberships, after authorizing the removal of
+/// each.
+///
+/// The console deletes a user or role together with all of these in one write. Removing them one by
+/// one could leave the principal with an Allow but without the Deny that limited it.
 fn without_policies(request: &Request<'_>, mut entity: Entity) -> Result<Entity> {
-    let (arn, noun) = (entity.arn(), entity.kind.noun());
+    let arn = entity.arn();
+    let noun = entity.kind.noun();
     let on_entity = Conditions::default().on(Some(&entity));
     if !entity.inline.is_empty() {
         request.authorize_action(&format!("Delete{noun}Policy"), &arn, on_entity)?;
@@ -241,6 +253,7 @@ pub(super) fn list(request: &Request<'_>, kind: Kind, input: List) -> Result<Out
     let List { path_prefix, scope, only_attached, policy_usage_filter: usage } = input;
     let prefix = path_prefix.as_deref().unwrap_or("/");
     request.authorize(&kind.arn(request.account(), prefix, ""), Conditions::default())?;
+
     let is_used = |policy: &Entity| match usage {
         Some(PolicyUsage::Boundary) => request.directory.boundaries(policy) > 0,
         None if only_attached != Some(true) => true,
@@ -251,6 +264,7 @@ pub(super) fn list(request: &Request<'_>, kind: Kind, input: List) -> Result<Out
             if entity.account == builtin::ACCOUNT { Scope::Local } else { Scope::Aws };
         entity.path.starts_with(prefix) && scope != Some(other_scope) && is_used(entity)
     });
+
     request.entity_page(&plural(kind), selected).map(Outcome::Done)
 }
 
@@ -296,11 +310,13 @@ pub(super) fn update_role_description(
     Ok(store_and_describe(request, role))
 }
 
-/// Needs the permission under both the old and the new ARN.
+/// Changes the name or path of a user or group. The caller needs the permission for both the old
+/// and the new ARN.
 pub(super) fn rename(request: &Request<'_>, kind: Kind, input: Rename) -> Result<Outcome> {
     let Rename { new_path, new_user_name, new_group_name } = input;
     let mut entity = request.target(kind)?;
     let old_id = entity.id();
+
     let name = if entity.kind == Kind::User {
         new_user_name.as_deref()
     } else {
@@ -312,6 +328,7 @@ pub(super) fn rename(request: &Request<'_>, kind: Kind, input: Rename) -> Result
     if let Some(path) = new_path {
         entity.path = path.0;
     }
+
     request.authorize(&entity.arn(), Conditions::default().on(Some(&entity)))?;
     require_free_name(request, &entity)?;
     Ok(Outcome::Move(old_id, entity))

@@ -1,4 +1,4 @@
-//! Group membership.
+//! The IAM operations on group membership. A membership is stored in the user's record.
 
 use casemate_aws_wire::Result;
 
@@ -8,7 +8,8 @@ use super::view;
 use crate::limits::GROUPS_PER_USER;
 use crate::records::{Entity, Kind};
 
-/// The group and the user that the request names.
+/// Authorizes the operation on the group that the request names, and returns that group and the
+/// named user.
 fn membership(request: &Request<'_>) -> Result<(Entity, Entity)> {
     let user = request.name(Kind::User)?;
     Ok((request.target(Kind::Group)?, request.find(Kind::User, user)?.clone()))

@@ -10,10 +10,12 @@ use serde::Serialize;
 
 use crate::policy::{Policy, PolicyKind, same_key};
 
-/// What AWS's model allows a document, before any quota applies.
+/// The maximum length of a policy document in AWS's API model. The quota for each kind of policy is
+/// checked separately.
 const DOCUMENT_BYTES: usize = 131_072;
 
-/// The input of an operation that has at most a target and a page.
+/// The input of an operation that has no parameters beyond the common ones, which name an entity or
+/// a page.
 #[derive(Serialize)]
 pub(crate) struct NoMembers;
 
@@ -49,14 +51,15 @@ pub(crate) fn check_name<'a>(
     Ok(name)
 }
 
-/// The valid tags of a list. A repeated key keeps its last value.
+/// Validates a list of tags and converts it to a map. A repeated key keeps its last value.
 fn tag_map(list: &[Tag]) -> Result<Tags> {
     validate::length("tags", list.len(), 0..=limits::TAGS)?;
     let pair = |tag: &Tag| (tag.key.clone(), tag.value.clone().unwrap_or_default());
     add_tags(Tags::new(), &list.iter().map(pair).collect())
 }
 
-/// A request's `Tags`, whose keys must differ in more than case.
+/// Validates a request's `Tags`. Two keys that differ only in case count as duplicates, and are
+/// refused.
 pub(crate) fn requested_tags(list: Option<Vec<Tag>>) -> Result<Tags> {
     let list = list.unwrap_or_default();
     let tags = tag_map(&list)?;
@@ -77,7 +80,7 @@ pub(crate) fn tag_keys(member: &str, keys: Vec<String>) -> Result<Vec<String>> {
     Ok(keys)
 }
 
-/// Adds tags in place of those with the same keys in any case.
+/// Adds the `added` tags. Each replaces an existing tag with the same key, ignoring case.
 pub(super) fn replace_tags(tags: &mut Tags, added: &Tags) -> Result<()> {
     tags.retain(|key, _| !added.keys().any(|new| same_key(new, key)));
     *tags = add_tags(std::mem::take(tags), added)?;
@@ -108,7 +111,8 @@ pub(super) fn check_document_size(document: &str, quota: usize) -> Result<()> {
     Ok(())
 }
 
-/// Returns the document to save.
+/// Checks the size and syntax of a new policy. Returns the document to save, without any byte order
+/// mark.
 pub(crate) fn check_document(document: &str, kind: PolicyKind, quota: usize) -> Result<String> {
     check_document_size(document, quota)?;
     match Policy::parse_new(document, kind) {

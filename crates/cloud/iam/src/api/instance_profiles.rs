@@ -1,4 +1,4 @@
-//! The operations on instance profiles.
+//! The IAM operations on instance profiles.
 
 use casemate_aws_wire::{Code, Error, Result, input};
 use casemate_database::Record as _;
@@ -48,10 +48,12 @@ fn described(request: &Request<'_>, profile: &InstanceProfile) -> Value {
 }
 
 pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outcome> {
-    let (name, path) = (&input.instance_profile_name, input.path.as_deref().unwrap_or("/"));
+    let name = &input.instance_profile_name;
+    let path = input.path.as_deref().unwrap_or("/");
     let mut profile = InstanceProfile::new(request.account(), path, name);
     profile.tags = requested_tags(input.tags)?;
     request.authorize_creation("TagInstanceProfile", &profile.arn(), &profile.tags, None)?;
+
     let profiles = request.iam.instance_profiles.latest(request.account()).await?;
     if profiles.records().any(|other| other.name.eq_ignore_ascii_case(name)) {
         let message = format!("Instance Profile {name} already exists.");
@@ -62,6 +64,7 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
         profiles.records().len() + 1,
         request.entities_quota(),
     )?;
+
     let result = described(request, &profile);
     Ok(Outcome::StoreProfile(profile, result))
 }
@@ -81,17 +84,20 @@ pub(super) async fn delete(request: &Request<'_>, input: Named) -> Result<Outcom
     Ok(Outcome::DeleteProfile(profile.id()))
 }
 
-/// Also needs `iam:PassRole` on the role.
+/// Adds a role to a profile. The caller also needs `iam:PassRole` on the role.
 pub(super) async fn add_role(request: &Request<'_>, input: Membership) -> Result<Outcome> {
     let profile = target(request, &input.instance_profile_name, Conditions::default()).await?;
+
     let found = request.find(Kind::Role, &input.role_name);
     let known = found.as_ref().ok().copied();
     let arn = known.map(Entity::arn);
     let arn = arn.unwrap_or_else(|| Kind::Role.arn(request.account(), "/", &input.role_name));
     let passed = Conditions { service: Some("ec2.amazonaws.com"), ..Conditions::default() };
     request.authorize_action("PassRole", &arn, passed.on(known))?;
+
     let role = found?;
     linked_roles::protect(role, request.call.operation)?;
+
     let roles = usize::from(profile.role_in(&request.directory).is_some());
     check_quota("InstanceSessionsPerInstanceProfile", roles + 1, 1)?;
     Ok(store(InstanceProfile { role: Some(role.unique_id.clone()), ..profile }))

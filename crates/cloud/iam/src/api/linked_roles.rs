@@ -1,5 +1,6 @@
-//! Service-linked roles. No service assumes one here, and they have no permissions. They exist so
-//! that key policies and grants that were written for AWS can name them.
+//! The IAM operations on service-linked roles. In an installation, no service assumes such a role,
+//! and the roles have no permissions. They exist so that key policies and grants written for AWS
+//! can name them.
 
 use casemate_aws_wire::{Code, Error, Result, Text, input};
 use serde_json::json;
@@ -9,7 +10,8 @@ use super::input::{NoMembers, check_name, check_quota};
 use super::request::{Conditions, Outcome, Request, not_found};
 use crate::records::{Entity, Kind};
 
-/// Service principals without `.amazonaws.com`, and their roles without `AWSServiceRoleFor`.
+/// The services that can have a linked role. Each pair is the service principal without
+/// `.amazonaws.com`, and the role's name without `AWSServiceRoleFor`.
 const ROLES: &[(&str, &str)] = &[
     ("acm", "CertificateManager"),
     ("autoscaling", "AutoScaling"),
@@ -60,7 +62,8 @@ fn invalid(message: String) -> Error {
     Error::new(Code::InvalidInput, message)
 }
 
-/// Refuses a write that only the role's service may make at AWS.
+/// Fails if `entity` is a service-linked role and `operation` is a change that AWS allows only to
+/// the role's service.
 pub(super) fn protect(entity: &Entity, operation: &str) -> Result<()> {
     if entity.linked_service.is_none() || PERMITTED.contains(&operation) {
         return Ok(());
@@ -93,6 +96,7 @@ pub(super) fn create(request: &Request<'_>, input: Create) -> Result<Outcome> {
     let service = &input.a_w_s_service_name;
     let name = role_name(service, input.custom_suffix.as_deref())?;
     check_name("roleName", &name, 1..=64)?;
+
     let path = format!("/aws-service-role/{service}/");
     let statement = json!({ "Effect": "Allow", "Principal": { "Service": service }, "Action": "sts:AssumeRole" });
     let role = Entity {
@@ -104,6 +108,7 @@ pub(super) fn create(request: &Request<'_>, input: Create) -> Result<Outcome> {
         linked_service: Some(service.clone()),
         ..Entity::new(Kind::Role, request.account(), &path, &name)
     };
+
     request
         .authorize(&role.arn(), Conditions { service: Some(service), ..Conditions::default() })?;
     if request.find(Kind::Role, &name).is_ok() {
@@ -115,7 +120,8 @@ pub(super) fn create(request: &Request<'_>, input: Create) -> Result<Outcome> {
     Ok(store_and_describe(request, role))
 }
 
-/// The role is deleted at once. The task's id ends in its unique id, so no task is stored.
+/// Deletes the role at once, although AWS's API describes an asynchronous task. The returned task
+/// id ends in the role's unique id, so `deletion_status` can answer without a stored task.
 pub(super) fn delete(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     let role = request.target(Kind::Role)?;
     let Entity { name, path, unique_id, linked_service, .. } = &role;
@@ -131,6 +137,7 @@ pub(super) fn deletion_status(request: &Request<'_>, input: Task) -> Result<Outc
     let parts = task.strip_prefix("task/aws-service-role/").and_then(|it| it.rsplit_once('/'));
     let (role, unique_id) =
         parts.ok_or_else(|| invalid(format!("Invalid deletion task id {task}.")))?;
+
     let arn = Kind::Role.arn(request.account(), "/aws-service-role/", role);
     request.authorize(&arn, Conditions::default())?;
     if !unique_id.starts_with("AROA") || request.directory.by_unique_id(unique_id).is_some() {

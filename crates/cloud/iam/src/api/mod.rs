@@ -1,5 +1,8 @@
-//! The IAM API's table of operations. A handler that changes an entity is a function over the
-//! account's directory, whose outcome this module stores.
+//! The IAM API: the table of operations, and the code that runs their handlers.
+//!
+//! A handler takes a `Request`, which holds the call and the directory (the cached entities) of the
+//! caller's account. Most handlers that change something do not write to the database themselves.
+//! They return an `Outcome` that describes the change, and `Iam::perform` stores it.
 
 mod absent;
 mod access_keys;
@@ -36,7 +39,9 @@ use crate::{Call, CallerKind, Effect, Iam, Operation, Reply, Service, ServiceInf
 type Pending<'a> = Pin<Box<dyn Future<Output = Result<Outcome>> + Send + 'a>>;
 type Handler = for<'a> fn(&'a Request<'a>) -> Pending<'a>;
 
-/// A handler gets the request, the kind of entity if its row names one, and its typed input.
+/// Builds the table of operations. Each row gives the operation's name, its effect and its handler.
+/// The handler is called with the request, the kind of entity if the row names one, and the decoded
+/// input.
 macro_rules! operations {
     ($($name:ident $effect:ident $module:ident::$handler:ident($($kind:ident)?) $(.$wait:tt)?;)*) => {
         const OPERATIONS: &[Operation<Handler>] = &[$(Operation {
@@ -184,8 +189,11 @@ impl Service for Iam {
 }
 
 impl Iam {
+    /// Runs an operation. A handler that returns a change runs twice: first without a lock, and
+    /// then again under the account's lock against the latest directory. Only the second outcome is
+    /// stored.
     async fn perform(&self, call: &Call<'_>, operation: &Operation<Handler>) -> Result<Value> {
-        // Reads and refused calls end here, without the write lock.
+        // Reads and refused calls end after this first run, so they never take the write lock.
         let request = Request::new(self, call, operation.effect).await?;
         let reads = match (operation.handler)(&request).await? {
             Outcome::Done(result) => return Ok(result),
@@ -197,7 +205,7 @@ impl Iam {
         let result = match (operation.handler)(&request).await? {
             Outcome::Done(result) => result,
             Outcome::Store(entity, result) => {
-                request.check_room(&entity)?;
+                request.check_directory_size(&entity)?;
                 transaction.put(&entity).await?;
                 result
             }
@@ -219,6 +227,7 @@ impl Iam {
                 json!({})
             }
         };
+
         request.commit(transaction, result).await
     }
 }

@@ -1,5 +1,5 @@
-//! The constraints of AWS's model on the parameters that name an entity, a path or a page. They
-//! are the same in every operation.
+//! Validates the parameters that name an entity, a path or a page. AWS's API model gives them the
+//! same constraints in every operation, so they are checked in one place.
 
 use casemate_aws_wire::{Arn, Error, Params, Result, validate};
 
@@ -7,7 +7,7 @@ use super::input::check_name;
 
 const PATH_BYTES: usize = 512;
 
-/// Checks those of the parameters that a request has.
+/// Checks each such parameter that is present in the request.
 pub(super) fn check_parameters(params: &Params) -> Result<()> {
     for (name, value) in params.iter() {
         let member = || name[..1].to_ascii_lowercase() + &name[1..];
@@ -56,7 +56,8 @@ fn check_path(member: &str, path: &str) -> Result<()> {
     validate::require(member, is_prefix(path) && path.ends_with('/'), rule)
 }
 
-/// A managed policy's path has only the characters of a name.
+/// Checks the path of a managed policy, which may contain only slashes and the characters allowed
+/// in names.
 pub(super) fn check_policy_path(member: &str, path: &str) -> Result<()> {
     let is_plain = check_name(member, &path.replace('/', "_"), 1..=PATH_BYTES).is_ok();
     validate::pattern(member, is_plain, r"((/[A-Za-z0-9\.,\+@=_-]+)*)/")

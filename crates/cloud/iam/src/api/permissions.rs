@@ -1,4 +1,5 @@
-//! An identity's inline policies, attached policies and permissions boundary.
+//! The IAM operations on the inline policies, attached policies and permissions boundary of a user,
+//! group or role.
 
 use casemate_aws_wire::{Error, Result, Text, input};
 use casemate_database::Record as _;
@@ -30,6 +31,7 @@ pub(super) fn put_inline(request: &Request<'_>, kind: Kind, input: Put) -> Resul
         request.call.note_replaced_policy(old, &document);
     }
     entity.inline.insert(policy_name.0, document);
+
     let size = entity.inline.values().map(|document| document_size(document)).sum();
     check_quota("PolicySize", size, INLINE_SIZE)?;
     check_quota("PolicyBytes", entity.inline.values().map(String::len).sum(), INLINE_SIZE * 8)?;
@@ -41,7 +43,8 @@ fn missing_inline(kind: Kind, name: &str) -> Error {
 }
 
 pub(super) fn get_inline(request: &Request<'_>, kind: Kind, input: Named) -> Result<Outcome> {
-    let (entity, name) = (request.target(kind)?, &input.policy_name.0);
+    let entity = request.target(kind)?;
+    let name = &input.policy_name.0;
     let document = entity.inline.get(name).ok_or_else(|| missing_inline(kind, name))?;
     Ok(Outcome::Done(json!({
         format!("{}Name", entity.kind.noun()): entity.name,
@@ -51,7 +54,8 @@ pub(super) fn get_inline(request: &Request<'_>, kind: Kind, input: Named) -> Res
 }
 
 pub(super) fn delete_inline(request: &Request<'_>, kind: Kind, input: Named) -> Result<Outcome> {
-    let (mut entity, name) = (request.target(kind)?, &input.policy_name.0);
+    let mut entity = request.target(kind)?;
+    let name = &input.policy_name.0;
     entity.inline.remove(name).ok_or_else(|| missing_inline(kind, name))?;
     Ok(Outcome::store(entity))
 }
@@ -74,7 +78,8 @@ pub(super) fn attach(request: &Request<'_>, kind: Kind, input: Managed) -> Resul
 }
 
 pub(super) fn detach(request: &Request<'_>, kind: Kind, input: Managed) -> Result<Outcome> {
-    let (mut entity, arn) = (holder(request, kind, &input)?, &input.policy_arn);
+    let mut entity = holder(request, kind, &input)?;
+    let arn = &input.policy_arn;
     entity
         .attached
         .take(arn)
@@ -92,7 +97,8 @@ pub(super) fn list_attached(request: &Request<'_>, kind: Kind, input: List) -> R
     request.page("AttachedPolicies", items)
 }
 
-/// The users, groups and roles that have a managed policy, or have it as their boundary.
+/// `ListEntitiesForPolicy`: lists the users, groups and roles that have a managed policy attached,
+/// or have it as their boundary.
 pub(super) fn list_holders(request: &Request<'_>, input: Holders) -> Result<Outcome> {
     let Holders { path_prefix, entity_filter, policy_usage_filter: usage } = input;
     let arn = request.target(Kind::Policy)?.arn();
@@ -104,6 +110,7 @@ pub(super) fn list_holders(request: &Request<'_>, input: Holders) -> Result<Outc
             && entity_filter.is_none_or(|holder| holder.name() == entity.kind.noun())
     });
     let (holders, marker) = request.page_request()?.select(holders, |entity| entity.id());
+
     let mut result = json!({ "IsTruncated": marker.is_some(), "Marker": marker });
     for noun in ["User", "Group", "Role"] {
         let entry = |it: &&Entity| json!({ format!("{noun}Name"): it.name, format!("{noun}Id"): it.unique_id });

@@ -1,4 +1,4 @@
-//! The operations on an account's OIDC providers.
+//! The IAM operations on an account's OpenID Connect (OIDC) providers.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +57,8 @@ fn thumbprints(list: Option<Vec<String>>) -> Result<Vec<String>> {
     Ok(list)
 }
 
-/// Authorizes the operation on the provider that was `found` for `arn`.
+/// Authorizes the operation on the provider `arn`, and then returns the provider that the lookup
+/// has `found`, or fails if there is none.
 fn authorized(
     request: &Request<'_>,
     arn: &str,
@@ -78,6 +79,7 @@ async fn target(request: &Request<'_>, arn: &str, conditions: Conditions<'_>) ->
         .and_then(|arn| Some((arn.account, arn.resource.strip_prefix("oidc-provider/")?)));
     let (account, name) =
         parts.ok_or_else(|| invalid("This is not the ARN of an OIDC provider."))?;
+
     let mut found = None;
     if account == request.account() && !name.contains(char::is_control) {
         found = request.iam.database.get(&Provider::key(&AccountId::new(account), name)).await?;
@@ -85,15 +87,17 @@ async fn target(request: &Request<'_>, arn: &str, conditions: Conditions<'_>) ->
     authorized(request, arn, found, conditions)
 }
 
-/// `edit` returns the provider as it should be stored, or `None` to delete it.
+/// Authorizes and commits a change to the provider `arn`. `edit` returns the provider as it should
+/// be stored, or `None` to delete it.
 async fn change(
     request: &Request<'_>,
     arn: &str,
     conditions: Conditions<'_>,
     edit: impl FnOnce(Provider) -> Result<Option<Provider>>,
 ) -> Result<Outcome> {
-    // Refused calls end here, without the write lock.
+    // Authorize once before taking the write lock, so that a refused call never takes it.
     let id = target(request, arn, conditions).await?.id();
+
     let mut transaction = request.begin(Reads::default().record::<Provider>(&id)).await?;
     match edit(authorized(request, arn, transaction.get(&id).await?, conditions)?)? {
         Some(provider) => transaction.put(&provider).await?,
@@ -102,7 +106,8 @@ async fn change(
     request.commit(transaction, json!({})).await.map(Outcome::Done)
 }
 
-/// An account has at most one provider for each issuer, so it needs no quota.
+/// Creates a provider. Providers need no quota, because an account can have only one for each
+/// issuer that the operator has permitted.
 pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outcome> {
     let url = &*input.url;
     let name = url.strip_prefix("https://");
@@ -114,8 +119,10 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
         tags: requested_tags(input.tags)?,
         created: UnixMillis::now(),
     };
+
     let arn = provider.arn();
     request.authorize_creation("TagOpenIDConnectProvider", &arn, &provider.tags, None)?;
+
     let unsupported = ["ContextProvider", "IdentityCenterInstanceArn"];
     if request.params.iter().any(|(name, _)| unsupported.iter().any(|it| name.starts_with(it))) {
         return Err(invalid("IAM Identity Center is not supported."));
@@ -125,9 +132,11 @@ pub(super) async fn create(request: &Request<'_>, input: Create) -> Result<Outco
             "The issuer {url} is not permitted. The operator can add it to oidc_issuers."
         )));
     }
+
     for id in input.client_i_d_list.unwrap_or_default() {
         insert_client_id(&mut provider, id.0)?;
     }
+
     let mut transaction = request.begin(Reads::default().record::<Provider>(provider.id())).await?;
     if transaction.get::<Provider>(&provider.id()).await?.is_some() {
         let message = format!("Provider with url {url} already exists.");

@@ -1,4 +1,6 @@
-//! An IAM call together with the entities of the caller's account.
+//! [`Request`] is what every IAM handler works with: the call, its parameters and the entities of
+//! the caller's account. Its methods find and authorize the target entity, and split lists into
+//! pages.
 
 use std::sync::Arc;
 
@@ -18,18 +20,21 @@ use crate::records::{Entity, Kind};
 use crate::uses::LastUse;
 use crate::{Call, CallerKind, Effect, Iam, Quota, builtin};
 
-/// The parameters that name an entity or a page, which are read here for all operations alike.
+/// The parameters that name an entity or a page. `Request` reads them for every operation, so the
+/// handlers' input types can leave them out.
 const COMMON: [&str; 6] = ["GroupName", "Marker", "MaxItems", "PolicyArn", "RoleName", "UserName"];
 
+/// What a handler returns: a finished response, or a change for `Iam::perform` to store. A `Value`
+/// is the response to send.
 pub(super) enum Outcome {
     /// The result of a read, or of a write that the handler has committed.
     Done(Value),
     Store(Entity, Value),
-    /// Stores an entity in place of the record with this id.
+    /// Stores a renamed entity in place of the record with the given id.
     Move(String, Entity),
     Delete(Entity, Value),
     StoreProfile(InstanceProfile, Value),
-    /// By its record id.
+    /// Deletes the instance profile with this record id.
     DeleteProfile(String),
 }
 
@@ -38,7 +43,8 @@ impl Outcome {
         Self::Store(entity, json!({}))
     }
 
-    /// The records that it writes.
+    /// Returns the records that the change writes, so that the transaction can read them in its
+    /// first round trip.
     pub(super) fn records(&self) -> Reads {
         let reads = Reads::default();
         match self {
@@ -80,7 +86,7 @@ pub(super) struct Conditions<'a> {
 }
 
 impl<'a> Conditions<'a> {
-    /// Adds those that describe the entity.
+    /// Adds the condition values that describe `entity`: its tags and its boundary.
     pub(super) fn on(self, entity: Option<&'a Entity>) -> Self {
         let boundary = self.boundary.or_else(|| entity?.boundary.as_deref());
         Self { resource_tags: entity.map(|entity| &entity.tags), boundary, ..self }
@@ -127,13 +133,17 @@ impl<'a> Request<'a> {
         self.call.caller.quota(Quota::EntitiesPerKind, ENTITIES_PER_KIND)
     }
 
-    /// An account whose entities exceed a front end's memory could no longer call, so they stop
-    /// growing before that. The rest is for revocations.
-    pub(super) fn check_room(&self, entity: &Entity) -> Result<()> {
+    /// Fails if storing `entity` would grow a directory that is already too large.
+    ///
+    /// An account whose directory does not fit in a front end's cache can no longer make calls. So
+    /// ordinary writes stop at three quarters of the cache's limit. The remaining room is kept for
+    /// revocations, such as adding a Deny.
+    pub(super) fn check_directory_size(&self, entity: &Entity) -> Result<()> {
         let sixteenths = if self.call.is_revocation() { 15 } else { 12 };
         let bytes_max = self.iam.database.on_use().limit() / 16 * sixteenths;
         let grows = || self.directory.get(&entity.id()).map_or(0, heap_bytes) < heap_bytes(entity);
         let is_full = self.directory.footprint() > bytes_max;
+
         if is_full && !self.call.operation.starts_with("Attach") && grows() {
             let message = format!(
                 "The account's users, groups, roles and policies take more than the {} KiB that \
@@ -145,7 +155,8 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Decodes and checks the operation's own members. The event gets no other parameter.
+    /// Decodes and checks the operation's input. Only the parameters of `T` and the common ones are
+    /// recorded in the event.
     pub(super) fn input<T: Member + Serialize>(&self) -> Result<T> {
         let input = self.call.read_query(&self.params, &COMMON)?;
         names::check_parameters(&self.params).map(|()| input)
@@ -155,7 +166,7 @@ impl<'a> Request<'a> {
         self.call.begin(&self.iam.database, self.account(), reads).await
     }
 
-    /// Commits a change together with its event, which has `result` without its secrets.
+    /// Commits a change together with its event. The event records `result` without any secrets.
     pub(super) async fn commit(&self, transaction: Transaction, result: Value) -> Result<Value> {
         self.call.record_result(&result);
         self.call.commit(transaction).await.map(|()| result)
@@ -179,9 +190,11 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The parameter that names a user, group, role or policy.
+    /// Returns the request's parameter that names an entity of this kind, such as `UserName` or
+    /// `PolicyArn`.
     pub(super) fn name(&self, kind: Kind) -> Result<&str> {
-        let (noun, suffix) = (kind.noun(), if kind == Kind::Policy { "Arn" } else { "Name" });
+        let noun = kind.noun();
+        let suffix = if kind == Kind::Policy { "Arn" } else { "Name" };
         let value = self.params.get(&format!("{noun}{suffix}"));
         validate::present(format!("{}{suffix}", noun.to_ascii_lowercase()), value)
     }
@@ -195,7 +208,8 @@ impl<'a> Request<'a> {
         self.named_target(kind, self.name(kind)?, conditions)
     }
 
-    /// Like `target`, for operations whose user defaults to the caller. `None` is the root user.
+    /// Like `target`, for operations in which `UserName` defaults to the caller. Returns `None` if
+    /// the caller is the root user and names no user.
     pub(super) fn user_or_caller(&self) -> Result<Option<Entity>> {
         let caller = self.call.caller;
         match self.params.get("UserName").or(caller.user_name.as_deref()) {
@@ -215,11 +229,14 @@ impl<'a> Request<'a> {
             Err(_) => kind.arn(self.account(), "/", name),
         };
         self.authorize(&arn, conditions.on(found.as_ref().ok().copied()))?;
-        // AWS's wording differs from that for a policy which is to be attached.
+
+        // AWS words this error differently from the one that `find` returns for a policy to be
+        // attached.
         let entity = found.map_err(|error| match kind {
             Kind::Policy => not_found(format!("Policy {name} was not found.")),
             _ => error,
         })?;
+
         if self.effect == Effect::Write && entity.account == builtin::ACCOUNT {
             return Err(Error::access_denied("A built-in policy cannot be changed."));
         }
@@ -248,7 +265,8 @@ impl<'a> Request<'a> {
     ) -> Result<()> {
         let conditions = Conditions { added_tags: Some(tags), boundary, ..Conditions::default() };
         self.authorize(arn, Conditions { resource_tags: Some(tags), ..conditions })?;
-        // The permission to tag a new resource cannot rest on the tags that it is about to get.
+        // Authorize the tagging without `aws:ResourceTag`. The permission to tag a new resource
+        // must not depend on the tags that the request is about to give it.
         if tags.is_empty() { Ok(()) } else { self.authorize_action(tagging, arn, conditions) }
     }
 
@@ -258,7 +276,8 @@ impl<'a> Request<'a> {
         arn: &str,
         conditions: Conditions<'_>,
     ) -> Result<()> {
-        let (action, context) = (format!("iam:{action}"), |key: &str| conditions.values(key));
+        let action = format!("iam:{action}");
+        let context = |key: &str| conditions.values(key);
         self.call.authorize(&Access { context: &context, ..Access::new(&action, arn) })
     }
 
@@ -267,7 +286,8 @@ impl<'a> Request<'a> {
         PageRequest::new(self.params.get("Marker"), limit, 1000)
     }
 
-    /// One page of entities, given in the order of their record ids, as the list `member`.
+    /// Returns a response with the requested page of `entities` in the list named `member`. The
+    /// entities must be in the order of their record ids.
     pub(super) fn entity_page<'e>(
         &self,
         member: &str,
@@ -278,13 +298,15 @@ impl<'a> Request<'a> {
         Ok(page_of(member, items, marker))
     }
 
-    /// The entities of the requested page, which is shorter if they are large, and its marker.
+    /// Selects the requested page of `entities`, and returns it with the marker for the next page.
+    /// The page is cut short if the sizes of its entities add up to more than `PAGE_BYTES`.
     pub(super) fn select<'e, R: Record>(
         &self,
         entities: impl Iterator<Item = &'e R>,
         size: impl Fn(&R) -> usize,
     ) -> Result<(Vec<&'e R>, Option<String>)> {
-        let (mut page, mut bytes) = (self.page_request()?, 0);
+        let mut page = self.page_request()?;
+        let mut bytes = 0;
         let later = entities.skip_while(|entity| entity.id() <= page.after);
         let entities = Vec::from_iter(later.take(page.limit + 1));
         let fitting = entities.iter().take_while(|entity| {
@@ -295,7 +317,8 @@ impl<'a> Request<'a> {
         Ok(page.select(entities, |entity| entity.id()))
     }
 
-    /// One page of `(sort key, item)` pairs as the list `member`.
+    /// Returns a response with the requested page of `items` in the list named `member`. Each item
+    /// comes with its sort key.
     pub(super) fn page(
         &self,
         member: &str,

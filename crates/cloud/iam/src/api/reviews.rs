@@ -1,4 +1,5 @@
-//! What an access review reads: the credential report, and every entity with its policies.
+//! The IAM operations that auditors use to review an account: the credential report and
+//! `GetAccountAuthorizationDetails`.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -26,7 +27,7 @@ input! {
     struct Details { filter: Option<Vec<EntityType>> }
 }
 
-/// A line of the credential report.
+/// A user or the root user, who gets one line in the credential report.
 struct Holder {
     id: String,
     name: String,
@@ -38,7 +39,8 @@ fn report_time(millis: UnixMillis) -> String {
     Timestamp(millis).iso8601().replace('Z', "+00:00")
 }
 
-/// Names can have commas and paths can have quotes, but neither has line breaks.
+/// Quotes a CSV field if necessary. Names can contain commas and paths can contain quotes, but
+/// neither can contain a line break.
 fn quoted(name: &str) -> String {
     if name.contains([',', '"']) {
         format!("\"{}\"", name.replace('"', "\"\""))
@@ -56,7 +58,8 @@ fn key_columns(key: Option<&AccessKey>, uses: &HashMap<String, LastUse>) -> Stri
     format!("{},{},{used}", key.active, report_time(key.created))
 }
 
-/// The report is made when it is read, so there is nothing to prepare.
+/// `GenerateCredentialReport` has nothing to do, because `GetCredentialReport` builds the report
+/// each time.
 pub(super) fn generate_report(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     request.authorize_operation()?;
     Ok(Outcome::Done(json!({ "State": "COMPLETE" })))
@@ -64,7 +67,9 @@ pub(super) fn generate_report(request: &Request<'_>, _: NoMembers) -> Result<Out
 
 pub(super) async fn report(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     request.authorize_operation()?;
-    let (database, account) = (&request.iam.database, request.account());
+
+    let database = &request.iam.database;
+    let account = request.account();
     let mut holders = vec![Holder {
         id: account.into(),
         name: "<root_account>".into(),
@@ -77,6 +82,7 @@ pub(super) async fn report(request: &Request<'_>, _: NoMembers) -> Result<Outcom
         arn: user.arn(),
         created: user.created,
     }));
+
     let owners = Vec::from_iter(holders.iter().map(|holder| holder.id.clone()));
     let mut keys = BTreeMap::new();
     for owner in database.occupied_scopes::<AccessKey>(&owners).await? {
@@ -86,16 +92,20 @@ pub(super) async fn report(request: &Request<'_>, _: NoMembers) -> Result<Outcom
     }
     let ids = Vec::from_iter(keys.values().flatten().map(|key| key.id.clone()));
     let uses = request.iam.last_uses(&ids).await?;
+
     let mut lines = vec![HEADER.to_owned()];
     for Holder { id, name, arn, created } in holders {
         let own = keys.get(&id).map(Vec::as_slice).unwrap_or_default();
         let own = Vec::from_iter((0..KEYS_PER_USER).map(|at| key_columns(own.get(at), &uses)));
-        let (name, arn, created) = (quoted(&name), quoted(&arn), report_time(created));
+        let name = quoted(&name);
+        let arn = quoted(&arn);
+        let created = report_time(created);
         let own = own.join(",");
         lines.push(format!(
             "{name},{arn},{created},false,N/A,N/A,N/A,false,{own},false,N/A,false,N/A"
         ));
     }
+
     Ok(Outcome::Done(json!({
         "Content": BASE64_STANDARD.encode(lines.join("\n")),
         "ReportFormat": "text/csv",
@@ -113,7 +123,8 @@ fn entity_type(entity: &Entity) -> EntityType {
     }
 }
 
-/// The approximate bytes of an entity's details. Documents are URL-encoded.
+/// Estimates the bytes of an entity's details in the response. URL encoding can triple the size of
+/// a document.
 fn size(entity: &Entity) -> usize {
     let versions = entity.versions.by_id.values().map(|version| &version.document);
     let documents = entity.inline.values().chain(versions).map(|it| 200 + 3 * it.len());
@@ -128,16 +139,19 @@ fn identity_details(
 ) -> Value {
     let inline = |(name, document): (&String, &String)| json!({ "PolicyName": name, "PolicyDocument": view::document(document) });
     let attached = identity.attached.iter().filter_map(|arn| request.directory.find(arn));
+
     let mut details = view::entity(request, identity);
     details[format!("{}PolicyList", identity.kind.noun())] =
         identity.inline.iter().map(inline).collect();
     details["AttachedManagedPolicies"] = attached.map(view::attachment).collect();
     (details["Description"], details["MaxSessionDuration"]) = (Value::Null, Value::Null);
+
     if identity.kind == Kind::Group {
         details["Tags"] = Value::Null;
         return details;
     }
     details["Tags"] = identity.tags.iter().map(view::tag).collect();
+
     if identity.kind == Kind::Role {
         details["InstanceProfileList"] =
             profiles.iter().map(|it| view::instance_profile(request, it)).collect();
@@ -157,16 +171,20 @@ fn policy_details(request: &Request<'_>, policy: &Entity) -> Value {
     details
 }
 
-/// A built-in policy is listed only if the account uses it.
+/// `GetAccountAuthorizationDetails`: lists the account's entities with their policies. A built-in
+/// policy is listed only if the account uses it.
 pub(super) async fn details(request: &Request<'_>, input: Details) -> Result<Outcome> {
     request.authorize_operation()?;
-    let (directory, filter) = (&request.directory, input.filter.unwrap_or_default());
+    let directory = &request.directory;
+    let filter = input.filter.unwrap_or_default();
+
     let profiles = request.iam.instance_profiles.latest(request.account()).await?;
     let mut by_role = HashMap::<&str, Vec<&InstanceProfile>>::new();
     for profile in profiles.records() {
         by_role.entry(profile.role.as_deref().unwrap_or_default()).or_default().push(profile);
     }
     let profiles_of = |it: &Entity| by_role.get(&*it.unique_id).map_or(&[][..], Vec::as_slice);
+
     let wanted = directory.entities().filter(|entity| {
         (filter.is_empty() || filter.contains(&entity_type(entity)))
             && (entity.account != builtin::ACCOUNT
@@ -176,9 +194,11 @@ pub(super) async fn details(request: &Request<'_>, input: Details) -> Result<Out
         let profiles = profiles_of(entity).iter().map(|it| view::profile_size(request, it));
         size(entity) + profiles.sum::<usize>()
     })?;
+
     let of_kind = |kind| entities.iter().copied().filter(move |entity| entity.kind == kind);
     let roles = Vec::from_iter(of_kind(Kind::Role).map(|role| role.unique_id.clone()));
     let uses = request.iam.last_uses(&roles).await?;
+
     let mut result = json!({ "IsTruncated": marker.is_some(), "Marker": marker });
     for kind in [Kind::User, Kind::Group, Kind::Role] {
         let details =

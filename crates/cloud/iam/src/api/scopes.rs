@@ -1,10 +1,11 @@
-//! The resources on which the actions of IAM and STS are authorized.
+//! The types of resource on which each IAM and STS action is authorized. Policy warnings use them
+//! to find statements whose actions and resources can never go together.
 
 use crate::policy::{ActionScope, ResourceType};
 
 const ROLES: ResourceType = ResourceType { name: "roles", form: "arn:aws:iam::N:role/N" };
 const IAM: ResourceType = ResourceType { name: "IAM's resources", form: "arn:aws:iam::N:T" };
-/// By the word for them in an operation's name.
+/// Each resource type, with the word that stands for it in the names of operations.
 const NOUNS: [(&str, ResourceType); 6] = [
     ("User", ResourceType { name: "users", form: "arn:aws:iam::N:user/N" }),
     ("Group", ResourceType { name: "groups", form: "arn:aws:iam::N:group/N" }),
@@ -20,7 +21,8 @@ const NOUNS: [(&str, ResourceType); 6] = [
     ),
 ];
 
-/// An operation works on something that its name mentions. A list may also have no resource.
+/// Infers an operation's resource types from the nouns in its name. A `List` operation may also be
+/// authorized on `*`.
 fn resources_of(operation: &str) -> Vec<ResourceType> {
     let named = NOUNS.iter().filter(|(noun, _)| operation.contains(noun));
     let mut types = Vec::from_iter(named.map(|(_, it)| *it));
@@ -32,7 +34,7 @@ fn resources_of(operation: &str) -> Vec<ResourceType> {
     types
 }
 
-/// The actions of IAM and STS.
+/// Returns every IAM and STS action with its resource types.
 #[must_use]
 pub fn action_scopes() -> Vec<ActionScope> {
     let of_iam = super::OPERATIONS.iter().map(|row| ActionScope {

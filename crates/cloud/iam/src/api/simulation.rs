@@ -46,18 +46,21 @@ fn parse_list(documents: Option<&Vec<String>>, member: &str) -> Result<Vec<Arc<P
     (1..).zip(documents.into_iter().flatten()).map(named).collect()
 }
 
-/// The principal with its own policies and those of the request.
+/// Authorizes the simulation, and assembles the simulated principal from its stored policies and
+/// the extra policies in the request.
 fn principal(request: &Request<'_>, input: &Simulation) -> Result<Caller> {
     let arn = &*input.policy_source_arn;
     let source = request.directory.find(arn).filter(|entity| entity.kind != Kind::Policy);
     request.authorize(arn, Conditions::default().on(source))?;
     let mut caller = request.directory.simulated(source.ok_or_else(|| missing("entity", arn))?)?;
+
     let excludes = request.params.iter().any(|(name, _)| name.starts_with("PolicyExclusionList."));
     if excludes || input.caller_arn.as_ref().is_some_and(|other| other != arn) {
         let message =
             "PolicyExclusionList and a CallerArn other than PolicySourceArn are not supported.";
         return Err(Error::new(Code::InvalidInput, message));
     }
+
     caller.policies.extend(parse_list(input.policy_input_list.as_ref(), "PolicyInputList")?);
     let boundary = input.permissions_boundary_policy_input_list.as_ref();
     let boundary = parse_list(boundary, "PermissionsBoundaryPolicyInputList")?;
@@ -65,7 +68,9 @@ fn principal(request: &Request<'_>, input: &Simulation) -> Result<Caller> {
     Ok(caller)
 }
 
-/// The identity policies that decide as all policies together do.
+/// Finds the `MatchedStatements` of a result. Each identity policy is evaluated alone, and is
+/// listed if it reaches the overall decision: an allow if `allowed`, and an explicit deny
+/// otherwise.
 fn deciding(caller: &Caller, access: &Access<'_>, budget: &Budget, allowed: bool) -> Vec<Value> {
     let access = Access { owner: None, policy: ResourcePolicy::None, ..*access };
     let mut alone = Caller { boundary: None, ..caller.clone() };
@@ -76,14 +81,17 @@ fn deciding(caller: &Caller, access: &Access<'_>, budget: &Budget, allowed: bool
             Err(denial) => !allowed && matches!(denial, Denial::ExplicitDeny { .. }),
         }
     };
+
     let source = |policy: &Arc<Policy>| {
-        // `NAME of ARN` for an inline policy, and an ARN for a managed one.
+        // An inline policy is named `NAME of ARN`, and a managed policy by its ARN. Extract the
+        // bare name from either.
         let name = policy.name().and_then(|it| it.split(' ').next()?.rsplit('/').next());
         json!({ "SourcePolicyId": name })
     };
     caller.policies.iter().filter(decides).map(source).collect()
 }
 
+/// Simulates one action on one resource, and returns its entry in `EvaluationResults`.
 fn evaluate(
     input: &Simulation,
     caller: &Caller,
@@ -93,7 +101,8 @@ fn evaluate(
     let absent = Mutex::new(BTreeSet::new());
     let entries = input.context_entries.as_deref().unwrap_or_default();
     let context = |key: &str| {
-        // A simulation has only the times that its request gives.
+        // Leave out the exact times, so that date conditions use only the times in the request's
+        // context entries.
         if matches!(key, EXACT_CURRENT_TIME | EXACT_ISSUE_TIME) {
             return Vec::new();
         }
@@ -109,6 +118,7 @@ fn evaluate(
         }
         values
     };
+
     let access = Access { context: &context, ..access };
     let decision = decide(caller, &access, budget);
     let (name, matched) = match decision {
@@ -118,6 +128,7 @@ fn evaluate(
         }
         Err(_) => ("implicitDeny", Vec::new()),
     };
+
     if !budget.spend(2000 + 64 * caller.policies.len()) {
         let message = "The simulation takes too many steps. Ask for fewer results with MaxItems.";
         return Err(Error::new(Code::InvalidInput, message));
@@ -131,15 +142,17 @@ fn evaluate(
     }))
 }
 
-/// Gives one result for each action on each resource.
+/// Returns one result for each pair of an action and a resource.
 pub(super) fn simulate(request: &Request<'_>, input: Simulation) -> Result<Outcome> {
     let caller = principal(request, &input)?;
+
     let resource_policy = input.resource_policy.as_ref();
     let resource_policy =
         resource_policy.map(|it| parse(it, PolicyKind::Resource, String::new())).transpose()?;
     let policy = resource_policy
         .as_ref()
         .map_or(ResourcePolicy::None, |it| ResourcePolicy::Optional(it, PrincipalIds::NONE));
+
     let owner =
         input.resource_owner.as_deref().map(|it| Arn::parse(it).map_or(it, |arn| arn.account));
     let owner = owner.map(AccountId::new);
@@ -150,8 +163,10 @@ pub(super) fn simulate(request: &Request<'_>, input: Simulation) -> Result<Outco
     let first = page.after.parse::<usize>().map_or(0, |last| last.saturating_add(1));
     let positions = (first..input.action_names.len() * resources.len()).take(page.limit + 1);
     let (positions, marker) = page.select(positions, |position| format!("{position:07}"));
+
     let result = |position: usize| {
-        let (action, resource) = (position / resources.len(), position % resources.len());
+        let action = position / resources.len();
+        let resource = position % resources.len();
         let access = Access::new(&input.action_names[action], resources[resource]);
         evaluate(
             &input,

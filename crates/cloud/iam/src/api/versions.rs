@@ -1,4 +1,4 @@
-//! The versions of a managed policy.
+//! The IAM operations on the versions of a managed policy.
 
 use casemate_aws_wire::{Code, Error, Result, Timestamp, UnixMillis, input};
 use serde_json::{Value, json};
@@ -15,13 +15,15 @@ input! {
     struct Named { version_id: String }
 }
 
-/// Returns the id of the new version.
+/// Validates `document` and adds it to `policy` as a new version. Returns the version's id.
 pub(super) fn add(policy: &mut Entity, document: &str) -> Result<String> {
     check_quota("VersionsPerPolicy", policy.versions.by_id.len() + 1, VERSIONS_PER_POLICY)?;
     let document = check_document(document, PolicyKind::Identity, POLICY_SIZE)?;
     let parsed = Policy::parse(&document, PolicyKind::Identity).map_err(Error::internal)?;
-    // AWS refuses every managed policy of the old version. Earlier releases took them, so those
-    // that mean the same in both versions stay valid.
+
+    // AWS refuses every managed policy whose `Version` is older than 2012-10-17. Earlier releases
+    // of Casemate accepted them, so one is refused only if it contains a policy variable, which the
+    // old version reads as plain text.
     if let Some(cause) = parsed.variable_warnings().next() {
         let message = format!("Policy document must be version 2012-10-17 or greater. {cause}");
         return Err(Error::new(Code::MalformedPolicyDocument, message));
@@ -43,9 +45,11 @@ pub(super) fn with_document(policy: &Entity, id: &str) -> Value {
     version
 }
 
-/// The policy and the id of one of its versions.
+/// Authorizes the operation, and returns the policy with the requested version id. Fails if the
+/// policy has no such version.
 fn target(request: &Request<'_>, input: Named) -> Result<(Entity, String)> {
-    let (policy, id) = (request.target(Kind::Policy)?, input.version_id);
+    let policy = request.target(Kind::Policy)?;
+    let id = input.version_id;
     if !policy.versions.by_id.contains_key(&id) {
         let arn = policy.arn();
         return Err(not_found(format!(
@@ -82,7 +86,7 @@ pub(super) fn delete(request: &Request<'_>, input: Named) -> Result<Outcome> {
     Ok(Outcome::store(policy))
 }
 
-/// The newest version comes first.
+/// Lists a policy's versions, newest first.
 pub(super) fn list(request: &Request<'_>, _: NoMembers) -> Result<Outcome> {
     let policy = request.target(Kind::Policy)?;
     let order = |id: &str| format!("{:020}", u64::MAX - id[1..].parse::<u64>().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Entities as the API returns them.
+//! Converts entities and instance profiles to the JSON form in which the IAM API returns them.
 
 use casemate_aws_wire::{Arn, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -28,7 +28,8 @@ pub(super) fn role_use(used: Option<&LastUse>) -> Value {
     json!({ "LastUsedDate": date, "Region": used.map(|it| &it.region) })
 }
 
-/// Shows the deleted principals of the role's own account by their ids.
+/// Returns a role's trust policy, URL-encoded. As at AWS, a deleted principal appears as its unique
+/// id instead of its ARN. Only principals in the role's own account are checked.
 fn trust_policy(request: &Request<'_>, role: &Entity) -> Option<String> {
     let mut deleted = role.trusted_ids.clone();
     deleted.0.retain(|arn, id| {
@@ -54,6 +55,7 @@ pub(super) fn entity(request: &Request<'_>, entity: &Entity) -> Value {
         "AssumeRolePolicyDocument": trust_policy(request, entity),
         "MaxSessionDuration": entity.max_session_seconds,
     });
+
     if entity.kind == Kind::Policy {
         let updated = entity.versions.by_id.values().map(|version| version.created).max();
         view["DefaultVersionId"] = json!(entity.versions.default);
@@ -65,7 +67,7 @@ pub(super) fn entity(request: &Request<'_>, entity: &Entity) -> Value {
     view
 }
 
-/// The profile with its role, which has fewer members than elsewhere, and without tags.
+/// Describes a profile, without its tags. The role inside it has fewer members than in `GetRole`.
 pub(super) fn instance_profile(request: &Request<'_>, profile: &InstanceProfile) -> Value {
     let role = profile.role_in(&request.directory).map(|role| {
         json!({
@@ -87,12 +89,12 @@ pub(super) fn instance_profile(request: &Request<'_>, profile: &InstanceProfile)
     })
 }
 
-/// The approximate bytes of an instance profile's view.
+/// Estimates the bytes of an instance profile in a response.
 pub(super) fn profile_size(request: &Request<'_>, profile: &InstanceProfile) -> usize {
     600 + 2 * profile.path.len() + profile.role_in(&request.directory).map_or(0, size)
 }
 
-/// The approximate bytes of an entity's view.
+/// Estimates the bytes of an entity in a response.
 pub(super) fn size(entity: &Entity) -> usize {
     let tags = entity.tags.iter().map(|(key, value)| 100 + key.len() + value.len());
     let texts = entity.description.iter().chain([&entity.path, &entity.path]).map(String::len);

@@ -1,4 +1,13 @@
-//! Everybody who may call a resource of the caller's account, for a review of its access.
+//! Lists everybody who might have access to a resource, for an access review such as "who can use
+//! this KMS key?".
+//!
+//! The *audience* of a resource consists of *subjects*: the root user, each user and role of the
+//! resource's account, the sessions that the resource names, and other accounts. For each subject,
+//! [`Subject::foresee`] tells whether an action is always, sometimes or never allowed.
+//!
+//! - `subject` evaluates the policies for one subject.
+//! - `outsiders` builds the subjects for other accounts.
+//! - `visibility` hides the users and roles whose policies the reviewer may not read.
 
 mod outsiders;
 mod subject;
@@ -17,36 +26,43 @@ use crate::policy::{Policy, Principal, PrincipalIds};
 use crate::records::{Entity, Kind};
 use crate::{Call, Caller};
 
-/// How a subject is found. It is assembled only when its turn comes, because that parses its policies.
+/// What is needed to build a subject later. Building one parses its policies, so that is put off
+/// until the review reaches the subject.
 enum Source {
     Root,
-    /// By its unique id.
+    /// A user or role, by its unique id.
     Identity(String),
-    /// A session or a federated user that the resource names, with the unique id that it is bound to.
+    /// A role session or federated user that the resource names. Holds the unique id of the role
+    /// that the name is bound to, if there is one.
     Session(Option<String>),
     Outsider(Box<Subject>),
 }
 
-/// The subjects of one resource, by their names.
+/// The subjects who might have access to one resource of the caller's account, in the order of
+/// their names.
 pub struct Audience<'a> {
     viewer: Viewer<'a>,
     directory: Arc<Directory>,
     sources: BTreeMap<String, Source>,
-    /// The ARNs by which the resource names users and roles, by their unique ids.
+    /// For each user or role that the resource names, its unique id and the ARN under which the
+    /// resource names it.
     named: BTreeMap<String, String>,
 }
 
-/// A principal that a resource's policy or grant names, and the id that it is bound to.
+/// A principal that a resource's policy or grant names, with the unique ids that the policy or
+/// grant is bound to.
 pub type Named<'a> = (Principal, &'a PrincipalIds);
 
 impl<'a> Audience<'a> {
-    /// `grantees` are the principals that the resource names besides those of its `policy`.
+    /// Collects the audience of a resource with this `policy`. `grantees` are the further
+    /// principals that the resource names, as in KMS grants.
     pub async fn of(
         call: &'a Call<'a>,
         (policy, ids): (&Policy, &PrincipalIds),
         grantees: &[Named<'_>],
     ) -> Result<Self> {
-        let (account, directories) = (&call.caller.account, &call.caller.basis.directories);
+        let account = &call.caller.account;
+        let directories = &call.caller.basis.directories;
         let directories =
             directories.upgrade().ok_or_else(|| Error::unavailable("The service is stopping."))?;
         let directory = directories.latest(account).await?;
@@ -72,13 +88,14 @@ impl<'a> Audience<'a> {
         }
 
         for outsider in outsiders::of(account, policy, &all) {
-            // The tilde sorts them last.
+            // The tilde sorts other accounts after all ARNs.
             sources.insert(format!("~{}", outsider.name), Source::Outsider(outsider.into()));
         }
         Ok(Self { viewer: Viewer::new(call), directory, sources, named })
     }
 
-    /// Removes the first of the places that sort after `after`, and returns it with its subjects.
+    /// Returns the next entry whose sort key is greater than `after`: that key, which can serve as
+    /// a page marker, and the entry's subjects. The entry and all earlier ones are removed.
     pub fn next_after(&mut self, after: &str) -> Result<Option<(String, Vec<Subject>)>> {
         while let Some((place, source)) = self.sources.pop_first() {
             if *place > *after {
@@ -89,20 +106,21 @@ impl<'a> Audience<'a> {
         Ok(None)
     }
 
-    /// Whether all places have been taken.
+    /// Whether `next_after` has consumed all entries.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.sources.is_empty()
     }
 
-    /// Whether the caller may not read the policies of some user or role so far.
+    /// Whether any user or role so far was hidden, because the caller may not read its policies.
     #[must_use]
     pub const fn has_hidden(&self) -> bool {
         self.viewer.has_hidden()
     }
 
     fn assemble(&mut self, name: &str, source: Source) -> Result<Vec<Subject>> {
-        let (directory, account) = (Arc::clone(&self.directory), self.viewer.account());
+        let directory = Arc::clone(&self.directory);
+        let account = self.viewer.account();
         match source {
             Source::Root => Ok(Subject::with_federated(SubjectKind::Root, Caller::root(account))),
             Source::Outsider(subject) => Ok(vec![*subject]),
@@ -121,7 +139,11 @@ impl<'a> Audience<'a> {
         }
     }
 
-    /// A user with its federated users, all sessions of a role, or those with one name.
+    /// Builds the subjects for a user or role. A user gives itself and its federated users. A role
+    /// gives one subject: the sessions named `session`, or else all of its sessions.
+    ///
+    /// If the caller may not read the entity's policies, the entity appears only if the resource
+    /// names it.
     fn identity(&mut self, entity: &Entity, session: Option<&str>) -> Result<Vec<Subject>> {
         let mut caller = self.directory.simulated(entity)?;
         let is_visible = self.viewer.may_read(&caller.basis.entities());

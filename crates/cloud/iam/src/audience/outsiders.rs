@@ -1,5 +1,6 @@
-//! The other accounts that a resource may admit. Their own policies are unknown, so each counts as
-//! allowing everything.
+//! Builds the subjects of an access review for accounts other than the resource's own. The reviewer
+//! cannot see their identity policies, so each account is assumed to allow its principals
+//! everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -13,7 +14,8 @@ use crate::{Caller, CallerKind};
 
 const ACCOUNT_KEYS: [&str; 2] = ["aws:principalaccount", "kms:calleraccount"];
 const ARN_KEY: &str = "aws:principalarn";
-/// No account has this id.
+/// A placeholder id for all accounts that the resource does not mention. No real account has this
+/// id.
 const ANY_OTHER_ACCOUNT: &str = "any other account";
 
 fn allow_all() -> Vec<Arc<Policy>> {
@@ -25,17 +27,22 @@ fn allow_all() -> Vec<Arc<Policy>> {
     POLICY.clone()
 }
 
-/// The patterns of account ids in the conditions on each key that names the caller's account.
+/// Finds the patterns with which the policy's conditions test the caller's account id. Each is
+/// returned with the condition key that it tests.
 fn tested_accounts(policy: &Policy) -> Vec<(&'static str, String)> {
     let of_arn = |arn: String| arn.split(':').nth(4).unwrap_or("*").to_owned();
     let in_arns = policy.tested_values(ARN_KEY).map(|it| (ARN_KEY, of_arn(it)));
-    let alone = ACCOUNT_KEYS.iter().flat_map(|key| policy.tested_values(key).map(|it| (*key, it)));
-    // As a variable, the key can be compared with anything.
+    let alone =
+        ACCOUNT_KEYS.iter().flat_map(|key| policy.tested_values(key).map(|value| (*key, value)));
+    // A key that is used as a policy variable can be compared with anything, so it counts as the
+    // pattern `*`.
     let variables = ACCOUNT_KEYS.into_iter().chain([ARN_KEY]).filter(|it| policy.has_variable(it));
     in_arns.chain(alone).chain(variables.map(|it| (it, "*".into()))).collect()
 }
 
-/// `arn` is that of a user, role or session, and `id` the unique id that it is bound to.
+/// Builds a caller in another `account` whose identity policy allows everything. `arn` names a
+/// user, role or session, `id` is the unique id that the ARN is bound to, and `tested` comes from
+/// `tested_accounts`.
 fn candidate(
     account: &AccountId,
     arn: String,
@@ -51,7 +58,9 @@ fn candidate(
         ..Caller::root(account)
     };
 
-    // A value that names another account decides a condition, whoever calls.
+    // A tested key is open if the condition's result can differ between the callers for whom this
+    // candidate stands. A pattern that spells out a different account's id gives the same result
+    // for all of them.
     let is_open = |(key, pattern): &&(&str, String)| match validate::is_account(pattern) {
         true => *key == ARN_KEY && *pattern == **account,
         false => *key == ARN_KEY || **account == *ANY_OTHER_ACCOUNT,
@@ -62,7 +71,8 @@ fn candidate(
     Candidate { caller, open }
 }
 
-/// One subject for each account that the resource mentions, and one for all others.
+/// Returns one subject for each other account that the resource mentions, and one subject for all
+/// remaining accounts.
 pub(super) fn of(own: &AccountId, policy: &Policy, named: &[Named<'_>]) -> Vec<Subject> {
     let tested = tested_accounts(policy);
     let mentioned = tested.iter().map(|(_, it)| it.as_str()).filter(|it| validate::is_account(it));

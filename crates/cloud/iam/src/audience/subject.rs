@@ -1,4 +1,8 @@
-//! One line of a review: the callers for whom it stands, and what is unknown about them.
+//! A subject is one line of an access review, such as a user, all sessions of a role, or another
+//! account.
+//!
+//! A subject is evaluated through one or more *candidates*: example callers, each with a set of
+//! *open* condition keys whose values are not known in advance.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +13,8 @@ use crate::policy::{
 };
 use crate::{Caller, CallerKind};
 
-/// Stands for the keys of all tags.
+/// The common prefix of the `aws:PrincipalTag/NAME` keys. In a set of keys, it stands for all of
+/// them.
 pub(super) const PRINCIPAL_TAG: &str = "aws:principaltag";
 /// The condition keys that are the same in all requests of a caller.
 const PRINCIPAL_KEYS: [&str; 8] = [
@@ -23,7 +28,7 @@ const PRINCIPAL_KEYS: [&str; 8] = [
     "kms:calleraccount",
 ];
 
-/// For whom a subject stands.
+/// The kind of caller that a subject represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub enum SubjectKind {
     /// The account's root user.
@@ -36,25 +41,28 @@ pub enum SubjectKind {
     Session,
     /// The federated users that a user or the root user obtains.
     Federated,
-    /// Whomever another account permits.
+    /// Any principal of one other account, as far as that account's own policies permit.
     Account,
-    /// The same, for every account that the resource does not name.
+    /// Any principal of any account that the resource does not mention.
     Public,
 }
 
+/// An example caller of a subject.
 pub(super) struct Candidate {
     pub(super) caller: Caller,
-    /// Those of the [`PRINCIPAL_KEYS`] that can have other values.
+    /// The [`PRINCIPAL_KEYS`] whose values can differ from those of `caller`.
     pub(super) open: BTreeSet<&'static str>,
 }
 
-/// Somebody who may have access.
+/// A principal, or a class of principals, that may have access to a resource.
 pub struct Subject {
-    /// Its type.
+    /// The kind of caller that the subject represents.
     pub kind: SubjectKind,
-    /// An ARN, or the id of an account. That of a federated user's issuer.
+    /// An ARN, or an account id. For the kind `Federated`, it is the ARN of the user who obtains
+    /// the sessions.
     pub name: String,
-    /// Whether its own policies are left out, so that it may have more or less access.
+    /// Set if the reviewer may not read the subject's identity policies. They are then left out of
+    /// the evaluation, so the real access may be greater or smaller.
     pub is_unread: bool,
     candidates: Vec<Candidate>,
 }
@@ -80,7 +88,8 @@ impl Candidate {
         foresee(caller, &Access { context: &context, ..*access }, possible_grant, &is_open)
     }
 
-    /// A federated user of `issuer`, whose name and tags the issuer chooses.
+    /// Builds a federated user that `issuer` has obtained. The issuer chooses the session's tags,
+    /// so those are open.
     fn federated(issuer: &Caller, name: &str) -> Self {
         let caller = Caller {
             kind: CallerKind::FederatedUser,
@@ -106,9 +115,11 @@ impl Subject {
         Self { kind, name, is_unread: false, candidates }
     }
 
-    /// A user or the root user, and then its federated users if it may obtain any.
+    /// Returns the subject for a user or the root user. If that user may call `GetFederationToken`,
+    /// a second subject for its federated users follows.
     pub(super) fn with_federated(kind: SubjectKind, caller: Caller) -> Vec<Self> {
-        let (name, own) = (caller.arn.clone(), Candidate { caller, open: BTreeSet::new() });
+        let name = caller.arn.clone();
+        let own = Candidate { caller, open: BTreeSet::new() };
         let federated = own.may_federate().then(|| {
             let mut any = Candidate::federated(&own.caller, "*");
             any.open.extend(["aws:principalarn", "aws:userid"]);
@@ -117,14 +128,17 @@ impl Subject {
         [Self::new(kind, name, vec![own])].into_iter().chain(federated).collect()
     }
 
-    /// Anybody who may obtain federated users can choose the name in this ARN.
+    /// Builds the subject for a federated user whose ARN the resource names. Anybody who may call
+    /// `GetFederationToken` can choose that name, so the subject gets the root user's permissions.
     pub(super) fn named_federated(account: &AccountId, arn: &str) -> Self {
         let name = arn.rsplit('/').next().unwrap_or_default();
         let candidate = Candidate::federated(&Caller::root(account), name);
         Self::new(SubjectKind::Session, arn.into(), vec![candidate])
     }
 
-    /// A user or role of which only the resource's own statements and grants may be shown.
+    /// Builds the subject for a user or role whose policies the reviewer may not read. Its
+    /// policies, boundary and tags are removed, so that the result reveals only the resource's own
+    /// policy and grants.
     pub(super) fn unread(kind: SubjectKind, name: String, caller: Caller) -> Self {
         let (policies, boundary, tags) = Default::default();
         let open = [PRINCIPAL_TAG, "aws:userid"].into();
@@ -132,8 +146,12 @@ impl Subject {
         Self { is_unread: true, ..Self::new(kind, name, vec![candidate]) }
     }
 
-    /// The best result among its callers. `is_fixed` says which of the resource's condition keys are
-    /// the same in all requests. `grants` gives the closest grantee for every request, and for any.
+    /// Evaluates `access` for each of the subject's candidates, and returns the most permissive
+    /// result.
+    ///
+    /// `is_fixed` says whether a condition key of the resource has the same value in all requests.
+    /// `grants` returns how closely KMS grants name a caller: first among the grants that cover
+    /// every request, and then among those that cover any request.
     pub fn foresee(
         &self,
         access: &Access<'_>,

@@ -1,4 +1,5 @@
-//! Whether the caller of a review could read the policies of a user or role through IAM's API.
+//! Decides whether the caller of an access review could read a user's or role's policies through
+//! the IAM API. A review must not reveal policies that IAM would hide from its caller.
 
 use std::collections::HashMap;
 
@@ -8,15 +9,18 @@ use crate::policy::{Access, Budget, tag_context};
 use crate::records::{Entity, Kind};
 use crate::{Call, CallerKind};
 
+/// The caller of a review, with the permissions found for it so far.
 pub(super) struct Viewer<'a> {
     call: &'a Call<'a>,
     reads_everything: bool,
-    /// For the groups and managed policies, which many share, by their unique ids.
+    /// Cached results for groups and managed policies, by unique id. Many users and roles share
+    /// them.
     shared: HashMap<String, bool>,
     has_hidden: bool,
 }
 
-/// The operations that show all that an entity adds to a decision.
+/// Returns the IAM operations that are needed to read everything that `entity` contributes to an
+/// access decision.
 fn operations(entity: &Entity) -> Vec<String> {
     let noun = entity.kind.noun();
     let mut needed = match entity.kind {
@@ -31,7 +35,8 @@ fn operations(entity: &Entity) -> Vec<String> {
 }
 
 fn permits(call: &Call<'_>, operation: &str, resource: &str, entity: Option<&Entity>) -> bool {
-    let (caller, none) = (call.caller, Tags::new());
+    let caller = call.caller;
+    let none = Tags::new();
     let context = |key: &str| match key {
         "iam:permissionsboundary" => Vec::from_iter(entity.and_then(|it| it.boundary.clone())),
         _ => {
@@ -39,6 +44,7 @@ fn permits(call: &Call<'_>, operation: &str, resource: &str, entity: Option<&Ent
             tag_context(&key, entity.map_or(&none, |it| &it.tags), &none)
         }
     };
+
     let action = format!("iam:{operation}");
     let access = Access { context: &context, ..Access::new(&action, resource) };
 
@@ -60,7 +66,8 @@ impl<'a> Viewer<'a> {
         self.has_hidden
     }
 
-    /// `entities` are a user or role with its groups and managed policies.
+    /// Whether the caller may read all of `entities`, which are a user or role with its groups and
+    /// managed policies.
     pub(super) fn may_read(&mut self, entities: &[&Entity]) -> bool {
         let may_read = self.reads_everything || entities.iter().all(|it| self.may_read_one(it));
         self.has_hidden |= !may_read;
@@ -70,7 +77,8 @@ impl<'a> Viewer<'a> {
     fn may_read_one(&mut self, entity: &Entity) -> bool {
         let call = self.call;
         let decide = || {
-            let (arn, list) = (entity.arn(), entity.kind.arn(&entity.account, &entity.path, ""));
+            let arn = entity.arn();
+            let list = entity.kind.arn(&entity.account, &entity.path, "");
             operations(entity).iter().all(|operation| match operation.as_str() {
                 "ListUsers" | "ListRoles" => permits(call, operation, &list, None),
                 _ => permits(call, operation, &arn, Some(entity)),

@@ -1,4 +1,5 @@
-//! Events that no API call causes: what the operator does, and what a service does by itself.
+//! Events that do not come from an API call: the operator's commands, and the steps that a service
+//! takes by itself.
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,14 +14,15 @@ use super::record::{Event, Identity, ResourceList, ResourceName};
 use super::shorten;
 use crate::limits::{EVENT_READ_BYTES, EVENT_RESOURCES, EVENT_TEXT_BYTES};
 
-/// A process serves one installation, so activities have one destination, as log lines do.
+/// The log in which activities are recorded. It is global, like the destination of log messages,
+/// because a process serves only one installation.
 static LOG: RwLock<Option<Arc<EventLog>>> = RwLock::new(None);
-/// The person who has started this process.
+/// The name of the person who started this process.
 static OPERATOR: OnceLock<String> = OnceLock::new();
 /// Set while [`Activity::unrecorded`] runs.
 static IS_PAUSED: AtomicBool = AtomicBool::new(false);
 
-/// Something that the operator or a service did.
+/// A builder for the event of something that the operator or a service did.
 #[derive(Clone, Default)]
 #[must_use = "an activity leaves no event until it is recorded"]
 pub struct Activity {
@@ -46,7 +48,8 @@ impl Activity {
         OPERATOR.get_or_init(|| name);
     }
 
-    /// Records nothing in this process while `work` runs, such as work on a scratch installation.
+    /// Runs `work`, during which [`Self::record`] does nothing anywhere in this process. Use it for
+    /// work on a scratch installation.
     pub fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
         let was_paused = IS_PAUSED.swap(true, Ordering::SeqCst);
         let result = work();
@@ -54,23 +57,24 @@ impl Activity {
         result
     }
 
-    /// A step that `service`, such as `kms`, takes by itself.
+    /// Starts the event for a step that `service`, such as `kms`, takes by itself.
     pub fn service(service: &'static str, name: &str) -> Self {
-        let (name, region) = (name.into(), Region::new("us-east-1"));
+        let name = name.into();
+        let region = Region::new("us-east-1");
         Self { service, name, region, request_id: ids::uuid(), ..Self::default() }
     }
 
-    /// An act of the operator. Clones share their request id.
+    /// Starts the event for a command of the operator. Clones of the result share one request id.
     pub fn operator(name: &str) -> Self {
         Self { by_operator: true, ..Self::service("casemate", name) }
     }
 
-    /// Shows the event to this tenant too.
+    /// Delivers the event to this account too, and not only to the operator.
     pub fn account(self, account: &AccountId) -> Self {
         Self { account: account.clone(), ..self }
     }
 
-    /// The region of the resources.
+    /// Sets the event's region, which is `us-east-1` by default.
     pub fn region(self, region: &Region) -> Self {
         Self { region: region.clone(), ..self }
     }
@@ -91,18 +95,21 @@ impl Activity {
         Self { error: Some(error.to_string()), ..self }
     }
 
-    /// Makes the event durable before it returns. Use it for an act outside the database, and
-    /// [`Self::commit`] for one inside.
+    /// Appends the event to the log, and syncs the log before returning. Use this for an action
+    /// outside the database. For a change in the database, use [`Self::commit`].
     pub fn record(self) {
         if IS_PAUSED.load(Ordering::SeqCst) {
             return;
         }
+
         let log = LOG.read().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(log) = log else {
             return tracing::warn!(event = self.name, "there is no event log to record this in");
         };
+
         self.with_event(|event| event.append_to(&log));
-        // The log reports its own failures, and keeps the event until it can write again.
+        // The error can be ignored: the log reports its own failures, and keeps the event until it
+        // can write again.
         drop(log.sync());
     }
 
@@ -111,7 +118,7 @@ impl Activity {
         PendingEvent::commit(transaction, &[self.pending()]).await
     }
 
-    /// The event as a record, for a transaction that has several.
+    /// Returns the event as a database record, for a transaction that commits several events.
     #[must_use]
     pub fn pending(&self) -> PendingEvent {
         self.with_event(|event| event.pending())
@@ -121,6 +128,7 @@ impl Activity {
         let details = self.details.to_string();
         let details = Some(shorten::json(&details, EVENT_READ_BYTES));
         let names = self.resources.get(..EVENT_RESOURCES).unwrap_or(&self.resources);
+
         let event = Event {
             user_identity: Identity {
                 kind: Some(if self.by_operator { "Operator" } else { "AWSService" }),

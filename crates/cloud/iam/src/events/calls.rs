@@ -1,4 +1,6 @@
-//! The events of API calls and sign-ins.
+//! Builds and records the events of API calls and console sign-ins. A write commits its event in
+//! its own transaction ([`Call::commit`]). All other calls are appended to the event log
+//! ([`CallLog`]).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,8 +24,8 @@ use crate::limits::{EVENT_CHANGE_BYTES, EVENT_FAILURE_BYTES, EVENT_READ_BYTES, E
 use crate::{Effect, Iam};
 
 const SIGN_IN: &str = "signin";
-/// A successful call's event has these parameters whole, because padding must not hide what a key
-/// was used for. KMS bounds their size.
+/// The parameters that are never shortened in the event of a successful call. Otherwise a caller
+/// could pad a request to hide what a key was used for. KMS already limits their size.
 const CONTEXTS: [&str; 3] =
     ["encryptionContext", "sourceEncryptionContext", "destinationEncryptionContext"];
 const THROTTLING: [Code; 4] = [
@@ -34,7 +36,8 @@ const THROTTLING: [Code; 4] = [
 ];
 const MFA_KEY: &str = "aws:multifactorauthpresent";
 
-/// An error, and how its event spells the code.
+/// A call's error, with the setting that chooses between the API's and CloudTrail's spelling of its
+/// code.
 type Failure<'a> = (&'a Error, ErrorCodes);
 
 fn event<'a>(
@@ -79,7 +82,7 @@ fn session_context(caller: &Caller) -> Option<SessionContext<'_>> {
     let session = caller.session.as_ref()?;
     let issuer_kind = match caller.kind {
         CallerKind::AssumedRole => Some("Role"),
-        CallerKind::FederatedUser if caller.draws_on_root() => Some("Root"),
+        CallerKind::FederatedUser if caller.has_root_permissions() => Some("Root"),
         CallerKind::FederatedUser => Some("IAMUser"),
         _ => None,
     };
@@ -102,7 +105,9 @@ fn session_context(caller: &Caller) -> Option<SessionContext<'_>> {
     })
 }
 
-/// The caller's event as the `owner` of a resource receives it.
+/// Converts the caller's event into the copy for `owner`, another account whose resource the call
+/// used. The copy leaves out the caller's credentials, other accounts' resources, and whatever the
+/// service has hidden from owners.
 fn for_owner<'a>(mut event: Event<'a>, owner: &'a str, details: &'a Details) -> Event<'a> {
     event.user_identity = Identity {
         kind: Some("AWSAccount"),
@@ -129,8 +134,8 @@ fn fitted_parameters<'a>(json: &'a str, event: &Event<'_>) -> Cow<'a, str> {
     }
 }
 
-/// Passes `store` the event of a call for the caller's account and, unless the call was denied, for
-/// each other account whose resource it used.
+/// Builds a call's events and passes each to `store`. The caller's account always gets one. Unless
+/// the call was denied, so does each other account whose resource it used.
 fn each_event(
     service: &str,
     call: &Call<'_>,
@@ -141,10 +146,11 @@ fn each_event(
     let mut event = event(service, call.operation, call.origin, error);
     let effect = details.operation.and_then(|(_, effect)| effect);
     event.read_only = effect.is_some_and(Effect::is_read_only);
+
     let parameters = details.parameters.as_deref();
     let response = details.response.as_deref().filter(|_| error.is_none());
-    let (denial, others) =
-        (details.denial.as_ref().filter(|_| error.is_some()), &details.additional);
+    let denial = details.denial.as_ref().filter(|_| error.is_some());
+    let others = &details.additional;
     let has_additions = denial.is_some() || !others.is_empty();
     let mut event = Event {
         user_identity: identity(call.caller),
@@ -156,11 +162,15 @@ fn each_event(
         recipient_account_id: &call.caller.account,
         ..event
     };
-    // A commit that failed may still have stored an event under the request's id.
+
+    // A commit that reported failure may still have stored an event with the request's id, so this
+    // event needs a new id.
     if details.commit == Commit::Attempted {
         event.event_id = ids::uuid().into();
     }
-    // The first record has the request's id, which `GetKeyLastUsage` gives a key's owner.
+
+    // The owner's copy comes first, so that its event id is the request id. `GetKeyLastUsage` gives
+    // that id to the key's owner.
     for owner in details.owners.iter().filter(|_| denial.is_none()) {
         event.shared_event_id = Some(event.request_id);
         store(&for_owner(event.clone(), owner, details));
@@ -170,7 +180,8 @@ fn each_event(
 }
 
 impl Call<'_> {
-    /// Commits the call's change together with its event. Record the result first.
+    /// Commits the call's transaction together with its event. Call [`Self::record_result`] first
+    /// if the event should include the result.
     pub async fn commit(&self, mut transaction: Transaction) -> Result<()> {
         debug_assert!(self.details().locked.is_some(), "a write must start with `Call::begin`");
         let written = transaction.written_bytes();
@@ -184,7 +195,8 @@ impl Call<'_> {
             each_event(service, self, &details, None, |event| events.push(event.pending()));
             details.event_bytes = events.iter().map(PendingEvent::bytes).sum();
             details.commit = Commit::Attempted;
-            // The commit waits for the same outcome.
+            // The commit below also waits for the shared transaction, so the gateway need not wait
+            // again.
             details.basis = None;
         }
 
@@ -194,7 +206,8 @@ impl Call<'_> {
     }
 }
 
-/// A throttled call does not count, nor does a refused web identity, which anyone can present.
+/// Whether a failed call counts toward the account's usage. A throttled call does not. Neither does
+/// a refused OIDC token, because anyone can present one.
 fn counts_as_usage(caller: &Caller, error: &Error) -> bool {
     !THROTTLING.contains(&error.code) && !matches!(caller.kind, CallerKind::WebIdentity)
 }
@@ -213,6 +226,7 @@ impl CallLog {
             let failure = error.map(|error| (error, self.0.error_codes()));
             each_event(service, call, &details, failure, |it| bytes += it.append_to(&self.0));
         }
+
         if service != SIGN_IN && error.is_none_or(|it| counts_as_usage(call.caller, it)) {
             self.0.requests().add(&call.caller.account, call.origin.time, bytes);
         }
@@ -226,8 +240,8 @@ impl CallLog {
         self.record(SIGN_IN, call, None);
     }
 
-    /// Records a request whose signature was rejected. If the access key is revoked or has expired,
-    /// its account receives the event.
+    /// Records a request that failed authentication. If it used a revoked or expired access key,
+    /// the key's account receives the event.
     pub async fn record_rejection(
         &self,
         iam: &Iam,
@@ -236,9 +250,11 @@ impl CallLog {
         origin: &Origin<'_>,
         error: &Error,
     ) {
-        // An id has 20 characters. A longer text may be a secret key, configured in its place.
+        // An access key id has 20 characters. A much longer value may be a secret key that was
+        // configured as the id by mistake, so it is not recorded.
         let access_key_id = Some(signature.access_key_id()).filter(|id| id.len() < 32);
         let access_key_id = access_key_id.unwrap_or_default();
+
         let signed = Some((signature, request, body));
         let owner = KeyOwner::of_rejected(iam, access_key_id, signed, error).await;
         let event = Event {

@@ -1,4 +1,5 @@
-//! What a service adds to the event of a call.
+//! The methods with which a service adds parameters, results and resources to a call's event, and
+//! [`Details`], which collects them while the call runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::limits::EVENT_RESOURCES;
 use crate::policy::{Access, Denial};
 use crate::{Call, Effect};
 
-/// How far the call has come with committing its event.
+/// Whether the call has tried to commit its event, and whether that succeeded.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Commit {
     #[default]
@@ -23,7 +24,8 @@ pub(super) enum Commit {
     Done,
 }
 
-/// A list that allocates only for a second entry.
+/// The resources named in an event. Most events name only one, so the list allocates only when a
+/// second is added.
 #[derive(Default)]
 pub(super) struct Resources {
     only: Option<ResourceName>,
@@ -44,19 +46,24 @@ impl Resources {
     }
 }
 
+/// What has been collected about a running call, for its event and its quotas.
 #[derive(Default)]
 pub(crate) struct Details {
-    /// The service, and the effect if the service has the operation. The gateway sets it.
+    /// The service's name and the operation's effect, set by the gateway. The effect is `None` for
+    /// an unknown operation.
     pub(crate) operation: Option<(&'static str, Option<Effect>)>,
     pub(crate) denial: Option<Denial>,
-    /// The account of the call's transaction, once the caller was checked again in that.
+    /// The account that the call's transaction has locked. It is set once the caller has been
+    /// checked again in that transaction.
     pub(crate) locked: Option<AccountId>,
-    /// The end of a shared transaction whose uncommitted writes the call has seen.
+    /// Set if the call has seen uncommitted writes of other calls in a shared transaction. The
+    /// response must wait for this outcome.
     pub(crate) basis: Option<casemate_database::Outcome>,
-    /// What the call has been charged against [`crate::Quota::Bytes`].
+    /// The bytes that the call has been charged against [`crate::Quota::Bytes`].
     pub(crate) charged_bytes: usize,
-    /// The sizes of the records that it writes, and of the events that it has committed with them.
+    /// The size of the records that the call writes.
     pub(crate) record_bytes: usize,
+    /// The size of the events committed with those records.
     pub(super) event_bytes: usize,
     pub(super) commit: Commit,
     pub(super) parameters: Option<Json>,
@@ -65,7 +72,7 @@ pub(crate) struct Details {
     pub(super) resources: Resources,
     /// Other accounts whose resources the call was allowed to use.
     pub(super) owners: BTreeSet<AccountId>,
-    /// For an owner that must not see all parameters, those that it may see.
+    /// For each resource owner that must not see all parameters, the parameters that it may see.
     pub(super) visible_parameters: BTreeMap<String, Box<RawValue>>,
     pub(super) response_for_owners: Option<Box<RawValue>>,
 }
@@ -79,15 +86,16 @@ impl Details {
         self.parameters = None;
     }
 
-    /// Whether the operation changes records, and has not committed its event.
-    pub(crate) fn owes_commit(&self) -> bool {
+    /// Whether the operation is one that writes, but has not yet committed its event.
+    pub(crate) fn is_commit_missing(&self) -> bool {
         let effect = self.operation.and_then(|(_, effect)| effect);
         effect.is_some_and(|effect| effect != Effect::Read) && self.commit != Commit::Done
     }
 }
 
 impl Call<'_> {
-    /// Names a resource that the call may use in the event, which its owner then receives too.
+    /// Adds the resource of an allowed `access` to the event. If another account owns the resource,
+    /// that account receives the event too.
     pub fn record_use(&self, access: &Access<'_>) {
         self.record_resource(access.resource);
         if let Some(owner) = access.other_owner(self.caller) {
@@ -105,13 +113,14 @@ impl Call<'_> {
         }
     }
 
-    /// Sets the event's `requestParameters`. Never pass a secret, or a member that the operation
-    /// does not know, which may be one.
+    /// Sets the event's `requestParameters`. Never pass a secret. Do not pass members that the
+    /// operation does not know either, because they may hold secrets.
     pub fn record_parameters(&self, parameters: &impl Serialize) {
         self.details().parameters = json::serialize(parameters);
     }
 
-    /// Adds to `requestParameters` those members of an object that it lacks, such as defaults.
+    /// Adds the members of the object `defaults` to `requestParameters`, except those that the
+    /// request has set.
     pub fn record_defaults(&self, defaults: Value) {
         let parameters = &mut self.details().parameters;
         let given = parameters.as_deref().and_then(|it| serde_json::from_str(it).ok());
@@ -120,9 +129,11 @@ impl Call<'_> {
         *parameters = json::serialize(&members);
     }
 
-    /// Like [`Self::read`] for a Query request. The event has the parameters that `T` has and those
-    /// in `common`, each in CloudTrail's spelling and as it was sent. It has no others, because they
-    /// include the signature of a presigned URL.
+    /// Like [`Self::read`], for a request in the Query protocol.
+    ///
+    /// The event records the parameters that `T` has and those listed in `common`. Each appears
+    /// twice: in CloudTrail's spelling, and as it was sent. Other parameters are left out, because
+    /// they include the signature of a presigned URL.
     pub fn read_query<T: Member + Serialize>(&self, params: &Params, common: &[&str]) -> Result<T> {
         let input = self.input.read::<T>();
         let own = json!(input.as_ref().ok());
@@ -169,13 +180,15 @@ impl Call<'_> {
         self.details().response_for_owners = Some(to_raw_value(elements).unwrap_or_default());
     }
 
-    /// Adds a member of bounded size to the event's `additionalEventData`.
+    /// Adds a member to the event's `additionalEventData`. The value is not shortened, so the
+    /// caller must bound its size.
     pub fn record_additional(&self, name: &str, value: &str) {
         self.details().additional.insert(name.into(), value.into());
     }
 }
 
-/// Whether `input`, a serialized request, has the Query parameter with these parts.
+/// Whether `input`, a decoded request serialized as JSON, has a member for a Query parameter.
+/// `parts` is the parameter's name split at its dots.
 fn has_parameter(input: &Value, parts: &[&str]) -> bool {
     match (input, parts) {
         (_, []) => true,

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use casemate_aws_wire::{Code, Error};
 use casemate_events::ErrorCodes;
 
-/// What the code of a denied call can be, in either spelling.
+/// Every `errorCode` that a denied call can have, in both the API's and CloudTrail's spelling.
 pub const DENIAL_CODES: [&str; 4] = [
     "AccessDenied",
     "AccessDeniedException",
@@ -14,8 +14,8 @@ pub const DENIAL_CODES: [&str; 4] = [
     "Client.UnauthorizedOperation",
 ];
 
-/// The code that a client receives, and the one that CloudTrail records. IAM's and STS's errors are
-/// recorded under the names that they have in the service's model.
+/// Pairs of the code that a client receives and the code that CloudTrail records. CloudTrail
+/// records the errors of IAM and STS under their names in the service's API model.
 const RECORDED: [(Code, &str); 11] = [
     (Code::AccessDeniedException, "AccessDenied"),
     (Code::DeleteConflict, "DeleteConflictException"),
@@ -30,7 +30,7 @@ const RECORDED: [(Code, &str); 11] = [
     (Code::UnmodifiableEntity, "UnmodifiableEntityException"),
 ];
 
-/// `error` is what the client of `service` received.
+/// Returns the `errorCode` to record for an `error` that a client of `service` received.
 pub(super) fn recorded(spelling: ErrorCodes, service: &str, error: &Error) -> Cow<'static, str> {
     let code = error.code;
     match (spelling, service) {

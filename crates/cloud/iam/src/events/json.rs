@@ -1,11 +1,12 @@
-//! Writes the JSON of events. Every call has one, so this allocates nothing for a usual event.
+//! A small JSON writer for events. Every API call produces an event, so writing a typical one
+//! allocates nothing.
 
 use std::cell::Cell;
 
 use casemate_aws_wire::SmallString;
 use serde::Serialize;
 
-/// A thread keeps no larger buffer than this.
+/// The largest buffer that a thread keeps for reuse.
 const BUFFER_BYTES_MAX: usize = 16 << 10;
 
 /// One serialized JSON value.
@@ -23,7 +24,7 @@ pub(super) fn with_buffer<T>(write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     result
 }
 
-/// `None` if JSON cannot express the value.
+/// Serializes `value`. Returns `None` if JSON cannot express it.
 pub(super) fn serialize(value: &impl Serialize) -> Option<Json> {
     with_buffer(|buffer| {
         serde_json::to_writer(&mut *buffer, value).ok()?;
@@ -31,8 +32,8 @@ pub(super) fn serialize(value: &impl Serialize) -> Option<Json> {
     })
 }
 
-/// Appends the members of an object. Unlike serde, it takes serialized values without parsing them
-/// again, and does not search the names for characters to escape.
+/// Writes a JSON object member by member. Unlike serde, it accepts already serialized values
+/// without parsing them again, and does not escape member names.
 pub(super) struct Object<'a> {
     line: &'a mut Vec<u8>,
     separator: u8,
@@ -49,26 +50,27 @@ impl<'a> Object<'a> {
         self.line.extend_from_slice(b"\":");
     }
 
-    /// JSON must be able to express `value`.
+    /// Writes a member. Serialization errors are ignored, so `value` must be expressible in JSON.
     pub(super) fn member(&mut self, name: &'static str, value: &impl Serialize) {
         self.name(name);
         serde_json::to_writer(&mut *self.line, value).unwrap_or_default();
     }
 
-    /// Omits a member that has no value.
+    /// Writes a member if `value` is set, and nothing otherwise.
     pub(super) fn optional(&mut self, name: &'static str, value: Option<&impl Serialize>) {
         if let Some(value) = value {
             self.member(name, value);
         }
     }
 
-    /// Writes `null` for `None`.
+    /// Writes a member whose value is already serialized. `None` is written as `null`.
     pub(super) fn serialized(&mut self, name: &'static str, json: Option<&str>) {
         self.name(name);
         self.line.extend_from_slice(json.unwrap_or("null").as_bytes());
     }
 
-    /// The object must have a member.
+    /// Closes the object. At least one member must have been written, because the first member
+    /// writes the opening brace.
     pub(super) fn end(self) {
         self.line.push(b'}');
     }

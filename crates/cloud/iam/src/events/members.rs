@@ -1,13 +1,15 @@
-//! Spells parameters and results as CloudTrail does.
+//! Converts request parameters and results to the form in which CloudTrail records them: nested
+//! JSON whose member names start with a lower-case letter.
 
 use std::collections::BTreeMap;
 
 use casemate_aws_wire::Timestamp;
 use serde_json::{Map, Value, json};
 
-/// Members of results that no event may have.
+/// The members of results that hold credentials or tokens, and are never recorded.
 const SECRETS: [&str; 4] = ["SecretAccessKey", "SessionToken", "GrantToken", "ImportToken"];
-/// Query parameters that are numbers or Booleans. For `Name.Value`, `Name` is listed.
+/// The Query parameters that CloudTrail records as numbers or Booleans instead of strings. A
+/// parameter such as `EnableDnsSupport.Value` is listed without `.Value`.
 const NOT_TEXT: [&str; 14] = [
     "AmazonProvidedIpv6CidrBlock",
     "DryRun",
@@ -24,7 +26,8 @@ const NOT_TEXT: [&str; 14] = [
     "SetAsDefault",
     "ToPort",
 ];
-/// EC2's lists that CloudTrail names differently.
+/// EC2's list parameters that CloudTrail renames: the name in the request, and the name in the
+/// event.
 const EC2_LISTS: [(&str, &str); 14] = [
     ("Filter", "filterSet"),
     ("GroupId", "securityGroupIdSet"),
@@ -49,7 +52,8 @@ fn lower_first(name: &str) -> String {
     name
 }
 
-/// Query parameters, split at the dots in their names.
+/// A tree of Query parameters, made by splitting their names at the dots. Numeric parts are list
+/// items.
 #[derive(Default)]
 struct Node<'a> {
     text: Option<&'a str>,
@@ -73,9 +77,11 @@ impl Node<'_> {
             if node.text.is_some() || !node.members.is_empty() {
                 structure.insert(lower_first(name), node.value(is_text, ec2));
             }
+
             if node.items.is_empty() {
                 continue;
             }
+
             let item = |item: &Self| match item.text {
                 Some(text) if ec2 => json!({ lower_first(name): text }),
                 _ => item.value(is_text, ec2),
@@ -84,7 +90,8 @@ impl Node<'_> {
             let renamed = EC2_LISTS.iter().find(|(sent, _)| sent == name).map(|it| it.1.into());
             match *name {
                 _ if !ec2 => structure.insert(lower_first(name), items),
-                // The tags of a specification are a plain list.
+                // Inside a `TagSpecification`, the tags are a plain list without the `items`
+                // wrapper.
                 "Tag" if !is_root => structure.insert("tags".into(), items),
                 _ => structure.insert(
                     renamed.unwrap_or_else(|| lower_first(name)),
@@ -96,7 +103,8 @@ impl Node<'_> {
     }
 }
 
-/// Nests Query parameters. Their names must be known ones, which bounds the depth.
+/// Converts flat Query parameters to nested JSON. Pass only parameters that the operation knows,
+/// because nothing else bounds the depth of the recursion.
 pub(super) fn of_query(parameters: &[(&str, &str)], ec2: bool) -> Map<String, Value> {
     let mut root = Node::default();
     for (name, text) in parameters {
@@ -110,7 +118,8 @@ pub(super) fn of_query(parameters: &[(&str, &str)], ec2: bool) -> Map<String, Va
     root.structure(true, ec2, true)
 }
 
-/// `None` if nothing is left of the result.
+/// Converts an operation's result, and removes its secrets and null members. Returns `None` if no
+/// member is left.
 pub(super) fn of_result(result: Value) -> Option<Value> {
     Some(respell(result)).filter(|it| it.as_object().is_some_and(|members| !members.is_empty()))
 }
@@ -123,6 +132,7 @@ fn respell(value: Value) -> Value {
         let value = time.map_or_else(|| respell(value), |time| time.iso8601().into());
         (!value.is_null() && !SECRETS.contains(&&*name)).then(|| (lower_first(&name), value))
     };
+
     match value {
         Value::Array(items) => items.into_iter().map(respell).collect(),
         Value::Object(members) => members.into_iter().filter_map(member).collect(),

@@ -1,5 +1,15 @@
-//! What an event contains: a CloudTrail record of one call, or of one act of the operator or of a
-//! service. No event holds a credential, and each has a bounded size.
+//! Builds events. An event is the CloudTrail record of one API call, one command of the operator,
+//! or one step that a service takes by itself. No event contains a secret credential, and each has
+//! a bounded size.
+//!
+//! - `details` collects what a service reports during a call, and `calls` turns that into events.
+//! - `activity` builds the events that no API call causes.
+//! - `revoked` finds the account that should receive the event of a rejected access key.
+//! - `record` and `json` write an event as a line of JSON.
+//! - `members` and `error_codes` use CloudTrail's spellings, and `shorten` enforces the size
+//!   limits.
+//!
+//! The `casemate_events` crate stores the events.
 
 mod activity;
 mod calls;

@@ -1,4 +1,4 @@
-//! The members of an event.
+//! The structure of a CloudTrail event, and its serialization as one line of JSON.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -31,7 +31,7 @@ pub(super) struct Identity<'a> {
     pub(super) identity_provider: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) invoked_by: Option<String>,
-    /// Who assumed the first role of a chain, if they were named.
+    /// The source identity that was set for the role chain, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) source_identity: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -151,13 +151,13 @@ pub(super) struct Event<'a> {
     pub(super) user_agent: Cow<'a, str>,
     pub(super) error_code: Option<Cow<'a, str>>,
     pub(super) error_message: Option<Cow<'a, str>>,
-    /// Serialized JSON, as are `response_elements` and `service_event_details`.
+    /// Already serialized JSON. The same holds for `response_elements` and `service_event_details`.
     pub(super) request_parameters: Option<Cow<'a, str>>,
     pub(super) response_elements: Option<Cow<'a, str>>,
     pub(super) additional_event_data: Option<AdditionalData<'a>>,
     pub(super) request_id: &'a str,
     pub(super) event_id: Cow<'a, str>,
-    /// The same in each account's record of one call.
+    /// Links the copies of one call's event that different accounts receive.
     pub(super) shared_event_id: Option<&'a str>,
     pub(super) read_only: bool,
     pub(super) resources: ResourceList<'a>,
@@ -180,7 +180,8 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The history and the trail read lines without parsing them, and rely on the order of the members.
+    /// Appends the event's JSON to `line`. Do not reorder the members: the event history and the
+    /// trail read lines without parsing them, and rely on this order.
     fn write(&self, line: &mut Vec<u8>) {
         let mut object = Object::new(line);
         object.serialized("eventVersion", Some(r#""1.08""#));
@@ -209,12 +210,12 @@ impl<'a> Event<'a> {
         }
         let console = self.session_credential_from_console.as_ref();
         object.optional("sessionCredentialFromConsole", console);
-        // It must stay last.
+        // `recipientAccountId` must stay the last member.
         object.member("recipientAccountId", &self.recipient_account_id);
         object.end();
     }
 
-    /// Returns the event's size.
+    /// Appends the event to `log`, and returns its size in bytes.
     pub(super) fn append_to(&self, log: &EventLog) -> usize {
         json::with_buffer(|line| {
             self.write(line);
@@ -230,7 +231,8 @@ impl<'a> Event<'a> {
         })
     }
 
-    /// The event as a record for the transaction of its change.
+    /// Returns the event as a database record, to be committed together with the change that it
+    /// describes.
     pub(super) fn pending(&self) -> PendingEvent {
         PendingEvent::new(&AccountId::new(self.recipient_account_id), self.kind(), self.line())
     }
@@ -266,7 +268,8 @@ mod tests {
     #[test]
     fn every_member_has_its_place_and_a_clients_text_is_escaped() {
         let names = ["arn:aws:kms:r:1:key/\"", "arn:aws:kms:r:2:key/b"].map(ResourceName::from);
-        let (denial, others) = (Some(&Denial::TooComplex), &Map::new());
+        let denial = Some(&Denial::TooComplex);
+        let others = &Map::new();
         let event = Event {
             aws_region: "r",
             source_ip: Some([127, 0, 0, 1].into()),

@@ -1,4 +1,5 @@
-//! Whose access key a rejected request used. Deleted keys are remembered for a while.
+//! Finds the owner of the access key in a rejected request, so that the owner's account receives
+//! the event. The owners of recently deleted keys are stored for this purpose.
 
 use casemate_aws_wire::sigv4::{Signature, SigningKey};
 use casemate_aws_wire::{AccountId, Code, Error, UnixMillis};
@@ -23,7 +24,8 @@ async fn has_signed(iam: &Iam, key: &AccessKey, (signature, request, body): Sign
     })
 }
 
-/// All members are empty for a key that is not known.
+/// The owner of an access key. It is stored as a record when the key is deleted. For an unknown
+/// key, all members are empty.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct KeyOwner {
     access_key_id: String,
@@ -48,13 +50,17 @@ impl Record for KeyOwner {
 
 impl KeyOwner {
     fn of(key: &AccessKey) -> Self {
-        let (account, principal_id) = (key.account.clone(), key.principal_id().into());
+        let account = key.account.clone();
+        let principal_id = key.principal_id().into();
         Self { access_key_id: key.id.clone(), account, principal_id, deleted: None }
     }
 
-    /// The owner, unless the request failed for a reason other than its credentials. A key's id is no
-    /// secret, so a `signed` request counts only if that key signed it. A deleted key's secret is
-    /// gone, and a sign-in has no signature: for those, the id suffices.
+    /// Finds the owner of the access key in a rejected request. Returns the empty owner if the key
+    /// is unknown, or if the request failed for a reason other than its credentials.
+    ///
+    /// An access key id is not secret, so a `signed` request is attributed to the owner only if its
+    /// signature is valid. The id alone is enough in two cases where no signature can be checked: a
+    /// deleted key, whose secret is gone, and a console sign-in.
     pub(super) async fn of_rejected(
         iam: &Iam,
         access_key_id: &str,
@@ -66,6 +72,7 @@ impl KeyOwner {
         if access_key_id.is_empty() || unrelated || error.status >= 500 {
             return Self::default();
         }
+
         let found = match (iam.database.get::<AccessKey>(access_key_id).await, signed) {
             (Ok(None), _) => iam.database.get(access_key_id).await,
             (Ok(Some(key)), Some(signed)) => {
@@ -73,6 +80,7 @@ impl KeyOwner {
             }
             (live, _) => live.map(|key| key.as_ref().map(Self::of)),
         };
+
         let warn = |error: &_| tracing::warn!(%error, "cannot find the account of a rejected key");
         found.inspect_err(warn).unwrap_or_default().unwrap_or_default()
     }
@@ -89,12 +97,15 @@ impl KeyOwner {
     }
 }
 
-/// Call it in the transaction that deletes `key`, which must lock the key's account.
+/// Stores the owner of a key that is being deleted, and forgets the account's oldest deleted keys
+/// if there are too many. Call this in the transaction that deletes `key`, which must have locked
+/// the key's account.
 pub(crate) async fn remember_deleted_key(
     transaction: &mut Transaction,
     key: &AccessKey,
 ) -> Result<()> {
-    // The margin lets a hundred deletions share one reading of the list.
+    // Remove old entries in batches of this size, so that the list is read only once in that many
+    // deletions.
     const MARGIN: usize = 100;
     if transaction.count::<KeyOwner>(&key.account).await? >= DELETED_KEYS_REMEMBERED + MARGIN {
         let mut known = transaction.list::<KeyOwner>(&key.account).await?;

@@ -1,5 +1,6 @@
-//! Fits texts and parameters into an event. Each parameter gets an equal share of the space, so
-//! that a long one cannot displace the others. `…` marks what is cut.
+//! Shortens texts and JSON values to fit an event's size limits. Each parameter gets an equal share
+//! of the space, so that a long parameter cannot displace the others. `…` marks where something was
+//! cut.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -7,9 +8,9 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 const MARK: &str = "…";
-/// The mark as a JSON string.
+/// The size of `MARK` as a JSON string, with its quotes.
 const MARK_BYTES: usize = MARK.len() + 2;
-/// A list or map that is cut keeps only as many entries as can have this much each.
+/// When a list or map is shortened, it keeps only as many entries as can have this many bytes each.
 const ENTRY_BYTES: usize = 64;
 const DEPTH_MAX: usize = 6;
 
@@ -21,12 +22,16 @@ fn encoded_bytes(symbol: char) -> usize {
     }
 }
 
-/// As much of `text` as fits into a JSON string of `bytes`, which is at least [`MARK_BYTES`].
+/// Shortens `text` so that its encoding as a JSON string takes at most `bytes`. `bytes` must be at
+/// least [`MARK_BYTES`].
 pub(super) fn text(text: &str, bytes: usize) -> Cow<'_, str> {
+    // A byte takes at most six bytes when it is escaped.
     if text.len() * 6 + 2 <= bytes {
         return text.into();
     }
-    let (mut used, mut end) = (2, 0);
+
+    let mut used = 2;
+    let mut end = 0;
     for (at, symbol) in text.char_indices() {
         used += encoded_bytes(symbol);
         if used > bytes {
@@ -39,16 +44,18 @@ pub(super) fn text(text: &str, bytes: usize) -> Cow<'_, str> {
     text.into()
 }
 
-/// As much of `json` as fits into `bytes`.
+/// Shortens the serialized value `json` to at most `bytes`. The result is still valid JSON.
 pub(super) fn json(json: &str, bytes: usize) -> Cow<'_, str> {
     json_except(json, bytes, &[])
 }
 
-/// Like [`json`], but the members with these names stay whole and do not count.
+/// Like [`json`], but the top-level members named in `whole` are not shortened and do not count
+/// toward `bytes`.
 pub(super) fn json_except<'a>(json: &'a str, bytes: usize, whole: &[&str]) -> Cow<'a, str> {
     if json.len() <= bytes {
         return Cow::Borrowed(json);
     }
+
     let fitted = match serde_json::from_str(json).unwrap_or_default() {
         Value::Object(mut members) => {
             let kept: Map<_, _> = whole.iter().filter_map(|it| members.remove_entry(*it)).collect();
@@ -59,13 +66,15 @@ pub(super) fn json_except<'a>(json: &'a str, bytes: usize, whole: &[&str]) -> Co
     fitted.to_string().into()
 }
 
-/// The Query parameters `Tags.member.1.Key`, `Tags.member.2.Key` and so on have one share together.
+/// Shortens the top-level parameters to fit `bytes`. Query parameters with the same first part,
+/// such as `Tags.member.1.Key` and `Tags.member.2.Key`, get one share together.
 fn fit_parameters(members: Map<String, Value>, bytes: usize) -> Map<String, Value> {
     let mut groups = BTreeMap::<String, Map<String, Value>>::new();
     for (name, value) in members {
         let group = name.split('.').next().unwrap_or_default();
         groups.entry(group.into()).or_default().insert(name, value);
     }
+
     let groups: Vec<_> = groups.into_values().map(Value::Object).collect();
     let share = share(groups.iter().map(size).collect(), bytes);
     let fitted = groups.into_iter().filter_map(|group| match fit(group, share, 0) {
@@ -79,7 +88,7 @@ fn text_size(text: &str) -> usize {
     2 + text.chars().map(encoded_bytes).sum::<usize>()
 }
 
-/// At least the length of the encoded value.
+/// Returns an upper bound on the length of the encoded value.
 fn size(value: &Value) -> usize {
     let member = |(name, value): (&String, &Value)| text_size(name) + size(value) + 2;
     match value {
@@ -91,7 +100,8 @@ fn size(value: &Value) -> usize {
     }
 }
 
-/// The largest limit under which entries of these sizes fit into `bytes` together.
+/// Returns the largest limit per entry with which entries of these `sizes` fit into `bytes`
+/// together. Space that small entries do not need goes to the larger ones.
 fn share(mut sizes: Vec<usize>, mut bytes: usize) -> usize {
     sizes.sort_unstable();
     for (at, size) in sizes.iter().enumerate() {
@@ -104,8 +114,9 @@ fn share(mut sizes: Vec<usize>, mut bytes: usize) -> usize {
     usize::MAX
 }
 
-/// Shortens entries that have `overhead` bytes each besides their values. Those past the room are
-/// replaced with the mark.
+/// Shortens the entries of a list or map to fit `bytes`. `overhead` gives the bytes that an entry
+/// takes besides its value. Entries for which there is no room are dropped, and one `…` entry is
+/// added in their place.
 fn fit_entries(
     mut entries: Vec<(String, Value)>,
     overhead: impl Fn(&str) -> usize,
@@ -113,11 +124,12 @@ fn fit_entries(
     depth: usize,
 ) -> Vec<(String, Value)> {
     let mut room = bytes.saturating_sub(2 + overhead(MARK) + MARK_BYTES);
-    let (count, mut least) = (entries.len(), room);
+    let count = entries.len();
+    let mut least = room;
     let mut sizes = Vec::new();
     for (name, value) in &entries {
         let size = size(value);
-        // The first entry needs only room for the mark.
+        // Keep the first entry even if there is room only for `…` as its value.
         let value_bytes = size.min(if sizes.is_empty() { MARK_BYTES } else { ENTRY_BYTES });
         let Some(rest) = least.checked_sub(overhead(name) + value_bytes.max(MARK_BYTES)) else {
             break;
@@ -125,6 +137,7 @@ fn fit_entries(
         (least, room) = (rest, room - overhead(name));
         sizes.push(size);
     }
+
     entries.truncate(sizes.len());
     let mark = (sizes.len() < count).then(|| (MARK.into(), MARK.into()));
     let share = share(sizes, room);
@@ -135,7 +148,8 @@ fn fit_entries(
 fn fit(value: Value, bytes: usize, depth: usize) -> Value {
     match value {
         value if size(&value) <= bytes => value,
-        // White space goes first, because it is free in a policy and could push the rest out.
+        // Collapse white space first. It does not count toward a policy's size limit, so a caller
+        // could use it to push the policy's content out of the event.
         Value::String(whole) => {
             text(&Vec::from_iter(whole.split_whitespace()).join(" "), bytes).as_ref().into()
         }

@@ -18,7 +18,8 @@ use crate::{Call, Iam, Session};
 
 const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 
-/// The token is not here, because it was verified on the way in.
+/// The parameters of `AssumeRoleWithWebIdentity`. The token is left out, because `entry` has
+/// already verified it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Request {
@@ -44,20 +45,24 @@ fn identity<'a>(call: &Call<'a>) -> Result<&'a WebIdentity> {
     call.caller.web_identity.as_deref().ok_or_else(|| not_authorized(ACTION))
 }
 
-/// The caller may be anybody, so only the role's account learns the reason, from the event.
+/// Returns a denial that gives no reason. The caller may be anybody, so only the role's account
+/// learns the reason, from the event.
 fn not_authorized(action: &str) -> Error {
     Error::access_denied(format!("Not authorized to perform {action}"))
 }
 
-/// The role and the session that the request asks for, if the trust policy allows them.
+/// Checks the request against the role's trust policy. Returns the role and the requested session
+/// if the policy allows them.
 pub(super) fn authorize<'a>(
     call: &Call<'_>,
     request: &Request,
     directory: &'a Directory,
 ) -> Result<(&'a Entity, Session)> {
-    let (identity, arn) = (identity(call)?, &request.role_arn);
+    let identity = identity(call)?;
+    let arn = &request.role_arn;
     let mut recorded = json!({ "roleArn": arn });
     call.record_parameters(&recorded);
+
     let named_by_issuer = identity.names_role(arn)?;
     let session = identity.session(request.role_session_name.as_deref())?;
     recorded["roleSessionName"] = json!(session.name);
@@ -72,6 +77,9 @@ pub(super) fn authorize<'a>(
         });
     };
     let trust = Policy::parse(document, PolicyKind::Trust).map_err(Error::internal)?;
+
+    // Set if the policy tests a claim that the token has in several spellings with different
+    // values.
     let ambiguous = OnceLock::new();
     let context = |key: &str| match (identity.claim_of(key), key) {
         (Some(claim), _) => identity.claim_values(claim).unwrap_or_else(|| {
@@ -84,6 +92,7 @@ pub(super) fn authorize<'a>(
         (None, "sts:roleauthorizedbyidp") => vec![named_by_issuer.to_string()],
         (None, _) => session_context(key, role, &session),
     };
+
     let actions = [
         Some(ACTION),
         (!session.tags.is_empty()).then_some("sts:TagSession"),
@@ -94,10 +103,14 @@ pub(super) fn authorize<'a>(
         let access = |action| Access { policy, context: &context, ..Access::new(action, arn) };
         actions.into_iter().flatten().find(|action| call.authorize(&access(action)).is_err())
     };
+
     if let Some(action) = first_refused(&trust) {
         return Err(not_authorized(action));
     }
-    // Only a caller whom the policy would admit as it is written learns of this reason.
+
+    // A statement that trusts all customers of a shared issuer admits nobody, so evaluate the
+    // policy again without such statements. This comes second, so that only a caller whom the
+    // policy as written would admit learns the reason.
     let open = OpenTrust::find(&trust, &identity.customer_rule);
     if let Some(first) = open.first()
         && let Some(action) =
@@ -105,6 +118,7 @@ pub(super) fn authorize<'a>(
     {
         return Err(not_authorized(&format!("{action}: {}.", first.reason())));
     }
+
     if let Some(claim) = ambiguous.get() {
         return Err(Error::access_denied(format!(
             "Not authorized to perform {ACTION}: the token spells the claim {claim} in several \
@@ -122,6 +136,7 @@ pub(crate) async fn assume_role_with_web_identity(
     let directory = iam.directory(&call.caller.account).await?;
     let (role, mut session) = authorize(call, &request, &directory)?;
     add_session_policies(&mut session, request.policy.as_deref(), request.policy_arns)?;
+
     let identity = identity(call)?;
     let result = json!({
         "SubjectFromWebIdentityToken": identity.claims.subject(),

@@ -1,7 +1,9 @@
-//! Takes an unsigned request from its token to the gateway.
+//! The entry point for `AssumeRoleWithWebIdentity` and for signing in to the console through OIDC.
+//! These requests carry a token instead of a SigV4 signature.
 //!
-//! Anybody can send one. So the database is asked only after the token's signature is verified,
-//! and the account's rate limit is charged only after its trust policy has allowed the call.
+//! Anybody can send such a request. So the database is queried only after the token's signature has
+//! been verified, and the account's rate limit is charged only after the role's trust policy has
+//! allowed the call.
 
 use std::sync::Arc;
 
@@ -21,7 +23,8 @@ use crate::{Call, Caller, Gateway, Iam, Origin, RateLimiter};
 const OPERATION: &str = "AssumeRoleWithWebIdentity";
 const REGION: &Region = &Region::from_static("us-east-1");
 
-/// An expired web identity token keeps its code, which differs from that of expired credentials.
+/// Gives an error the code that STS clients expect. An expired token keeps `ExpiredTokenException`,
+/// which the Query protocol would otherwise change to the code for expired credentials.
 fn translate(error: Error) -> Error {
     if error.code == Code::ExpiredTokenException {
         error
@@ -31,7 +34,8 @@ fn translate(error: Error) -> Error {
 }
 
 impl Iam {
-    /// Sets the issuers that accounts may trust. Until then there are none.
+    /// Sets the OIDC issuers that accounts may trust. Call this before any use of
+    /// [`Self::issuers`], which otherwise fixes an empty list.
     pub fn permit_issuers(&self, issuers: Issuers) {
         self.issuers.get_or_init(|| issuers);
     }
@@ -42,18 +46,19 @@ impl Iam {
     }
 }
 
-/// The way in for callers who have a token and no access key.
+/// The entry point for callers who have an OIDC token and no access key.
 pub struct Federation {
     iam: Arc<Iam>,
     gateway: Arc<Gateway>,
-    /// By client address.
+    /// Limits token verifications for each client address.
     tokens: RateLimiter,
-    /// By account, or by client address if the token was rejected.
+    /// Limits the events recorded for refused requests: for each account, or for each client
+    /// address if the token itself was rejected.
     refusals: RateLimiter,
 }
 
 impl Federation {
-    /// `gateway` must have the STS service.
+    /// Creates the entry point. The STS service must be registered with `gateway`.
     #[must_use]
     pub fn new(iam: Arc<Iam>, gateway: Arc<Gateway>) -> Self {
         let refusals = RateLimiter::new(TOKEN_REFUSALS_RECORDED_PER_SECOND);
@@ -71,7 +76,8 @@ impl Federation {
         let result = async {
             self.gateway.check_health()?;
             let params = input.params()?;
-            let (role, token) = (params.required("RoleArn")?, params.required("WebIdentityToken")?);
+            let role = params.required("RoleArn")?;
+            let token = params.required("WebIdentityToken")?;
             let caller = self.identify(role, token, origin).await?.into_caller();
             self.call(caller, input, origin).await
         };
@@ -84,7 +90,8 @@ impl Federation {
         self.iam.issuers().console()
     }
 
-    /// Redeems a person's authorization code for the longest session that the role allows.
+    /// Completes a console sign-in. Exchanges the OIDC authorization `code` for a token, and
+    /// assumes `role` with it for the longest session that the role allows.
     pub async fn sign_in(
         &self,
         role: &str,
@@ -96,11 +103,12 @@ impl Federation {
         let token = issuer
             .redeem(attempt, code)
             .await
-            .inspect_err(|it| self.record_rejection(origin, it))?;
+            .inspect_err(|error| self.record_rejection(origin, error))?;
         let identity = self.identify(role, &token, origin).await?;
         issuer
             .check(attempt, &identity.claims)
-            .inspect_err(|it| self.record_rejection(origin, it))?;
+            .inspect_err(|error| self.record_rejection(origin, error))?;
+
         let directory = self.iam.directory(&identity.account).await?;
         let seconds = directory.find(role).and_then(|role| role.max_session_seconds);
         let body = json!({
@@ -111,12 +119,14 @@ impl Federation {
         let body = body.to_string();
         let input = Input { protocol: Protocol::Json, body: body.as_bytes() };
         let output = self.call(identity.into_caller(), input, origin).await?;
+
         let issued: Value = serde_json::from_slice(&output).map_err(Error::internal)?;
         self.iam
             .resume(issued["Credentials"]["AccessKeyId"].as_str().unwrap_or_default(), origin)
             .await
     }
 
+    /// Verifies `token`, and matches it with an OIDC provider of the account that owns `role`.
     async fn identify(&self, role: &str, token: &str, origin: &Origin<'_>) -> Result<WebIdentity> {
         self.tokens.admit(&origin.source_ip.to_string())?;
         let identity = async {
@@ -125,12 +135,14 @@ impl Federation {
                 Arn::parse(role).map(|arn| arn.account).filter(|id| validate::is_account(id));
             let account =
                 account.ok_or_else(|| Error::validation("RoleArn is not a role's ARN."))?;
+
             let (issuer, claims) = self.iam.issuers().verify(token, origin.time).await?;
             let provider = self
                 .iam
                 .database
                 .get(&Provider::key(&AccountId::new(account), &issuer.name))
                 .await?;
+
             let trust = if issuer.name == GOOGLE {
                 self.trust_policy(&AccountId::new(account), role).await?
             } else {
@@ -149,6 +161,7 @@ impl Federation {
             .transpose()
     }
 
+    /// Performs `AssumeRoleWithWebIdentity` for a verified token.
     async fn call(
         &self,
         mut caller: Caller,
@@ -158,19 +171,24 @@ impl Federation {
         caller.basis.quotas = self.iam.overrides().await?;
         let caller = &caller;
         let directory = self.iam.directory(&caller.account).await?;
+
+        // Check the trust policy before entering the gateway, so that refused callers do not use up
+        // the account's rate limit.
         let trial = Call::new(OPERATION, REGION, caller, origin, input);
         let request = trial.read::<Request>();
         if let Err(error) = request.and_then(|it| authorize(&trial, &it, &directory).map(drop)) {
             self.record(&caller.account, &trial, &error);
             return Err(error);
         }
+
         self.gateway.call("sts", &Call::new(OPERATION, REGION, caller, origin, input)).await
     }
 
-    /// For the operator alone: nothing yet connects the request to the account that it names.
+    /// Records a rejected token in an event that only the operator sees. Nothing proves yet that
+    /// the request has anything to do with the account that it names.
     fn record_rejection(&self, origin: &Origin<'_>, error: &Error) {
-        let (nobody, input) =
-            (unknown_caller(&AccountId::default()), Input { protocol: Protocol::Json, body: &[] });
+        let nobody = unknown_caller(&AccountId::default());
+        let input = Input { protocol: Protocol::Json, body: &[] };
         let call = Call::new(OPERATION, REGION, &nobody, origin, input);
         self.record(&origin.source_ip.to_string(), &call, error);
     }

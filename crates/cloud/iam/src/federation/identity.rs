@@ -1,4 +1,5 @@
-//! What a verified token means to policies and sessions.
+//! Interprets the claims of a verified OIDC token: as condition keys for trust policies, and as the
+//! name, tags and source identity of the new session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ const TAGS: &str = "https://aws.amazon.com/tags";
 const FLAT_TAG: &str = "https://aws.amazon.com/tags/principal_tags/";
 const FLAT_TRANSITIVE_KEYS: &str = "https://aws.amazon.com/tags/transitive_tag_keys";
 
-/// No custom claim that differs only in case may stand in for one of these.
+/// The claims that are looked up in their exact spelling. Other claims are matched ignoring case,
+/// but a custom claim such as `SUB` must not stand in for one of these.
 const STANDARD_CLAIMS: [&str; 9] = [
     "acr",
     "amr",
@@ -36,33 +38,40 @@ const STANDARD_CLAIMS: [&str; 9] = [
     "sub",
 ];
 
-/// The holder of a verified token, as one account knows them.
+/// The holder of a verified OIDC token, matched with a provider of the account whose role they ask
+/// for.
 pub struct WebIdentity {
     pub(super) account: AccountId,
-    /// The start of its condition keys.
+    /// The issuer's name, which is the prefix of the token's condition keys, as in `ISSUER:sub`.
     issuer: String,
-    /// What a trust policy calls the provider: its ARN, or Google's name.
+    /// The name by which a trust policy refers to the provider: its ARN, or `accounts.google.com`.
     pub(super) provider: String,
     pub(super) claims: Claims,
-    /// Those of the token's audiences that the provider accepts. There is at least one.
+    /// The token's audiences that the provider accepts. There is at least one.
     audiences: Vec<String>,
     pub(super) customer_rule: Option<CustomerRule>,
     pub(super) mfa: Option<Mfa>,
 }
 
-/// As at AWS, the authorized party takes the place of the audience.
+/// Returns the token's audiences. As at AWS, the authorized party (`azp`) replaces the `aud` claim
+/// if the token has one.
 fn audiences(claims: &Claims, issuer: &Issuer) -> Vec<String> {
     if claims.text("azp").is_some() {
         return claims.values("azp");
     }
-    // A token's holder chooses its `aud`, which therefore must not pass for a service account.
+    // Whoever requests a Google token can choose its `aud`, so that claim must not be able to pose
+    // as a service account.
     let mut audiences = claims.values("aud");
     audiences.retain(|it| issuer.name != GOOGLE || !is_service_account(it));
     audiences
 }
 
 impl WebIdentity {
-    /// `own` is the account's provider. As at AWS, a role's `trust` can instead name Google, for any audience.
+    /// Matches a verified token with a provider, and checks its audience.
+    ///
+    /// `own` is the account's provider for the token's issuer, if it has one. As at AWS, Google
+    /// needs no provider: the role's `trust` policy can name it directly, and then any audience is
+    /// accepted.
     pub(super) fn new(
         (account, own, trust): (&str, Option<Provider>, Option<&Policy>),
         claims: Claims,
@@ -72,6 +81,7 @@ impl WebIdentity {
         let trusted = trust.map(Policy::external_trusts).unwrap_or_default();
         let names = |principal: &str| trusted.iter().any(|it| it.principal == principal);
         let is_built_in = issuer.name == GOOGLE && names(GOOGLE);
+
         let mut audiences = audiences(&claims, issuer);
         let applies = |own: &Provider| {
             names(&own.arn()) && audiences.iter().any(|it| own.client_ids.contains(it))
@@ -84,9 +94,11 @@ impl WebIdentity {
             None if is_built_in => (GOOGLE.into(), GOOGLE.into()),
             None => return Err(no_provider(claims.text("iss").unwrap_or_default())),
         };
+
         if audiences.is_empty() {
             return Err(invalid_token("Incorrect token audience"));
         }
+
         let authenticated = claims.authentication_time(now);
         let mfa = issuer.confirms_mfa(&claims).then_some(Mfa { authenticated });
         let account = AccountId::new(account);
@@ -99,7 +111,8 @@ impl WebIdentity {
     }
 
     pub(super) fn into_caller(self) -> Caller {
-        let (arn, subject) = (self.provider.clone(), self.claims.subject());
+        let arn = self.provider.clone();
+        let subject = self.claims.subject();
         let caller = Caller {
             principal_arn: arn.clone(),
             user_id: format!("{arn}:{}:{subject}", self.audience()),
@@ -110,7 +123,8 @@ impl WebIdentity {
         Caller { web_identity: Some(Arc::new(self)), ..caller }
     }
 
-    /// Whether the issuer has named the role in the token. Fails if it has named only others.
+    /// Whether the token's roles claim lists the role `arn`. Returns false if the token has no such
+    /// claim, and fails if the claim lists only other roles.
     pub(super) fn names_role(&self, arn: &str) -> Result<bool> {
         let limited = self.claims.all().contains_key(ROLES);
         if limited && !self.claims.values(ROLES).iter().any(|role| role == arn) {
@@ -121,15 +135,18 @@ impl WebIdentity {
         Ok(limited)
     }
 
-    /// The claim that a condition key names. The key is in lower case.
+    /// Returns the claim that a condition key of the form `ISSUER:CLAIM` names, or `None` for any
+    /// other key. `key` must be in lower case.
     pub(super) fn claim_of<'k>(&self, key: &'k str) -> Option<&'k str> {
         let (issuer, rest) = key.split_at_checked(self.issuer.len())?;
         let claim = rest.strip_prefix(':').filter(|_| issuer.eq_ignore_ascii_case(&self.issuer));
-        // `HOST:8443:sub` belongs to the issuer on that port.
+        // In a key such as `HOST:8443:sub`, the digits are a port, so the key belongs to another
+        // issuer.
         claim.filter(|claim| !claim.starts_with(|symbol: char| symbol.is_ascii_digit()))
     }
 
-    /// `None` if the token spells the name in several ways, with different values.
+    /// Returns the values of the claim `name` for a condition. Returns `None` if the token has the
+    /// name in several spellings with different values.
     pub(super) fn claim_values(&self, name: &str) -> Option<Vec<String>> {
         match name {
             "aud" => Some(self.audiences.clone()),
@@ -145,13 +162,15 @@ impl WebIdentity {
         }
     }
 
-    /// Whether the issuer says that it has not verified the claim. Some issuers never say.
+    /// Whether the token says that the claim `name` is unverified, as with `email_verified: false`.
+    /// Some issuers never send that flag, so its absence does not count as unverified.
     fn is_unverified(&self, name: &str) -> bool {
         let flag = format!("{name}_verified");
         self.claims.all().contains_key(&flag) && self.claims.values(&flag) != ["true"]
     }
 
-    /// A claim that must be a valid session name if it is present.
+    /// Returns a claim that holds a session name or a source identity, if the token has it. Fails
+    /// if the value is not a valid name.
     fn name_claim(&self, claim: &str) -> Result<Option<&str>> {
         let longest = if claim == SOURCE_IDENTITY { SOURCE_IDENTITY_LENGTH } else { 64 };
         let Some(value) = self.claims.all().get(claim) else { return Ok(None) };
@@ -159,7 +178,9 @@ impl WebIdentity {
         checked.map(Some).map_err(|error| invalid_token(error.message))
     }
 
-    /// A session name for a person, which is the same at every sign-in.
+    /// Returns the session name for a person who signs in to the console, which is the same at
+    /// every sign-in. It is the session name claim, or else the verified email address, or else the
+    /// subject.
     pub(super) fn personal_session_name(&self) -> Result<String> {
         if let Some(name) = self.name_claim(SESSION_NAME)? {
             return Ok(name.into());
@@ -171,7 +192,7 @@ impl WebIdentity {
         Ok(format!("{:-<2.64}", name.replace(|it| !allowed(it), "-")))
     }
 
-    /// The session that the token and the request's `RoleSessionName` describe.
+    /// Builds the session from the token's claims and the request's `RoleSessionName`.
     pub(super) fn session(&self, requested_name: Option<&str>) -> Result<Session> {
         let name = match (self.name_claim(SESSION_NAME)?, requested_name) {
             (Some(claimed), requested) if requested.is_none_or(|it| it == claimed) => claimed,
@@ -183,12 +204,14 @@ impl WebIdentity {
                 )));
             }
         };
+
         let (tags, transitive_tags) = self.tags().map_err(|error| invalid_token(error.message))?;
         let prefix = self.issuer.to_ascii_lowercase();
         let keys = ["amr", "aud", "sub"]
             .map(|it| (format!("{prefix}:{it}"), self.claim_values(it).unwrap_or_default()));
         let mut web_identity_keys = BTreeMap::from(keys);
         web_identity_keys.insert("aws:federatedprovider".into(), vec![self.provider.clone()]);
+
         Ok(Session {
             name: name.into(),
             source_identity: self.name_claim(SOURCE_IDENTITY)?.map(Into::into),
@@ -200,15 +223,18 @@ impl WebIdentity {
         })
     }
 
-    /// All session tags and the transitive ones, from the nested and the flattened claims.
+    /// Returns all session tags, and the transitive ones among them. AWS defines both a nested and
+    /// a flattened format for these claims, and both are read.
     fn tags(&self) -> Result<(Tags, Tags)> {
-        let (all, none) = (self.claims.all(), serde_json::Map::new());
+        let all = self.claims.all();
+        let none = serde_json::Map::new();
         let nested = all.get(TAGS).unwrap_or(&Value::Null);
         let principal_tags = match &nested["principal_tags"] {
             Value::Object(tags) => tags,
             Value::Null if nested.is_null() || nested.is_object() => &none,
             _ => return Err(Error::validation(format!("The claim {TAGS} is malformed."))),
         };
+
         let flat =
             all.iter().filter_map(|(name, value)| Some((name.strip_prefix(FLAT_TAG)?, value)));
         let mut tags = Tags::new();
@@ -225,6 +251,7 @@ impl WebIdentity {
             };
             tags = add_tags(tags, &Tags::from([(key.into(), value)]))?;
         }
+
         let keys = [
             Claims::values_of(&nested["transitive_tag_keys"]),
             self.claims.values(FLAT_TRANSITIVE_KEYS),
@@ -236,8 +263,10 @@ impl WebIdentity {
     }
 }
 
-/// A caller without an AWS identity. Its empty session policies leave it only what a trust policy
-/// allows its provider by name, and nothing of what one allows `*`.
+/// Returns a caller without an AWS identity.
+///
+/// Its list of session policies is empty, which limits it to statements that name its provider
+/// exactly. A trust policy's Allow for the principal `*` therefore does not admit it.
 pub(super) fn unknown_caller(account: &AccountId) -> Caller {
     Caller {
         kind: CallerKind::WebIdentity,

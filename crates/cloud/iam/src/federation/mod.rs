@@ -1,4 +1,8 @@
-//! Roles for workloads and people who have a token of an OpenID Connect issuer.
+//! Web identity federation: lets workloads and people assume a role with a token from an OpenID
+//! Connect (OIDC) issuer.
+//!
+//! The operator permits *issuers* for the whole installation. An account then registers a
+//! *provider* for an issuer, and names the provider in a role's trust policy.
 //!
 //! ```text
 //! entry            takes an unsigned request from its token to the gateway

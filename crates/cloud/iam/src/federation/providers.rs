@@ -1,4 +1,5 @@
-//! An account's OIDC providers: which permitted issuers it trusts, and for which audiences.
+//! The stored record of an OIDC provider. With it, an account trusts one of the issuers that the
+//! operator has permitted, for a list of audiences (client ids).
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ pub(crate) struct Provider {
     /// The URL without `https://`, as in the ARN and in condition keys.
     pub(crate) name: String,
     pub(crate) client_ids: BTreeSet<String>,
-    /// Only stored: the operator decides which certificates an issuer may have.
+    /// Stored for compatibility with AWS, but never checked. The operator decides which
+    /// certificates an issuer may have.
     pub(crate) thumbprints: Vec<String>,
     pub(crate) tags: Tags,
     pub(crate) created: UnixMillis,
@@ -34,7 +36,8 @@ impl Record for Provider {
 }
 
 impl Provider {
-    /// The record id. URLs that differ in a final slash name one issuer.
+    /// Returns the record id. A final slash is ignored, because URLs that differ only in that name
+    /// the same issuer.
     pub(crate) fn key(account: &AccountId, name: &str) -> String {
         format!("{account}/{}", name.strip_suffix('/').unwrap_or(name))
     }

@@ -1,4 +1,8 @@
-//! Keeps a role from trusting the other customers of a shared issuer.
+//! Keeps a role from trusting the other customers of a shared OIDC issuer.
+//!
+//! Anybody can get a valid token from a shared issuer, such as a public CI service. A trust policy
+//! for such an issuer is safe only if it has a condition on a claim that identifies the customer.
+//! The issuer's `CustomerRule` says which claims and patterns do so.
 
 use std::fmt;
 
@@ -9,10 +13,13 @@ use crate::policy::{ExternalTrust, Policy, Requirement};
 
 /// The claims without which no token is accepted.
 const ALWAYS_PRESENT: [&str; 2] = ["aud", "sub"];
-/// The claims that can be the same in the tokens of all subjects.
+/// The claims that can have the same value for all subjects, so that a condition on them does not
+/// narrow who is admitted.
 const COMMON: [&str; 6] = ["amr", "aud", "azp", "exp", "iss", "oaud"];
 
-/// The requirements of an Allow for `issuer`, each with its claim. `None` for another principal.
+/// If `trust` names a provider for `issuer`, returns the provider's name and the statement's
+/// requirements on token claims, each with the claim's name. Returns `None` for any other
+/// principal.
 fn on_claims<'a>(
     trust: &'a ExternalTrust<'a>,
     issuer: &str,
@@ -27,11 +34,12 @@ fn on_claims<'a>(
     (named.strip_suffix('/').unwrap_or(named) == issuer).then(|| (named, claims.collect()))
 }
 
+/// Whether a token cannot avoid the requirement by leaving out the claim.
 fn is_enforced((claim, requirement): (&str, &Requirement<'_>)) -> bool {
     requirement.needs_key || ALWAYS_PRESENT.contains(&claim)
 }
 
-/// The positions of the Allow statements that admit every subject of `issuer`.
+/// Returns the positions of the Allow statements that admit every subject of `issuer`.
 pub(crate) fn admitting_all(policy: &Policy, issuer: &str) -> Vec<usize> {
     let narrows = |&(claim, requirement): &(&str, &Requirement<'_>)| {
         is_enforced((claim, requirement))
@@ -49,19 +57,22 @@ pub(crate) fn admitting_all(policy: &Policy, issuer: &str) -> Vec<usize> {
         .collect()
 }
 
-/// An Allow for a shared issuer that does not fix the customer. It cannot be saved, and admits nobody.
+/// An Allow statement that trusts a shared OIDC issuer without restricting it to one customer. A
+/// new policy with such a statement is refused. In a policy that is already stored, the statement
+/// admits nobody.
 pub struct OpenTrust {
     /// The statement's position, from 1.
     pub(super) statement: usize,
     issuer: String,
-    /// A condition that would do.
+    /// An example of a condition that would restrict the statement, for the error message.
     example: String,
-    /// A claim that the statement fixes, and that may be how this issuer names its customers.
+    /// A claim that the statement restricts but that the issuer's rule does not list. It may
+    /// identify the customer, so the error message suggests asking the operator to add it.
     unlisted: Option<String>,
 }
 
 impl OpenTrust {
-    /// Finds all of them in a trust policy.
+    /// Finds all statements of a trust policy that break one of `rules`.
     pub fn find<'a>(
         policy: &Policy,
         rules: impl IntoIterator<Item = &'a CustomerRule>,
@@ -75,23 +86,28 @@ impl OpenTrust {
         let (issuer, claims) = on_claims(trust, &rule.issuer)?;
         let on_claims = || claims.iter().copied();
         let enforced = || on_claims().filter(|it| is_enforced(*it));
-        if enforced().any(|(claim, it)| it.patterns.iter().all(|it| rule.is_met_by(claim, it))) {
+        if enforced()
+            .any(|(claim, required)| required.patterns.iter().all(|it| rule.is_met_by(claim, it)))
+        {
             return None;
         }
 
-        let unlisted = enforced().find(|(claim, it)| {
-            !COMMON.contains(claim) && it.patterns.iter().all(|it| rule.could_list(claim, it))
+        let unlisted = enforced().find(|(claim, required)| {
+            !COMMON.contains(claim) && required.patterns.iter().all(|it| rule.could_list(claim, it))
         });
         let unlisted = unlisted.map(|(claim, _)| claim.into());
-        let given = on_claims()
-            .flat_map(|(claim, it)| it.patterns.iter().map(move |it| (claim, it.as_str())));
+
+        let given = on_claims().flat_map(|(claim, required)| {
+            required.patterns.iter().map(move |it| (claim, it.as_str()))
+        });
         let (claim, patterns) = rule.example(given);
         let pattern = if let [only] = &patterns[..] { json!(only) } else { json!(patterns) };
         let example = json!({ "StringLike": { format!("{issuer}:{claim}"): pattern } }).to_string();
         Some(Self { statement: trust.statement, issuer: issuer.into(), example, unlisted })
     }
 
-    /// Quotes nothing of the policy, so any caller may read it.
+    /// Explains why the statement admits nobody. The text quotes no condition of the policy, so it
+    /// can be shown to any caller.
     pub(super) fn reason(&self) -> String {
         let Self { statement, issuer, .. } = self;
         format!(

@@ -1,16 +1,19 @@
-//! Bounds the time that a request spends on policies and patterns, which tenants write.
+//! Bounds the time that one request can spend on evaluating policies and matching patterns. Tenants
+//! write both, so either can be made very expensive.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::limits::POLICY_STEPS;
 
-/// After this many steps, about 0.1 ms, the thread offers its processor to others. The kernel would
-/// let another account's call wait for a whole time slice of several milliseconds.
+/// The thread yields its processor after this many steps, about 0.1 ms. Otherwise the kernel could
+/// make another account's call wait for a whole time slice of several milliseconds.
 const STEPS_PER_TURN: usize = 32_768;
 
-/// The steps that remain. A step takes about as long as comparing one character.
+/// The steps of evaluation that a request has left. A step takes about as long as comparing one
+/// character.
 ///
-/// Comparisons fail once it is exhausted, so their results count only while it is not.
+/// Once the budget is exhausted, comparisons stop early and report no match. Check
+/// [`Self::is_exhausted`] before trusting their results.
 pub struct Budget(AtomicUsize);
 
 impl Default for Budget {
@@ -20,12 +23,13 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Returns whether the steps were available.
+    /// Subtracts `steps`, and returns whether any steps remain.
     pub fn spend(&self, steps: usize) -> bool {
-        // One task uses a budget at a time.
+        // A separate load and store are safe, because only one task uses a budget at a time.
         let before = self.remaining();
         let remaining = before.saturating_sub(steps);
         self.0.store(remaining, Ordering::Relaxed);
+
         let turn = |remaining| (POLICY_STEPS - remaining) / STEPS_PER_TURN;
         if turn(remaining) != turn(before) {
             std::thread::yield_now();
@@ -33,7 +37,7 @@ impl Budget {
         remaining > 0
     }
 
-    /// Whether work had to stop early.
+    /// Whether no steps remain, in which case an evaluation may have stopped early.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.remaining() == 0

@@ -1,4 +1,4 @@
-//! The `Condition` element.
+//! Parses and evaluates the `Condition` element of a policy statement.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -13,7 +13,7 @@ use super::evaluation::{Evaluation, lists_names, selects_by_name};
 use super::pattern::{self, Template, Token, Unresolved};
 use super::time::{Date, EXACT_CURRENT_TIME, EXACT_ISSUE_TIME};
 
-/// From 2^53, neighboring integers compare as equal.
+/// 2^53. From here on, an `f64` cannot tell neighboring integers apart.
 const EXACT_INTEGERS_END: f64 = 9_007_199_254_740_992.0;
 
 /// The condition keys whose values are ARNs of this installation.
@@ -91,7 +91,8 @@ fn comparison(name: &str) -> Option<fn(Ordering) -> bool> {
 }
 
 impl Test {
-    /// A negated operator gets the test of its positive form.
+    /// Parses one value of a condition. A negated operator gets the test of its positive form, and
+    /// `Condition` applies the negation.
     fn parse(operator: &str, value: &str, with_variables: bool) -> Result<Self, String> {
         let template = || Template::parse(value, with_variables);
         let ordered = |family| operator.strip_prefix(family).and_then(comparison);
@@ -116,7 +117,10 @@ impl Test {
         test.ok_or_else(|| format!("'{value}' is not a valid value for {operator}"))
     }
 
-    /// Sets the flags of the values that pass. With `fold`, they are in lower case.
+    /// Sets `passed[i]` for each of the request's `values` that passes this test.
+    ///
+    /// If `fold` is set, the values are already in lower case, and the pattern is converted to
+    /// match. `in_doubt` is the result to use for a date comparison that depends on rounding.
     fn mark(
         &self,
         values: &[String],
@@ -132,6 +136,7 @@ impl Test {
         if fold && budget.spend(expected.iter().map(|token| fold_steps(token.symbol())).sum()) {
             expected = pattern::fold_tokens(&expected).into();
         }
+
         for (actual, passed) in values.iter().zip(passed) {
             if !budget.spend(2) {
                 break;
@@ -160,21 +165,22 @@ impl Test {
     }
 }
 
+/// How a condition combines the results for the several values that a key can have.
 #[derive(Debug)]
 enum Quantifier {
     AnyValue,
     AllValues,
-    /// A negated operator without a prefix.
+    /// A negated operator without a `ForAnyValue` or `ForAllValues` prefix. No value may match.
     NoValue,
     /// The `Null` operator, which tests whether the key is absent.
     Absence,
 }
 
-/// A key whose value must match one of some patterns.
+/// What a condition demands of a request: the value of `key` must match one of `patterns`.
 pub(crate) struct Requirement<'a> {
-    /// In lower case.
+    /// The condition key, in lower case.
     pub(crate) key: &'a str,
-    /// With `*` in place of each variable.
+    /// The accepted patterns, with `*` in place of each policy variable.
     pub(crate) patterns: Vec<String>,
     /// Whether the statement fails for a request without the key.
     pub(crate) needs_key: bool,
@@ -208,6 +214,7 @@ impl Condition {
             "" | "ForAnyValue" => Quantifier::AnyValue,
             _ => return Err(format!("{operator} is not a condition operator")),
         };
+
         let tests = values.iter().map(|value| Test::parse(base, value, with_variables));
         let tests = tests.collect::<Result<_, _>>()?;
         Ok(Self { key: key.to_lowercase(), quantifier, negated, if_exists: base != name, tests })
@@ -238,12 +245,12 @@ impl Condition {
         })
     }
 
-    /// What it compares an ARN with.
+    /// Returns the condition's patterns if its key holds an ARN, and nothing otherwise.
     pub(super) fn arn_patterns(&self) -> impl Iterator<Item = Vec<Token>> {
         ARN_KEYS.contains(&self.key.as_str()).then(|| self.patterns()).into_iter().flatten()
     }
 
-    /// Whether it fails for a request without its key.
+    /// Whether the condition fails for a request that lacks its key.
     pub(super) fn needs_key(&self) -> bool {
         match self.quantifier {
             Quantifier::AnyValue => !self.if_exists,
@@ -252,12 +259,13 @@ impl Condition {
         }
     }
 
-    /// Whether it compares the key's values, and fails for a request without the key.
+    /// Like `needs_key`, but false for the `Null` operator, which compares no values.
     pub(super) fn needs_value(&self) -> bool {
         self.needs_key() && !matches!(self.quantifier, Quantifier::Absence)
     }
 
-    /// `None` unless it demands a match or an equal number. `all` are the conditions of its statement.
+    /// Describes the condition as a `Requirement`. Returns `None` unless the condition demands a
+    /// text match or an equal number. `all` holds all conditions of the same statement.
     pub(super) fn requirement(&self, all: &[Self]) -> Option<Requirement<'_>> {
         let pattern = |test: &Test| match test {
             _ if self.negated => None,
@@ -272,6 +280,8 @@ impl Condition {
         Some(Requirement { key: &self.key, patterns, needs_key })
     }
 
+    /// Returns the request's values for the key. A comparison of times gets the exact time instead
+    /// of whole seconds, if the request has it.
     fn values(&self, request: &Evaluation<'_>) -> Rc<[String]> {
         let exact = match (self.tests.first(), self.key.as_str()) {
             (Some(Test::Date(..)), "aws:tokenissuetime") => Some(EXACT_ISSUE_TIME),
@@ -283,15 +293,20 @@ impl Condition {
         exact.unwrap_or_else(|| request.values(&self.key))
     }
 
-    /// Whether only a caller whose `aws:PrincipalArn` matches one of the values satisfies this.
+    /// Whether this is a positive match on `aws:PrincipalArn`, which only callers with a matching
+    /// ARN satisfy.
     pub(super) fn selects_principal_arn(&self) -> bool {
         self.key == "aws:principalarn"
             && !self.negated
             && !matches!(self.quantifier, Quantifier::Absence)
     }
 
-    /// Where the case of a name allows several readings, any of them satisfies the condition of
-    /// a Deny, and all must satisfy that of an Allow.
+    /// Whether the request satisfies the condition. `denies` says whether the statement is a Deny.
+    ///
+    /// Condition keys match the names of tags and encryption context pairs ignoring case, so a
+    /// request can have several spellings of one name. The caller must not gain from that: a Deny
+    /// applies if any reading satisfies the condition, and an Allow applies only if all readings
+    /// do.
     pub(super) fn is_satisfied(&self, request: &Evaluation<'_>, denies: bool) -> bool {
         let values = self.values(request);
         let holds =
@@ -300,8 +315,11 @@ impl Condition {
             let decisive = values.chunks(1).any(|value| holds(value, false) == denies);
             return decisive == denies;
         }
+
         let satisfied = holds(&values, false);
-        // Ignoring case only adds matches, which can trigger a Deny or fail a negated Allow.
+        // For a key that lists names, such as `aws:TagKeys`, compare again ignoring case. That can
+        // only add matches, so it matters only where a match triggers a Deny or fails an Allow with
+        // a negated operator.
         if satisfied == denies || self.negated == denies || !lists_names(&self.key) {
             return satisfied;
         }
@@ -310,7 +328,8 @@ impl Condition {
         holds(&values.iter().map(fold).collect::<Vec<_>>(), true)
     }
 
-    /// `None` if a variable is ambiguous.
+    /// Evaluates the condition for these `values` of its key. Returns `None` if a policy variable
+    /// in it is ambiguous.
     fn holds(
         &self,
         values: &[String],
@@ -323,6 +342,7 @@ impl Condition {
             _ if values.is_empty() => return Some(true),
             _ => values,
         };
+
         let mut passed = vec![false; values.len()];
         for test in self.tests.iter().take_while(|_| request.budget.spend(8)) {
             if test.mark(values, &mut passed, (fold, denies != self.negated), request)
@@ -331,6 +351,7 @@ impl Condition {
                 return None;
             }
         }
+
         request.budget.spend(32 + values.len());
         Some(match self.quantifier {
             Quantifier::AnyValue | Quantifier::Absence => passed.contains(&!self.negated),

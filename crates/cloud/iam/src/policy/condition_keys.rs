@@ -1,4 +1,6 @@
-//! The condition keys that a request can have, in lower case.
+//! The `aws:`, `kms:` and `sts:` condition keys that a request can have, in lower case and without
+//! their prefixes. Policy warnings and access reviews use the lists to recognize keys that are
+//! never set.
 
 use super::evaluation::selects_by_name;
 
@@ -22,7 +24,8 @@ const KMS: &str = "bypasspolicylockoutsafetycheck calleraccount customermasterke
 const STS: &str = "externalid roleauthorizedbyidp rolesessionname sourceidentity \
     transitivetagkeys";
 
-/// Whether `key` has one of these prefixes, but no request has it.
+/// Whether no request can have the condition key `key`: it has no prefix, or it has one of the
+/// three prefixes above but is not a known key. Keys with other prefixes are assumed to exist.
 pub(crate) fn is_never_set(key: &str) -> bool {
     let (known, name) = match key.split_once(':') {
         Some(("aws", name)) => (AWS, name),

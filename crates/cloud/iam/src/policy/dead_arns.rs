@@ -1,11 +1,14 @@
-//! Finds the ARN patterns that nothing in an installation can match. A Deny on one denies nothing.
+//! Finds dead ARNs: patterns in a policy that nothing in an installation can match. A Deny on a
+//! dead ARN silently denies nothing.
 //!
-//! A form describes a set of texts. In it, `D` is a digit, `R` a name like a region's, `N` a text
-//! without colons or spaces, and `T` any text. Every other character stands for itself.
+//! The valid ARNs are described by *forms*, a minimal pattern language. In a form, `D` is one
+//! digit, `R` is a run of lower-case letters, digits and hyphens (as in a region's name), `N` is a
+//! text without colons or spaces, and `T` is any text. Every other character stands for itself.
 
 use super::pattern::Token;
 
-/// What follows `arn:aws:SERVICE:` in the ARNs of the services that exist here.
+/// For each service that an installation has, the forms of what follows `arn:aws:SERVICE:` in its
+/// ARNs.
 const SERVICES: [(&str, &[&str]); 5] = [
     ("cloudhsm", &["R:DDDDDDDDDDDD:N"]),
     ("ec2", &["R:DDDDDDDDDDDD:N", "R::N", "R:aws:N", ":DDDDDDDDDDDD:N"]),
@@ -14,7 +17,8 @@ const SERVICES: [(&str, &[&str]); 5] = [
     ("sts", &[":DDDDDDDDDDDD:T"]),
 ];
 const OTHER_SERVICES: &[&str] = &["R:R:T", "R::T", ":R:T", "::T"];
-/// It includes the types that only AWS has, so that policies written for AWS can be saved.
+/// The forms of the resource part of IAM's ARNs. They include types that only AWS has, so that
+/// policies written for AWS can be saved.
 const IAM_RESOURCES: &str = "root access-report/T federated-user/T group/T instance-profile/T \
     mfa/T oidc-provider/T policy/T report/T role/T role-template/T saml-provider/T \
     server-certificate/T sms-mfa/T user/T";
@@ -30,9 +34,11 @@ fn accepts(item: char, token: Token) -> bool {
     }
 }
 
-/// Whether some text matches the pattern and has the form, which has fewer than 64 items.
+/// Whether any text both matches `pattern` and has the given `form`. The form must have fewer than
+/// 64 characters.
 pub(super) fn overlaps(pattern: &[Token], form: &str) -> bool {
-    // Bit `n` is set if the tokens so far can match the form's first `n` items.
+    // Simulate an automaton with one bit per state. Bit `n` is set if the tokens so far can match
+    // the first `n` characters of the form.
     let step = |states: u64, token: &Token| {
         if *token == Token::AnyRun {
             return Some(states | states.wrapping_neg());
@@ -58,7 +64,8 @@ enum Cause {
     MissingField,
     IamRegion,
     IamResource,
-    /// The ARN is well-formed, so AWS saves it too.
+    /// The ARN is well-formed but names nothing that can exist. AWS accepts such a policy, so it is
+    /// not refused here either.
     NoSuchResource,
 }
 
@@ -67,13 +74,16 @@ fn diagnose(pattern: &[Token]) -> Option<Cause> {
     if text(fields.first()?) != "arn" {
         return None;
     }
-    // The placeholder's own colons have split it.
+
+    // A CloudFormation placeholder such as `${AWS::Region}` contains colons, so the split has left
+    // a field that ends in `${AWS`.
     if fields.iter().take(5).any(|field| text(field).to_lowercase().ends_with("${aws")) {
         return Some(Cause::Placeholder);
     }
     if !overlaps(pattern, "arn:aws:T") {
         return Some(Cause::Partition);
     }
+
     let named = fields.get(2).copied().map(text).unwrap_or_default();
     let is_complete = fields.len() == 6 && !named.is_empty();
     if is_complete && named == "iam" {
@@ -84,6 +94,7 @@ fn diagnose(pattern: &[Token]) -> Option<Cause> {
             return Some(Cause::IamResource);
         }
     }
+
     let (service, forms) = match SERVICES.iter().find(|it| it.0.eq_ignore_ascii_case(&named)) {
         Some(known) => *known,
         None if is_complete => return None,

@@ -14,9 +14,11 @@ use crate::caller::Caller;
 pub enum ResourcePolicy<'a> {
     /// There is none.
     None,
-    /// It adds to the owner's identity policies, as on a backup.
+    /// The policy can grant access in addition to the identity policies of the owner's account, as
+    /// a backup's policy does.
     Optional(&'a Policy, &'a PrincipalIds),
-    /// It must allow even the owner's account, as a key policy or trust policy does.
+    /// The policy must allow the access even for the owner's own account, as a key policy or trust
+    /// policy must.
     Required(&'a Policy, &'a PrincipalIds),
 }
 
@@ -31,17 +33,19 @@ pub struct Access<'a> {
     pub owner: Option<&'a AccountId>,
     /// The resource's policy.
     pub policy: ResourcePolicy<'a>,
-    /// The closest grantee among the KMS grants that cover the request.
+    /// How closely the KMS grants that cover the request name the caller. The closest match counts.
     pub grant: PrincipalMatch,
     /// The condition keys.
     pub context: Context<'a>,
 }
 
 impl<'a> Access<'a> {
-    /// An action in the caller's account that identity policies alone decide.
+    /// Describes an action in the caller's own account, with no resource policy, grant or condition
+    /// keys.
     #[must_use]
     pub fn new(action: &'a str, resource: &'a str) -> Self {
-        let (policy, grant) = (ResourcePolicy::None, PrincipalMatch::None);
+        let policy = ResourcePolicy::None;
+        let grant = PrincipalMatch::None;
         Self { action, resource, owner: None, policy, grant, context: &|_| Vec::new() }
     }
 
@@ -67,6 +71,7 @@ fn resource_verdict(request: &Evaluation<'_>) -> Verdict {
     }
 }
 
+/// Returns whether any of `policies` allows the request, or the denial if one of them denies it.
 fn any_allows(
     request: &Evaluation<'_>,
     policies: &[Arc<Policy>],
@@ -84,6 +89,8 @@ fn any_allows(
     Ok(any)
 }
 
+/// Evaluates the caller's identity policies, session policies and boundary. Fails if any of them or
+/// the resource's policy denies the request explicitly, or if the budget runs out.
 fn unless_denied(request: &Evaluation<'_>, resource: &Verdict) -> Result<Allowed, Denial> {
     let caller = request.caller;
     let within = |limit: &Option<Vec<Arc<Policy>>>, policy_type| {
@@ -91,10 +98,11 @@ fn unless_denied(request: &Evaluation<'_>, resource: &Verdict) -> Result<Allowed
     };
     let allowed = Allowed {
         identity: any_allows(request, &caller.policies, PolicyType::Identity)?
-            || caller.draws_on_root(),
+            || caller.has_root_permissions(),
         session: within(&caller.session_policies, PolicyType::Session)?,
         boundary: within(&caller.boundary, PolicyType::Boundary)?,
     };
+
     if let Some(statement) = &resource.denied_by {
         let statement = request.access.other_owner(caller).is_none().then(|| statement.clone());
         let policy_type = PolicyType::Resource;
@@ -106,7 +114,7 @@ fn unless_denied(request: &Evaluation<'_>, resource: &Verdict) -> Result<Allowed
     Ok(allowed)
 }
 
-/// Fails if a Deny statement applies, and asks for no Allow.
+/// Fails if a Deny statement applies. Unlike [`decide`], it does not require an Allow.
 pub fn check_denies(caller: &Caller, access: &Access<'_>, budget: &Budget) -> Result<(), Denial> {
     let request = &Evaluation::new(caller, access, budget);
     unless_denied(request, &resource_verdict(request)).map(drop)
@@ -120,21 +128,26 @@ pub fn decide(caller: &Caller, access: &Access<'_>, budget: &Budget) -> Result<(
 pub(super) fn decide_on(request: &Evaluation<'_>) -> Result<(), Denial> {
     let Evaluation { caller, access, .. } = request;
     let other_owner = access.other_owner(caller);
-    if other_owner.is_some_and(|owner| caller.basis.suspensions.is_shut_out(owner)) {
+    if other_owner.is_some_and(|owner| caller.basis.suspensions.is_inactive(owner)) {
         return Err(Denial::NOT_SHARED);
     }
+
     let resource = resource_verdict(request);
     let same_account = other_owner.is_none();
     let shared = resource.allowed.max(access.grant) != PrincipalMatch::None;
-    // This comes first, or a stranger could read the resource's tags through the conditions of
-    // their own Deny statements.
+    // Refuse a caller from another account before evaluating their own policies. Otherwise they
+    // could learn the resource's tags from the conditions of their own Deny statements.
     if !same_account && !shared {
         return Err(Denial::NOT_SHARED);
     }
+
     let allowed = unless_denied(request, &resource)?;
+    // Within one account, a resource policy that names this very user or session needs no other
+    // Allow.
     if same_account && resource.allowed == PrincipalMatch::Exact {
         return Ok(());
     }
+
     let require = |allowed: bool, policy_type| {
         allowed.then_some(()).ok_or(Denial::ImplicitDeny { policy_type })
     };

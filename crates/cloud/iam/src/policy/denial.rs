@@ -1,4 +1,4 @@
-//! Why a request is denied.
+//! The reasons for denying a request, as events record them and as error messages word them.
 
 use serde::Serialize;
 
@@ -54,7 +54,8 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// All that a caller learns about a resource that is not shared with them, or does not exist.
+    /// The denial for a resource that does not exist or is not shared with the caller. The two
+    /// cases look the same, so that the caller cannot tell them apart.
     pub const NOT_SHARED: Self = Self::ImplicitDeny { policy_type: PolicyType::Resource };
 
     /// Whether a KMS grant could change the decision.
@@ -66,7 +67,7 @@ impl Denial {
         )
     }
 
-    /// The reason, as it ends an access-denied message.
+    /// Words the reason as the end of an access-denied message.
     #[must_use]
     pub fn reason(&self, action: &str) -> String {
         match self {
@@ -74,7 +75,8 @@ impl Denial {
                 let article = if *policy_type == PolicyType::Identity { "an" } else { "a" };
                 let policy = policy.as_ref().map(|name| format!(": {name}")).unwrap_or_default();
                 let statement = statement.as_ref().map(|sid| format!(" (statement {sid})"));
-                let (noun, statement) = (policy_type.noun(), statement.unwrap_or_default());
+                let noun = policy_type.noun();
+                let statement = statement.unwrap_or_default();
                 format!("with an explicit deny in {article} {noun}{policy}{statement}")
             }
             Self::ImplicitDeny { policy_type } => {

@@ -1,4 +1,5 @@
-//! Policy documents, and which of their statements apply to a request.
+//! Parses policy documents, and finds the statements of one policy that apply to a request.
+//! `decision` combines the results of several policies.
 
 use std::rc::Rc;
 
@@ -48,6 +49,7 @@ impl<T> Element<T> {
         }
     }
 
+    /// Whether any value passes `test` or, for a negated element, whether none does.
     pub(super) fn selects(&self, test: impl Fn(&T) -> bool) -> bool {
         self.values.iter().any(test) != self.negated
     }
@@ -130,6 +132,7 @@ impl Statement {
                 .transpose()?,
             conditions: parse_conditions(members.remove("Condition"), with_variables)?,
         };
+
         if !statement.denies && statement.principals.as_ref().is_some_and(|named| named.negated) {
             return Err("NotPrincipal requires the effect Deny".into());
         }
@@ -137,12 +140,13 @@ impl Statement {
         Ok(statement)
     }
 
-    /// Its `Sid`, or else `#` and its position.
+    /// Returns the name by which messages refer to the statement: its `Sid`, or else `#` and its
+    /// position.
     fn label(&self, position: usize) -> String {
         self.sid.as_ref().map_or_else(|| format!("#{position}"), |sid| format!("{sid:.128}"))
     }
 
-    /// The services and identity providers among its principals.
+    /// Returns the services and identity providers among the statement's principals.
     pub(super) fn external_principals(&self) -> impl Iterator<Item = &str> {
         self.principals.iter().flat_map(|it| &it.values).filter_map(|principal| match principal {
             Principal::External(name) => Some(name.as_str()),
@@ -150,7 +154,7 @@ impl Statement {
         })
     }
 
-    /// `action` is in lower case.
+    /// Whether the statement covers `action`, which must be in lower case.
     pub(super) fn has_action(&self, action: &str) -> bool {
         self.actions.selects(|it| pattern::matches(it, action.chars(), &Budget::default()))
     }
@@ -159,7 +163,8 @@ impl Statement {
         self.resources.iter().flat_map(|it| &it.values).map(Template::outline)
     }
 
-    /// The ARN for which a new policy with this statement is refused.
+    /// Returns a malformed ARN in this statement that is a reason to refuse a new policy, if there
+    /// is one.
     fn refused_arn(&self, kind: PolicyKind) -> Option<DeadArn> {
         let malformed = |it: Vec<Token>| DeadArn::of(&it).filter(DeadArn::is_malformed);
         match kind {
@@ -167,7 +172,8 @@ impl Statement {
             PolicyKind::Trust => {
                 self.external_principals().map(pattern::tokens).find_map(malformed)
             }
-            // AWS documents no such check for these, so only a Deny without any effect is refused.
+            // AWS documents no such check for resource policies. So refuse only a Deny in which
+            // every resource is malformed, because that Deny has no effect at all.
             PolicyKind::Resource if self.denies && !self.resources.as_ref()?.negated => {
                 self.resource_patterns().map(malformed).collect::<Option<Vec<_>>>()?.pop()
             }
@@ -175,26 +181,33 @@ impl Statement {
         }
     }
 
+    /// Returns how closely the statement's `Principal` or `NotPrincipal` element names the caller.
+    /// A statement without either matches exactly.
     fn names(&self, request: &Evaluation<'_>, ids: &PrincipalIds) -> PrincipalMatch {
         let Some(Element { negated, values }) = &self.principals else {
             return PrincipalMatch::Exact;
         };
+
         request.budget.spend(32 * values.len());
         let closest =
             values.iter().map(|named| named.matches(request.caller, ids)).max().unwrap_or_default();
         let caller = request.caller;
+
         if *negated {
-            // As at AWS, no list exempts a caller who has a permissions boundary.
+            // As at AWS, `NotPrincipal` never exempts a caller who has a permissions boundary.
             let exempt = closest >= PrincipalMatch::Role && caller.boundary.is_none();
             return if exempt { PrincipalMatch::None } else { PrincipalMatch::Exact };
         }
-        // As at AWS, boundaries and session policies do not limit what `*` is allowed by ARN.
+
+        // As at AWS, the principal `*` with a condition on `aws:PrincipalArn` counts as naming the
+        // caller exactly, so boundaries and session policies do not limit it.
         let by_arn = self.conditions.iter().any(Condition::selects_principal_arn)
             && caller.kind != CallerKind::WebIdentity
             && values.contains(&Principal::Everyone);
         if by_arn { PrincipalMatch::Exact } else { closest }
     }
 
+    /// Whether the statement's actions, resources and conditions all apply to the request.
     fn covers(&self, request: &Evaluation<'_>) -> bool {
         let Evaluation { access, budget, .. } = request;
         let action = access.action.chars().map(|symbol| symbol.to_ascii_lowercase());
@@ -210,6 +223,7 @@ impl Statement {
             !budget.is_exhausted()
                 && request.applies(self.denies, || condition.is_satisfied(request, self.denies))
         };
+
         self.actions.selects(|tokens| pattern::matches(tokens, action.clone(), budget))
             && request.applies(self.denies, || self.resources.as_ref().is_none_or(covers_resource))
             && self.conditions.iter().all(holds)
@@ -225,7 +239,8 @@ pub(super) struct Verdict {
     pub(super) denied_by: Option<String>,
 }
 
-/// A service or an identity provider that an Allow names, and what that statement requires.
+/// A service or identity provider that an Allow statement names as a principal, with the
+/// requirements of that statement's conditions.
 pub(crate) struct ExternalTrust<'a> {
     /// The statement's position, from 1.
     pub(crate) statement: usize,
@@ -237,19 +252,20 @@ pub(crate) struct ExternalTrust<'a> {
 #[derive(Debug)]
 pub struct Policy {
     pub(super) name: Option<String>,
-    /// Whether its `Version` is 2012-10-17. In any other, `${…}` is plain text.
+    /// Whether the policy's `Version` is 2012-10-17. In any other version, `${…}` is plain text
+    /// instead of a variable.
     pub(super) with_variables: bool,
     pub(super) statements: Vec<Statement>,
 }
 
 impl Policy {
-    /// Parses a document. The caller limits its size.
+    /// Parses a policy document. The code that calls this must limit the document's size.
     pub fn parse(document: &str, kind: PolicyKind) -> Result<Self, MalformedPolicy> {
         Self::parse_json(document.trim_start_matches('\u{feff}'), kind).map_err(MalformedPolicy)
     }
 
-    /// Parses a document that is about to be saved. Unlike a stored one, it may not have a malformed
-    /// ARN that can never match.
+    /// Parses a document that is about to be saved. Unlike [`Self::parse`], it also refuses
+    /// malformed ARNs that can never match.
     pub fn parse_new(document: &str, kind: PolicyKind) -> Result<Self, MalformedPolicy> {
         let policy = Self::parse(document, kind)?;
         let refused = policy.statements.iter().find_map(|statement| statement.refused_arn(kind));
@@ -259,7 +275,8 @@ impl Policy {
     fn parse_json(document: &str, kind: PolicyKind) -> Result<Self, String> {
         let root: Node =
             serde_json::from_str(document).map_err(|error| match error.classify() {
-                // The messages of this category are `Node`'s.
+                // Data errors come from `Node`'s deserializer, whose messages are written for
+                // users.
                 serde_json::error::Category::Data => error.to_string(),
                 _ => format!(
                     "the JSON is invalid at line {} column {}",
@@ -267,6 +284,7 @@ impl Policy {
                     error.column()
                 ),
             })?;
+
         let members = &mut root.into_object("the document")?;
         take_text(members, "Id")?;
         let with_variables = match take_text(members, "Version")?.as_deref() {
@@ -276,6 +294,7 @@ impl Policy {
         };
         let statements = members.remove("Statement").ok_or("Statement is missing")?;
         reject_rest(members)?;
+
         let statements = statements.into_list("Statement")?.into_iter();
         let statements = statements.map(|node| Statement::parse(node, kind, with_variables));
         Ok(Self { name: None, with_variables, statements: statements.collect::<Result<_, _>>()? })
@@ -286,13 +305,14 @@ impl Policy {
         self.statements.iter().flat_map(|s| &s.principals).flat_map(|element| &element.values)
     }
 
-    /// Whether any Allow has this action, which is in lower case.
+    /// Whether any Allow statement covers `action`, regardless of its resources and conditions.
     pub(crate) fn may_allow(&self, action: &str) -> bool {
         let action = action.to_ascii_lowercase();
         self.statements.iter().any(|it| !it.denies && it.has_action(&action))
     }
 
-    /// Whether a resource or a condition has `key`, in lowercase, as a variable.
+    /// Whether a resource or a condition uses the condition key `key` as a policy variable. `key`
+    /// must be in lower case.
     pub(crate) fn has_variable(&self, key: &str) -> bool {
         self.statements.iter().any(|statement| {
             let resources = statement.resources.iter().flat_map(|it| &it.values);
@@ -301,14 +321,15 @@ impl Policy {
         })
     }
 
-    /// The patterns with which its conditions compare `key`, with `*` in place of each variable.
+    /// Returns the patterns with which the policy's conditions compare `key`, with `*` in place of
+    /// each variable.
     pub(crate) fn tested_values(&self, key: &str) -> impl Iterator<Item = String> {
         let conditions = self.statements.iter().flat_map(|it| &it.conditions);
         let patterns = conditions.filter(move |it| it.key == key).flat_map(Condition::patterns);
         patterns.map(|it| it.into_iter().map(Token::symbol).collect())
     }
 
-    /// The ARNs in its resources, principals and conditions that can never match.
+    /// Returns the ARNs in the policy's resources, principals and conditions that can never match.
     #[must_use]
     pub fn dead_arns(&self) -> Vec<DeadArn> {
         let patterns = self.statements.iter().flat_map(|statement| {
@@ -319,7 +340,7 @@ impl Policy {
         patterns.filter_map(|it| DeadArn::of(&it)).collect()
     }
 
-    /// Each service or identity provider of each Allow.
+    /// Returns one entry for each service or identity provider in each Allow statement.
     pub(crate) fn external_trusts(&self) -> Vec<ExternalTrust<'_>> {
         let mut trusts = Vec::new();
         for (statement, allow) in (1..).zip(&self.statements).filter(|(_, it)| !it.denies) {
@@ -356,7 +377,8 @@ impl Policy {
         conditions.filter_map(Condition::key_for_all_values)
     }
 
-    /// The verdict is incomplete if the request's budget runs out.
+    /// Evaluates the policy's statements against a request. The verdict is incomplete if the
+    /// request's budget runs out.
     pub(super) fn evaluate(&self, request: &Evaluation<'_>, ids: &PrincipalIds) -> Verdict {
         let mut verdict = Verdict::default();
         let statements = self.statements.iter().take_while(|_| request.budget.spend(8));
@@ -374,8 +396,10 @@ impl Policy {
             {
                 continue;
             }
+
             if let Some(assumption) = request.assumption {
-                let (policy, denies) = (self.name.clone(), statement.denies);
+                let policy = self.name.clone();
+                let denies = statement.denies;
                 let delegates = !denies && named == PrincipalMatch::Account;
                 let statement = statement.label(position);
                 assumption.cite(Citation { policy, statement, denies, delegates });

@@ -1,4 +1,5 @@
-//! The request that policies are evaluated against.
+//! The state of one access decision: the request, its budget of steps, and the condition keys that
+//! have been looked up so far.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,17 +9,20 @@ use super::outlook::Assumption;
 use super::{Access, Budget};
 use crate::caller::Caller;
 
-/// One decision in progress. It looks up each condition key once.
+/// One decision in progress. It caches condition keys, so that each is looked up only once.
 pub(super) struct Evaluation<'a> {
     pub(super) caller: &'a Caller,
     pub(super) access: &'a Access<'a>,
     pub(super) budget: &'a Budget,
-    /// Set if it stands for many requests.
+    /// Set by an access review, which decides for all possible requests at once (see `outlook`). A
+    /// condition on a key whose value is unknown then gets an assumed result. `None` for a real
+    /// request.
     pub(super) assumption: Option<&'a Assumption<'a>>,
     known: RefCell<BTreeMap<String, Rc<[String]>>>,
 }
 
-/// A tag's name is compared with every tag, and folding the case of other scripts is slow.
+/// Returns the steps to charge for looking up `key`. A tag's name costs more, because it is
+/// compared with every tag, and ignoring case is slow outside ASCII.
 fn lookup_steps(key: &str) -> usize {
     let tag = key.split_once('/').map_or("", |(_, name)| name);
     256 + tag.len() * if tag.is_ascii() { 96 } else { 512 }
@@ -33,7 +37,9 @@ impl<'a> Evaluation<'a> {
         Self { assumption: Some(assumption), ..self }
     }
 
-    /// Whether a condition or the resources of a statement apply, which `test` finds out.
+    /// Runs `test` to decide whether one part of a statement (a condition, or the resources)
+    /// applies. Under an assumption, the assumed result is used instead if `test` reads a key whose
+    /// value is unknown.
     pub(super) fn applies(&self, denies: bool, test: impl FnOnce() -> bool) -> bool {
         match self.assumption {
             Some(assumption) => assumption.applies(denies, test),
@@ -41,12 +47,14 @@ impl<'a> Evaluation<'a> {
         }
     }
 
+    /// Returns the request's values for a condition key, and charges the lookup to the budget.
     pub(super) fn values(&self, key: &str) -> Rc<[String]> {
         self.assumption.inspect(|it| it.note_key(key));
         self.budget.spend(32 + key.len());
         if let Some(values) = self.known.borrow().get(key) {
             return Rc::clone(values);
         }
+
         if !self.budget.spend(lookup_steps(key)) {
             return Rc::default();
         }
@@ -57,8 +65,9 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-/// Whether `key` selects a tag or an encryption context pair by its name, in any case. It then has
-/// one value for each spelling of that name, and the caller must not gain from that.
+/// Whether `key` selects a tag or an encryption context pair by name, as `aws:RequestTag/team`
+/// does. Names match ignoring case, so such a key has one value for each spelling in the request.
+/// The evaluator must not let the caller gain from that.
 pub(super) fn selects_by_name(key: &str) -> bool {
     key.starts_with("kms:encryptioncontext:")
         || key.split_once('/').is_some_and(|(prefix, _)| {
@@ -67,7 +76,8 @@ pub(super) fn selects_by_name(key: &str) -> bool {
         })
 }
 
-/// Whether the values of `key` are names that other condition keys select in any case.
+/// Whether the values of `key` are the names of tags or encryption context pairs, which other
+/// condition keys match ignoring case.
 pub(super) fn lists_names(key: &str) -> bool {
     matches!(key, "aws:tagkeys" | "sts:transitivetagkeys" | "kms:encryptioncontextkeys")
 }

@@ -1,4 +1,5 @@
-//! The memory of a parsed policy, which can be seventy times the size of its text.
+//! Computes the memory that a parsed policy takes, for the caches' limits. It can be seventy times
+//! the size of the policy's text.
 
 use casemate_database::allocation;
 
@@ -30,7 +31,7 @@ fn statement_bytes(statement: &Statement) -> usize {
 }
 
 impl Policy {
-    /// Its memory in an `Arc`.
+    /// Returns the bytes that the policy takes when it is held in an `Arc`.
     #[must_use]
     pub fn footprint(&self) -> usize {
         let Self { name, with_variables: _, statements } = self;

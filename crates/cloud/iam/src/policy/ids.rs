@@ -1,4 +1,5 @@
-//! Binds the names in a stored policy or grant to the users and roles that had them.
+//! Binds the ARNs in a stored policy or grant to the users and roles that had those ARNs when it
+//! was saved.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +8,19 @@ use serde_json::Value;
 
 use crate::caller::Caller;
 
-/// Unique ids by ARN. A user or role that is recreated under a name gets another id, and so none
-/// of its predecessor's permissions. An ARN without an entry matches by name alone.
+/// The unique ids of the users and roles that a policy or grant names, by ARN.
+///
+/// A user or role that is deleted and created again under the same name gets a new id, so it
+/// inherits none of the earlier permissions. An ARN without an entry matches by name alone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrincipalIds(pub(crate) BTreeMap<String, String>);
 
 impl PrincipalIds {
-    /// Binds no name.
+    /// An empty binding, with which every ARN matches by name alone.
     pub const NONE: &'static Self = &Self(BTreeMap::new());
 
-    /// Whether `caller`, whom `arn` names, is the user or role that it was bound to.
+    /// Whether `caller` is the user or role that `arn` was bound to. An unbound ARN admits any
+    /// caller.
     pub(super) fn admit(&self, arn: &str, caller: &Caller) -> bool {
         self.0.get(arn).is_none_or(|id| caller.principal_id() == id)
     }
@@ -26,12 +30,13 @@ impl PrincipalIds {
         caller.user_name.is_some() && self.0.get(arn) == Some(&caller.user_id)
     }
 
-    /// Whether the user that `arn` was bound to has federated `caller`.
+    /// Whether `caller` is a federated user whose session was obtained by the user that `arn` was
+    /// bound to.
     pub(super) fn is_bound_to_issuer(&self, arn: &str, caller: &Caller) -> bool {
         caller.federated_by.is_some() && self.0.get(arn) == caller.federated_by.as_ref()
     }
 
-    /// Without the other names.
+    /// Returns a binding with only the entry for the ARN `name`.
     #[must_use]
     pub fn only(&self, name: &str) -> Self {
         Self(
@@ -43,14 +48,16 @@ impl PrincipalIds {
         )
     }
 
-    /// Replaces an ARN that has an entry with its unique id, as AWS shows a deleted principal.
+    /// If the ARN `name` has an entry, replaces it with the unique id. This is how AWS shows a
+    /// deleted principal.
     pub fn substitute(&self, name: &mut String) {
         if let Some(id) = self.0.get(name) {
             name.clone_from(id);
         }
     }
 
-    /// Does the same in a policy's principals. Without entries, the text is returned unchanged.
+    /// Applies [`Self::substitute`] to every principal in a policy document. If there are no
+    /// entries, the text is returned unchanged.
     #[must_use]
     pub fn substitute_in(&self, document: &str) -> String {
         if self.0.is_empty() {
@@ -60,6 +67,7 @@ impl PrincipalIds {
         else {
             return document.into();
         };
+
         for statement in items(root.get_mut("Statement")) {
             for element in ["/Principal/AWS", "/NotPrincipal/AWS"] {
                 for name in items(statement.pointer_mut(element)) {
@@ -73,7 +81,7 @@ impl PrincipalIds {
     }
 }
 
-/// A single value is a list of one.
+/// Returns the items of a JSON array. Any other value counts as a list of one item.
 fn items(value: Option<&mut Value>) -> &mut [Value] {
     match value {
         Some(Value::Array(items)) => items,

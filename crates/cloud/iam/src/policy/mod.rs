@@ -1,4 +1,12 @@
-//! The IAM policy language. Parsing and evaluation are pure functions.
+//! The IAM policy language. Parsing and evaluation are pure functions, with no I/O.
+//!
+//! - [`Policy`] is a parsed document. `syntax`, `document`, `principal`, `condition` and `pattern`
+//!   parse it and match its statements against a request.
+//! - [`decide`] combines all policies that apply to a request, an [`Access`], into an allow or a
+//!   [`Denial`]. A [`Budget`] bounds the work.
+//! - `outlook` runs the same evaluator for all possible requests at once, for access reviews.
+//! - `warnings`, `scopes`, `dead_arns` and `lockout` find valid policies that do not do what their
+//!   author probably meant.
 
 mod budget;
 mod condition;
@@ -36,8 +44,8 @@ pub use pattern::Wildcard;
 pub use principal::{Principal, PrincipalMatch};
 pub use scopes::{ActionScope, ResourceType};
 
-/// Returns the values of a condition key, or none if the request lacks the key. The key is passed
-/// in lower case. It is called only for keys that a policy uses.
+/// A function that returns the values of a condition key, or an empty list if the request lacks the
+/// key. It receives the key in lower case, and is called only for keys that a policy uses.
 pub type Context<'a> = &'a (dyn Fn(&str) -> Vec<String> + Sync);
 
 /// The values of `aws:ResourceTag/*`, `aws:RequestTag/*` and `aws:TagKeys`, for a [`Context`].
@@ -61,7 +69,7 @@ pub fn same_key(one: &str, other: &str) -> bool {
     one.chars().flat_map(pattern::fold).eq(other.chars().flat_map(pattern::fold))
 }
 
-/// The values of the entries whose key is `name`, in any case.
+/// Returns the values of the tags whose key equals `name`, ignoring case.
 #[must_use]
 pub fn tag_values(tags: &casemate_aws_wire::Tags, name: &str) -> Vec<String> {
     let named = tags.iter().filter(|(key, _)| same_key(key, name));

@@ -1,7 +1,10 @@
-//! Decides for all requests of a caller at once, where some condition keys can have any value.
+//! Decides whether a caller is always, sometimes or never allowed an action, without a concrete
+//! request. Access reviews use this.
 //!
-//! The evaluator of real calls runs twice: once with every open condition in the caller's favour,
-//! and once with every one against it. No real request can fare better or worse than those.
+//! A condition key is *open* if its value is not known in advance, as with `aws:SourceIp`. The
+//! evaluator for real calls runs twice: once with every condition on an open key decided in the
+//! caller's favour, and once with every such condition decided against the caller. No real request
+//! can do better than the first run, or worse than the second.
 
 use std::cell::{Cell, RefCell};
 
@@ -16,35 +19,37 @@ pub enum Certainty {
     /// No request is allowed.
     #[default]
     Denied,
-    /// It depends on the request.
+    /// Some requests may be allowed, depending on their condition keys.
     Conditional,
     /// Every request is allowed.
     Allowed,
 }
 
-/// A statement that has applied.
+/// A statement that applied during an evaluation, reported to explain the result.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Citation {
-    /// `None` for the resource's policy.
+    /// The name of the statement's policy, or `None` for the resource's policy.
     pub policy: Option<String>,
-    /// Its `Sid`, or else `#` and its position.
+    /// The statement's `Sid`, or else `#` and its position.
     pub statement: String,
-    /// Whether it is a Deny.
+    /// Whether the statement is a Deny.
     pub denies: bool,
-    /// Whether it only leaves the decision to the policies of the caller's account.
+    /// Whether the statement allows only the caller's account as a whole, which leaves the decision
+    /// to that account's identity policies.
     pub delegates: bool,
 }
 
 /// The result for one caller and action.
 #[derive(Clone, Default)]
 pub struct Outlook {
-    /// Whether it is allowed.
+    /// Whether the action is always, sometimes or never allowed.
     pub certainty: Certainty,
-    /// The statements that allow it, and those that can deny it.
+    /// The statements that allow the action, and those that can deny it.
     pub citations: Vec<Citation>,
 }
 
-/// One of the two runs.
+/// The state of one of the two runs: which keys are open, and in whose favour their conditions are
+/// decided.
 pub(super) struct Assumption<'a> {
     is_open: &'a dyn Fn(&str) -> bool,
     favours_caller: bool,
@@ -57,7 +62,9 @@ impl Assumption<'_> {
         self.has_read_open_key.set(self.has_read_open_key.get() || (self.is_open)(key));
     }
 
-    /// Whether a part of a statement applies. `test` decides, unless it reads an open key.
+    /// Whether a part of a statement applies. `test` decides, unless it reads an open key. Then the
+    /// result is whichever helps the caller in the favourable run, and whichever hurts them in the
+    /// other.
     pub(super) fn applies(&self, denies: bool, test: impl FnOnce() -> bool) -> bool {
         self.has_read_open_key.set(false);
         let result = test();
@@ -69,8 +76,11 @@ impl Assumption<'_> {
     }
 }
 
-/// `access.grant` is the closest grantee that covers every request, and `possible_grant` the closest
-/// that covers any.
+/// Evaluates `access` for all possible requests of `caller`. `is_open` says which condition keys
+/// are open.
+///
+/// `access.grant` is the closest match among the KMS grants that cover every request.
+/// `possible_grant` is the closest among those that cover any request.
 pub(crate) fn foresee(
     caller: &Caller,
     access: &Access<'_>,
@@ -90,7 +100,8 @@ pub(crate) fn foresee(
     };
 
     let (best, mut citations) = run(true, &Access { grant: possible_grant, ..*access });
-    // A real request can end a statement at an earlier condition, and so take fewer steps.
+    // Running out of steps here does not prove a denial. A real request can fail a statement at an
+    // earlier condition, and so take fewer steps.
     if best.is_err_and(|it| !matches!(it, Denial::TooComplex)) {
         return Outlook::default();
     }

@@ -1,4 +1,5 @@
-//! Strings with wildcards and policy variables.
+//! Matches strings against patterns with the wildcards `*` and `?`, and substitutes policy
+//! variables such as `${aws:username}`.
 
 use std::borrow::Cow;
 
@@ -32,7 +33,7 @@ impl Token {
     }
 }
 
-/// The memory of a list, without what its elements point to.
+/// Returns the bytes allocated for a list, excluding any memory that its elements point to.
 pub(super) const fn list_bytes<T>(list: &Vec<T>) -> usize {
     allocation(list.capacity() * size_of::<T>())
 }
@@ -45,7 +46,8 @@ pub(super) fn tokens(text: &str) -> Vec<Token> {
     text.chars().map(Token::of).collect()
 }
 
-/// Lower case, without the final form of sigma, which depends on the position in a word.
+/// Converts a character to lower case, for comparisons that ignore case. The Greek final sigma
+/// becomes the ordinary sigma, so that the position in a word does not matter.
 pub(super) fn fold(symbol: char) -> impl Iterator<Item = char> + Clone {
     if symbol == 'ς' { 'σ' } else { symbol }.to_lowercase()
 }
@@ -65,7 +67,7 @@ pub(super) fn fold_tokens(pattern: &[Token]) -> Vec<Token> {
 pub struct Wildcard(Vec<Token>);
 
 impl Wildcard {
-    /// Every text is a valid pattern.
+    /// Parses a pattern. This cannot fail, because every text is a valid pattern.
     #[must_use]
     pub fn new(pattern: &str) -> Self {
         Self(tokens(pattern))
@@ -78,13 +80,16 @@ impl Wildcard {
     }
 }
 
-/// Backtracks only to the last `*`, so the time is at most the product of the lengths.
+/// Whether all of `text` matches `pattern`. Returns false if the budget runs out. The search
+/// backtracks only to the last `*`, so it takes at most the product of the two lengths in steps.
 pub(super) fn matches(
     mut pattern: &[Token],
     mut text: impl Iterator<Item = char> + Clone,
     budget: &Budget,
 ) -> bool {
-    let (mut retry, mut steps, mut limit) = (None, 2, budget.next_batch());
+    let mut retry = None;
+    let mut steps = 2;
+    let mut limit = budget.next_batch();
     let matched = loop {
         steps += 1;
         if steps >= limit {
@@ -93,6 +98,7 @@ pub(super) fn matches(
             }
             (steps, limit) = (0, budget.next_batch());
         }
+
         if let [Token::AnyRun, rest @ ..] = pattern {
             if rest.is_empty() {
                 break true;
@@ -100,6 +106,7 @@ pub(super) fn matches(
             (pattern, retry) = (rest, Some((rest, text.clone())));
             continue;
         }
+
         let Some(symbol) = text.next() else { break pattern.is_empty() };
         match (pattern, &mut retry) {
             ([first, rest @ ..], _) if [Token::AnyOne, Token::Literal(symbol)].contains(first) => {
@@ -116,12 +123,13 @@ pub(super) fn matches(
     matched
 }
 
-/// Why a template has no text.
+/// Why a template's variables could not be substituted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unresolved {
     /// A variable has no value.
     Missing,
-    /// A variable names a tag or context pair whose spellings have different values.
+    /// A variable names a tag or encryption context pair that the request has in several spellings,
+    /// with different values.
     Ambiguous,
 }
 
@@ -133,6 +141,7 @@ struct Variable {
     default: Option<String>,
 }
 
+/// A pattern that can contain policy variables.
 #[derive(Debug)]
 pub(super) struct Template {
     tokens: Vec<Token>,
@@ -150,6 +159,7 @@ impl Template {
                 template.tokens.extend(inner.chars().map(Token::Literal));
                 continue;
             }
+
             let (key, default) = match inner.split_once(',') {
                 Some((key, quoted)) => {
                     let default =
@@ -179,10 +189,13 @@ impl Template {
         self.variables.iter().any(|it| it.key == key)
     }
 
-    /// The pattern with `*` in place of each variable that can have a value. A placeholder of
-    /// CloudFormation, such as `${AWS::Region}`, cannot.
+    /// Returns the pattern with `*` in place of each variable, for checks that have no request.
+    ///
+    /// A CloudFormation placeholder such as `${AWS::Region}` never has a value, so it stays as
+    /// literal text unless it has a default.
     pub(super) fn outline(&self) -> Vec<Token> {
-        let (mut outline, mut copied) = (Vec::new(), 0);
+        let mut outline = Vec::new();
+        let mut copied = 0;
         for variable in &self.variables {
             outline.extend_from_slice(&self.tokens[copied..variable.position]);
             if variable.key.starts_with("aws::") && variable.default.is_none() {
@@ -201,7 +214,8 @@ impl Template {
         if self.variables.is_empty() {
             return Ok(Cow::Borrowed(&self.tokens));
         }
-        let (mut resolved, mut copied) = (Vec::new(), 0);
+        let mut resolved = Vec::new();
+        let mut copied = 0;
         for Variable { position, key, default } in &self.variables {
             let values = request.values(key);
             let value = match &*values {
@@ -209,6 +223,7 @@ impl Template {
                 [_, ..] if selects_by_name(key) => return Err(Unresolved::Ambiguous),
                 _ => default.as_ref().ok_or(Unresolved::Missing)?,
             };
+
             if !request.budget.spend(2 * (position - copied + value.len())) {
                 return Err(Unresolved::Missing);
             }

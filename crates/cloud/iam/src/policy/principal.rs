@@ -1,4 +1,4 @@
-//! The `Principal` element.
+//! Parses the `Principal` element of a policy, and matches principals against a caller.
 
 use casemate_aws_wire::{AccountId, Arn, validate};
 use casemate_oidc::GOOGLE;
@@ -7,7 +7,7 @@ use super::PrincipalIds;
 use super::syntax::Node;
 use crate::caller::{Caller, CallerKind};
 
-/// Whom a resource policy or a grant names.
+/// A principal that a resource policy or a grant names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {
     /// `*`
@@ -23,19 +23,20 @@ pub enum Principal {
 /// How closely a principal names a caller, weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PrincipalMatch {
-    /// It names somebody else.
+    /// The principal is somebody else.
     #[default]
     None,
-    /// It names the caller's account, whose identity policies then decide.
+    /// The principal is the caller's account, whose identity policies then decide.
     Account,
-    /// It names the caller's role, the user who federated it, or everyone. Session policies and
-    /// boundaries still apply.
+    /// The principal is the caller's role, the user who obtained the caller's federated session, or
+    /// everyone. Session policies and boundaries still apply.
     Role,
-    /// It names this very user or session.
+    /// The principal is this very user or session.
     Exact,
 }
 
-/// Google's name also covers the tokens that come through an account's own provider for it.
+/// Whether the `Federated` principal `name` is the provider of the caller's token. The name
+/// `accounts.google.com` also covers tokens that come through an account's own provider for Google.
 fn is_provider_of(name: &str, caller: &Caller) -> bool {
     let issuer = caller.arn.split_once(":oidc-provider/").map(|(_, it)| it.trim_end_matches('/'));
     name == caller.arn || (name == GOOGLE && issuer == Some(GOOGLE))
@@ -51,6 +52,7 @@ impl Principal {
         if validate::is_account(text) {
             return Some(Self::Account(AccountId::new(text)));
         }
+
         let arn = Arn::parse(text).filter(|arn| {
             (arn.partition, arn.region) == ("aws", "")
                 && validate::is_account(arn.account)
@@ -70,6 +72,7 @@ impl Principal {
         if matches!(&element, Node::Text(text) if text == "*") {
             return Ok(vec![Self::Everyone]);
         }
+
         let mut principals = Vec::new();
         for (kind, values) in element.into_object("Principal")? {
             for value in values.into_texts("Principal")? {
@@ -82,13 +85,15 @@ impl Principal {
                 });
             }
         }
+
         if principals.is_empty() {
             return Err("Principal must not be empty".into());
         }
         Ok(principals)
     }
 
-    /// How closely this names `caller`.
+    /// Returns how closely this principal names `caller`. `ids` are the unique ids that the policy
+    /// or grant is bound to.
     #[must_use]
     pub fn matches(&self, caller: &Caller, ids: &PrincipalIds) -> PrincipalMatch {
         match self {

@@ -1,32 +1,33 @@
-//! Finds the statements whose actions are never performed on their resources.
+//! Warns about statements that can never apply, because none of their actions is ever authorized on
+//! any of their resources.
 
 use super::dead_arns::overlaps;
 use super::document::Statement;
 use super::pattern::{self, Token};
 use super::{Budget, DeadArn, Policy};
 
-/// What an action is authorized on.
+/// A type of resource on which an action is authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResourceType {
-    /// As it completes "applies only to".
+    /// The type's name in a warning, after the words "its actions apply only to".
     pub name: &'static str,
-    /// Describes its ARNs, as in [`DeadArn`]'s module.
+    /// The form of the type's ARNs, in the pattern language described in [`DeadArn`]'s module.
     pub form: &'static str,
 }
 
 impl ResourceType {
-    /// Of the actions that have no resource.
+    /// The type for actions that have no resource, and are authorized on `*`.
     pub const NONE: Self = Self { name: "the resource *", form: "*" };
-    /// Of an action whose resources vary.
+    /// The type for actions that can be authorized on any resource.
     pub const ANY: Self = Self { name: "any resource", form: "T" };
 }
 
 /// An action with the types of its resources, from its service's table of operations.
 #[derive(Clone)]
 pub struct ActionScope {
-    /// Such as `kms:Decrypt`.
+    /// The action's name, such as `kms:Decrypt`.
     pub action: String,
-    /// It is authorized on one of these.
+    /// The types of resource on which the action can be authorized.
     pub resources: Vec<ResourceType>,
 }
 
@@ -37,19 +38,21 @@ fn text(tokens: &[Token]) -> String {
 }
 
 impl Statement {
-    /// The resource types of its actions, unless `known` may lack one of those actions.
+    /// Returns the resource types of all the statement's actions. Returns `None` if the statement
+    /// may cover an action that is not in `known`.
     fn resource_types(&self, known: &[ActionScope], budget: &Budget) -> Option<Vec<ResourceType>> {
         let mut types = Vec::new();
         for tokens in &self.actions.values {
             let name = text(tokens);
             let (service, _) = name.split_once(':').filter(|it| !it.0.contains(['*', '?']))?;
-            let mut named = known.iter().filter(|it| it.action.starts_with(service)).filter(|it| {
-                pattern::matches(
-                    tokens,
-                    it.action.chars().map(|it| it.to_ascii_lowercase()),
-                    budget,
-                )
-            });
+            let mut named =
+                known.iter().filter(|it| it.action.starts_with(service)).filter(|scope| {
+                    pattern::matches(
+                        tokens,
+                        scope.action.chars().map(|it| it.to_ascii_lowercase()),
+                        budget,
+                    )
+                });
             let first = named.next()?;
             for resource in named.chain([first]).flat_map(|it| &it.resources) {
                 types.extend((!types.contains(resource)).then_some(*resource));
@@ -58,7 +61,8 @@ impl Statement {
         (!self.actions.negated && !budget.is_exhausted()).then_some(types)
     }
 
-    /// Says why it applies to no request. `attached` is the resource whose policy it is in.
+    /// Returns the reason why the statement can never apply, or `None` if it may apply. For a
+    /// resource policy, `attached` is the ARN of the resource.
     fn mismatch(
         &self,
         known: &[ActionScope],
@@ -72,7 +76,8 @@ impl Statement {
         }
 
         let types = self.resource_types(known, budget)?;
-        // The forms leave out the rare paths with a colon, through which any wildcard could match.
+        // Assume that a pattern with extra colons matches. It may name one of the rare paths that
+        // contain a colon, which the forms leave out because any wildcard could match through them.
         let has_type = |pattern: &[Token]| {
             text(pattern).matches(':').count() > 5
                 || types.iter().any(|it| overlaps(pattern, it.form))
@@ -94,8 +99,8 @@ impl Statement {
 }
 
 impl Policy {
-    /// A warning for each statement that can never apply to its actions and resources. `attached` is
-    /// the resource of a resource's policy.
+    /// Returns a warning for each statement whose actions never apply to its resources. For a
+    /// resource policy, `attached` is the ARN of the resource.
     #[must_use]
     pub fn scope_warnings(&self, known: &[ActionScope], attached: Option<&str>) -> Vec<String> {
         let budget = Budget::default();

@@ -1,4 +1,5 @@
-//! A policy's JSON tree. A repeated key is an error, because readers disagree on which one counts.
+//! The JSON tree of a policy document. Unlike `serde_json::Value`, it refuses a repeated key,
+//! because JSON parsers disagree on which of the values counts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,7 +30,8 @@ impl Node {
         }
     }
 
-    /// A single value is a list of one.
+    /// Returns the items of a list, which must not be empty. A single value counts as a list of one
+    /// item.
     pub(super) fn into_list(self, element: &str) -> Result<Vec<Self>, String> {
         match self {
             Self::List(items) if items.is_empty() => Err(format!("{element} must not be empty")),

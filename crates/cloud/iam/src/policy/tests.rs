@@ -1,4 +1,5 @@
-//! The expected results follow the evaluation rules in the IAM user guide.
+//! Tests of policy parsing and evaluation. The expected results follow the evaluation rules in the
+//! IAM user guide.
 
 use std::sync::Arc;
 
@@ -47,7 +48,9 @@ fn allows(statement: Value, resource: &str, values: &[&str]) -> bool {
 
 #[test]
 fn each_operator_accepts_rejects_and_handles_a_missing_key() {
-    let (day, before, after) = ("2030-01-02", "2030-01-01T23:59:59Z", "1893542401");
+    let day = "2030-01-02";
+    let before = "2030-01-01T23:59:59Z";
+    let after = "1893542401";
     for (operator, bound, accepted, rejected) in [
         ("StringEquals", "a*", "a*", "ab"),
         ("StringNotEquals", "a", "A", "a"),
@@ -105,7 +108,8 @@ fn variables_are_substituted_as_literal_text() {
 #[test]
 fn a_key_policy_combines_with_identity_and_session_policies() {
     let other = "222222222222";
-    // Columns: without an identity policy; with one; with one and an empty session policy.
+    // The three results are for a caller without an identity policy, a caller with one, and a
+    // caller with one but an empty list of session policies.
     for (owner, principal, expected) in [
         (OWN, other, [false, false, false]),
         (OWN, OWN, [false, true, false]),
@@ -124,9 +128,11 @@ fn a_key_policy_combines_with_identity_and_session_policies() {
             policy,
             ..Access::new("kms:Decrypt", "*")
         };
+
         let limited = Caller { session_policies: Some(vec![]), ..session(&[json!({})]) };
         let callers = [session(&[]), session(&[json!({})]), limited];
         assert_eq!(callers.map(|c| decide(&c, &access).is_ok()), expected, "{owner} {principal}");
+
         let denied = session(&[json!({}), json!({ "Effect": "Deny" })]);
         let explicit = matches!(decide(&denied, &access), Err(Denial::ExplicitDeny { .. }));
         assert_eq!(explicit, (owner, principal) != (other, other));
@@ -165,7 +171,8 @@ fn a_stranger_learns_nothing_from_a_denial() {
     assert_eq!(decide(&session(&[]), &foreign), Err(Denial::NOT_SHARED));
 }
 
-/// Whether an Allow with this condition applies to a request with these tags, and whether a Deny does.
+/// Evaluates `condition` for a request with these `tags`. Returns whether an Allow with the
+/// condition applies, and whether a Deny with it does.
 fn applies(action: &str, condition: &Value, tags: &[(&str, &str)]) -> (bool, bool) {
     let tags = tags.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
     let context = |key: &str| match key.rsplit_once(['/', ':']) {
@@ -173,6 +180,7 @@ fn applies(action: &str, condition: &Value, tags: &[(&str, &str)]) -> (bool, boo
         Some((_, name)) => tag_values(&tags, name),
         None => Vec::new(),
     };
+
     let access = Access { context: &context, ..Access::new(action, "*") };
     let allow = json!({ "Action": "*", "Condition": condition });
     let deny = json!({ "Action": "*", "Effect": "Deny", "Condition": condition });
@@ -193,7 +201,8 @@ fn a_second_spelling_of_a_tag_key_gains_nothing() {
         assert_eq!(applies("kms:TagResource", &condition, &both), (false, true), "{condition}");
     }
     for prefix in ["kms:EncryptionContext:", "aws:ResourceTag/", "ec2:ResourceTag/"] {
-        let (key, variable) = (format!("{prefix}team"), format!("${{{prefix}team, 'web'}}"));
+        let key = format!("{prefix}team");
+        let variable = format!("${{{prefix}team, 'web'}}");
         for condition in [
             json!({ "StringEquals": { &key: "web" } }),
             json!({ "StringNotEquals": { &key: "web" } }),
@@ -280,6 +289,7 @@ fn a_request_that_exhausts_its_budget_is_denied() {
         "x:long" => vec!["a".repeat(30_000)],
         _ => (0..4000).map(|number| number.to_string()).collect(),
     };
+
     let access = Access { context: &context, ..Access::new("kms:Decrypt", "*") };
     for condition in [
         json!({ "StringEquals": { "x:long": "${x:long}".repeat(500) } }),
@@ -294,7 +304,8 @@ fn a_request_that_exhausts_its_budget_is_denied() {
 
 #[test]
 fn ordinary_policies_at_the_full_quotas_fit_the_budget() {
-    // 6,144 characters in each of 20 attached and two inline policies, of a user and ten groups.
+    // The quotas allow a user and its ten groups 20 attached policies each, and about two more in
+    // inline policies. Each policy has about 6,144 characters.
     let actions: Vec<_> = (0..250).map(|number| format!("kms:DescribeThing{number:04}")).collect();
     let mut statements = vec![json!({ "Action": actions }); 11 * 22];
     statements.push(json!({}));

@@ -1,7 +1,9 @@
-//! Compares times without rounding in favor of access.
+//! Compares times in conditions, so that rounding never grants access.
 //!
-//! As text, the time of a request or a session is in whole seconds, as at AWS. Dates and numbers are compared with
-//! its exact value, which has a key of its own. No policy can name that key, because it is not in lower case.
+//! As at AWS, keys such as `aws:CurrentTime` hold whole seconds when they are read as text. Date
+//! and numeric operators use the exact time instead, which is looked up under a separate internal
+//! key. A policy cannot name that key, because it has capital letters and a policy's keys are
+//! converted to lower case.
 
 use std::cmp::Ordering;
 
@@ -12,12 +14,12 @@ pub(crate) const EXACT_ISSUE_TIME: &str = "ExactIssueTime";
 
 const SECOND: i128 = 1_000_000_000;
 
-/// The value of an exact key: Unix seconds with three decimals.
+/// Formats a time as the value of an exact key: Unix seconds with three decimals.
 pub(crate) fn exact(Timestamp(UnixMillis(millis)): Timestamp) -> String {
     format!("{}.{:03}", millis / 1000, millis % 1000)
 }
 
-/// Unix nanoseconds.
+/// A time in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Date(i128);
 
@@ -33,7 +35,10 @@ impl Date {
         }
     }
 
-    /// A `bound` without a fraction may mean its whole second. If the result depends on that, it is `in_doubt`.
+    /// Compares this time with `bound`, and applies `order` to the result.
+    ///
+    /// A bound without a fraction may mean either an instant or that whole second. If the two
+    /// readings give different results, this returns `in_doubt`.
     pub(super) fn satisfies(
         self,
         order: fn(Ordering) -> bool,

@@ -17,13 +17,15 @@ const REQUIRED_CLAIMS: [&str; 5] = ["aud", "exp", "iss", "oaud", "sub"];
 const SESSION_CLAIMS: [&str; 3] = [":amr", ":aud", ":sub"];
 const WARNINGS_MAX: usize = 20;
 
-/// Policies are parsed into lower case, but a reader looks for the document's spelling.
+/// Returns `name` as the policy's `document` spells it. Parsing converts names to lower case, but a
+/// warning should quote what the author wrote.
 fn spelling<'a>(document: &'a str, name: &'a str) -> &'a str {
     let start = document.to_ascii_lowercase().find(&format!("\"{name}\""));
     start.and_then(|quote| document.get(quote + 1..=quote + name.len())).unwrap_or(name)
 }
 
-/// The claim of a provider's tokens that a condition key names.
+/// Returns the token claim that the condition key `key` names, if the key belongs to the OIDC
+/// `provider`.
 fn claim_of<'a>(provider: &str, key: &'a str) -> Option<&'a str> {
     let issuer = match provider.split_once(":oidc-provider/") {
         Some((_, issuer)) => issuer,
@@ -33,7 +35,7 @@ fn claim_of<'a>(provider: &str, key: &'a str) -> Option<&'a str> {
     key.strip_prefix(&format!("{}:", issuer.to_lowercase()))
 }
 
-/// The first `${…}` of a pattern.
+/// Returns the first `${…}` that a pattern contains as literal text.
 fn variable_in(pattern: Vec<Token>) -> Option<String> {
     let text = String::from_iter(pattern.into_iter().map(Token::symbol));
     let (name, _) = text.split_once("${")?.1.split_once('}')?;
@@ -56,14 +58,17 @@ impl Statement {
 }
 
 impl Policy {
-    /// Every warning that needs no list of a service's actions. `document` is the policy's text.
+    /// Returns the warnings about variables, dead ARNs and ineffective Deny conditions. `document`
+    /// is the policy's text. The warnings that need a list of actions come from
+    /// [`Self::action_warnings`] and [`Self::scope_warnings`].
     #[must_use]
     pub fn warnings(&self, document: &str, kind: PolicyKind) -> Vec<String> {
         let arns = self.dead_arns().into_iter().map(|arn| format!("{arn}."));
         self.variable_warnings().chain(arns).chain(self.claim_warnings(document, kind)).collect()
     }
 
-    /// A warning for each statement with a variable that the policy's version leaves as it is.
+    /// Returns a warning for each statement that contains `${…}` although the policy's `Version`
+    /// has no variables.
     pub(crate) fn variable_warnings(&self) -> impl Iterator<Item = String> {
         let literal = (1_usize..).zip(&self.statements).filter(|_| !self.with_variables);
         let warnings = literal.filter_map(|(number, statement)| {
@@ -84,6 +89,7 @@ impl Policy {
         let matches = |tokens: &[Token], action: &str| {
             pattern::matches(tokens, action.chars().map(|it| it.to_ascii_lowercase()), &budget)
         };
+
         let actions = (1_usize..).zip(&self.statements).flat_map(|(number, statement)| {
             statement.actions.values.iter().map(move |tokens| (number, statement, tokens))
         });
@@ -95,6 +101,7 @@ impl Policy {
             {
                 return None;
             }
+
             let verb = match (statement.actions.negated, statement.denies) {
                 (true, _) => "exempts",
                 (false, true) => "denies",
@@ -106,7 +113,8 @@ impl Policy {
         warnings.take(WARNINGS_MAX).collect()
     }
 
-    /// A warning for each Deny that a caller escapes, because it tests a key that can be absent.
+    /// Returns a warning for each Deny that a caller can escape, because its condition tests a key
+    /// that the request can lack.
     fn claim_warnings(&self, document: &str, kind: PolicyKind) -> Vec<String> {
         let denies = (1_usize..).zip(&self.statements).filter(|(_, it)| it.denies);
         let keys = denies.flat_map(|(number, deny)| {
@@ -115,13 +123,14 @@ impl Policy {
                 .into_iter()
                 .map(move |key| (number, deny, key))
         });
+
         let warnings = keys.filter_map(|(number, deny, key)| {
             // Unlike a service's prefix, an issuer's host name has a dot.
             let is_claim = key.split_once(':').is_some_and(|(prefix, _)| prefix.contains('.'));
             let fault = match kind {
                 _ if key.starts_with("https://") => "so it denies nothing: leave out https://",
                 _ if is_never_set(key) => "so it denies nothing: no request has that key",
-                PolicyKind::Trust if is_claim && !self.meets_claim(deny, key) => {
+                PolicyKind::Trust if is_claim && !self.can_deny_by_claim(deny, key) => {
                     "so it denies nothing: check its action, its principal and the issuer's name"
                 }
                 PolicyKind::Trust if self.admits_tokens_without(key) => {
@@ -140,10 +149,11 @@ impl Policy {
         warnings.take(WARNINGS_MAX).collect()
     }
 
-    /// Whether `deny` applies to any caller who can have the claim `key`.
-    fn meets_claim(&self, deny: &Statement, key: &str) -> bool {
+    /// Whether the statement `deny` can apply to any caller who has the token claim `key`.
+    fn can_deny_by_claim(&self, deny: &Statement, key: &str) -> bool {
         let mut providers = self.statements.iter().flat_map(Statement::external_principals);
-        // A session keeps some claims when it assumes another role.
+        // A Deny that names no provider may be meant for role chaining: a session keeps some of its
+        // token's claims when it assumes another role.
         let is_chained = deny.external_principals().next().is_none()
             && SESSION_CLAIMS.iter().any(|it| key.ends_with(it));
         is_chained
@@ -152,7 +162,8 @@ impl Policy {
             || providers.any(|it| claim_of(it, key).is_some() && deny.applies_to_tokens_of(it))
     }
 
-    /// Whether `key` is an optional claim of a trusted provider, and nothing requires it.
+    /// Whether the trust policy admits a token that lacks the claim `key`: the claim is optional,
+    /// some Allow does not require it, and no Deny refuses its absence.
     fn admits_tokens_without(&self, key: &str) -> bool {
         let providers = self.statements.iter().flat_map(Statement::external_principals);
         BTreeSet::from_iter(providers).into_iter().any(|provider| {
@@ -164,6 +175,7 @@ impl Policy {
             let refuses = |deny: &Statement| {
                 deny.denies && deny.conditions.iter().all(|it| it.key == key && !it.needs_key())
             };
+
             claim_of(provider, key).is_some_and(|it| !REQUIRED_CLAIMS.contains(&it))
                 && statements().any(admits)
                 && !statements().any(refuses)
