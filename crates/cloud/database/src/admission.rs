@@ -1,8 +1,10 @@
-//! Refuses the tenants' writes that the database could not commit soon, before they cost anything.
+//! Admission control: throttles a tenant's write before it costs anything, if the database could
+//! not commit it soon.
 //!
-//! Accounts take turns at the write lock. So a call waits for at most as many calls of each other
-//! account as its own account has in progress, itself included. It is admitted if those would take
-//! less than [`WAIT`] at the recent pace. Busy accounts are therefore refused before quiet ones.
+//! Accounts take turns at the write lock. If an account has n calls in progress, including a new
+//! one, the new call therefore waits for at most n calls of each other account. The call is
+//! admitted if those calls would take less than [`WAIT`] at the recent pace. Busy accounts are
+//! therefore throttled before quiet ones.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -13,20 +15,23 @@ use casemate_aws_wire::AccountId;
 use crate::{Database, Error, Result, lock};
 
 const WAIT: Duration = Duration::from_secs(1);
-/// So many calls may always be ahead, because a short stall is no overload.
+/// A call with fewer calls than this ahead of it is admitted at any pace, because a short stall is
+/// no overload.
 const AHEAD_MIN: u32 = 64;
-/// Bounds the queue when the pace was measured on cheaper writes.
+/// A call with this many calls ahead of it is refused at any pace, because the pace may have been
+/// measured on cheaper writes.
 const AHEAD_MAX: u32 = 512;
 const CALLS_PER_ACCOUNT: u32 = 256;
 /// The pace is a moving average over about this many transactions.
 const SMOOTHING: u32 = 32;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The tenants' calls that write and have not been answered.
+/// Counts the tenants' calls that write and have not been answered yet.
 pub(crate) struct Backlog {
     by_account: HashMap<AccountId, u32>,
     total: u32,
-    /// The time from the end of one transaction to that of the next, per call and without idle time.
+    /// The average time per call from the end of one transaction to the end of the next, without
+    /// idle time.
     pace: Duration,
     last_turn: Option<Instant>,
     last_warning: Option<Instant>,
@@ -38,12 +43,14 @@ impl Backlog {
         Self { by_account, total, pace: WAIT / AHEAD_MIN, last_turn, last_warning }
     }
 
+    /// Decides whether a new call of `account` is admitted, and counts it if so.
     fn enter(&mut self, account: &AccountId) -> bool {
         let own = self.by_account.get(account).copied().unwrap_or(0);
         let others = u32::try_from(self.by_account.len()).unwrap_or(u32::MAX) - own.min(1);
         let ahead = others.saturating_mul(own + 1).min(self.total);
         let is_soon = ahead < AHEAD_MAX && self.pace * ahead < WAIT;
         let is_admitted = own < CALLS_PER_ACCOUNT && (ahead < AHEAD_MIN || is_soon);
+
         if is_admitted {
             self.by_account.insert(account.clone(), own + 1);
             self.total += 1;
@@ -59,7 +66,8 @@ impl Backlog {
         }
     }
 
-    /// Records that a transaction of so many `calls` has occupied its lane from `start` to `end`.
+    /// Updates the pace with a transaction that served `calls` calls, and held its lane (see
+    /// `locks`) from `start` to `end`.
     pub(crate) fn note_turn(&mut self, start: Instant, end: Instant, calls: u32) {
         let start = self.last_turn.map_or(start, |last| last.max(start));
         let pace = (end - start).min(WAIT) / calls.max(1);
@@ -72,7 +80,7 @@ impl Backlog {
         self.last_turn.is_some_and(|at| at.elapsed() < WAIT)
     }
 
-    /// The error for a refused call. It also tells the operator, once a minute.
+    /// Returns the error for a refused call, and logs a warning at most once a minute.
     pub(crate) fn refuse(&mut self) -> Error {
         if self.last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.last_warning = Some(Instant::now());
@@ -115,7 +123,8 @@ impl Database {
 mod tests {
     use super::*;
 
-    /// After transactions of `millis` each, of which `lanes` have run at once.
+    /// A backlog that has measured its pace on transactions of `millis` each, with `lanes` of them
+    /// running at once.
     fn backlog(lanes: u32, millis: u64) -> Backlog {
         let (mut backlog, mut start) = (Backlog::new(), Instant::now());
         let duration = Duration::from_millis(millis);

@@ -1,4 +1,5 @@
-//! Large opaque values, such as encrypted backups. Triggers name them in the journal.
+//! Blobs, which are large opaque values such as encrypted backups. Database triggers add their
+//! changes to the journal.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -14,7 +15,7 @@ pub(crate) async fn delete(connection: &mut Connection, name: &str) -> Result<()
     connection.execute(Statement::new("DELETE FROM blobs WHERE name = $1").text(name)).await
 }
 
-/// Part 0 replaces the blob.
+/// Stores one part of a blob. Storing part 0 first deletes all existing parts.
 pub(crate) async fn put_part(
     connection: &mut Connection,
     name: &str,
@@ -46,7 +47,8 @@ async fn put(connection: &mut Connection, name: &str, mut source: impl Read) -> 
     Ok(())
 }
 
-/// Both engines know a value's length without reading the value.
+/// Returns the size of every blob, by name. This is cheap, because both engines know a value's
+/// length without reading the value.
 pub(crate) async fn sizes(connection: &mut Connection) -> Result<BTreeMap<String, u64>> {
     let mut sizes = BTreeMap::<String, u64>::new();
     let select = Statement::new("SELECT name, CAST(LENGTH(bytes) AS BIGINT) FROM blobs");
@@ -56,7 +58,8 @@ pub(crate) async fn sizes(connection: &mut Connection) -> Result<BTreeMap<String
     Ok(sizes)
 }
 
-/// These changes are committed only together with a change of a record. They must not be rehearsed.
+/// A transaction commits changes of blobs only if it also changes a record. These methods must not
+/// be called in a rehearsal.
 impl Transaction {
     /// See [`Database::put_blob_from`].
     pub async fn put_blob_from(&mut self, name: &str, source: impl Read) -> Result<()> {
@@ -80,7 +83,8 @@ impl Database {
         self.put_blob_from(name, bytes).await
     }
 
-    /// Like [`Self::put_blob`], with one part in memory. `source` must be as fast as a local file.
+    /// Like [`Self::put_blob`], but holds only one part in memory at a time. The transaction stays
+    /// open while `source` is read, so `source` must be as fast as a local file.
     pub async fn put_blob_from(&self, name: &str, source: impl Read) -> Result<()> {
         let mut writer = self.writer(Purpose::Write, Exclude::Account(name)).await?;
         put(&mut writer.connection, name, source).await?;
@@ -93,16 +97,19 @@ impl Database {
         Ok(self.get_blob_into(name, &mut blob).await?.then_some(blob))
     }
 
-    /// Like [`Self::get_blob`], with one part in memory. Returns whether the blob exists.
+    /// Like [`Self::get_blob`], but writes to `sink` and holds only one part in memory at a time.
+    /// Returns whether the blob exists.
     pub async fn get_blob_into(&self, name: &str, mut sink: impl Write) -> Result<bool> {
         let mut snapshot = self.shared.pool.connection();
         snapshot.begin(Purpose::Snapshot, "").await?;
+
         let mut parts = 0_i64;
         let select = || Statement::new("SELECT bytes FROM blobs WHERE name = $1 AND part = $2");
         while let Some(row) = snapshot.fetch(select().text(name).integer(parts)).await?.pop() {
             sink.write_all(row.bytes(0)?).map_err(Error::Blob)?;
             parts += 1;
         }
+
         snapshot.rollback().await?;
         Ok(parts > 0)
     }

@@ -1,4 +1,8 @@
-//! Bounded caches that the journal invalidates.
+//! Bounded caches of values that are derived from records. A cache subscribes to the journal, and
+//! evicts a value when one of its records is written.
+//!
+//! A value is either loaded on use, and can then be displaced by other values, or *kept* for a
+//! preloader, which accounts for its memory and decides when to release it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -37,14 +41,15 @@ impl Evict {
     }
 }
 
-/// A value that was loaded on use, and its charge.
+/// A value that was loaded on use, and the ticket for its memory charge.
 type Used<V> = (Arc<V>, Option<Ticket>);
 
-/// A load that several callers wait for.
+/// A load that concurrent callers of the same key share.
 struct Shared<V> {
     /// The caller that loads holds the write lock, and the others wait to read.
     result: tokio::sync::RwLock<Option<Arc<V>>>,
-    /// Set by a write that the load may have missed. See [`Cache::marking`].
+    /// Set when a write that the load may have missed requires the value to be marked. See
+    /// [`Cache::marking`].
     mark: OnceLock<fn(&V)>,
 }
 
@@ -55,16 +60,18 @@ impl<V> Default for Shared<V> {
 }
 
 struct Entries<V> {
-    /// What a preloader accounts for. Nothing else displaces these.
+    /// The values that a preloader accounts for. They do not count towards the capacity, and only
+    /// an invalidation or the preloader removes them.
     kept: HashMap<String, Arc<V>>,
-    /// What was loaded on use, and is not kept.
+    /// The values that were loaded on use.
     values: HashMap<String, Used<V>>,
-    /// The keys that are being loaded. An invalidation removes its key, and the load is then not
-    /// stored, and no later caller joins it. Loads of other keys go on, so one tenant's writes do not
-    /// keep another's out.
+    /// The loads in progress, by key. An invalidation removes the key from this map, so that the
+    /// load's result is not stored and no later caller joins the load. Loads of other keys are
+    /// unaffected, so one tenant's writes cannot keep another tenant's values out of the cache.
     loading: HashMap<String, Arc<Shared<V>>>,
-    /// Evicted to make room, and dropped one for each insertion. Dropping all at once would be
-    /// charged to the account whose call filled the cache, and could throttle it.
+    /// Values that were evicted to make room and have not been freed yet. Each insertion frees one.
+    /// Freeing all at once would be charged to the account whose call filled the cache, and could
+    /// throttle that account.
     displaced: Vec<(String, Used<V>)>,
 }
 
@@ -115,7 +122,7 @@ impl<V> Entries<V> {
     }
 }
 
-/// Registers a load until it ends or is cancelled.
+/// Keeps a load registered in `Entries::loading` until the load ends or is cancelled.
 struct Load<'a, V> {
     entries: &'a RwLock<Entries<V>>,
     key: &'a str,
@@ -143,6 +150,7 @@ impl<V> Drop for Load<'_, V> {
     fn drop(&mut self) {
         let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
         let current = self.is_current(&entries);
+        // The map and this load hold two references. Any further one belongs to another caller.
         let others = Arc::strong_count(&std::mem::take(&mut self.ticket)) > 2;
         if current && !others {
             entries.loading.remove(self.key);
@@ -150,8 +158,8 @@ impl<V> Drop for Load<'_, V> {
     }
 }
 
-/// Values derived from records. A write invalidates them at once in the writing process, and
-/// within a second in the others.
+/// A cache of values that are derived from records. A write invalidates a value at once in the
+/// process that writes, and within a second in the other processes.
 pub struct Cache<V> {
     entries: Arc<RwLock<Entries<V>>>,
     capacity: usize,
@@ -165,7 +173,8 @@ impl<V: Send + Sync + 'static> Cache<V> {
     #[must_use]
     pub fn new(database: &Database, capacity: usize, rules: &[(&'static str, Evict)]) -> Self {
         let entries = Arc::new(RwLock::new(Entries::new()));
-        let (weak, rules) = (Arc::downgrade(&entries), rules.to_vec());
+        let weak = Arc::downgrade(&entries);
+        let rules = rules.to_vec();
         database.shared.feed.subscribe(Box::new(move |changes| {
             let Some(entries) = weak.upgrade() else { return false };
             let mut entries = entries.write().unwrap_or_else(PoisonError::into_inner);
@@ -175,14 +184,16 @@ impl<V: Send + Sync + 'static> Cache<V> {
         Self { entries, capacity, on_use: Arc::clone(database.on_use()), charge: None }
     }
 
-    /// Also bounds the values by their memory. Only small values of a fixed size can do without.
+    /// Also bounds the values by their memory, as computed by `charge`. Every cache needs this,
+    /// unless its values are small and of a fixed size.
     #[must_use]
     pub fn charging(self, charge: fn(&V) -> Charge) -> Self {
         Self { charge: Some(charge), ..self }
     }
 
-    /// A write to `table` then calls `mark` on the value whose key is the record's scope, which
-    /// stays cached. A value that is being loaded is marked before any caller gets it.
+    /// Makes a write to `table` mark a value instead of evicting it: `mark` is called on the value
+    /// whose key is the written record's scope. A value that is still being loaded is marked before
+    /// any caller gets it.
     #[must_use]
     pub fn marking(self, database: &Database, table: &'static str, mark: fn(&V)) -> Self {
         let weak = Arc::downgrade(&self.entries);
@@ -197,13 +208,15 @@ impl<V: Send + Sync + 'static> Cache<V> {
         self
     }
 
+    /// Charges for a value that was loaded on use. Returns `None` if this cache does not charge.
     fn ticket(&self, key: &str, value: &V) -> Option<Ticket> {
         let charge = (self.charge?)(value).with_key(key);
         let (entries, key) = (Arc::downgrade(&self.entries), key.to_owned());
         Some(self.on_use.charge(charge, move || {
             let Some(entries) = entries.upgrade() else { return };
             let mut entries = entries.write().unwrap_or_else(PoisonError::into_inner);
-            // The charge may be that of a value that waits to be dropped.
+
+            // The charge may belong to a value that was displaced but has not been freed yet.
             let waiting = entries.displaced.iter().position(|(it, _)| *it == key);
             let waiting = waiting.map(|index| entries.displaced.swap_remove(index));
             let value = entries.values.remove(&key);
@@ -217,7 +230,8 @@ impl<V: Send + Sync + 'static> Cache<V> {
         self.entries.read().unwrap_or_else(PoisonError::into_inner).get(key)
     }
 
-    /// The cached value, which from now on stays until it is invalidated or released.
+    /// Returns the cached value, and protects it from displacement. It then stays until it is
+    /// invalidated or released.
     #[must_use]
     pub fn keep(&self, key: &str) -> Option<Arc<V>> {
         let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
@@ -233,8 +247,9 @@ impl<V: Send + Sync + 'static> Cache<V> {
         drop(value);
     }
 
-    /// The cached value, or else the one that `load` finds. Concurrent callers share a load,
-    /// unless a write invalidated it before they arrived. Absence is neither cached nor shared.
+    /// Returns the cached value, or else calls `load` and caches the result. Concurrent callers
+    /// share one load, unless a write invalidated that load before they arrived. A result of `None`
+    /// is neither cached nor shared.
     pub async fn get_or_load<E, F: Future<Output = Result<Option<V>, E>>>(
         &self,
         key: &str,
@@ -253,6 +268,8 @@ impl<V: Send + Sync + 'static> Cache<V> {
         load: impl FnOnce() -> F,
     ) -> Result<Option<Arc<V>>, E> {
         let registered = Load::start(&self.entries, key);
+
+        // The caller that gets the write lock does the loading, and the others wait for its result.
         let mut result = registered.ticket.result.try_write().ok();
         let shared = match &result {
             Some(earlier) => Option::clone(earlier),
@@ -263,7 +280,8 @@ impl<V: Send + Sync + 'static> Cache<V> {
             return Ok(Some(value));
         }
 
-        // If that load has failed or found nothing, its waiters all load at once, and not in turn.
+        // If the shared load has failed or found nothing, all its waiters get here and load
+        // concurrently, not one after another.
         let Some(value) = load().await?.map(Arc::new) else { return Ok(None) };
         self.store_used(&registered, &value);
         if let Some(result) = &mut result {
@@ -289,7 +307,8 @@ impl<V: Send + Sync + 'static> Cache<V> {
         Some((self.charge?)(&*self.keep(key)?))
     }
 
-    /// Announces a load of those `keys` that are not cached. Read their records afterwards.
+    /// Registers a load for those `keys` that are not cached. The caller must read their records
+    /// after this call, so that any write that the read misses invalidates the reservation.
     #[must_use]
     pub fn reserve<'a>(&'a self, keys: &'a [String]) -> Reservation<'a, V> {
         let missing = keys.iter().filter(|key| self.get(key).is_none());
@@ -297,7 +316,8 @@ impl<V: Send + Sync + 'static> Cache<V> {
         Reservation { loads }
     }
 
-    /// Loads values that consist of one record each, for a [`crate::Preloader`].
+    /// Loads and keeps the values for a [`crate::Preloader`], if each value is made from one
+    /// record.
     pub async fn preload<R: Record>(
         &self,
         database: &Database,

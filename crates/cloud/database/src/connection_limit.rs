@@ -1,4 +1,4 @@
-//! Describes the limit at which PostgreSQL refuses further connections.
+//! Tells the operator which limits apply when PostgreSQL refuses further connections.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -6,9 +6,10 @@ use std::time::Duration;
 use crate::engine::{Connection, Pool, Row, Statement};
 use crate::{Result, lock};
 
-/// A limit shows only under load, so it is reported for this long after the last refusal.
+/// How long the limit is reported after the last refusal. Refusals happen only under load, so the
+/// operator would otherwise miss them.
 const REPORTED_FOR: Duration = Duration::from_secs(60);
-/// The limits are read again for as long as refusals are this recent.
+/// Each poll reads the limits again if the last refusal is more recent than this.
 const SURVEYED_FOR: Duration = Duration::from_millis(500);
 
 const LIMITS: &str = "SELECT CAST(current_setting('max_connections') AS BIGINT), \
@@ -17,7 +18,8 @@ const LIMITS: &str = "SELECT CAST(current_setting('max_connections') AS BIGINT),
 const NAMES: [&str; 3] =
     ["max_connections", "the role's CONNECTION LIMIT", "the database's CONNECTION LIMIT"];
 
-/// The limits that were set at the last refusal. The server's own message gives no number.
+/// The server's limits as of the last refusal. They are queried because the server's own message
+/// gives no number.
 #[derive(Default)]
 pub(crate) struct ConnectionLimit(Mutex<Vec<String>>);
 

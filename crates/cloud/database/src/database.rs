@@ -1,4 +1,4 @@
-//! Opening a database.
+//! The handle of a database, and the steps of opening it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,7 +16,7 @@ use crate::{Error, OnUse, Result, Schema, journal, merge, monitor, schema};
 /// The tables of this crate's records.
 pub const SCHEMAS: &[&Schema] = &[&journal::lost::SCHEMA, &merge::SCHEMA];
 
-/// A connection pool. Clones share it.
+/// A handle on the database. Clones share the connection pool, the locks and the journal's feed.
 #[derive(Clone)]
 pub struct Database {
     pub(crate) shared: Arc<Shared>,
@@ -32,7 +32,8 @@ pub(crate) struct Shared {
     pub(crate) on_use: Arc<OnUse>,
 }
 
-/// A front end opens its database again and again until that answers.
+/// Logs each warning only once, because a front end tries to open its database repeatedly until the
+/// server answers.
 fn log_once(warnings: &[String]) {
     static LOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -56,30 +57,39 @@ impl Database {
         }
     }
 
-    /// For reading the database of an earlier release, whose front ends would refuse a migrated one.
+    /// Opens a database without migrating it or following its journal. This is for reading the
+    /// database of an earlier release, whose front ends would refuse it after a migration.
     pub fn open_unmigrated(url: &str) -> Result<Self> {
         let pool = Pool::new(url)?;
         let queues = Queues::new(pool.dialect.engine, pool.size);
-        let (health, authenticator) = (Health::default(), Authenticator::default());
-        let (waiting, feed, on_use) = (Waiting::default(), Feed::new(), OnUse::new());
+        let health = Health::default();
+        let authenticator = Authenticator::default();
+        let waiting = Waiting::default();
+        let feed = Feed::new();
+        let on_use = OnUse::new();
         let shared = Shared { pool, queues, waiting, feed, health, authenticator, on_use };
         Ok(Self { shared: Arc::new(shared) })
     }
 
+    /// Like [`Self::open`], but accepts a database with an unfinished import.
     pub(crate) async fn open_unfinished(url: &str) -> Result<Self> {
         let database = Self::open_unmigrated(url)?;
-        // First, because a warning can explain a refused login.
+        // The warnings are logged before connecting, because one of them may explain a refused
+        // login.
         log_once(&database.shared.pool.warnings);
+
         database.migrate(&schema::OWN).await?;
         database.migrate(journal::schema(database.engine())).await?;
         database.permit_publication().await;
         database.migrate_all(SCHEMAS).await?;
+
         monitor::start(&database).await?;
         Ok(database)
     }
 
-    /// When PostgreSQL refuses a new connection, takes the user and the password from the URL that
-    /// `read_url` returns then. It may block. Only the first source is kept.
+    /// Lets the database's credentials change while the process runs. When PostgreSQL refuses a new
+    /// connection, the pool calls `read_url`, which may block, and takes the user and the password
+    /// from the URL that it returns. Only the first call of this method has an effect.
     pub fn follow_login(&self, read_url: impl Fn() -> Option<String> + Send + Sync + 'static) {
         self.shared.pool.follow_login(Arc::new(read_url));
     }

@@ -15,22 +15,23 @@ pub enum Error {
     /// The engine failed or is unreachable.
     #[error("database: {0}")]
     Engine(#[from] EngineError),
-    /// A deadline passed. If it was that of a commit, the write may have happened.
+    /// A deadline has passed. If it was the deadline of a commit, the write may have happened.
     #[error("database: {} took more than {} s", .0, .1.as_secs())]
     Timeout(&'static str, Duration),
     /// No server can take the operation at present.
     #[error("database: {0}")]
     Unavailable(String),
-    /// The server or its pooler has reached a limit on connections. It has the server's message.
+    /// The server or its pooler has reached a limit on connections. The text is the server's
+    /// message.
     #[error("database: {0}")]
     TooManyConnections(String),
-    /// The statement was not sent, because it would have waited for this table.
+    /// The statement was not sent, because another session has locked the named table.
     #[error("database: another session has locked the table {0}")]
     TableLocked(String),
-    /// A tenant's write was refused, because too many wait. Nothing was written.
+    /// A tenant's write was refused, because too many writes are waiting. Nothing was written.
     #[error("database: too many writes are waiting")]
     Overloaded,
-    /// The records of this table and scope together exceed the limit of [`crate::OnUse`].
+    /// The records of the named table and scope exceed the memory limit of [`crate::OnUse`].
     #[error("database: the records of {0} need more memory than limits.on_use_mib")]
     TooLarge(String),
     /// A stored document does not have the form of its record type.
@@ -52,7 +53,8 @@ pub enum Error {
     /// A record of this table was refused, because PostgreSQL could not have stored it.
     #[error("database: a name in {0} contains a NUL character, or is too long")]
     UnstorableName(String),
-    /// A merge's planner asked for other records in each run. It has the name of the unit.
+    /// A merge found no plan for the named unit, because its planner asked for different records in
+    /// every run.
     #[error("database: the merge finds no plan for {0}, which is a fault of this program")]
     EndlessPlan(String),
     /// A stored record is not authentic.
@@ -67,7 +69,7 @@ pub enum Error {
     /// The URL names no supported engine.
     #[error("the database URL must begin with sqlite: or postgres://")]
     UnknownEngine,
-    /// The URL is malformed. The text does not repeat it, because it can hold a password.
+    /// The URL is malformed. The message does not quote the URL, which may contain a password.
     #[error("the database URL is invalid: {0}")]
     Url(String),
     /// A certificate was refused for a known reason.
@@ -84,11 +86,11 @@ pub enum Error {
          rebuild its indexes with REINDEX"
     )]
     Miscounted {
-        /// Its name.
+        /// The table's name.
         table: String,
-        /// The records that were exported.
+        /// The number of records that were exported.
         read: u64,
-        /// The rows of the table.
+        /// The number of rows in the table.
         counted: u64,
     },
     /// A later release has migrated the database.
@@ -103,7 +105,8 @@ pub enum Error {
     /// An import would overwrite records.
     #[error("the database already holds an installation; restore into an empty database")]
     NotEmpty,
-    /// An import from the named source has begun, and another was asked for.
+    /// An import from the named source is unfinished, and an import from another source was
+    /// requested.
     #[error("the database holds an unfinished restore of {0}; repeat it, or use an empty database")]
     OtherImport(String),
     /// An import from the named source has not finished.
@@ -119,7 +122,8 @@ impl Error {
     #[must_use]
     pub fn is_transient(&self) -> bool {
         const SQLITE_BUSY: &str = "5";
-        // Insufficient resources, a statement timeout, a read-only server, a lock timeout.
+        // The SQLSTATEs of insufficient resources, a statement timeout, a read-only server and a
+        // lock timeout.
         const STATES: [&str; 4] = ["53", "57014", "25006", "55P03"];
         matches!(self, Self::Timeout(..) | Self::Unavailable(_) | Self::Overloaded)
             || matches!(self, Self::TooManyConnections(_) | Self::TableLocked(_))
@@ -128,7 +132,8 @@ impl Error {
             || self.code().is_some_and(|code| code == SQLITE_BUSY)
     }
 
-    /// The same failure, for one more of those who have shared a transaction.
+    /// Copies the error for one of the callers that share a transaction. Most variants are reduced
+    /// to `Unavailable` with the same message.
     pub(crate) fn duplicate(&self) -> Self {
         match self {
             Self::Engine(error) => Self::Engine(error.clone()),
@@ -150,7 +155,8 @@ impl Error {
             || sqlite.is_some_and(|code| matches!(code & 0xff, 11 | 26))
     }
 
-    /// Whether the connection is lost. rustls reports a rejected certificate as invalid data.
+    /// Whether the connection was lost. Invalid data does not count, because that is how rustls
+    /// reports a rejected certificate.
     pub(crate) fn is_disconnection(&self) -> bool {
         use std::io::ErrorKind::{InvalidData, PermissionDenied};
         match self {
@@ -170,7 +176,8 @@ impl Error {
         self.has_state(&["55P03"])
     }
 
-    /// Whether another session's lock has stopped a statement, which then has changed nothing.
+    /// Whether another session's lock has stopped the statement. If so, the statement has changed
+    /// nothing.
     #[must_use]
     pub fn is_locked_out(&self) -> bool {
         matches!(self, Self::TableLocked(_)) || self.is_lock_timeout()
@@ -181,8 +188,8 @@ impl Error {
         self.is_lock_timeout() || self.has_state(&["57014"])
     }
 
-    /// Recognizes a limit on connections in the failure to open one. PgBouncer gives all its
-    /// refusals one SQLSTATE, so only the message tells this one from the others.
+    /// Converts a failure to connect into `TooManyConnections` if a limit was its cause. PgBouncer
+    /// uses one SQLSTATE for all its refusals, so its limit is recognized by the message.
     pub(crate) fn of_connecting(self) -> Self {
         match self {
             Self::Engine(EngineError::Server { state, message })
@@ -230,21 +237,24 @@ impl From<&Error> for casemate_aws_wire::Error {
             let message = "Rate exceeded: the service has too many writes waiting.".into();
             return Self { message, ..Self::throttled() };
         }
+
         if matches!(error, Error::UnstorableName(_)) {
             return Self::validation("A name contains a NUL character, or is too long.");
         }
+
         let internal = Self::internal(error);
         if matches!(error, Error::TooLarge(_)) {
             let message = "The account's records exceed the service's memory. Tell its operator.";
             return Self { message: message.into(), ..internal };
         }
+
         let Error::Refused(refusal) = error else { return internal };
         let message = format!("The service refused its record {refusal}. Tell its operator.");
         Self { message, ..internal }
     }
 }
 
-/// For a semaphore or a channel that closes only when the process ends.
+/// The error for a closed semaphore or channel, which happens only when the process is ending.
 pub(crate) fn closed<E>(_: E) -> Error {
     Error::Unavailable("the process is stopping".into())
 }

@@ -1,19 +1,24 @@
-//! Upper bounds on the memory of records, derived from their structure.
+//! Estimates how much memory a cached record takes, for the caches' limits.
+//!
+//! The estimate is an upper bound. It comes from a serde serializer that writes nothing, and adds
+//! up the likely allocations of the strings and collections that it visits.
 
 use serde::{Serialize, ser};
 
-/// A value's place in a hash table that has just grown.
+/// The memory of one slot in a hash table that has just grown, and so is mostly empty.
 const SLOT_BYTES: usize = 80;
-/// A node of a `BTreeSet` of strings, which is more than the smallest `Vec` of them.
+/// The base cost of a sequence: one node of a `BTreeSet` of strings, which is more than the
+/// smallest `Vec` of strings takes.
 const LIST_BYTES: usize = 288;
 const ELEMENT_BYTES: usize = 56;
-/// A node of a `BTreeMap` of strings.
+/// The base cost of a map: one node of a `BTreeMap` of strings.
 const MAP_BYTES: usize = 560;
 const PAIR_BYTES: usize = 128;
-/// A member of a structure in a collection, which can have twice the capacity that it needs.
+/// The cost of one field of a struct that is inside a collection. It allows for a collection that
+/// has twice the capacity that it needs.
 const MEMBER_BYTES: usize = 48;
 
-/// What the allocator takes for a block of this size.
+/// The memory that the allocator takes for a block of this size.
 #[must_use]
 pub const fn allocation(bytes: usize) -> usize {
     match bytes {
@@ -24,7 +29,7 @@ pub const fn allocation(bytes: usize) -> usize {
     }
 }
 
-/// At least the memory to which `value` points, if all of that is serialized.
+/// An upper bound on the heap memory of `value`, provided that it serializes all that it owns.
 pub fn heap_bytes(value: &impl Serialize) -> usize {
     let mut meter = Meter::default();
     // A record that cannot be serialized is never stored.
@@ -32,11 +37,12 @@ pub fn heap_bytes(value: &impl Serialize) -> usize {
     meter.bytes
 }
 
-/// At least the memory of a cached `V` that holds `record`.
+/// An upper bound on the memory of a cache entry of type `V` that holds `record`.
 pub fn footprint<V>(record: &impl Serialize) -> usize {
     SLOT_BYTES + allocation(size_of::<(V, [usize; 2])>()) + heap_bytes(record)
 }
 
+/// The serializer that adds up the estimate.
 #[derive(Default)]
 struct Meter {
     bytes: usize,
@@ -69,21 +75,21 @@ impl Meter {
     }
 }
 
-/// Methods for the values that have no memory of their own.
+/// Defines the serializer's methods for values that take no heap memory.
 macro_rules! inline {
     ($($method:ident($($argument:ty),*))*) => {
         $(fn $method(self, $(_: $argument),*) -> Outcome { Ok(()) })*
     };
 }
 
-/// Methods that begin a structure or a tuple.
+/// Defines the serializer's methods that begin a struct or a tuple.
 macro_rules! compound {
     ($($method:ident($($argument:ty),*))*) => {
         $(fn $method(self, $(_: $argument),*) -> Outcome<Self> { Ok(self) })*
     };
 }
 
-/// Methods for the values that only wrap another.
+/// Defines the serializer's methods for values that only wrap another value.
 macro_rules! wrapper {
     ($($method:ident($($argument:ty),*))*) => {
         $(fn $method<T: Serialize + ?Sized>(self, $(_: $argument,)* value: &T) -> Outcome {

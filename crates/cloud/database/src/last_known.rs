@@ -1,4 +1,4 @@
-//! Stands in for a read while the database does not answer.
+//! Falls back to the previous result of a read while the database does not answer.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -11,7 +11,8 @@ const SILENCE: Duration = Duration::from_millis(1_500);
 const VALUES_MAX: usize = 10_000;
 
 impl Database {
-    /// The result of `read`, or `None` if the database is silent or fails for the time being.
+    /// Runs `read`. Returns `None` if it fails with a transient error, or as soon as no poll has
+    /// succeeded for 1.5 seconds.
     pub async fn unless_silent<T>(
         &self,
         read: impl Future<Output = Result<T>>,
@@ -32,27 +33,31 @@ impl Database {
     }
 }
 
-/// What reads have last returned. No write evicts a value, so it must never decide on access. It
-/// suits addresses, which are rewritten just when a machine fails.
+/// Remembers the last result of some reads, by key. Writes do not invalidate these values, so they
+/// must never be used to decide on access. They suit network addresses, which are rewritten just
+/// when a machine fails: an ordinary cache would drop them when they may be unreadable.
 pub struct LastKnown<V> {
     database: Database,
     values: Mutex<BTreeMap<String, V>>,
 }
 
 impl<V: Clone> LastKnown<V> {
-    /// It knows nothing yet.
+    /// Creates an instance without any values.
     #[must_use]
     pub fn new(database: &Database) -> Self {
         Self { database: database.clone(), values: Mutex::default() }
     }
 
-    /// The result of `read`, or the last one for `key` if the database does not answer.
+    /// Returns the result of `read`, or the previous result for `key` if the database does not
+    /// answer.
     pub async fn read(&self, key: &str, read: impl Future<Output = Result<V>>) -> Result<V> {
-        let (last, read) = (lock(&self.values).get(key).cloned(), Box::pin(read));
+        let last = lock(&self.values).get(key).cloned();
+        let read = Box::pin(read);
         let value = match last {
             Some(last) => self.database.unless_silent(read).await?.unwrap_or(last),
             None => read.await?,
         };
+
         let mut values = lock(&self.values);
         if values.len() >= VALUES_MAX && !values.contains_key(key) {
             values.pop_first();

@@ -21,9 +21,9 @@ impl Database {
         self.write_lease(upsert.text(name).text(holder).integer(term)).await
     }
 
-    /// Shows `text` to the other front ends for a `term`, as the holder of a lease that only this
-    /// one writes. Unlike a record, it is neither authenticated nor backed up. Expired announcements
-    /// under `prefix` are deleted.
+    /// Publishes `text` to the other front ends for the length of `term`. The text is stored as the
+    /// holder of the lease `{prefix}{name}`, which only this front end may write. Unlike a record,
+    /// it is neither authenticated nor backed up. Expired announcements under `prefix` are deleted.
     pub async fn announce(
         &self,
         prefix: &str,
@@ -31,13 +31,15 @@ impl Database {
         text: &str,
         term: Duration,
     ) -> Result<()> {
-        let (now, name) = (self.shared.pool.dialect.now, format!("{prefix}{name}"));
+        let now = self.shared.pool.dialect.now;
+        let name = format!("{prefix}{name}");
         let upsert = Statement::new(format!(
             "INSERT INTO leases VALUES ($1, $2, {now} + $3) ON CONFLICT (name) DO UPDATE \
              SET holder = excluded.holder, expires = excluded.expires RETURNING name"
         ));
         let term = u32::try_from(term.as_millis()).unwrap_or(u32::MAX);
         self.write_lease(upsert.text(&name).text(text).integer(term)).await?;
+
         let prune =
             format!("DELETE FROM leases WHERE name LIKE $1 AND expires <= {now} RETURNING name");
         self.write_lease(Statement::new(prune).text(&format!("{prefix}%"))).await.map(drop)
@@ -63,10 +65,12 @@ impl Database {
             .transpose()
     }
 
-    /// The valid leases whose names begin with `prefix`: the rest of each name, and the holder.
+    /// Lists the valid leases whose names begin with `prefix`, each as the rest of its name and its
+    /// holder.
     pub async fn leases(&self, prefix: &str) -> Result<Vec<(String, String)>> {
         let now = self.shared.pool.dialect.now;
         let select = format!("SELECT name, holder FROM leases WHERE expires > {now}");
+
         let mut found = Vec::new();
         for row in self.read(Statement::new(select)).await? {
             if let Some(name) = row.text(0)?.strip_prefix(prefix) {
@@ -76,8 +80,9 @@ impl Database {
         Ok(found)
     }
 
-    /// The leases under `prefix` that have expired without a release: the rest of each name, and when
-    /// it was last renewed for its `term`.
+    /// Lists the leases under `prefix` that have expired without being released, each as the rest
+    /// of its name and the time of its last renewal. `term` must be the term for which they were
+    /// taken.
     pub async fn expired_leases(
         &self,
         prefix: &str,
@@ -86,6 +91,7 @@ impl Database {
         let now = self.shared.pool.dialect.now;
         let select = format!("SELECT name, expires - $1 FROM leases WHERE expires <= {now}");
         let term = u32::try_from(term.as_millis()).unwrap_or(u32::MAX);
+
         let mut found = Vec::new();
         for row in self.read(Statement::new(select).integer(term)).await? {
             if let Some(name) = row.text(0)?.strip_prefix(prefix) {
@@ -95,6 +101,7 @@ impl Database {
         Ok(found)
     }
 
+    /// Runs a statement that returns the rows it has written, and commits if there are any.
     async fn write_lease(&self, statement: Statement<'_>) -> Result<bool> {
         let mut writer = self.writer(Purpose::Write, Exclude::Nobody).await?;
         if writer.connection.fetch(statement).await?.is_empty() {

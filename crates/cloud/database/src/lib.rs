@@ -1,10 +1,20 @@
-//! The cloud's metadata store, on SQLite or PostgreSQL. It never holds key material.
+//! The cloud's metadata store, on SQLite or PostgreSQL. It never holds plaintext key material.
 //!
-//! Each [`Record`] type has a table of JSON documents, addressed by id and listed by scope. A write
-//! transaction locks one account or the whole database, which makes it serializable on both
-//! engines. It names what it changed in a journal, from which every front end invalidates its
-//! caches and a backup takes its increments. Each record carries a MAC under [`RecordKeys`], and
-//! keeps the members that its type does not know.
+//! A *record* is a JSON document, and each [`Record`] type has a table. A record is addressed by
+//! its id and listed by its *scope*, such as an account and region. The fields of the JSON are
+//! called *members*. Each record carries a MAC under [`RecordKeys`], and a rewrite keeps the
+//! members that a later release has added. A *blob* is a large opaque value with a name.
+//!
+//! A *front end* is a process that serves the cloud's APIs, and several front ends can share one
+//! database. A write [`Transaction`] locks one account or the whole database, which makes it
+//! serializable on both engines. It lists the records that it has changed in the *journal*. Every
+//! front end polls the journal to invalidate its caches, and the backup reads the journal to find
+//! out what an incremental export must contain.
+//!
+//! `engine` provides connections, `records` and `reads` read through them, and `transaction` and
+//! `locks` write. `cache`, `views` and `preload` keep records in memory, and `monitor` runs the
+//! poll. `transfer` exports and imports a database for backups and restores, and `merge` brings
+//! back writes that the database has lost.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "every failure is an `Error` of the storage layer")]
 

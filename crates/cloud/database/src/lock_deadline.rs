@@ -1,4 +1,4 @@
-//! The deadline of a wait for write locks. All waits of one call share it.
+//! The deadline for waiting for write locks. All waits of one API call share one deadline.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::{Error, Result};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// A call that has spent its time on other work, such as generating a key, still gets a free lock.
+/// The shortest wait. It lets a call that has spent its time on other work, such as generating a
+/// key, still take a lock that is free.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
 pub(crate) const LOCK_WAIT: &str = "waiting for the write lock";
 
@@ -15,7 +16,7 @@ tokio::task_local! {
     static ARRIVAL: Instant;
 }
 
-/// Runs a call that has just arrived. However many transactions it has, it stops waiting for their
+/// Runs an API call that has just arrived. All of the call's transactions together stop waiting for
 /// locks 30 seconds from now.
 pub fn as_one_call<F: Future>(call: F) -> impl Future<Output = F::Output> {
     ARRIVAL.scope(Instant::now(), call)

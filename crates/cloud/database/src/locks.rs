@@ -1,8 +1,10 @@
-//! Write locks. Writers first queue in this process, so that they hold no connection while they
-//! wait, and then take advisory locks in PostgreSQL. SQLite has one writer at a time.
+//! Write locks. Writers first queue within this process, so that they hold no connection while they
+//! wait. On PostgreSQL they then take advisory locks, which exclude other processes. SQLite allows
+//! only one writer at a time.
 //!
-//! Tenants' calls must first get one of a few lanes. The installation's own work needs none, so it
-//! waits only for the calls that have one, however many more are queued.
+//! A tenant's call must first get one of a few *lanes*, which are permits to join those queues. The
+//! installation's own work needs no lane. It therefore waits only for the calls that have a lane,
+//! however many more calls are waiting for one.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -18,22 +20,25 @@ use crate::lock_deadline::LockDeadline;
 use crate::reads::Fetched;
 use crate::{Database, Reads, Result, journal, lock};
 
-/// An admitted call is throttled after all if later ones of other accounts delay it this long.
+/// A call that was admitted is throttled after all if it waits this long for a lane while other
+/// accounts' calls advance.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Whom a transaction excludes.
+/// Which other transactions a transaction locks out.
 #[derive(Clone, Copy)]
 pub(crate) enum Exclude<'a> {
     Everyone,
+    /// The transactions of the same account or lock name, and those that exclude everyone.
     Account(&'a str),
-    /// Like `Account`, for a tenant's call.
+    /// Like `Account`, but for a tenant's call, which must first get a lane.
     Call(&'a str),
     /// Other transactions that add revisions to the journal.
     Numbering,
-    /// The transaction relies on row locks.
+    /// No transaction. The writer relies on row locks alone.
     Nobody,
 }
 
+/// The SQL that takes PostgreSQL's advisory lock for `name`, until the transaction ends.
 pub(crate) fn advisory_lock(name: &str) -> String {
     let [a, b, c, d, e, f, g, ..] = sha256(&[name.as_bytes()]);
     format!("SELECT pg_advisory_xact_lock({})", i64::from_be_bytes([1, a, b, c, d, e, f, g]))
@@ -41,7 +46,8 @@ pub(crate) fn advisory_lock(name: &str) -> String {
 
 impl Exclude<'_> {
     fn advisory_locks(self) -> String {
-        // The row comes first, as in release 0.3.0, for which a trigger takes the advisory lock.
+        // The row lock comes before the advisory lock. Release 0.3.0 takes them in the same order,
+        // because it locks the row and a trigger then takes the advisory lock.
         const REVISION: &str = "SELECT latest FROM revision FOR UPDATE";
         match self {
             Self::Everyone => format!("{REVISION}; SELECT pg_advisory_xact_lock(2223, 0)"),
@@ -54,17 +60,19 @@ impl Exclude<'_> {
     }
 }
 
-/// A place at the head of this process's queues, given up when dropped.
+/// The right to start a write transaction, after waiting in this process's queues. Dropping it lets
+/// the next writer proceed.
 pub(crate) struct Turn {
     _guards: Guards,
     lane: Option<Lane>,
-    /// It also bounds the wait for the writers of other processes.
+    /// The deadline of the wait in the queues, which also bounds the wait for other processes.
     deadline: LockDeadline,
 }
 
 type Guards = Box<dyn Send + Sync>;
 
 impl Turn {
+    /// Notes how many calls share this turn, so that the pace is measured per call.
     pub(crate) fn for_calls(mut self, calls: usize) -> Self {
         if let Some(lane) = &mut self.lane {
             lane.calls = u32::try_from(calls).unwrap_or(u32::MAX);
@@ -73,7 +81,7 @@ impl Turn {
     }
 }
 
-/// A queue for each name.
+/// One queue for each name, which exists only while somebody is in it.
 #[derive(Default)]
 struct NamedQueues(Mutex<HashMap<String, Weak<Queue<()>>>>);
 
@@ -94,7 +102,8 @@ impl NamedQueues {
     }
 }
 
-/// A call's right to compete for the write lock. It reports how long it was held.
+/// A call's permit to compete for the write lock. When dropped, it reports to the admission control
+/// how long it was held.
 struct Lane {
     _permit: OwnedSemaphorePermit,
     _account: OwnedMutexGuard<()>,
@@ -113,9 +122,11 @@ pub(crate) struct Queues {
     engine: Engine,
     everyone: Arc<RwLock<()>>,
     accounts: NamedQueues,
-    /// Leaves a third of the connections to reads, which a writer may itself be waiting for.
+    /// Limits writers to two thirds of the connections. The rest are left to reads, which a writer
+    /// may itself be waiting for.
     writers: Arc<Semaphore>,
-    /// Only one call of an account waits for a lane, so accounts take turns.
+    /// One queue for each account, in front of the lanes. Only the first call of each account waits
+    /// for a lane, so accounts take turns.
     calls: NamedQueues,
     lanes: Arc<Semaphore>,
     pub(crate) backlog: Arc<Mutex<Backlog>>,
@@ -141,9 +152,13 @@ impl Queues {
             let account = self.calls.wait(account).await;
             let permit = Arc::clone(&self.lanes).acquire_owned().await;
             let permit = permit.map_err(closed)?;
-            let (since, backlog) = (Instant::now(), Arc::clone(&self.backlog));
+            let since = Instant::now();
+            let backlog = Arc::clone(&self.backlog);
             Ok(Lane { _permit: permit, _account: account, since, calls: 1, backlog })
         });
+
+        // A call is throttled only if the queue advances. If the database hangs, the call waits for
+        // its lock deadline instead.
         loop {
             if let Ok(lane) = tokio::time::timeout(CALL_DEADLINE, &mut lane).await {
                 return lane;
@@ -165,6 +180,7 @@ impl Queues {
             Exclude::Call(account) => Some(self.lane(account).await?),
             _ => None,
         };
+
         let everyone = Arc::clone(&self.everyone);
         let guards: Guards = match (exclude, self.engine) {
             (Exclude::Account(account) | Exclude::Call(account), Engine::Sqlite) => {
@@ -189,11 +205,13 @@ pub(crate) struct Writer {
 }
 
 impl Database {
+    /// Waits for the locks, and starts a write transaction. Fails at once while commits hang.
     pub(crate) async fn writer(&self, purpose: Purpose, exclude: Exclude<'_>) -> Result<Writer> {
         self.shared.health.check_commits()?;
         self.unchecked_writer(purpose, exclude).await
     }
 
+    /// Like [`Self::writer`], but also tries while commits hang.
     pub(crate) fn unchecked_writer<'a>(
         &'a self,
         purpose: Purpose,
@@ -209,14 +227,16 @@ impl Database {
     pub(crate) async fn turn(&self, exclude: Exclude<'_>) -> Result<Turn> {
         self.shared.health.check_commits()?;
 
-        // No front end would learn of this write, so a revocation would be acknowledged in vain.
+        // While a table of the journal cannot be read, no front end would learn of this write. A
+        // revocation would then be acknowledged without taking effect.
         for table in journal::TABLES {
             self.shared.pool.table_locks.check(table, Access::Read)?;
         }
         self.shared.queues.wait(exclude).await
     }
 
-    /// Waits for the writers of other processes, and makes the `reads` in the same round trip.
+    /// Starts the transaction, which waits for the writers of other processes, and fetches `reads`
+    /// in the same round trip. After a lock timeout it tries again, until the turn's deadline.
     pub(crate) fn begin_in<'a>(
         &'a self,
         turn: Turn,
@@ -241,7 +261,8 @@ impl Database {
         Box::pin(deadline.bound(begin))
     }
 
-    /// A connection that is in no transaction, but whose owner may need another like a writer.
+    /// Returns a connection for a rehearsal. It is in no transaction, but counts as a writer,
+    /// because its owner may need a second connection while it holds this one.
     pub(crate) async fn mock_writer(&self) -> Result<Writer> {
         let permit = async { Ok(Arc::clone(&self.shared.queues.writers).acquire_owned().await) };
         let turn = Box::new(LockDeadline::current().bound(permit).await?);

@@ -1,4 +1,9 @@
-//! The names under which a type's members are stored, as its `Deserialize` asks for them.
+//! Finds the names under which the members of a record type are stored. Tests compare them with the
+//! released names, to catch a change that would make stored records unreadable.
+//!
+//! Serde has no reflection, but a derived `Deserialize` passes its field names to the deserializer.
+//! The deserializers here steer a type to one of its structs, and then abort with the names as
+//! their error.
 
 use std::collections::BTreeSet;
 use std::iter::{once, repeat_n};
@@ -11,7 +16,8 @@ use crate::Record;
 
 type Names = &'static [&'static str];
 
-/// Ends a deserialization with what it has reached.
+/// The "error" that aborts a deserialization. It carries the names of the struct's members or of
+/// the enum's variants that the deserialization has reached.
 #[derive(Debug, thiserror::Error)]
 #[error("{self:?}")]
 enum Found {
@@ -26,7 +32,8 @@ impl de::Error for Found {
     }
 }
 
-/// Leads a type along a path of indexes of members and variants, through options and collections.
+/// A deserializer that steers a type to one of its nested structs or enums. Each index selects a
+/// member or a variant, while options and collections are entered without an index.
 #[derive(Clone, Copy)]
 struct Path<'a>(&'a [usize]);
 
@@ -130,7 +137,8 @@ impl<'de> de::VariantAccess<'de> for Path<'_> {
     }
 }
 
-/// Like an empty [`Path`], for which the compiler would generate the code of every nested type.
+/// A deserializer that finds only the outermost members. An empty [`Path`] would do the same, but
+/// would make the compiler generate code for every nested type.
 struct TopLevel;
 
 impl<'de> Deserializer<'de> for TopLevel {
@@ -162,7 +170,7 @@ pub(crate) fn top_level<R: Record>() -> Names {
     }
 }
 
-/// For tests: the members of record types, as one line for each struct in them.
+/// For tests: lists the members of record types, with one line for each struct that they contain.
 #[derive(Default)]
 #[must_use]
 pub struct Members(BTreeSet<String>);
@@ -183,14 +191,17 @@ impl Members {
             Some(Found::Enum(variants)) => variants,
             _ => return,
         };
+
         for (index, name) in names.iter().enumerate() {
             self.add(&format!("{place}.{name}"), &[path, &[index]].concat(), follow);
         }
     }
 
+    /// Checks the members against `released`, which lists every member that a release stores.
+    ///
     /// # Panics
     ///
-    /// Unless these are the lines of `released`, which lists every member that a release stores.
+    /// If the lines differ from those of `released`.
     #[track_caller]
     pub fn assert_released(&self, released: &str) {
         let released = BTreeSet::from_iter(released.lines().map(String::from));

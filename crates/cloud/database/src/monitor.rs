@@ -1,4 +1,8 @@
-//! The background tasks, and what they know of the database's state.
+//! The two background tasks of a database, and the health that they observe.
+//!
+//! One task polls the journal, and replaces the connections when the server is lost. The other does
+//! the writes that a poll calls for: it numbers the journal's rows, records lost writes, and probes
+//! whether commits work again after a failure.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -19,26 +23,28 @@ use crate::{Database, Error, Result, lock};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// When a poll of PostgreSQL takes longer, all connections are replaced.
 const POLL_DEADLINE: Duration = Duration::from_secs(5);
-/// A process whose last poll of a writable primary began longer ago has lost its database. With a
-/// balancer's checks and the closing of connections, a revocation must hold within 15 seconds.
+/// A process no longer counts as current if its last poll of a writable primary began longer ago
+/// than this. The value leaves time for a load balancer's checks and the closing of connections,
+/// because a revocation must take effect within 15 seconds.
 const CURRENT_FOR: Duration = Duration::from_secs(5);
-/// About 300 KB of text that does not compress.
+/// The size of the write that tests for free disk space: about 300 KB of random text.
 const LARGE_WRITE_UUIDS: usize = 8_192;
 
-/// What this process knows of its database.
+/// The health of the database, as this process has observed it.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct State {
     /// The database system.
     pub engine: Engine,
-    /// The file or the server in use, or all hosts if none is. It holds no password.
+    /// The file or the server in use, or all hosts of the URL if no server is in use. The text
+    /// contains no password.
     pub server: String,
     /// Why reads or writes fail.
     pub failure: Option<String>,
-    /// The error of a write that found the disk full, until a large write succeeds.
+    /// The error of a write that found the disk full. It is cleared when a large write succeeds.
     pub lack_of_space: Option<String>,
     /// The error of a statement that found SQLite's file corrupt.
     pub corruption: Option<String>,
-    /// Why this process's exports lack records, until a full export has them.
+    /// Why this process's exports lack records. It is cleared when a full export includes them.
     pub incomplete_export: Option<String>,
     /// When this process last committed.
     #[serde(skip)]
@@ -53,9 +59,9 @@ pub struct State {
     pub locked_tables: Vec<String>,
     /// How often all connections were replaced, as after a failover.
     pub reconnects: u64,
-    /// Statements that passed their deadline.
+    /// The number of statements that have passed their deadline.
     pub timeouts: u64,
-    /// How often a record was refused.
+    /// How often a record was refused as not authentic.
     pub refusals: u64,
     /// Weaknesses of the URL, such as a remote server whose certificate is not verified.
     pub warnings: Vec<String>,
@@ -69,9 +75,10 @@ pub(crate) struct Health {
     connection_limit: ConnectionLimit,
     last_commit: Mutex<Option<Instant>>,
     commit_failure: Mutex<Option<CommitFailure>>,
-    /// A lasting one, beside which tenants' writes succeed but are not backed up.
+    /// A persistent failure to number the journal's rows. Tenants' writes still succeed meanwhile,
+    /// but they are not backed up.
     numbering_failure: Mutex<Option<String>>,
-    /// By table.
+    /// Why exports lack records, by table.
     pub(crate) export_faults: Mutex<BTreeMap<String, String>>,
 }
 
@@ -92,7 +99,8 @@ impl Health {
         });
     }
 
-    /// Refuses writes while commits hang, because each would keep a server process and its locks.
+    /// Refuses writes while commits hang, because each further write would tie up a server process
+    /// and hold its locks.
     pub(crate) fn check_commits(&self) -> Result<()> {
         match &*lock(&self.commit_failure) {
             Some(CommitFailure { cause, hung: true }) => Err(Error::Unavailable(cause.clone())),
@@ -139,8 +147,9 @@ async fn poll(Shared { pool, feed, health, .. }: &Shared) -> Result<Polled> {
     Ok(polled)
 }
 
-/// Polls, and decides whether the pool keeps its connections. A server that answers is busy at
-/// worst, and replacing its connections would only fail the calls that they are serving.
+/// The polling task. After each poll, it decides whether the pool keeps its connections. A server
+/// that answers is at worst busy, and replacing its connections would only fail the calls that are
+/// using them.
 async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
     let mut server_changes = 0;
     loop {
@@ -166,15 +175,15 @@ async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
         let is_lost = match &polled {
             Ok(Polled { has_unnumbered, writable: true }) => {
                 lock(&health.numbering_failure).take_if(|_| !has_unnumbered);
-                let has_news = *has_unnumbered || feed.unrecorded_loss().is_some();
-                if has_news || lock(&health.commit_failure).is_some() {
+                let needs_write = *has_unnumbered || feed.unrecorded_loss().is_some();
+                if needs_write || lock(&health.commit_failure).is_some() {
                     write.try_send(()).unwrap_or_default();
                 }
                 false
             }
             Ok(_) => pool.finds_writable_server().await,
-            // The next poll gets one of the pool's connections. If there is none, the server may
-            // have restarted as a standby.
+            // The pool will leave one of its open connections to the next poll. If it has none, the
+            // server may have restarted as a standby, and so counts as lost.
             Err(Error::TooManyConnections(_)) => !pool.has_connections(),
             Err(error) => !error.is_lock_timeout(),
         };
@@ -183,7 +192,7 @@ async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
             feed.note_outage();
         }
         match pool.dialect.engine {
-            // Unlike a server's journal, a file's does not show that it was replaced.
+            // The journal reveals when a server was replaced, but not when SQLite's file was.
             Engine::Sqlite if is_lost => feed.forget_cursor(),
             Engine::Sqlite => {}
             Engine::Postgres if is_lost => pool.reset(),
@@ -195,17 +204,20 @@ async fn follow(shared: Weak<Shared>, write: mpsc::Sender<()>) {
     }
 }
 
-/// Apart from the polls, so that caches stay current while writes hang.
+/// The writing task. It is separate from the polling task, so that the caches stay current while
+/// writes hang.
 async fn write_on_request(shared: Weak<Shared>, mut requests: mpsc::Receiver<()>) {
     while requests.recv().await.is_some() {
         let Some(shared) = shared.upgrade() else { return };
         let database = Database { shared };
+
         let failing = lock(&database.shared.health.commit_failure).is_some();
         let written = if failing {
             probe(&database, &ids::uuid()).await
         } else {
             number_changes(&database).await
         };
+
         if let Err(error) = written.and(database.record_seen_loss().await) {
             tracing::debug!(%error, "a background write to the database failed");
         }
@@ -231,7 +243,8 @@ async fn probe(database: &Database, value: &str) -> Result<()> {
 }
 
 impl Database {
-    /// Clears [`State::lack_of_space`] if a large write succeeds. It does nothing unless that is set.
+    /// Tries a large write, and clears [`State::lack_of_space`] if that succeeds. Does nothing
+    /// unless a lack of space has been noted.
     pub async fn retry_after_lack_of_space(&self) -> Result<()> {
         let lack_of_space = &self.shared.pool.lack_of_space;
         if lock(lack_of_space).is_some() {
@@ -249,13 +262,14 @@ impl Database {
         self.shared.pool.hosts()
     }
 
-    /// The state as of the last poll and the last commit. It does not wait.
+    /// Returns the state as of the last poll and the last commit, without waiting for the database.
     #[must_use]
     pub fn state(&self) -> State {
         let Shared { pool, health, authenticator, .. } = &*self.shared;
         let poll_failure = lock(&health.poll_failure).clone();
         let commit_failure = lock(&health.commit_failure).as_ref().map(|it| it.cause.clone());
         let numbering_failure = lock(&health.numbering_failure).clone();
+
         State {
             engine: self.engine(),
             server: pool.server(),

@@ -1,6 +1,8 @@
-//! One limit on the memory of all that is cached on use, as opposed to ahead of use.
+//! One memory limit for everything that is cached *on use*, that is, loaded because a call needed
+//! it. What is cached ahead of use has a separate limit, in `preload`.
 //!
-//! When it is reached, the owner that has the most gives up its oldest entry.
+//! Each entry is charged to an owner, usually an account. When the limit is reached, the owner that
+//! uses the most memory loses its oldest entry.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -13,31 +15,33 @@ use crate::{Charge, Database, Error, Result, lock};
 
 /// The default limit, in MiB.
 pub const ON_USE_MIB: u16 = 256;
-/// What this module needs for an entry.
+/// The memory that this module's own accounting takes for each entry.
 const TICKET_BYTES: usize = 256;
-/// For this long, a view that has exceeded the limit is not loaded again.
+/// A view that has exceeded the limit is not loaded again for this long.
 const OVERSIZED_PAUSE: Duration = Duration::from_secs(60);
+/// A view that has exceeded the limit is reported to the operator for this long.
 const OVERSIZED_REPORTED: Duration = Duration::from_secs(3600);
 
 type Release = Box<dyn FnOnce() + Send>;
 
 struct Entries {
     memory: Memory,
-    /// By the ids of their tickets, which sort by age.
+    /// The callback that drops each entry from its cache, by ticket id. Ticket ids sort by age.
     releases: HashMap<Arc<str>, Release>,
     issued: u64,
 }
 
-/// The memory for what is cached on use.
+/// Accounts for the memory of everything that is cached on use.
 pub struct OnUse {
     entries: Mutex<Entries>,
-    /// The owner of each view that exceeds the limit by itself, and when it was last loaded.
+    /// The views that exceed the limit by themselves, by name: the owner, and the time of the
+    /// failed load.
     oversized: Mutex<BTreeMap<String, (String, Instant)>>,
-    /// Large views are loaded one at a time, because they are charged only afterwards.
+    /// Lets only one large view load at a time, because a view is charged only after its load.
     pub(crate) large_load: tokio::sync::Mutex<()>,
 }
 
-/// Keeps an entry charged until it is dropped.
+/// The receipt for an entry's charge. Dropping the ticket ends the charge.
 pub struct Ticket {
     on_use: Arc<OnUse>,
     id: Arc<str>,
@@ -59,18 +63,18 @@ impl OnUse {
         Arc::new(Self { entries, oversized: Mutex::default(), large_load: ().into() })
     }
 
-    /// It applies from the next [`Self::make_room`].
+    /// Sets the limit, which takes effect at the next [`Self::make_room`].
     pub fn set_limit(&self, bytes: usize) {
         lock(&self.entries).memory.bytes_max = bytes;
     }
 
-    /// In bytes. No single view can be larger either.
+    /// The limit in bytes. It is also the largest size that a single view may have.
     #[must_use]
     pub fn limit(&self) -> usize {
         lock(&self.entries).memory.bytes_max
     }
 
-    /// The sum of the charges.
+    /// The memory that is charged at present, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         lock(&self.entries).memory.bytes()
@@ -81,8 +85,8 @@ impl OnUse {
         lock(&self.entries).memory.add_up(sums);
     }
 
-    /// Enters an entry, which `release` drops. Store the ticket with it, and then call
-    /// [`Self::make_room`].
+    /// Charges for a new cache entry. `release` is called if the entry must be dropped to make
+    /// room. Store the ticket with the entry, and then call [`Self::make_room`].
     pub fn charge(
         self: &Arc<Self>,
         charge: Charge,
@@ -91,23 +95,28 @@ impl OnUse {
         let mut entries = lock(&self.entries);
         entries.issued += 1;
         let id = Arc::<str>::from(format!("{:016x}", entries.issued));
+
         let charge = Charge { bytes: charge.bytes + TICKET_BYTES, expires: None, ..charge };
         entries.memory.set(0, &id, Some(charge));
         entries.releases.insert(Arc::clone(&id), Box::new(release));
+
         Ticket { on_use: Arc::clone(self), id }
     }
 
-    /// Releases entries until the rest fits. The caller must hold no lock that a release takes.
+    /// Drops entries until the rest fit the limit. The caller must not hold a lock that one of the
+    /// `release` callbacks takes.
     pub fn make_room(&self) {
         let mut entries = lock(&self.entries);
         let displaced = entries.memory.make_room(UnixMillis::EPOCH);
         let releases = displaced.iter().filter_map(|it| entries.releases.remove(&it.id));
         let releases = Vec::from_iter(releases);
         drop(entries);
+
+        // A callback drops the entry's ticket, which takes the lock again.
         releases.into_iter().for_each(|release| release());
     }
 
-    /// The owners of the views that have lately exceeded the limit by themselves, by their names.
+    /// Maps the name of each view that has exceeded the limit in the last hour to its owner.
     #[must_use]
     pub fn oversized(&self) -> BTreeMap<String, String> {
         let mut all = lock(&self.oversized);
@@ -115,7 +124,7 @@ impl OnUse {
         all.iter().map(|(name, (owner, _))| (name.clone(), owner.clone())).collect()
     }
 
-    /// Fails if a load of the view has just failed for its size.
+    /// Fails if the view has exceeded the limit so recently that it should not be loaded again.
     pub(crate) fn admit_view(&self, name: &str) -> Result<()> {
         let is_recent = |(_, at): &(_, Instant)| at.elapsed() < OVERSIZED_PAUSE;
         let is_refused = lock(&self.oversized).get(name).is_some_and(is_recent);

@@ -1,4 +1,5 @@
-//! Single values that describe this database. They are neither journaled nor exported.
+//! Properties, which are single values that describe this database itself. Unlike records, they are
+//! neither listed in the journal nor exported.
 
 use crate::engine::{Connection, Purpose, Statement};
 use crate::locks::Exclude;
@@ -8,17 +9,22 @@ pub(crate) const TABLE_PREFIX: &str = "table/";
 
 #[derive(Clone, Copy)]
 pub(crate) enum Property<'a> {
+    /// A value of `Database::set_note`.
     Note(&'a str),
-    /// This table holds records.
+    /// Registers a table as one that holds records.
     Table(&'a str),
-    /// No increment continues a position before this revision.
+    /// The earliest revision on which an incremental export may build.
     FirstContinued,
+    /// See `Position::incarnation`.
     Incarnation,
+    /// The position of the last export that is in the backup store.
     Shipped,
     /// The position from which the database was restored.
     Origin,
+    /// The source of an import. It is set only while the import is unfinished.
     ImportSource,
     ImportCheckpoint,
+    /// A value that is written only to test whether commits work.
     WriteProbe,
 }
 
@@ -64,7 +70,7 @@ pub(crate) async fn remove(connection: &mut Connection, property: Property<'_>) 
 }
 
 impl Database {
-    /// What [`Self::set_note`] stored.
+    /// Returns the value that [`Self::set_note`] has stored under `name`.
     pub async fn note(&self, name: &str) -> Result<Option<String>> {
         get(&mut self.shared.pool.connection(), Property::Note(name)).await
     }

@@ -1,4 +1,5 @@
-//! Reads that are named ahead, so that all of them take one round trip.
+//! Batched reads. A caller names the records, lists and counts that it will need in a [`Reads`], so
+//! that all of them are fetched in one round trip.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -12,7 +13,7 @@ use crate::{Database, EngineError, Record, Result, Writes};
 #[derive(Clone, Default)]
 #[must_use]
 pub struct Reads {
-    /// By table.
+    /// The ids of single records, by table.
     ids: BTreeMap<String, BTreeSet<String>>,
     lists: BTreeSet<List>,
     counts: BTreeSet<Range>,
@@ -27,7 +28,7 @@ type List = (&'static str, String);
 pub struct Range {
     pub(crate) table: &'static str,
     scope: Option<String>,
-    /// Both bounds are excluded.
+    /// A lower and an upper bound on the ids. Both are exclusive.
     between: Option<(String, String)>,
 }
 
@@ -37,7 +38,7 @@ impl Range {
         Self { table: R::TABLE, scope: Some(scope.into()), between: None }
     }
 
-    /// The records whose ids lie between the two, in one scope or in all.
+    /// The records whose ids lie strictly between `after` and `before`, in one scope or in all.
     pub fn between<R: Record>(scope: Option<&str>, after: String, before: String) -> Self {
         Self { table: R::TABLE, scope: scope.map(String::from), between: Some((after, before)) }
     }
@@ -58,7 +59,8 @@ impl Range {
         condition
     }
 
-    /// Counts up to [`INDEX_ROWS`] of its rows.
+    /// The statement that counts the range's rows. It stops at [`INDEX_ROWS`], and a larger range
+    /// must be counted in slices.
     fn statement(&self) -> Statement<'static> {
         let (table, condition) = (self.table, self.condition());
         condition.bind(format!(
@@ -107,7 +109,7 @@ impl Reads {
         other.ids.into_iter().fold(self, |reads, (table, ids)| reads.rows(&table, ids))
     }
 
-    /// Fails if it names a table that cannot be read at present.
+    /// Fails if one of the reads needs a table that another session has locked against reading.
     pub(crate) fn check_tables(&self, locks: &TableLocks) -> Result<()> {
         let by_id = self.ids.iter().filter(|(_, ids)| !ids.is_empty()).map(|(table, _)| &**table);
         let listed = self.lists.iter().map(|(table, _)| *table);
@@ -122,7 +124,7 @@ impl Reads {
     }
 }
 
-/// What has been read, as it is stored. Nothing has verified it.
+/// The rows and counts that have been read, as they are stored. Their MACs are not verified yet.
 #[derive(Default)]
 pub(crate) struct Fetched {
     /// By table and id. `None` for a row that does not exist.
@@ -133,7 +135,7 @@ pub(crate) struct Fetched {
 }
 
 impl Fetched {
-    /// The size of the rows.
+    /// The approximate size of the remembered rows, in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -142,7 +144,7 @@ impl Fetched {
         self.rows.get(table).is_some_and(|rows| rows.contains_key(id))
     }
 
-    /// `None` also if the row has not been read.
+    /// Returns `None` both if the row does not exist and if it has not been read.
     pub(crate) fn row(&self, table: &str, id: &str) -> Option<&Stored> {
         self.rows.get(table)?.get(id)?.as_ref()
     }
@@ -160,7 +162,8 @@ impl Fetched {
         self.rows.entry(table.into()).or_default().insert(id, row);
     }
 
-    /// Notes rows that a selection has found, as far as they fit below `bytes_max`.
+    /// Remembers the rows that a selection has found, as long as the total stays within
+    /// `bytes_max`.
     pub(crate) fn note_selected(&mut self, table: &str, rows: &[Stored], bytes_max: usize) {
         for row in rows {
             if self.bytes + row.body.len() <= bytes_max {
@@ -169,7 +172,8 @@ impl Fetched {
         }
     }
 
-    /// Reads what it lacks of `reads`, together with the connection's deferred statements.
+    /// Fetches those of the `reads` that have not been read yet. The same round trip carries the
+    /// connection's deferred statements.
     pub(crate) async fn fill(&mut self, connection: &mut Connection, reads: &Reads) -> Result<()> {
         let mut batches = Vec::new();
         for (table, ids) in &reads.ids {
@@ -189,6 +193,7 @@ impl Fetched {
         let ranges = Vec::from_iter(reads.counts.iter().filter(|it| self.count(it).is_none()));
         statements.extend(ranges.iter().map(|range| range.statement()));
 
+        // The answers come in the order of the statements: batches of ids, lists, and counts.
         let mut answers = connection.fetch_all(statements).await?.into_iter();
         for ((table, ids), answer) in batches.iter().zip(&mut answers) {
             self.note_batch(table, ids, &answer)?;
@@ -229,14 +234,15 @@ pub struct Found<'a> {
 }
 
 impl Found<'_> {
-    /// Those of the records that were named and exist.
+    /// Verifies and returns the records with these ids. An id is skipped if it does not exist, or
+    /// was not named in the reads.
     pub fn get_many<R: Record>(&self, ids: &[String]) -> Result<Vec<R>> {
         self.database.decode(ids.iter().filter_map(|id| self.fetched.row(R::TABLE, id)))
     }
 }
 
 impl Database {
-    /// Reads records of several tables in one round trip. They need not be of one moment.
+    /// Reads records of several tables in one round trip. The reads do not share a snapshot.
     pub async fn read_all(&self, reads: &Reads) -> Result<Found<'_>> {
         let mut fetched = Fetched::default();
         fetched.fill(&mut self.shared.pool.connection(), reads).await?;

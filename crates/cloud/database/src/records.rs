@@ -1,4 +1,5 @@
-//! Reading records.
+//! The [`Record`] trait, and the reads of records outside a transaction. Every table of records has
+//! the columns `id`, `scope` and `body`, and the body is the record's JSON with a MAC.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -10,7 +11,7 @@ use crate::engine::{Boxed, Connection, Purpose, Row, Statement};
 use crate::slices::{Condition, RECORD_ROWS, SEARCH_ROWS, Slices};
 use crate::{Database, Entry, Result};
 
-/// Rows in one statement.
+/// The most rows that one batched statement reads or writes.
 pub(crate) const BATCH_ROWS: usize = 200;
 
 /// A type that is stored in a table of its own. `docs/internals/formats.md` says how it may change.
@@ -18,14 +19,15 @@ pub trait Record: Serialize + DeserializeOwned + Send + Sync {
     /// The table, created by a `Migration::Tables`.
     const TABLE: &'static str;
 
-    /// Unique within the table.
+    /// The record's primary key, which is unique within the table.
     fn id(&self) -> String;
 
-    /// The list in which the record appears, such as its account and region.
+    /// The key under which the record is listed together with others, such as its account and
+    /// region.
     fn scope(&self) -> String;
 }
 
-/// A row of a table of records. Nothing has verified it.
+/// A row of a table of records. Its MAC has not been verified.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Stored {
     pub(crate) id: String,
@@ -34,7 +36,7 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Its body has no MAC yet.
+    /// Serializes a record into a row, whose body has no MAC yet.
     pub(crate) fn of_record<R: Record>(record: &R) -> Result<Self> {
         Ok(Self { id: record.id(), scope: record.scope(), body: serde_json::to_string(record)? })
     }
@@ -48,6 +50,7 @@ impl Stored {
     }
 }
 
+/// Which rows of a table to read.
 #[derive(Clone, Copy)]
 pub(crate) enum Selection<'a> {
     Id(&'a str),
@@ -58,7 +61,8 @@ pub(crate) enum Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    /// `None` if it can select nothing. Without a limit, it reads only the first page.
+    /// Builds the query, or returns `None` if no row can match. For `Scope` and `All`, the query
+    /// reads only the first page, and [`Self::complete`] reads the rest.
     pub(crate) fn statement(self, table: &str) -> Option<Statement<'a>> {
         let (clause, keys) = match self {
             Self::Id(id) => ("WHERE id = $1", vec![id]),
@@ -88,7 +92,8 @@ impl<'a> Selection<'a> {
         self.is_paged() && answer.len() >= RECORD_ROWS
     }
 
-    /// All selected rows: those of the answer to [`Self::statement`], and those of the further pages.
+    /// Returns all selected rows, given the `answer` to [`Self::statement`]. It fetches further
+    /// pages if there are any.
     pub(crate) async fn complete(
         self,
         connection: &mut Connection,
@@ -116,8 +121,8 @@ impl<'a> Selection<'a> {
         connection.fetch(statement).await
     }
 
-    /// The rows have the id or scope that was asked for, whatever the server answers, so that their
-    /// MACs are checked against it.
+    /// Decodes an answer. Each row gets the id or scope that was asked for, not the one that the
+    /// server returned, so that a row from elsewhere fails the check of its MAC.
     fn rows(self, answer: &[Row]) -> Result<Vec<Stored>> {
         let as_asked = |row: &Row| {
             let mut row = Stored::of(row)?;
@@ -145,7 +150,7 @@ impl<'a> Selection<'a> {
         self
     }
 
-    /// Whether it would select `row` if it had no limit.
+    /// Whether `row` matches this selection, ignoring the limit.
     pub(crate) fn contains(self, row: &Stored) -> bool {
         match self {
             Self::Id(id) => row.id == id,
@@ -166,7 +171,7 @@ pub(crate) async fn select(
     selection.complete(connection, table, &answer).await
 }
 
-/// `($1, $2), ($3, $4)` for two rows of two columns.
+/// Builds SQL placeholders, such as `($1, $2), ($3, $4)` for two rows of two columns.
 pub(crate) fn placeholders(rows: usize, columns: usize) -> String {
     let row = |row: usize| {
         let parameters: Vec<_> =
@@ -176,7 +181,8 @@ pub(crate) fn placeholders(rows: usize, columns: usize) -> String {
     (0..rows).map(row).collect::<Vec<_>>().join(", ")
 }
 
-/// Those of up to [`BATCH_ROWS`] records that exist, in no order.
+/// Reads the rows with these ids, of which there may be up to [`BATCH_ROWS`]. The rows come in no
+/// particular order, and ids that do not exist are skipped.
 pub(crate) async fn select_many(
     connection: &mut Connection,
     table: &str,
@@ -186,7 +192,8 @@ pub(crate) async fn select_many(
 }
 
 pub(crate) fn rows_by_id<'a>(table: &str, ids: &'a [String]) -> Statement<'a> {
-    // A look-up yields one value, and compact JSON has no line break.
+    // A look-up yields only one value for each key, so the body and the scope are joined with a
+    // line break. Compact JSON contains none.
     look_up(&format!("body || '\n' || scope FROM {table} WHERE id = column1"), ids)
 }
 
@@ -203,27 +210,31 @@ pub(crate) fn found_rows(ids: &[String], answer: &[Row]) -> Result<Vec<Stored>> 
     Ok(rows)
 }
 
-/// Runs `SELECT {query}`, which yields at most one value, with each key as `column1`. Each row has
-/// a value and its key.
+/// Builds a statement that runs `SELECT {query}` once for each key, which the query refers to as
+/// `column1`. The query must yield at most one value. The statement returns a row of the value and
+/// the key for each key that has a value.
 ///
 /// Unlike an IN list, the subquery gets the plan of a single look-up, which stays good when the
 /// table grows. The keys are padded to one of a few lengths, so that few statements are prepared.
 pub(crate) fn look_up<'a>(query: &str, keys: &'a [String]) -> Statement<'a> {
     const ABSENT: &str = "\u{fffd}";
     let length = keys.len().next_power_of_two().min(BATCH_ROWS).max(keys.len());
-    // The limit keeps the subquery from being evaluated again for the condition.
+
+    // The LIMIT keeps the planner from evaluating the subquery a second time for the outer WHERE.
     let sql = format!(
         "SELECT value, column1 FROM (SELECT (SELECT {query}) AS value, column1 \
          FROM (VALUES {}) AS wanted LIMIT {length}) AS found WHERE value IS NOT NULL",
         placeholders(length, 1)
     );
+
     let keys = keys.iter().map(|key| if key.contains('\0') { ABSENT } else { key });
     let padded = keys.chain(std::iter::repeat(ABSENT)).take(length);
     Statement::new(sql).texts(padded)
 }
 
 impl Database {
-    /// Fails if any row is not authentic, because skipping one could drop a Deny.
+    /// Verifies the rows' MACs and parses the records. It fails if any row is not authentic,
+    /// because skipping a row could drop a policy's Deny.
     pub(crate) fn decode<'a, R: Record>(
         &self,
         rows: impl IntoIterator<Item = &'a Stored>,
@@ -235,7 +246,8 @@ impl Database {
         rows.into_iter().map(decode).collect()
     }
 
-    /// The record in an entry of an export, verified as if it were stored. `None` for another entry.
+    /// Verifies and parses the record in an entry of an export, as if it had been read from this
+    /// database. Returns `None` if the entry is not a record of this type.
     pub fn decode_entry<R: Record>(&self, entry: Entry) -> Result<Option<R>> {
         match entry {
             Entry::Record { table, id, scope, body } if table == R::TABLE => {
@@ -257,7 +269,8 @@ impl Database {
                 return selection.rows(&answer);
             }
 
-            // Callers rely on a list of one moment, so all its pages come from one snapshot.
+            // Callers rely on a consistent list. One that needs several pages is therefore read
+            // again from the start, in a snapshot.
             connection.defer_begin(Purpose::Snapshot, "");
             select(&mut connection, table, selection).await
         })
@@ -268,13 +281,15 @@ impl Database {
         Ok(self.decode(&self.select(R::TABLE, Selection::Id(id)).await?)?.pop())
     }
 
-    /// Like [`Self::get`], without the keys that verify it. The result must never decide on a write.
+    /// Like [`Self::get`], but does not verify the MAC and so needs no keys. The result must never
+    /// be used to decide on a write.
     pub async fn get_unverified<R: Record>(&self, id: &str) -> Result<Option<R>> {
         let row = self.select(R::TABLE, Selection::Id(id)).await?.pop();
         Ok(row.and_then(|it| serde_json::from_str(&mac::split(&it.body).0).ok()))
     }
 
-    /// Those of the records with these distinct ids that exist, in no order.
+    /// Returns the records with these ids, in no particular order. The ids must be distinct, and
+    /// those that do not exist are skipped.
     pub async fn get_many<R: Record>(&self, ids: &[String]) -> Result<Vec<R>> {
         let mut records = Vec::new();
         for ids in ids.chunks(BATCH_ROWS) {
@@ -284,7 +299,7 @@ impl Database {
         Ok(records)
     }
 
-    /// Those of these scopes that have a record.
+    /// Returns those of the `scopes` that contain at least one record.
     pub async fn occupied_scopes<R: Record>(&self, scopes: &[String]) -> Result<BTreeSet<String>> {
         let mut occupied = BTreeSet::new();
         let query = format!("scope FROM {} WHERE scope = column1 ORDER BY id LIMIT 1", R::TABLE);
@@ -296,19 +311,24 @@ impl Database {
         Ok(occupied)
     }
 
-    /// Like [`Self::get_many`], for a type that has only the members before `member`. The rest of
-    /// a record is not read, unless those members take more than 1,024 characters. None of them
-    /// may contain an object. The result is not verified, so it must never decide on access.
+    /// Like [`Self::get_many`], but reads only the beginning of each record's JSON. `R` must have
+    /// only the members that precede `member`, and none of those may contain an object. If they
+    /// take more than 1,024 characters, the whole records are read instead.
+    ///
+    /// The result is not verified, so it must never be used to decide on access.
     pub async fn get_heads<R: Record>(&self, ids: &[String], member: &str) -> Result<Vec<R>> {
-        let (separator, mut records) = (format!(",\"{member}\":"), Vec::new());
+        let separator = format!(",\"{member}\":");
+        let mut records = Vec::new();
         let head = |row: &Row| {
             let (head, _) = row.text(0).ok()?.split_once(&separator)?;
             serde_json::from_str(&[head, "}"].concat()).ok()
         };
+
         for ids in ids.chunks(BATCH_ROWS) {
             let mut connection = self.shared.pool.connection();
             let query = format!("substr(body, 1, 1024) FROM {} WHERE id = column1", R::TABLE);
             let rows = connection.fetch(look_up(&query, ids)).await?;
+
             match rows.iter().map(head).collect::<Option<Vec<R>>>() {
                 Some(heads) => records.extend(heads),
                 None => {
@@ -330,9 +350,11 @@ impl Database {
         self.decode(&self.select(R::TABLE, Selection::Page { scope, after, limit }).await?)
     }
 
-    /// Like [`Self::page`], but returns the ids of the records whose JSON contains all `words`.
-    /// It reads the scope until it has `limit` ids, so words suit the small records of a
-    /// `Migration::SearchTable` only. Without words it reads no record. The ids are not verified.
+    /// Like [`Self::page`], but returns only the ids of the records whose JSON contains all
+    /// `words`. The ids are not verified.
+    ///
+    /// The database examines the scope's records until it has `limit` matches, so use words only on
+    /// the small records of a `Migration::SearchTable`. Without words, no body is examined.
     pub async fn search<R: Record>(
         &self,
         scope: &str,
@@ -367,7 +389,8 @@ impl Database {
         limit: usize,
     ) -> Boxed<'a, Vec<Row>> {
         Box::pin(async move {
-            let (mut connection, mut rows) = (self.shared.pool.connection(), Vec::new());
+            let mut connection = self.shared.pool.connection();
+            let mut rows = Vec::new();
             while rows.len() < limit
                 && let Some(slice) = slices.next(&mut connection).await?
             {

@@ -1,4 +1,4 @@
-//! Follows records to the records that they name.
+//! Checks that the records which other records refer to exist, as after a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,14 +6,14 @@ use crate::authentication::mac;
 use crate::records::{BATCH_ROWS, Selection, select_many};
 use crate::{Database, Record, Result};
 
-/// What a record or a blob lacks, or how it is wrong.
+/// A defect of a record or blob, such as a reference to a record that is missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// Its table.
+    /// The table of the defective record or blob.
     pub table: String,
-    /// Its id.
+    /// The id of the record, or the name of the blob.
     pub id: String,
-    /// A clause that describes the gap.
+    /// A clause that describes the defect, for a message.
     pub what: String,
 }
 
@@ -24,21 +24,22 @@ impl Gap {
     }
 }
 
-/// A record that must exist whenever another one names it.
+/// A reference from one record to another record, which must exist.
 pub struct Reference {
     table: &'static str,
     id: String,
 }
 
 impl Reference {
-    /// The record with this id.
+    /// Creates a reference to the record of type `R` with this id.
     pub fn to<R: Record>(id: impl Into<String>) -> Self {
         Self { table: R::TABLE, id: id.into() }
     }
 }
 
 impl Database {
-    /// Visits every record that can be parsed. They are not verified, so they must decide no write.
+    /// Calls `visit` with every record of type `R` that can be parsed. The records are not
+    /// verified, so they must never be used to decide on a write.
     pub async fn visit_unverified<R: Record>(&self, mut visit: impl FnMut(R)) -> Result<()> {
         let mut after = String::new();
         while let Some(page) = self.next_unverified::<R>(&mut after).await? {
@@ -54,6 +55,7 @@ impl Database {
         let rows = self.select(R::TABLE, Selection::Scan { after, limit: BATCH_ROWS }).await?;
         let Some(last) = rows.last() else { return Ok(None) };
         after.clone_from(&last.id);
+
         let parsed = rows.into_iter().filter_map(|row| {
             let record = serde_json::from_str(&mac::split(&row.body).0).ok()?;
             Some((row.id, record))
@@ -61,7 +63,8 @@ impl Database {
         Ok(Some(parsed.collect()))
     }
 
-    /// One gap for each missing record that `references` names. Nobody may write meanwhile.
+    /// Calls `references` on every record of type `R`, and returns a gap for each referenced record
+    /// that is missing. The reads share no snapshot, so nobody may write meanwhile.
     pub async fn follow<R: Record>(&self, references: fn(R) -> Vec<Reference>) -> Result<Vec<Gap>> {
         let (mut after, mut gaps) = (String::new(), Vec::new());
         while let Some(page) = self.next_unverified::<R>(&mut after).await? {
@@ -71,6 +74,7 @@ impl Database {
                     named.entry(table).or_default().push((source.clone(), id));
                 }
             }
+
             for (table, pairs) in named {
                 let missing = self.missing(table, pairs.iter().map(|it| it.1.clone()).collect());
                 let missing = missing.await?;

@@ -1,4 +1,5 @@
-//! The members of the record types that front ends of two releases rewrite.
+//! Lists the stored members of this crate's record types, so that a test fails if one is renamed or
+//! removed. During an upgrade, front ends of two releases rewrite the same records.
 
 use crate::{Conflict, Ledger, Members};
 

@@ -1,12 +1,13 @@
-//! What a PostgreSQL primary shows of its standbys.
+//! Reads the state of streaming replication from a PostgreSQL primary.
 
 use crate::engine::{Engine, Statement};
 use crate::{Database, Result};
 
 const PRIMARY: &str = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint, \
     current_setting('synchronous_standby_names'), current_setting('synchronous_commit')";
-/// A role without `pg_read_all_stats` sees only `pid` and `application_name`. Backups, WAL archivers
-/// and logical subscribers cannot take over.
+/// Lists the standbys. Base backups, WAL archivers and logical subscribers are left out, because
+/// they cannot take over. A role without `pg_read_all_stats` sees only `pid` and
+/// `application_name`.
 const STANDBYS: &str = "SELECT pid::bigint, application_name, \
     COALESCE((flush_lsn - '0/0')::bigint, -1), COALESCE(sync_state, '') FROM pg_stat_replication \
     WHERE (state IS NULL OR state = 'streaming' AND replay_lsn IS NOT NULL) \
@@ -26,14 +27,16 @@ struct Standby {
 pub struct Replication {
     position: i64,
     standbys: Vec<Standby>,
-    /// For how many standbys a commit waits.
+    /// The number of standbys for which a commit waits.
     pub synchronous: usize,
-    /// Whether `synchronous_commit` lets a commit wait for none, whatever their number.
+    /// Whether `synchronous_commit` is `local`, so that a commit waits for no standby regardless of
+    /// `synchronous`.
     pub commits_locally: bool,
 }
 
 impl Replication {
-    /// Names the standbys that have stayed connected since `earlier`, and have all its writes.
+    /// Names the standbys that have stayed connected since the sample `earlier`, and have flushed
+    /// all that the primary had written by then. If progress is hidden, being connected suffices.
     #[must_use]
     pub fn streaming_since(&self, earlier: &Self) -> Vec<String> {
         let keeps_up = |standby: &&Standby| {
@@ -49,14 +52,15 @@ impl Replication {
         self.standbys.iter().filter(|it| it.is_asynchronous).map(|it| it.name.clone()).collect()
     }
 
-    /// Whether the role can see only that a standby is connected.
+    /// Whether the database role lacks the privilege to see how far the standbys have got.
     #[must_use]
     pub fn is_progress_hidden(&self) -> bool {
         self.standbys.iter().any(|it| it.flushed.is_none())
     }
 }
 
-/// Reads `synchronous_standby_names`: a list of names, optionally as `[FIRST|ANY] COUNT (NAMES)`.
+/// Parses the number of synchronous standbys from `synchronous_standby_names`, which is a list of
+/// names, optionally in the form `[FIRST|ANY] COUNT (NAMES)`.
 fn synchronous_count(setting: &str) -> usize {
     let count = setting.split_once('(').and_then(|(head, _)| head.split_whitespace().last());
     count
@@ -65,11 +69,12 @@ fn synchronous_count(setting: &str) -> usize {
 }
 
 impl Database {
-    /// `None` for SQLite.
+    /// Samples the state of replication. Returns `None` for SQLite.
     pub async fn replication(&self) -> Result<Option<Replication>> {
         if self.engine() != Engine::Postgres {
             return Ok(None);
         }
+
         let mut replication = Replication::default();
         let query = async {
             let mut connection = self.shared.pool.connection();
@@ -77,14 +82,16 @@ impl Database {
             Result::Ok((primary, connection.fetch(Statement::new(STANDBYS)).await?))
         };
         let (primary, rows) = match query.await {
-            // A managed service may refuse these queries, and then shows no standby.
+            // A managed service may refuse these queries. It is then reported as having no standby.
             Err(error) if !error.is_transient() => return Ok(Some(replication)),
             result => result?,
         };
+
         replication.position = primary.integer(0)?;
         replication.synchronous = synchronous_count(primary.text(1)?);
-        // Each transaction turns `off` into `on`.
+        // `off` does not count, because each write transaction overrides it with `on`.
         replication.commits_locally = primary.text(2)? == "local";
+
         for row in rows {
             replication.standbys.push(Standby {
                 process: row.integer(0)?,

@@ -1,5 +1,6 @@
-//! Counts the round trips to the database that a task waits for. Between zones, they decide how
-//! long a call takes. SQLite has none, but counts those that PostgreSQL would have.
+//! Counts the round trips to the database that a task waits for. When the database is in another
+//! zone, their number decides how long a call takes. SQLite has no round trips, but the same count
+//! is kept for it as if it were PostgreSQL.
 
 use std::cell::Cell;
 
@@ -9,7 +10,8 @@ tokio::task_local! {
     static COUNT: Cell<u32>;
 }
 
-/// Runs `work`, and counts its round trips. Those of tasks that it spawns are not included.
+/// Runs `work`, and returns its result with the number of its round trips. The round trips of tasks
+/// that `work` spawns are not included.
 pub async fn count_round_trips<T>(work: impl Future<Output = T>) -> (T, u32) {
     COUNT.scope(Cell::new(0), async { (work.await, counted()) }).await
 }
@@ -24,12 +26,13 @@ pub(crate) async fn spawn_counted<T: Send + 'static>(
     Ok(result)
 }
 
-/// The count so far, or zero if nobody counts.
+/// The current task's count so far, or zero outside [`count_round_trips`].
 pub(crate) fn counted() -> u32 {
     COUNT.try_with(Cell::get).unwrap_or(0)
 }
 
-/// Adds round trips of this task, or those of another task for whose result it has waited.
+/// Adds to the current task's count, for its own round trips or for those of another task that it
+/// has waited for.
 pub fn note_round_trips(trips: u32) {
     COUNT.try_with(|count| count.set(count.get().saturating_add(trips))).unwrap_or_default();
 }

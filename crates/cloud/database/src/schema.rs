@@ -1,4 +1,5 @@
-//! Versioned migrations. Each component has its own sequence.
+//! Versioned migrations. Each *component*, such as a crate's set of tables, has its own sequence of
+//! migrations. The table `migrations` records which of them have been applied.
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +11,7 @@ use crate::{Database, Error, Result, tables};
 pub struct Schema {
     /// The name under which the version is stored.
     pub component: &'static str,
-    /// Oldest first. A released migration is never changed: append another.
+    /// The migrations, oldest first. Never change a released migration: append another.
     pub migrations: &'static [Migration],
 }
 
@@ -20,8 +21,9 @@ pub enum Migration {
     Tables(&'static [&'static str]),
     /// Creates a table for a `Record` type that is read by `Database::search`.
     SearchTable(&'static str),
-    /// Statements for both engines. `{key}` and `{bytes}` stand for column types. An import
-    /// does not repeat them, so only this crate's own tables may depend on them.
+    /// SQL statements for both engines, in which `{key}` and `{bytes}` stand for column types. An
+    /// import marks migrations as applied without running them, so only this crate's internal
+    /// tables may depend on such statements.
     Sql(&'static str),
 }
 
@@ -34,7 +36,7 @@ fn table_statements(dialect: &Dialect, table: &str, columns: &str) -> String {
 }
 
 impl Schema {
-    /// Its tables of records.
+    /// The tables of records that the schema's migrations create.
     pub fn tables(&self) -> impl Iterator<Item = &'static str> {
         self.migrations.iter().flat_map(Migration::tables).copied()
     }
@@ -81,7 +83,8 @@ pub(crate) async fn create_table(connection: &mut Connection, table: &str) -> Re
 
 async fn unregistered(connection: &mut Connection, schema: &Schema) -> Result<Vec<&'static str>> {
     let mut own = Vec::from_iter(schema.tables());
-    // The schemas that precede the register have no table of records.
+    // The register is in the table `properties`. The schemas that are migrated before that table
+    // exists have no tables of records, so they skip this read.
     if !own.is_empty() {
         let registered = tables::registered(connection).await?;
         own.retain(|table| !registered.contains(*table));
@@ -102,9 +105,11 @@ pub(crate) async fn mark_applied(
     Ok(())
 }
 
-/// An import gives every table the plain index, which SQLite searches at half the speed.
+/// Gives a search table its covering index on SQLite, if it lacks it. An import creates every table
+/// with the plain index, with which a search takes twice as long.
 async fn widen_search_index(connection: &mut Connection, table: &str) -> Result<()> {
-    let (index, columns) = (format!("{table}_by_scope"), connection.dialect().search_columns);
+    let index = format!("{table}_by_scope");
+    let columns = connection.dialect().search_columns;
     let select = Statement::new("SELECT 1 FROM pragma_index_info($1) WHERE name = 'body'");
     if connection.fetch(select.text(&index)).await?.is_empty() {
         let replace =
@@ -120,14 +125,15 @@ async fn applied(connection: &mut Connection, component: &str) -> Result<i64> {
 }
 
 impl Database {
-    /// Whether a read shows that a migration has nothing to do. A command must poll for SQLite's
-    /// write lock, which takes long beside a busy front end. [`OWN`] always takes the lock, because
-    /// it creates the table of versions.
+    /// Checks without a lock whether a migration has nothing to do. This spares a command from
+    /// polling for SQLite's write lock, which takes long beside a busy front end. [`OWN`] always
+    /// takes the lock, because its migration creates the table of versions that this check reads.
     async fn is_migrated(&self, schema: &Schema) -> Result<bool> {
         let may_widen = schema.migrations.iter().any(|it| matches!(it, Migration::SearchTable(_)));
         if self.engine() != Engine::Sqlite || schema.component == OWN.component || may_widen {
             return Ok(false);
         }
+
         let connection = &mut self.shared.pool.connection();
         let applied = applied(connection, schema.component).await?;
         Ok(usize::try_from(applied) == Ok(schema.migrations.len())
@@ -147,26 +153,31 @@ impl Database {
         if self.is_migrated(schema).await? {
             return Ok(());
         }
+
         let mut writer = self.writer(Purpose::Bulk, Exclude::Nobody).await?;
         let connection = &mut writer.connection;
         let create = "CREATE TABLE IF NOT EXISTS migrations \
                       (component TEXT, version BIGINT, PRIMARY KEY (component, version))";
         connection.execute(Statement::script(create)).await?;
+
         let applied = applied(connection, schema.component).await?;
         let split =
             usize::try_from(applied).ok().and_then(|at| schema.migrations.split_at_checked(at));
         let (done, pending) = split.ok_or(Error::NewerSchema(schema.component, applied))?;
+
         for migration in done {
             if let (Migration::SearchTable(table), Engine::Sqlite) = (migration, self.engine()) {
                 widen_search_index(connection, table).await?;
             }
         }
+
         for (version, migration) in (applied + 1..).zip(pending) {
             connection
                 .execute(Statement::script(migration.statements(connection.dialect())))
                 .await?;
             mark_applied(connection, schema.component, version..=version).await?;
         }
+
         for table in unregistered(connection, schema).await? {
             tables::register(connection, table).await?;
         }

@@ -1,4 +1,4 @@
-//! Secrets in records are encrypted under a key that is not in the database.
+//! Encrypted fields of records. The caller supplies the cipher, whose key is not in the database.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use casemate_crypto::Secret;
 use crate::round_trips::spawn_counted;
 use crate::{Error, Result};
 
-/// Authenticated encryption. `context` names the record, so that a ciphertext cannot be moved to
-/// another. The methods may block.
+/// Authenticated encryption for secrets in records. `context` names the record, so that a
+/// ciphertext cannot be moved to another record. The methods may block.
 pub trait SecretCipher: Send + Sync {
     /// Encrypts `plaintext` and binds it to `context`.
     fn encrypt(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>>;
@@ -45,7 +45,7 @@ impl Secrets {
         Ok(Encrypted(BASE64_STANDARD.encode(task.await.map_err(failed)??)))
     }
 
-    /// The same secret under the key that is now in use.
+    /// Decrypts a secret, and encrypts it again under the key that is now in use.
     pub async fn reencrypt(&self, context: &str, encrypted: &Encrypted) -> Result<Encrypted> {
         self.encrypt(context, &self.decrypt(context, encrypted).await?).await
     }

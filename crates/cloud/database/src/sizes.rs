@@ -1,4 +1,4 @@
-//! The bytes of the records that belong to one account.
+//! Measures how many bytes an account's records take, across the tables that hold them.
 
 use casemate_aws_wire::AccountId;
 
@@ -7,7 +7,8 @@ use crate::records::{BATCH_ROWS, look_up};
 use crate::slices::RECORD_ROWS;
 use crate::{Database, Result};
 
-/// The first page of a table or scope is small. Most have few records, so many share a round trip.
+/// The size of the first page of a table or scope. Most have few records, and a small first page
+/// lets many of them share a round trip.
 const FIRST_PAGE_ROWS: usize = 20;
 
 /// A table whose records belong to accounts.
@@ -17,31 +18,33 @@ pub struct Owned {
     owner: Owner,
 }
 
-/// How a record names its account.
+/// How to find the account that owns a record.
 #[derive(Clone, Copy, PartialEq)]
 enum Owner {
-    /// Its scope begins with the account.
+    /// The record's scope begins with the account.
     Scope,
-    /// Its scope is the id of a record in this table.
+    /// The record's scope is the id of a parent record in the given table.
     Parent(&'static str),
-    /// Its id is that of a record in this table.
+    /// The record has the same id as an original record in the given table.
     Original(&'static str),
 }
 
 impl Owned {
-    /// Its scopes are an account, alone or followed by a slash.
+    /// Declares a table in which each scope is an account, alone or followed by a slash and more.
     #[must_use]
     pub const fn by_scope(table: &'static str) -> Self {
         Self { table, owner: Owner::Scope }
     }
 
-    /// Its scopes are the ids of records in `parent`, which must be measured with it.
+    /// Declares a table in which each scope is the id of a record in `parent`. The same measurement
+    /// must include `parent`.
     #[must_use]
     pub const fn under(table: &'static str, parent: &'static Self) -> Self {
         Self { table, owner: Owner::Parent(parent.table) }
     }
 
-    /// Its records have the ids of those in `original`, which must be measured with it.
+    /// Declares a table whose records have the same ids as records in `original`. The same
+    /// measurement must include `original`.
     #[must_use]
     pub const fn copies(table: &'static str, original: &'static Self) -> Self {
         Self { table, owner: Owner::Original(original.table) }
@@ -66,9 +69,9 @@ enum Part {
 /// Measures consecutive records, in the order of their scopes and ids.
 struct Page {
     table: &'static str,
-    /// The scope and the id at which it starts.
+    /// The scope and the id at which the page starts.
     start: (String, String),
-    /// The first scope that is excluded. Without one, the page stays in the scope of `start`.
+    /// The exclusive upper bound on the scopes. If `None`, the page stays in the scope of `start`.
     end: Option<String>,
     rows: usize,
 }
@@ -78,7 +81,7 @@ impl Page {
         Part::Page(Self { table, start: (scope.into(), String::new()), end, rows: FIRST_PAGE_ROWS })
     }
 
-    /// It reads one row more than it measures, at which the next page starts.
+    /// Builds the query. It reads one extra row, which is where the next page starts.
     fn statement(&self) -> Statement<'_> {
         let Self { table, start: (scope, id), end, rows } = self;
         let range = match end {
@@ -108,7 +111,7 @@ impl Part {
         }
     }
 
-    /// The most rows that it examines.
+    /// The most rows that this part's statement examines.
     const fn rows(&self) -> usize {
         match self {
             Self::Page(page) => page.rows,
@@ -119,7 +122,8 @@ impl Part {
 
 struct Measurement<'a> {
     tables: &'a [Owned],
-    /// A stack, so that the records under one page are measured before the next page is read.
+    /// The statements that remain to be run. They form a stack, so that the records which depend on
+    /// one page are measured before the next page is read.
     pending: Vec<Part>,
     bytes: u64,
 }
@@ -155,7 +159,8 @@ impl Measurement<'_> {
         }
     }
 
-    /// Adds rows of a size and an id, and plans the measurement of the records that depend on them.
+    /// Adds up `rows`, each a size and an id from the table `measured`, and queues the measurement
+    /// of the records in other tables that depend on those ids.
     fn add(&mut self, measured: &'static str, rows: &[Row]) -> Result<()> {
         let mut ids = Vec::new();
         for row in rows {
@@ -176,10 +181,11 @@ impl Measurement<'_> {
 }
 
 impl Database {
-    /// The size of the bodies of an account's records in `tables`. It reads them in pages, which
-    /// are not of one moment.
+    /// Returns the total size of the bodies of an account's records in `tables`. The records are
+    /// read in pages that share no snapshot, so concurrent writes make the result approximate.
     pub async fn stored_bytes(&self, account: &AccountId, tables: &[Owned]) -> Result<u64> {
-        // In bytes, the digit zero follows the slash.
+        // `0` is the byte after `/`, so this bound includes every scope that begins with
+        // `ACCOUNT/`.
         let first_page =
             |owned: &Owned| Page::first(owned.table, account, Some(format!("{account}0")));
         let pending = tables.iter().filter(|owned| owned.owner == Owner::Scope).map(first_page);

@@ -1,7 +1,9 @@
-//! Splits work that grows with an account into statements of a bounded size.
+//! Splits work that grows with an account into *slices*: ranges of ids that each take one
+//! statement.
 //!
-//! Every statement has a time limit, so a single one over all of an account's rows would fail for
-//! good once the account is large enough. Each size here takes a small part of that limit.
+//! Every statement has a time limit, so a single statement over all of an account's rows would
+//! always fail once the account is large enough. The sizes here are chosen so that a slice takes a
+//! small part of that limit.
 
 use std::fmt::{self, Display};
 
@@ -17,7 +19,8 @@ pub(crate) const DELETION_ROWS: usize = 5_000;
 /// The whole records that one statement returns or measures.
 pub(crate) const RECORD_ROWS: usize = 2_000;
 
-/// Comparisons of a row's id and scope with texts. It displays as SQL, with parameters from `$1` on.
+/// A SQL condition on a row's id and scope. `Display` writes the SQL, with parameters from `$1` on,
+/// and [`Self::values`] gives their values.
 #[derive(Clone, Default)]
 pub(crate) struct Condition {
     terms: Vec<(&'static str, String)>,
@@ -40,7 +43,7 @@ impl Condition {
         self.terms.iter().map(|(_, value)| value.as_str())
     }
 
-    /// A statement whose only parameters are those of this condition.
+    /// Builds a statement from `sql`, whose only parameters must be those of this condition.
     pub(crate) fn bind(&self, sql: String) -> Statement<'static> {
         self.values().map(String::from).fold(Statement::new(sql), Statement::owned_text)
     }
@@ -56,16 +59,17 @@ impl Display for Condition {
     }
 }
 
-/// The rows that meet a condition, as consecutive ranges of ids.
+/// Divides the rows that meet a condition into consecutive ranges of ids.
 pub(crate) struct Slices {
     pub(crate) table: &'static str,
-    /// The rows that no slice has covered yet. Absent after the last slice.
+    /// The condition for the rows that no slice has covered yet. `None` after the last slice.
     rest: Option<Condition>,
     rows: usize,
 }
 
 impl Slices {
-    /// Each slice has up to `rows` rows. With `usize::MAX`, the only slice takes no round trip.
+    /// Prepares slices of up to `rows` rows. With `usize::MAX`, there is a single slice, and no
+    /// query is needed to find its end.
     pub(crate) const fn new(table: &'static str, condition: Condition, rows: usize) -> Self {
         Self { table, rest: Some(condition), rows }
     }
@@ -84,7 +88,7 @@ impl Slices {
         let Some(row) = found.first() else { return Ok(Some(slice)) };
         let end = row.text(0)?;
 
-        // Of two lower bounds, SQLite might seek to the earlier one.
+        // The new lower bound replaces the old one. Given both, SQLite might seek to the earlier.
         let mut rest = slice.clone();
         rest.terms.retain(|(comparison, _)| !comparison.starts_with("id >"));
         self.rest = Some(rest.and("id >=", end));

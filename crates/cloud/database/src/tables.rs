@@ -1,4 +1,4 @@
-//! Which tables hold records.
+//! Finds out which tables of the database hold records.
 //!
 //! Migrations and imports register each table in the database, so that a process also knows the
 //! tables of components that it has not opened, and those of a later release. Releases before 0.8.0
@@ -41,7 +41,7 @@ pub(crate) async fn register(connection: &mut Connection, table: &str) -> Result
     properties::set(connection, Property::Table(table), "").await
 }
 
-/// In the order of their names.
+/// Lists all tables of records, whether registered or recognized by their index, sorted by name.
 pub(crate) async fn record_tables(connection: &mut Connection) -> Result<Vec<String>> {
     let mut tables = registered(connection).await?;
     tables.append(&mut indexed(connection).await?);

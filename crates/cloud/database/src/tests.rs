@@ -1,4 +1,5 @@
-//! Two handles on one SQLite file stand for two front ends. `tests/engines` covers PostgreSQL.
+//! Tests on SQLite, in which two handles on one file stand for two front ends. `tests/engines` also
+//! covers PostgreSQL.
 
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ async fn front_ends() -> (tempfile::TempDir, Database, Database) {
     first.migrate(&schema).await.unwrap();
     first.put(&Counter(0)).await.unwrap();
     let second = Database::open(&url).await.unwrap();
+
     second.migrate(&schema).await.unwrap();
     (directory, first, second)
 }
@@ -36,11 +38,13 @@ async fn front_ends() -> (tempfile::TempDir, Database, Database) {
 #[tokio::test]
 async fn concurrent_updates_are_not_lost() {
     let (_directory, first, second) = front_ends().await;
+
     let count = async |database: &Database| {
         for _ in 0..20 {
             database.update("only", |counter: &mut Counter| counter.0 += 1).await.unwrap();
         }
     };
+
     tokio::join!(count(&first), count(&second), count(&second));
     assert_eq!(first.page::<Counter>("all", "", 5).await.unwrap(), [Counter(60)]);
 }
@@ -68,10 +72,12 @@ async fn a_write_invalidates_the_caches_of_both_front_ends() {
     let (_directory, first, second) = front_ends().await;
     let caches =
         [&first, &second].map(|database| Cache::new(database, 8, &[("counters", Evict::Id)]));
+
     for cache in &caches {
         cache.get_or_load("only", || async { Ok::<_, Error>(Some(0)) }).await.unwrap();
         assert!(cache.get("only").is_some());
     }
+
     let mut written = second.watch(&["counters"]);
     first.put(&Counter(1)).await.unwrap();
     assert!(caches[0].get("only").is_none());
@@ -114,13 +120,16 @@ async fn values_that_are_cached_on_use_displace_the_oldest_of_the_largest_owner(
     database.on_use().set_limit(1_050_000);
     let cache = Cache::new(&database, 1_000, &[("counters", Evict::All)])
         .charging(|owner: &&str| Charge::new(owner, 100_000));
+
     let keys = Vec::from_iter((0..100).map(|it| it.to_string()));
     for (number, key) in keys.iter().enumerate() {
         let owner = if number < 2 { "quiet" } else { "greedy" };
         cache.get_or_load(key, || async { Ok::<_, Error>(Some(owner)) }).await.unwrap();
     }
+
     let cached = Vec::from_iter(keys.iter().filter(|key| cache.get(key).is_some()));
     assert_eq!(cached, ["0", "1", "92", "93", "94", "95", "96", "97", "98", "99"]);
+
     database.put(&Counter(1)).await.unwrap();
     assert_eq!(database.on_use().bytes(), 0);
 }
@@ -129,15 +138,19 @@ async fn values_that_are_cached_on_use_displace_the_oldest_of_the_largest_owner(
 async fn a_view_is_charged_until_it_is_kept_and_gives_way_or_fails_beyond_the_limit() {
     let (_directory, database, _) = front_ends().await;
     let (views, on_use) = (Views::<Sorted<Counter>>::new(&database, 8), database.on_use());
+
     database.put(&Counter(1)).await.unwrap();
     views.get("all").await.unwrap();
     let bytes = on_use.bytes();
+
     views.keep("all");
     assert!(bytes > 0 && on_use.bytes() == 0);
+
     views.release("all");
     on_use.set_limit(bytes - 1);
     assert_eq!(views.get("all").await.unwrap().records().len(), 1);
     assert!(views.cached("all").is_none() && on_use.oversized().is_empty());
+
     on_use.set_limit(1);
     assert!(matches!(views.get("all").await, Err(Error::TooLarge(_))));
     assert_eq!((on_use.bytes(), on_use.oversized().len()), (0, 1));

@@ -1,4 +1,7 @@
-//! In-memory copies of whole scopes, which a write updates one record at a time.
+//! Views, which are in-memory copies of all records of a scope, or of data derived from them.
+//!
+//! Only the first use of a scope reads all its records. After a write, the next use reads only the
+//! records that the journal lists as changed, whereas a `Cache` would reload the whole value.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -12,21 +15,24 @@ use crate::preload::LOAD_BYTES;
 use crate::records::{BATCH_ROWS, Selection, select, select_many};
 use crate::{Charge, Database, OnUse, Record, Result, Ticket, allocation, footprint, lock};
 
-/// A scope with more outstanding changes is reloaded.
+/// If more records of a scope have changed than this, its view is dropped and loaded again.
 const MAX_CHANGED: usize = 10_000;
-/// What this module needs for a scope.
+/// The memory that this module's own state takes for each scope.
 const SCOPE_BYTES: usize = 1024;
 const UPDATE_DEADLINE: Duration = Duration::from_secs(30);
 
-/// What is derived from the records of one scope. Each update clones it, which must be cheap.
+/// Data that is derived from the records of one scope. An update may clone the view, so cloning
+/// must be cheap.
 pub trait View: Clone + Default + Send + Sync + 'static {
-    /// Such records must not change their scope.
+    /// The type of the records. A record of this type must never change its scope.
     type Record: Record;
 
-    /// Whether the view has the records of all scopes. It is then asked for as the scope `""`.
+    /// Whether the view covers the records of all scopes. Callers then request it as the scope
+    /// `""`.
     const WHOLE_TABLE: bool = false;
 
-    /// The records to read at once, at most the default. Large ones need fewer.
+    /// How many records to read in one statement. Lower it for large records, and never raise it
+    /// above the default.
     const PAGE_ROWS: usize = BATCH_ROWS;
 
     /// Adds a record that the view does not have.
@@ -35,27 +41,29 @@ pub trait View: Clone + Default + Send + Sync + 'static {
     /// Removes a record if the view has it.
     fn remove(&mut self, id: &str);
 
-    /// Whether the view is known to have this version already, which spares replacing it.
+    /// Whether the view is known to have this version of the record already. If so, an update does
+    /// not replace the record.
     fn has(&self, _record: &Self::Record) -> bool {
         false
     }
 
-    /// At least its memory. A view that returns zero is not bounded by [`OnUse`].
+    /// An upper bound on the view's memory. A view that returns zero is not bounded by [`OnUse`].
     fn footprint(&self) -> usize {
         0
     }
 
-    /// Who is charged for that.
+    /// The owner to whom the view's memory is charged. By default, this is the account with which
+    /// the scope begins.
     fn owner<'a>(&'a self, scope: &'a str) -> &'a str {
         scope.split_once('/').map_or(scope, |(account, _)| account)
     }
 }
 
-/// The records themselves.
+/// A view that holds the records themselves, sorted by id.
 pub struct Sorted<R>(BTreeMap<Arc<str>, Arc<R>>, usize);
 
 impl<R> Sorted<R> {
-    /// In id order.
+    /// The records, in id order.
     pub fn records(&self) -> impl ExactSizeIterator<Item = &R> + Clone {
         self.0.values().map(Arc::as_ref)
     }
@@ -95,21 +103,21 @@ fn sorted_footprint<R: Record>(id: &str, record: &R) -> usize {
     allocation(id.len() + 16) + footprint::<R>(record)
 }
 
-/// A view that has yet to be updated, unless no record was written since.
+/// The view that is in memory, and the ids of the records that were written since its last update.
 pub struct LastView<V> {
-    /// It is current but for the records that were written.
+    /// The view, which is current except for the outdated records.
     pub view: Arc<V>,
     changed: Arc<BTreeMap<String, u64>>,
 }
 
 impl<V> LastView<V> {
-    /// Whether the record with this id was written since.
+    /// Whether the record with this id was written since the view's last update.
     #[must_use]
     pub fn is_outdated(&self, id: &str) -> bool {
         self.changed.contains_key(id)
     }
 
-    /// The ids of the records that were written since.
+    /// The ids of the records that were written since the view's last update.
     pub fn outdated_ids(&self) -> impl Iterator<Item = &str> {
         self.changed.keys().map(String::as_str)
     }
@@ -117,39 +125,44 @@ impl<V> LastView<V> {
 
 struct Scope<V> {
     state: Mutex<State<V>>,
-    /// Lets one update run at a time. It keeps a load that was cancelled, for the next caller.
+    /// The lock lets one update run at a time. The value is the progress of a full load that was
+    /// cancelled, which the next caller continues.
     load: tokio::sync::Mutex<Option<Load<V>>>,
 }
 
 struct State<V> {
     view: Option<Arc<V>>,
-    /// The charge for `view`, unless a preloader accounts for it.
+    /// The charge for `view`. A kept view has none, because a preloader accounts for it.
     ticket: Option<Ticket>,
     is_kept: bool,
-    /// Counts notifications, and the arrivals of callers who want the latest view.
+    /// A logical clock, to which the fields below refer. It ticks for each notification of a
+    /// change, and for each caller that asks for the latest view.
     clock: u64,
-    /// When the last update of `view` began. It has every write from before.
+    /// The clock when the last update of `view` began. The view has every earlier write.
     updated: u64,
-    /// Records that were written, and when that was notified.
+    /// The ids of the records that were written since, each with the clock at its notification.
     changed: Arc<BTreeMap<String, u64>>,
-    /// When everything was last invalidated.
+    /// The clock when the whole view was last invalidated.
     invalidated: u64,
 }
 
+/// The progress of reading all records of a scope.
 struct Load<V> {
     view: V,
     after: String,
     invalidated: u64,
-    /// Set once it was cancelled.
+    /// The charge for the partial view, which is set when the load is interrupted.
     ticket: Option<Ticket>,
 }
 
-/// An update in progress. When it ends in any way, what it leaves is charged.
+/// An update in progress. If the update is cancelled or fails during a full load, dropping this
+/// guard charges for the partial view that stays in memory.
 struct Update<'a, V: View> {
     views: &'a Views<V>,
     name: &'a str,
     load: tokio::sync::MutexGuard<'a, Option<Load<V>>>,
-    /// It is dropped after `load`, so that a cancelled load can give way too.
+    /// Makes room when dropped. It is declared after `load`, so that the lock is free by then and
+    /// the partial view can itself be displaced.
     _room: MakeRoom<'a>,
 }
 
@@ -170,6 +183,7 @@ impl<V: View> Drop for Update<'_, V> {
 }
 
 impl<V> State<V> {
+    /// Notes a write to one record, or with `None` invalidates the whole view.
     fn note(&mut self, id: Option<&str>) {
         self.clock += 1;
         if let Some(id) = id.filter(|_| self.changed.len() < MAX_CHANGED) {
@@ -184,13 +198,14 @@ impl<V> State<V> {
         self.view.clone().filter(|_| self.changed.is_empty())
     }
 
-    /// The time after which an update must have begun to serve a caller who arrives now.
+    /// Registers a caller, and returns the clock at its arrival. Only an update that begins at that
+    /// time or later is certain to be recent enough for the caller.
     fn arrive(&mut self, latest: bool) -> u64 {
         self.clock += u64::from(latest);
         self.clock
     }
 
-    /// The view, if it serves a caller who arrived then.
+    /// Returns the view if it is recent enough for a caller that arrived at `arrival`.
     fn view_for(&self, arrival: u64, latest: bool) -> Option<Arc<V>> {
         self.view
             .clone()
@@ -204,7 +219,8 @@ type Scopes<V> = RwLock<HashMap<String, Arc<Scope<V>>>>;
 pub struct Views<V> {
     database: Database,
     scopes: Arc<Scopes<V>>,
-    /// These scopes count as in use.
+    /// A reference to each kept scope, which makes the scope count as in use and so prevents its
+    /// eviction.
     kept: Mutex<HashMap<String, Arc<Scope<V>>>>,
     capacity: usize,
 }
@@ -221,13 +237,17 @@ fn notify<V: View>(scopes: &Scopes<V>, changes: Option<&[Change]>) {
     }
 }
 
-/// Drops a scope's view and its cancelled load. A scope in use must still receive notifications.
+/// Drops a scope's view, unless it is kept, and the progress of a cancelled load. The scope itself
+/// stays in the map while it is in use, because it must still receive notifications.
 fn drop_view<V>(scopes: &Scopes<V>, name: &str) {
     let mut scopes = scopes.write().unwrap_or_else(PoisonError::into_inner);
     let Some(scope) = scopes.get(name).cloned() else { return };
+
+    // The map and this function hold two references. Any further one means that it is in use.
     if Arc::strong_count(&scope) == 2 {
         scopes.remove(name);
     }
+
     // Freeing a large view must not hold up the readers.
     drop(scopes);
     let mut state = lock(&scope.state);
@@ -236,6 +256,7 @@ fn drop_view<V>(scopes: &Scopes<V>, name: &str) {
         state.note(None);
     }
     drop(state);
+
     drop(scope.load.try_lock().map(|mut load| load.take()));
 }
 
@@ -271,10 +292,11 @@ impl<V: View> Views<V> {
         kept.into_iter().for_each(|scope| lock(&scope.state).is_kept = false);
     }
 
-    /// Loads and [keeps](Self::keep) a view for a [`crate::Preloader`], and returns its charge. One
-    /// that is empty or too large is not kept.
+    /// Loads and [keeps](Self::keep) a view for a [`crate::Preloader`], and returns its charge. A
+    /// view that is empty or too large is not kept, and has no charge.
     pub async fn preload(&self, name: &str) -> Result<Option<Charge>> {
-        // Before the load, which would otherwise displace what was cached on use.
+        // The view is kept before it is loaded. Otherwise the load would be charged as cached on
+        // use, and would displace other entries there.
         self.keep(name);
         let charge = match self.get(name).await {
             Err(crate::Error::TooLarge(_)) => None,
@@ -318,7 +340,7 @@ impl<V: View> Views<V> {
             .current()
     }
 
-    /// What is in memory. It reads nothing.
+    /// Returns the view that is in memory, even if it is outdated, without reading the database.
     #[must_use]
     pub fn last(&self, scope: &str) -> Option<LastView<V>> {
         let scopes = self.scopes.read().unwrap_or_else(PoisonError::into_inner);
@@ -326,8 +348,9 @@ impl<V: View> Views<V> {
         Some(LastView { view: state.view.clone()?, changed: Arc::clone(&state.changed) })
     }
 
-    /// The view with all writes of this process, and those of others up to a second ago. One that
-    /// exceeds the limit of [`OnUse`] fails with [`crate::Error::TooLarge`].
+    /// Returns the view with all writes of this process, and those of other processes up to a
+    /// second ago. A view that exceeds the limit of [`OnUse`] fails with
+    /// [`crate::Error::TooLarge`].
     pub async fn get(&self, scope: &str) -> Result<Arc<V>> {
         match self.cached(scope) {
             Some(view) => Ok(view),
@@ -343,11 +366,14 @@ impl<V: View> Views<V> {
     fn scope(&self, name: &str) -> Arc<Scope<V>> {
         let capacity = self.capacity + lock(&self.kept).len();
         let mut scopes = self.scopes.write().unwrap_or_else(PoisonError::into_inner);
+
         if scopes.len() >= capacity && !scopes.contains_key(name) {
-            // Hash order is random. A scope in use stays, because it must receive notifications.
+            // Hash order is random, so this evicts a random eighth of the scopes. A scope in use
+            // stays, because it must receive notifications.
             let mut position = (0..8).cycle();
             scopes.retain(|_, scope| position.next() != Some(0) || Arc::strong_count(scope) > 1);
         }
+
         let (view, ticket, is_kept, clock, updated, changed, invalidated) = Default::default();
         let state = State { view, ticket, is_kept, clock, updated, changed, invalidated };
         let new = || Arc::new(Scope { state: Mutex::new(state), load: None.into() });
@@ -360,7 +386,9 @@ impl<V: View> Views<V> {
         let turn = async { Ok(scope.load.lock().await) };
         let load = within(UPDATE_DEADLINE, "waiting for cached records", turn).await?;
 
-        // Under steady writes no view is current for long, so waiters must not each want a newer one.
+        // An update that ran while this caller waited may be recent enough. Under steady writes no
+        // view stays current for long, so requiring a current one would make every waiter run an
+        // update of its own.
         let shared = lock(&scope.state).view_for(arrival, latest);
         if let Some(view) = shared {
             return Ok(view);
@@ -376,14 +404,18 @@ impl<V: View> Views<V> {
         updated
     }
 
+    /// Brings a scope's view up to date. It reads only the changed records if the journal lists
+    /// them, and otherwise all records.
     async fn renew(
         &self,
         name: &str,
         scope: &Scope<V>,
         load: &mut Option<Load<V>>,
     ) -> Result<Arc<V>> {
-        // The order matters: what the cursor has passed is in the state, what the state has is in
-        // the snapshot, and the rest of the snapshot's writes are in its journal.
+        // The cursor, the state and the snapshot must be taken in this order, so that no write is
+        // missed. Every write before the cursor has then been notified to the state, the snapshot
+        // contains every write that the state lists, and the snapshot's own journal lists the
+        // writes after the cursor.
         let cursor = self.database.shared.feed.cursor();
         let (view, invalidated, clock, mut changed) = {
             let state = lock(&scope.state);
@@ -393,9 +425,11 @@ impl<V: View> Views<V> {
         if view.is_none() {
             self.database.on_use().admit_view(&Self::title(name))?;
         }
+
         let mut snapshot = self.database.shared.pool.connection();
         let only = (!V::WHOLE_TABLE).then_some(name);
-        // Usually nothing was written, which one statement shows without a transaction.
+
+        // Usually nothing was written. One statement can show that, without opening a snapshot.
         if let Some(view) = view.as_ref().filter(|_| changed.is_empty()) {
             let unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
             if unseen.is_some_and(|ids| ids.is_empty()) {
@@ -403,9 +437,12 @@ impl<V: View> Views<V> {
                 return Ok(Arc::clone(view));
             }
         }
+
         snapshot.defer_begin(Purpose::Snapshot, "");
         let mut unseen = unseen(&mut snapshot, cursor.as_deref(), V::Record::TABLE, only).await?;
         load.take_if(|load| load.invalidated != invalidated || unseen.is_none());
+
+        // Without a view, or if the journal cannot tell what has changed, the whole scope is read.
         let mut view = if let Some(view) = view.filter(|_| unseen.is_some()) {
             view
         } else {
@@ -418,13 +455,17 @@ impl<V: View> Views<V> {
             load.finish(self, &mut snapshot, name).await?;
             Arc::new(load.view.clone())
         };
+
+        // Each changed record is read again, and replaced in the view or removed from it.
         changed.extend(unseen.into_iter().flatten());
         for ids in Vec::from_iter(changed).chunks(V::PAGE_ROWS) {
             let rows = select_many(&mut snapshot, V::Record::TABLE, ids).await?;
             let records: Vec<V::Record> = self.database.decode(&rows)?;
-            let (view, mut outdated) = (Arc::make_mut(&mut view), BTreeSet::from_iter(ids));
+            let view = Arc::make_mut(&mut view);
+            let mut outdated = BTreeSet::from_iter(ids);
             let own = records.into_iter().filter(|it| V::WHOLE_TABLE || it.scope() == name);
             let (known, new): (Vec<_>, Vec<_>) = own.partition(|it| view.has(it));
+
             for record in known {
                 outdated.remove(&record.id());
             }
@@ -432,6 +473,8 @@ impl<V: View> Views<V> {
             new.into_iter().for_each(|it| view.insert(it));
             self.check_size(name, view)?;
         }
+
+        // A view that was invalidated meanwhile is returned to this caller, but not cached.
         *load = None;
         let mut state = lock(&scope.state);
         if state.invalidated == invalidated {
@@ -445,18 +488,21 @@ impl<V: View> Views<V> {
 }
 
 impl<V: View> Load<V> {
+    /// Reads the remaining records of the scope into the view, page by page.
     async fn finish(
         &mut self,
         views: &Views<V>,
         snapshot: &mut Connection,
         scope: &str,
     ) -> Result<()> {
-        let (database, mut turn) = (&views.database, None);
+        let database = &views.database;
+        let mut turn = None;
         loop {
             if turn.is_none() && self.view.footprint() > LOAD_BYTES {
                 let wait = async { Ok(database.on_use().large_load.lock().await) };
                 turn = Some(within(UPDATE_DEADLINE, "waiting to load many records", wait).await?);
             }
+
             let page = if V::WHOLE_TABLE {
                 Selection::Scan { after: &self.after, limit: V::PAGE_ROWS }
             } else {
@@ -464,12 +510,14 @@ impl<V: View> Load<V> {
             };
             let rows = select(snapshot, V::Record::TABLE, page).await?;
             let records: Vec<V::Record> = database.decode(&rows)?;
+
             let complete = records.len() < V::PAGE_ROWS;
             if let Some(last) = records.last() {
                 self.after = last.id();
             }
             records.into_iter().for_each(|record| self.view.insert(record));
             views.check_size(scope, &self.view)?;
+
             if complete {
                 database.on_use().note_loaded(&Views::<V>::title(scope));
                 return Ok(());

@@ -1,17 +1,18 @@
-//! Writes that are decided without I/O, so that a transaction and a merge can share the decision.
+//! A list of writes that can be built without I/O. The same code can therefore decide the writes
+//! for a transaction and for a merge.
 
 use crate::records::Stored;
 use crate::unknown::Type;
 use crate::{Record, Result};
 
 pub(crate) enum Write {
-    /// The row's body is the record's JSON.
+    /// Inserts or replaces a row. The row's body is the record's JSON, without a MAC.
     Put(Type, Stored),
     Delete(&'static str, String),
 }
 
 impl Write {
-    /// The table and the id.
+    /// The table and the id of the row that is written.
     pub(crate) const fn row(&self) -> (&str, &String) {
         match self {
             Self::Put(record_type, row) => (record_type.table, &row.id),
@@ -20,7 +21,7 @@ impl Write {
     }
 }
 
-/// Writes in their order, for [`crate::Transaction::apply`] or [`crate::Draft::apply`].
+/// An ordered list of writes, for [`crate::Transaction::apply`] or [`crate::Draft::apply`].
 #[derive(Default)]
 #[must_use]
 pub struct Writes(pub(crate) Vec<Write>);

@@ -1,4 +1,4 @@
-//! The MAC of a record, and its place in the stored body. It does no I/O.
+//! Computes a record's MAC, and embeds it in the stored body. This module does no I/O.
 //!
 //! The MAC is HMAC-SHA-256, truncated to 128 bits, over the table, the id, the scope and the
 //! record's JSON, each preceded by its length in 8 big-endian bytes. It is stored inside the JSON,
@@ -8,13 +8,13 @@ use std::borrow::Cow;
 
 use casemate_crypto::{Hash, Secret, constant_time_eq, hmac};
 
-/// In upper case, which no search word is.
+/// The MAC's digits are in upper case. Search words never are, so a search cannot match a MAC.
 const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 const MAC_DIGITS: usize = 32;
 
-/// Where the MAC goes in one kind of JSON value.
+/// How the MAC is embedded in one kind of JSON value: an object or a string.
 struct Form {
-    /// The value's last character, which `before`, the MAC and `after` replace.
+    /// The value's last character. It is replaced by `before`, the MAC and `after`.
     end: &'static str,
     before: &'static str,
     after: &'static str,
@@ -27,15 +27,15 @@ const FORMS: [Form; 2] = [
 
 /// The keys of the records' MACs. They are never in the database.
 pub struct RecordKeys {
-    /// The key of every record that is written.
+    /// The key under which records are written.
     pub current: Secret,
-    /// Other keys whose records are valid, during a rotation.
+    /// Further keys under which a record's MAC is valid, during a rotation.
     pub accepted: Vec<Secret>,
     /// Whether records are verified. Front ends of release 0.4.0 and earlier write no MAC.
     pub required: bool,
 }
 
-/// What binds a record's content to its row.
+/// The row in which a record is stored. The MAC covers it, so that a record cannot be moved.
 #[derive(Clone, Copy)]
 pub(crate) struct Place<'a> {
     pub(crate) table: &'a str,
@@ -43,7 +43,7 @@ pub(crate) struct Place<'a> {
     pub(crate) scope: &'a str,
 }
 
-/// Which key a stored body is authentic under.
+/// The result of checking a stored body's MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Current,
@@ -58,13 +58,15 @@ fn compute(key: &Secret, place: Place<'_>, content: &str) -> [u8; MAC_DIGITS] {
         signer.update(&(part.len() as u64).to_be_bytes());
         signer.update(part.as_bytes());
     }
-    let (mac, mut digits) = (signer.finish(), [0; MAC_DIGITS]);
+
+    let mac = signer.finish();
+    let mut digits = [0; MAC_DIGITS];
     let nibbles = mac.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.iter_mut().zip(nibbles).for_each(|(digit, it)| *digit = DIGITS[usize::from(it)]);
     digits
 }
 
-/// The record's JSON, and its MAC if it has one.
+/// Splits a stored body into the record's JSON and the MAC, if there is one.
 pub(crate) fn split(body: &str) -> (Cow<'_, str>, Option<&str>) {
     let found = FORMS.iter().find_map(|form| {
         let rest = body.strip_suffix(form.after)?;
@@ -75,7 +77,8 @@ pub(crate) fn split(body: &str) -> (Cow<'_, str>, Option<&str>) {
 }
 
 impl RecordKeys {
-    /// The body to store. `None` unless `content` is a string, or an object with a member.
+    /// Returns the body to store: `content` with its MAC. Returns `None` unless `content` is a JSON
+    /// string, or an object with at least one member.
     pub(crate) fn attach(&self, place: Place<'_>, content: &str) -> Option<String> {
         let form = FORMS.iter().find(|form| content.ends_with(form.end) && content != "{}")?;
         let mac = compute(&self.current, place, content);
@@ -83,8 +86,8 @@ impl RecordKeys {
         Some([content.strip_suffix(form.end)?, form.before, mac, form.after].concat())
     }
 
-    /// Takes what [`split`] returned.
-    pub(crate) fn judge(&self, place: Place<'_>, content: &str, mac: Option<&str>) -> Verdict {
+    /// Checks the content and the MAC that [`split`] returned against the keys.
+    pub(crate) fn verdict(&self, place: Place<'_>, content: &str, mac: Option<&str>) -> Verdict {
         let Some(mac) = mac else { return Verdict::NoMac };
         let fits = |key| constant_time_eq(&compute(key, place, content), mac.as_bytes());
         if fits(&self.current) {
@@ -109,9 +112,9 @@ mod tests {
         RecordKeys { current: key(&current), accepted, required: true }
     }
 
-    fn judge(keys: &RecordKeys, place: Place<'_>, body: &str) -> Verdict {
+    fn verdict(keys: &RecordKeys, place: Place<'_>, body: &str) -> Verdict {
         let (content, mac) = split(body);
-        keys.judge(place, &content, mac)
+        keys.verdict(place, &content, mac)
     }
 
     /// The MAC was computed with Python's `hmac`.
@@ -127,10 +130,10 @@ mod tests {
             let body = keys(1, &[]).attach(PLACE, content).unwrap();
             serde_json::from_str::<serde_json::Value>(&body).unwrap();
             assert_eq!(split(&body).0, content);
-            assert_eq!(judge(&keys(1, &[]), PLACE, &body), Verdict::Current);
-            assert_eq!(judge(&keys(2, &[3, 1]), PLACE, &body), Verdict::Accepted);
-            assert_eq!(judge(&keys(2, &[3]), PLACE, &body), Verdict::WrongMac);
-            assert_eq!(judge(&keys(1, &[]), PLACE, content), Verdict::NoMac);
+            assert_eq!(verdict(&keys(1, &[]), PLACE, &body), Verdict::Current);
+            assert_eq!(verdict(&keys(2, &[3, 1]), PLACE, &body), Verdict::Accepted);
+            assert_eq!(verdict(&keys(2, &[3]), PLACE, &body), Verdict::WrongMac);
+            assert_eq!(verdict(&keys(1, &[]), PLACE, content), Verdict::NoMac);
         }
         for content in ["{}", "1", "[1]", ""] {
             assert_eq!(keys(1, &[]).attach(PLACE, content), None);
@@ -144,7 +147,7 @@ mod tests {
         for at in 0..body.len() {
             let (head, tail) = (&body[..at], &body[at + 1..]);
             for edited in [head.into(), format!("{head}{tail}"), format!("{head}é{tail}")] {
-                assert_ne!(judge(&keys, PLACE, &edited), Verdict::Current, "{edited}");
+                assert_ne!(verdict(&keys, PLACE, &edited), Verdict::Current, "{edited}");
             }
         }
         for place in [
@@ -153,7 +156,7 @@ mod tests {
             Place { scope: "c", ..PLACE },
             Place { id: "ab", scope: "", ..PLACE },
         ] {
-            assert_eq!(judge(&keys, place, &body), Verdict::WrongMac);
+            assert_eq!(verdict(&keys, place, &body), Verdict::WrongMac);
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Authenticates records, so that a writer of the database can delete or replay one, but not forge,
-//! edit or move it. Every read of a record's content passes [`Authenticator::verify`].
+//! Authenticates records with a MAC. Somebody who can write to the database can then delete a
+//! record or replay an old version, but cannot forge, edit or move one. A read *refuses* a record
+//! that fails [`Authenticator::verify`].
 
 pub(crate) mod mac;
 mod review;
@@ -14,19 +15,19 @@ use self::mac::{Place, Verdict};
 pub use self::review::{Review, Trust};
 use crate::{Database, Error, Result, lock};
 
-/// Further refusals are counted, but neither remembered nor announced.
+/// The most refused records that are remembered and reported. Further ones are only counted.
 const REFUSALS_KEPT: usize = 1_000;
-/// The writer of a forged record chooses its id.
+/// Messages truncate the id, because whoever forges a record can choose an id of any length.
 const ID_CHARACTERS_SHOWN: usize = 300;
 
 /// A record that is not authentic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Refusal {
-    /// Its table.
+    /// The record's table.
     pub table: String,
-    /// Its id.
+    /// The record's id.
     pub id: String,
-    /// What is wrong with it.
+    /// Why the record was refused.
     pub cause: &'static str,
 }
 
@@ -63,18 +64,19 @@ impl Authenticator {
         self.keys.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The body to store for a record's JSON.
+    /// Returns the body to store for a record's JSON. It has a MAC once keys have been set.
     pub(crate) fn attach(&self, place: Place<'_>, content: &str) -> Result<String> {
         let Some(keys) = self.keys() else { return Ok(content.into()) };
         let refused = || Error::NoRoomForMac(place.table.into(), place.id.into());
         keys.attach(place, content).ok_or_else(refused)
     }
 
-    /// The record's JSON from a stored body.
+    /// Checks a stored body's MAC, if MACs are required, and returns the record's JSON without it.
     pub(crate) fn verify<'a>(&self, place: Place<'_>, body: &'a str) -> Result<Cow<'a, str>> {
         let (content, mac) = mac::split(body);
         let keys = self.keys().filter(|keys| keys.required);
-        let Some(refusal) = keys.and_then(|it| Refusal::of(place, it.judge(place, &content, mac)))
+        let Some(refusal) =
+            keys.and_then(|it| Refusal::of(place, it.verdict(place, &content, mac)))
         else {
             return Ok(content);
         };
@@ -108,7 +110,8 @@ impl Database {
         self.shared.authenticator.keys().is_some_and(|keys| keys.required)
     }
 
-    /// Reports that a record which another one refers to is absent, and returns the error for it.
+    /// Reports a record that is missing although another record refers to it, and returns the error
+    /// for the caller.
     #[must_use]
     pub fn refuse_missing(&self, table: &str, name: &str) -> Error {
         let cause = "another record refers to it, but it was deleted or moved";
@@ -117,7 +120,8 @@ impl Database {
         Error::Refused(Box::new(refusal))
     }
 
-    /// Calls `observer` when this process first refuses a record. Only the first observer is kept.
+    /// Calls `observer` the first time that this process refuses each record. Only the first
+    /// observer that is registered has an effect.
     pub fn on_refusal(&self, observer: impl Fn(&Refusal) + Send + Sync + 'static) {
         self.shared.authenticator.observer.get_or_init(|| Box::new(observer));
     }

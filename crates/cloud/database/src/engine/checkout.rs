@@ -1,4 +1,5 @@
-//! Lends the pool's connections, and counts each one for as long as its server process may work.
+//! Lends the pool's connections. A connection counts towards the pool's size for as long as its
+//! server process may still be working, even after its caller has given up.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,14 +12,15 @@ use super::occupancy::{Occupancy, REFUSAL_PAUSE, Step, User};
 use crate::error::since;
 use crate::{Error, Result, lock};
 
-/// Firewalls and load balancers silently drop connections that are idle for minutes.
+/// An idle connection is closed after this long, because firewalls and load balancers silently drop
+/// connections that are idle for minutes.
 const MAX_IDLE: Duration = Duration::from_secs(60);
 const NO_ANSWER: &str = "a new connection gets no answer, as from a pooler that is at its limit";
 
-/// The connections that are not lent, and the numbers of the others.
+/// The pool's idle connections, and the counts of those that are lent or being opened.
 #[derive(Default)]
 pub(super) struct Links {
-    /// The most recently used is last.
+    /// The idle connections and since when they are idle. The most recently used one is last.
     pub(super) idle: Vec<(Link, Instant)>,
     /// The poll's own connection, between two polls.
     pub(super) poll: Option<Link>,
@@ -54,22 +56,22 @@ impl Links {
 /// A connection that is lent. Dropping it closes the connection.
 pub(super) struct Checkout {
     pub(super) link: Link,
-    /// The pool's epoch when it was lent.
+    /// The pool's epoch when the connection was lent.
     pub(super) epoch: u64,
-    /// Whether it was idle, so that the server may have closed it meanwhile.
+    /// Whether the connection was idle before, in which case the server may have closed it.
     pub(super) was_idle: bool,
     loan: Loan,
 }
 
-/// Counts a connection as lent.
+/// Counts a connection as lent until this guard is dropped.
 struct Loan {
     pool: Arc<Pool>,
     user: User,
-    /// The connection and its epoch, if it is fit for the next user.
+    /// The connection and its epoch, once it has been given back for reuse.
     returned: Option<(Link, u64)>,
 }
 
-/// Counts a connection as being opened.
+/// Counts a connection as being opened until this guard is dropped.
 struct Opening<'a>(&'a Pool);
 
 enum Admitted<'a> {
@@ -78,7 +80,7 @@ enum Admitted<'a> {
 }
 
 impl Checkout {
-    /// Returns a connection that is in no transaction, and has no answer outstanding.
+    /// Returns the connection to the pool. It must not be in a transaction or await an answer.
     pub(super) fn give_back(self) {
         let Self { link, epoch, mut loan, .. } = self;
         loan.returned = Some((link, epoch));
@@ -117,8 +119,8 @@ impl Drop for Opening<'_> {
 }
 
 impl Pool {
-    /// Lends an idle connection or a new one. If the server refuses that because of a limit, the
-    /// caller waits for an open one. Only the poll never waits.
+    /// Lends an idle connection, or opens a new one. If the server refuses a new connection because
+    /// of a limit, the caller waits for an open one to become free. Only the poll never waits.
     pub(super) async fn check_out(self: &Arc<Self>, user: User) -> Result<Checkout> {
         let asked = tokio::time::Instant::now();
         loop {
@@ -146,8 +148,8 @@ impl Pool {
         }
     }
 
-    /// Waits until `user` may take or open a connection. Readers have one queue and writers another,
-    /// because a writer may have to leave an idle connection to the readers.
+    /// Waits until `user` may take or open a connection. Readers have one queue and writers
+    /// another, because a writer may have to leave an idle connection to the readers.
     async fn admit(self: &Arc<Self>, user: User) -> Admitted<'_> {
         let _first_in_queue = match user {
             User::Reader => Some(self.waiting_readers.lock().await),
@@ -210,7 +212,8 @@ impl Pool {
         Checkout { link, epoch: self.epoch(), was_idle: true, loan }
     }
 
-    /// Fails for the poll, which finds an idle connection left for it when it runs again.
+    /// Notes that the server has refused a connection because of a limit. Other users then wait,
+    /// but the poll gets the error, and the pool reserves an idle connection for the next poll.
     fn note_refusal(&self, message: String, user: User) -> Result<()> {
         let mut links = lock(&self.links);
         links.refusal = Some((Instant::now(), message.clone()));
@@ -222,7 +225,8 @@ impl Pool {
         Err(Error::TooManyConnections(message))
     }
 
-    /// Names the server's limit in place of `timeout`, if the caller has met it during its wait.
+    /// Replaces the `timeout` of a wait for a connection with the server's refusal, if there was
+    /// one during the wait.
     fn explain_wait(&self, timeout: Error) -> Error {
         let refusal = self.refusal_within(self.dialect.deadline);
         refusal.map_or(timeout, Error::TooManyConnections)

@@ -1,4 +1,4 @@
-//! The use of one connection of the pool, for some reads or for a transaction.
+//! One caller's use of a pooled connection, for some reads or for a transaction.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,19 +15,21 @@ use super::{BULK_DEADLINE, Boxed, Dialect, Engine, Pool, Purpose, Row, Statement
 use crate::error::within;
 use crate::{EngineError, Error, Result, note_round_trips};
 
-/// More statements take several round trips, so that each can meet its deadline.
+/// A longer list of statements is split into several round trips, so that each round trip can meet
+/// its deadline.
 const STATEMENTS_PER_TRIP: usize = 256;
 
-/// The use of one connection, which the pool lends at the first round trip. That round trip may be
-/// repeated, so it must only read or start a transaction. Dropping it rolls back an open transaction.
+/// One caller's use of a pooled connection, which is borrowed at the first round trip. That round
+/// trip is repeated if the borrowed connection turns out to be closed, so it must only read or
+/// start a transaction. Dropping this value rolls back an open transaction.
 pub(crate) struct Connection {
     pool: Arc<Pool>,
     user: User,
     state: State,
     in_transaction: bool,
-    /// Whether its statements are sent even to a table that is known to be locked.
+    /// Whether statements are sent even if they need a table that is known to be locked.
     waits_for_tables: bool,
-    /// Statements whose rows nobody needs. They precede the next round trip's.
+    /// Statements whose results are not needed. They are sent at the start of the next round trip.
     deferred: Vec<Statement<'static>>,
     deadline: Duration,
 }
@@ -41,10 +43,11 @@ enum State {
     Closed,
 }
 
-/// Why a transaction may not have committed.
+/// The stage at which a commit has failed.
 pub(crate) enum Uncommitted {
-    /// A deferred statement has failed.
+    /// A deferred statement has failed before the `COMMIT`.
     Statement(Error),
+    /// The `COMMIT` itself has failed or timed out, so the transaction may have committed.
     Commit(Error),
 }
 
@@ -56,7 +59,8 @@ impl Connection {
             user,
             state: State::Unused,
             in_transaction: false,
-            // The poll must not fail for a lock that has ended since the last survey.
+            // The list of locked tables can be out of date, and the poll must not fail because of a
+            // lock that has already ended.
             waits_for_tables: user == User::Poll,
             deferred: Vec::new(),
         }
@@ -81,8 +85,8 @@ impl Connection {
         }
     }
 
-    /// Continues a transaction in which a read may have been cancelled. Both drivers discard its
-    /// answer.
+    /// Makes the connection usable again after a read may have been cancelled. This is safe because
+    /// both drivers discard the answer to a cancelled read.
     pub(crate) fn resume(&mut self) {
         self.state = match self.take_state() {
             State::Busy(checkout) => State::Ready(checkout),
@@ -95,13 +99,14 @@ impl Connection {
         Box::pin(async move { Ok(answers.await?.pop().unwrap_or_default()) })
     }
 
-    /// The rows of each statement, in one round trip.
+    /// Runs the statements in one round trip, and returns the rows of each.
     pub(crate) fn fetch_all<'a>(
         &'a mut self,
         statements: Vec<Statement<'a>>,
     ) -> Boxed<'a, Vec<Vec<Row>>> {
         Box::pin(async move {
-            let (first, mut answers) = (self.deferred.len(), Vec::new());
+            let first = self.deferred.len();
+            let mut answers = Vec::new();
             self.send(statements, &mut answers).await?;
             Ok(answers.split_off(first))
         })
@@ -111,7 +116,8 @@ impl Connection {
         Ok(self.fetch(statement).await?.pop().ok_or(EngineError::NoRow)?)
     }
 
-    /// Like [`Self::one`], for a statement of a transaction that reads a whole table.
+    /// Like [`Self::one`], but with a longer deadline, for a statement that reads a whole table. It
+    /// must be called in a transaction.
     pub(crate) async fn one_slow(&mut self, statement: Statement<'_>) -> Result<Row> {
         if self.dialect().engine == Engine::Postgres {
             self.defer(Statement::script("SET LOCAL statement_timeout = '60s'"));
@@ -126,7 +132,8 @@ impl Connection {
         self.fetch(statement).await.map(drop)
     }
 
-    /// Sends a statement of a transaction with the next round trip, which reports its failure.
+    /// Queues a statement of the open transaction. The next round trip sends it, and reports its
+    /// failure.
     pub(crate) fn defer(&mut self, statement: Statement<'static>) {
         debug_assert!(self.in_transaction);
         self.deferred.push(statement);
@@ -144,8 +151,9 @@ impl Connection {
         self.fetch_all(Vec::new()).await.map(drop)
     }
 
-    /// Like [`Self::begin`], with the next round trip. Its statements have snapshots of their own,
-    /// so they see what was committed while the locks were awaited.
+    /// Like [`Self::begin`], but only queues the start for the next round trip. In a write
+    /// transaction, each statement takes its own snapshot, so the reads of that round trip see what
+    /// was committed during the wait for the locks.
     pub(crate) fn defer_begin(&mut self, purpose: Purpose, locks: &str) {
         let dialect = self.dialect();
         let begin = match purpose {
@@ -153,7 +161,7 @@ impl Connection {
             Purpose::Snapshot => dialect.begin_snapshot,
             Purpose::Bulk => {
                 self.deadline = BULK_DEADLINE;
-                // A migration can hold such a lock itself.
+                // A table may be locked by the migration itself.
                 self.waits_for_tables = true;
                 dialect.begin_bulk
             }
@@ -168,9 +176,11 @@ impl Connection {
 
     /// Sends the deferred statements with the commit.
     pub(crate) async fn commit(&mut self) -> std::result::Result<(), Uncommitted> {
-        let (deferred, mut answers) = (self.deferred.len(), Vec::new());
+        let deferred = self.deferred.len();
+        let mut answers = Vec::new();
         match self.send(vec![Statement::script("COMMIT")], &mut answers).await {
-            // A pooler can hold back the earlier answers of a commit that hangs.
+            // A timeout always counts against the commit, because a pooler can hold back the
+            // answers to the earlier statements while the commit hangs.
             Err(error) if answers.len() == deferred || matches!(error, Error::Timeout(..)) => {
                 return Err(Uncommitted::Commit(error));
             }
@@ -187,7 +197,8 @@ impl Connection {
     }
 
     async fn send(&mut self, own: Vec<Statement<'_>>, answers: &mut Vec<Vec<Row>>) -> Result<()> {
-        // This refusal sends nothing, so a transaction can go on for the other calls that share it.
+        // This check fails before anything is sent, so a shared transaction stays usable for its
+        // other callers.
         for statement in self.deferred.iter().chain(&own).filter(|_| !self.waits_for_tables) {
             self.pool.table_locks.check_statement(statement)?;
         }
@@ -269,9 +280,10 @@ impl Connection {
         let State::Busy(checkout) = self.take_state() else { return result };
         match &result {
             Ok(()) => self.state = State::Ready(checkout),
-            // The server might refuse a replacement for this connection, which is intact.
+            // The connection is intact and is kept, because the server might refuse a new one.
             Err(error) if error.is_server_timeout() => {
-                // A transaction that waits for its locks runs into the limit as a matter of course.
+                // Timeouts in a transaction are not counted, because a transaction that waits for
+                // its locks routinely runs into `lock_timeout` and tries again.
                 pool.timeouts.fetch_add((!self.in_transaction).into(), Ordering::Relaxed);
                 self.release(checkout, !statements.last().is_some_and(Statement::ends_transaction));
             }
@@ -310,8 +322,9 @@ impl Connection {
         });
     }
 
-    /// Runs `work` until the deadline or a reset of the pool. Then, or without a runtime, its
-    /// connection is closed, which also rolls back.
+    /// Spawns `work`, which owns a connection, and cancels it at the deadline or at a reset of the
+    /// pool. If it is cancelled, or if there is no runtime, the connection is closed, which also
+    /// rolls back its transaction.
     fn in_background(&self, epoch: u64, work: impl Future<Output = ()> + Send + 'static) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (pool, deadline) = (Arc::clone(&self.pool), self.deadline);

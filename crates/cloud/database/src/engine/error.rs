@@ -1,4 +1,4 @@
-//! The failures of the two drivers, in one form.
+//! One error type for the failures of both drivers: sqlx for SQLite, and tokio-postgres.
 
 use std::borrow::Cow;
 use std::io;
@@ -27,7 +27,7 @@ pub enum EngineError {
     /// PostgreSQL's answer is not the expected one.
     #[error("{0}")]
     Protocol(String),
-    /// A statement that always has a row had none.
+    /// A statement that must return a row has returned none.
     #[error("a query has returned no row")]
     NoRow,
 }

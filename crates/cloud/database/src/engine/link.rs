@@ -1,4 +1,4 @@
-//! One connection of either engine, without deadlines.
+//! One physical connection to either engine. Deadlines are left to `Connection`.
 
 use sqlx::{AssertSqlSafe, Executor as _, SqliteConnection};
 
@@ -13,8 +13,9 @@ pub(super) enum Link {
 }
 
 impl Link {
-    /// Runs the statements in one round trip, and adds the rows of each to `answers`. PostgreSQL
-    /// also receives those after one that fails, so several writes need a transaction.
+    /// Runs the statements in one round trip, and appends the rows of each to `answers`. PostgreSQL
+    /// also receives the statements that follow a failed one, so several writes must be enclosed in
+    /// a transaction.
     pub(super) fn fetch<'a>(
         &'a mut self,
         statements: &'a [Statement<'a>],

@@ -1,4 +1,8 @@
 //! Connections to SQLite and PostgreSQL, and the few places where their SQL differs.
+//!
+//! A `Link` is one physical connection, and the `Pool` lends links. The rest of the crate uses a
+//! `Connection`, which borrows a link at its first round trip, enforces deadlines and tracks the
+//! open transaction. A `Dialect` holds the SQL that is specific to an engine.
 
 mod checkout;
 mod connection;
@@ -19,7 +23,8 @@ pub(crate) use self::pool::Pool;
 pub(crate) use self::statement::{Row, Statement};
 pub(crate) use self::table_locks::{Access, TableLocks};
 
-/// A future without its type. Each crate that awaits an `async fn` compiles all the code behind it again.
+/// A boxed future. Public methods return it to save compile time, because each crate that awaits an
+/// `async fn` compiles all the code behind it again.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = crate::Result<T>> + Send + 'a>>;
 
 /// The database system.
@@ -38,10 +43,11 @@ pub(crate) enum Purpose {
     Write,
     /// A migration or an import.
     Bulk,
-    /// Reads that all see one moment.
+    /// Reads that all see the same snapshot of the database.
     Snapshot,
 }
 
+/// The SQL fragments and time limits that differ between the engines.
 pub(crate) struct Dialect {
     pub(crate) engine: Engine,
     /// How long this process waits for one statement.
@@ -49,29 +55,31 @@ pub(crate) struct Dialect {
     begin_write: &'static str,
     begin_bulk: &'static str,
     begin_snapshot: &'static str,
-    /// Text that sorts by bytes.
+    /// The column type of ids and scopes: text that sorts by its bytes.
     pub(crate) key_type: &'static str,
     pub(crate) bytes_type: &'static str,
-    /// The database's clock.
+    /// An expression for the database's clock, in Unix milliseconds.
     pub(crate) now: &'static str,
-    /// `primary`, `read-only` or `standby`.
+    /// An expression for the server's role: `primary`, `read-only` or `standby`.
     pub(crate) role: &'static str,
-    /// Text that differs after a restart or a failover.
+    /// An expression for a text that changes when the server restarts or fails over.
     pub(crate) started: &'static str,
     /// Lists the tables that have an index by scope, exactly as releases before 0.8.0 do.
     pub(crate) indexed_tables: &'static str,
-    /// The index that a search reads.
+    /// The columns of the index that a search reads.
     pub(crate) search_columns: &'static str,
-    /// The condition that `body` contains a word, and the value to bind as its parameter.
+    /// Returns the SQL condition that `body` contains `word`, and the value to bind to the
+    /// condition's parameter.
     pub(crate) contains: fn(parameter: usize, word: &str) -> (String, String),
 }
 
-/// Longer than the `statement_timeout` of a bulk transaction.
+/// The deadline for a statement of a bulk transaction. It exceeds the server's `statement_timeout`,
+/// so that the server gives up first.
 const BULK_DEADLINE: Duration = Duration::from_secs(65);
 
 const SQLITE: Dialect = Dialect {
     engine: Engine::Sqlite,
-    // Longer than `busy_timeout`.
+    // This exceeds `busy_timeout`, so that SQLite gives up first.
     deadline: Duration::from_secs(30),
     begin_write: "BEGIN IMMEDIATE",
     begin_bulk: "BEGIN IMMEDIATE",
@@ -91,7 +99,8 @@ const SQLITE: Dialect = Dialect {
     },
 };
 
-/// Some providers default to commits that a crash loses. Any other setting stays.
+/// Starts a transaction whose commit survives a crash. Some providers set `synchronous_commit` to
+/// `off`, which this overrides. Any other value is left as it is.
 macro_rules! begin_durable {
     ($settings:literal) => {
         concat!(
@@ -103,9 +112,10 @@ macro_rules! begin_durable {
     };
 }
 
-/// Encloses the reads of one round trip to PostgreSQL that belong to no other transaction. The limits
-/// end a server process that nobody waits for any more. The transaction also keeps a pooler from
-/// giving the server's connection to another client between two of the reads.
+/// Starts the transaction that encloses a round trip of reads to PostgreSQL, if the caller has no
+/// transaction open. Its time limits end the server's work when the client has stopped waiting. The
+/// transaction also keeps a pooler from giving the server connection to another client between two
+/// of the reads.
 fn begin_reads(deadline: Duration) -> String {
     let limit = deadline.saturating_sub(Duration::from_millis(500)).as_millis();
     format!(
@@ -118,14 +128,15 @@ fn begin_reads(deadline: Duration) -> String {
 const POSTGRES: Dialect = Dialect {
     engine: Engine::Postgres,
     deadline: Duration::from_secs(10),
-    // A front end that is frozen or partitioned can obtain a lock for 4 s more, and then keeps it
-    // for 8 s. Other writers therefore resume within 12 s.
+    // If a front end freezes or is partitioned, its transaction can still obtain a lock within 4 s,
+    // and then keeps the lock for 8 s. Other writers therefore resume within 12 s.
     begin_write: begin_durable!(
         "SET LOCAL lock_timeout = '4s'; \
                   SET LOCAL idle_in_transaction_session_timeout = '8s'; \
                   SET LOCAL statement_timeout = '9s'"
     ),
-    // A new table joins the existing ones, even if another schema has come before theirs.
+    // The search path is set to the schema of the existing tables, so that new tables are created
+    // there even if another schema has since come before it in the path.
     begin_bulk: begin_durable!(
         "SET LOCAL lock_timeout = '20s'; \
                  SET LOCAL idle_in_transaction_session_timeout = '15s'; \

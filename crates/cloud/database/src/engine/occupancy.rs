@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// After the server has refused a connection, none is opened for this long.
 pub(super) const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
-/// Until a refusal is this old, connections are opened one at a time. It outlasts an attempt that
-/// gets no answer.
+/// For this long after a refusal, connections are opened only one at a time. The period is longer
+/// than an attempt to connect that gets no answer.
 const REFUSAL_CAUTION: Duration = Duration::from_secs(10);
 
 /// Who uses a connection.
@@ -63,8 +63,9 @@ impl Occupancy {
         match user {
             User::Poll | User::SoleWriter => self.idle > 0,
             User::Reader => available > 0,
-            // The server can refuse any further connection. Writers therefore leave one that is
-            // already open to the reads, or they could all wait for each other.
+            // The server may refuse any further connection. Writers therefore leave one open
+            // connection to the reads. Otherwise every writer could be waiting for a read that gets
+            // no connection.
             User::Writer => available > 0 && (self.writers == 0 || available + self.readers > 1),
         }
     }
@@ -74,10 +75,10 @@ impl Occupancy {
             return true;
         }
 
-        let is_welcome = self
+        let is_pause_over = self
             .refusal_age
             .is_none_or(|age| age >= REFUSAL_CAUTION || age >= REFUSAL_PAUSE && self.opening == 0);
-        is_welcome && self.open() + self.opening < size
+        is_pause_over && self.open() + self.opening < size
     }
 }
 

@@ -31,9 +31,10 @@ pub(crate) struct Pool {
     pub(crate) dialect: &'static Dialect,
     pub(crate) size: usize,
     pub(crate) warnings: Vec<String>,
-    /// Statements that passed their deadline.
+    /// The number of statements that have passed their deadline.
     pub(crate) timeouts: AtomicU64,
-    /// Small writes go on succeeding on a full disk, so only a large one clears this.
+    /// The error of a write that found the disk full. Small writes can still succeed on a full
+    /// disk, so only the success of a large write clears this.
     pub(crate) lack_of_space: Mutex<Option<String>>,
     /// The error of a statement that met a corrupt page of SQLite's file.
     pub(crate) corruption: Mutex<Option<String>>,
@@ -44,7 +45,7 @@ pub(crate) struct Pool {
     pub(super) waiting_readers: Queue<()>,
     pub(super) waiting_writers: Queue<()>,
     target: Target,
-    /// Counts resets. A connection from before a reset is not used again.
+    /// The number of resets so far. A connection from an earlier epoch is not used again.
     epoch: watch::Sender<u64>,
 }
 
@@ -62,6 +63,7 @@ impl Pool {
             }
             _ => return Err(Error::UnknownEngine),
         };
+
         Ok(Arc::new(Self {
             dialect,
             size,
@@ -99,7 +101,7 @@ impl Pool {
         }
     }
 
-    /// How often the pool has chosen another server than the one before.
+    /// How often the pool has switched to a different server.
     pub(crate) fn server_changes(&self) -> u64 {
         match &self.target {
             Target::Sqlite(_) => 0,
@@ -132,12 +134,13 @@ impl Pool {
         Box::pin(servers.search()).await.is_ok_and(|found| found.writable)
     }
 
-    /// Its first statement waits until the pool can lend a connection.
+    /// Returns a connection for reads. Its first statement waits until the pool can lend a link.
     pub(crate) fn connection(self: &Arc<Self>) -> Connection {
         Connection::new(Arc::clone(self), User::Reader)
     }
 
-    /// Like [`Self::connection`], for an owner that may read on a second one meanwhile.
+    /// Like [`Self::connection`], for a writer, which may need a second connection for reads while
+    /// it holds this one.
     pub(crate) fn writer_connection(self: &Arc<Self>) -> Connection {
         let user = match self.dialect.engine {
             Engine::Sqlite => User::SoleWriter,
@@ -146,17 +149,19 @@ impl Pool {
         Connection::new(Arc::clone(self), user)
     }
 
-    /// The connection beyond the pool's size that only the poll uses, and for which it never queues.
+    /// Returns the poll's own connection. It does not count towards the pool's size, and the poll
+    /// never queues for it.
     pub(crate) fn poll_connection(self: &Arc<Self>) -> Connection {
         Connection::new(Arc::clone(self), User::Poll)
     }
 
-    /// Whether it has any connection besides the poll's.
+    /// Whether the pool has any open connection besides the poll's.
     pub(crate) fn has_connections(&self) -> bool {
         lock(&self.links).occupancy().open() > 0
     }
 
-    /// The server's message, if it has refused a connection because of a limit within `period`.
+    /// If the server has refused a connection because of a limit within the last `period`, returns
+    /// its message.
     pub(crate) fn refusal_within(&self, period: Duration) -> Option<String> {
         let refusal = lock(&self.links).refusal.clone();
         refusal.filter(|(time, _)| time.elapsed() < period).map(|(_, message)| message)
@@ -166,7 +171,7 @@ impl Pool {
     pub(super) fn note_failure(&self, error: &Error) {
         if matches!(error, Error::Timeout(..)) {
             self.timeouts.fetch_add(1, Ordering::Relaxed);
-            // Whatever silenced this connection has probably silenced the others.
+            // Whatever made this connection time out has probably affected the idle ones too.
             lock(&self.links).idle.clear();
         } else if error.is_disk_full() {
             *lock(&self.lack_of_space) = Some(error.to_string());
@@ -190,7 +195,7 @@ impl Pool {
         }
     }
 
-    /// Runs `work` unless the pool is reset first.
+    /// Runs `work`, but fails as soon as the pool's epoch is no longer `epoch`.
     pub(super) async fn during<T>(
         &self,
         epoch: u64,

@@ -22,7 +22,7 @@ pub(crate) struct Statement<'a> {
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
-    /// SQLite keeps it prepared.
+    /// SQLite keeps the statement prepared for reuse.
     Cached,
     Uncached,
     Script,

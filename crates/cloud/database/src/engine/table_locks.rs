@@ -1,9 +1,10 @@
 //! Keeps statements away from the tables that another session has locked, as `REINDEX` does.
 //!
-//! A statement that waits for a lock occupies a connection, and a write also its account's lock.
-//! Enough of them would stop the calls that need only other tables. So a slow statement makes the
-//! poll ask PostgreSQL which tables are locked. Once a lock has lasted for [`GRACE`], the statements
-//! that it would block fail without being sent.
+//! A statement that waits for a table occupies a connection, and a write also holds its account's
+//! lock. Enough such statements would stop the calls that need only other tables. A slow statement
+//! therefore makes the polling task run a *survey*, which asks PostgreSQL for the locked tables.
+//! Once a lock has lasted for [`GRACE`], the statements that it would block fail without being
+//! sent.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,13 +16,14 @@ use crate::{Error, Result, lock};
 
 /// A round trip that takes longer may be waiting for a table.
 pub(super) const SLOW: Duration = Duration::from_secs(1);
-/// A shorter lock only delays statements. Together with [`SLOW`] and two intervals of the poll, this
-/// is less than `lock_timeout`, so that no second wave of statements follows the first into the wait.
+/// How long a lock must last before statements fail instead of waiting for it. The sum of this,
+/// [`SLOW`] and two poll intervals is less than `lock_timeout`. The lock is therefore known before
+/// the first waiting statements time out and others take their place.
 const GRACE: Duration = Duration::from_millis(1_500);
 
-/// The tables whose writes a lock blocks, and whether it also blocks reads. A lock on an index
-/// counts for its table, and a lock that is only requested blocks the statements behind it too.
-/// The lock of a single row also names its table, and does not count.
+/// Lists the tables whose writes are blocked by a lock, each with the number of locks that also
+/// block reads. A lock on an index counts for its table. A lock that is requested but not granted
+/// counts too, because later statements queue behind it. Row locks do not count.
 const SURVEY: &str = "SELECT CAST(relname AS TEXT), \
     COUNT(*) FILTER (WHERE mode = 'AccessExclusiveLock') FROM pg_locks \
     LEFT JOIN pg_index ON indexrelid = relation \
@@ -50,7 +52,8 @@ pub(crate) struct TableLocks {
     tables: Mutex<BTreeMap<String, TableLock>>,
 }
 
-/// The tables that `sql` names. Our statements spell keywords in capitals, and quote no name.
+/// Lists the tables that `sql` reads or writes. It relies on this crate's statements spelling
+/// keywords in capitals, and never quoting a name.
 fn accesses(sql: &str) -> impl Iterator<Item = (&str, Access)> {
     let is_separator = |it: char| !it.is_ascii_alphanumeric() && it != '_';
     let words = sql.split(is_separator).filter(|word| !word.is_empty());
@@ -73,7 +76,7 @@ impl TableLocks {
         self.is_suspected.store(true, Ordering::Relaxed);
     }
 
-    /// Fails if a lasting lock would block this access.
+    /// Fails if a lock that has lasted for [`GRACE`] would block this access.
     pub(crate) fn check(&self, table: &str, access: Access) -> Result<()> {
         let is_blocked = lock(&self.tables).get(table).is_some_and(|held| {
             held.first_seen.elapsed() >= GRACE && (held.blocks_reads || access == Access::Write)
@@ -103,7 +106,8 @@ impl TableLocks {
             return;
         }
 
-        // Without an answer, statements are sent again, and the server limits their waits.
+        // If the survey fails, all locks are forgotten. Statements are then sent again, and the
+        // server's timeouts limit their waits.
         let rows = connection.fetch(Statement::new(SURVEY)).await.unwrap_or_default();
         let found = rows.iter().map(|row| Ok((row.text(0)?, row.integer(1)? > 0)));
         self.replace(found.filter_map(Result::ok), Instant::now());
@@ -113,6 +117,8 @@ impl TableLocks {
         lock(&self.tables).clear();
     }
 
+    /// Stores the result of a survey. A lock that was already known keeps its age, unless it has
+    /// begun to block reads.
     fn replace<'a>(&self, found: impl IntoIterator<Item = (&'a str, bool)>, now: Instant) {
         let mut tables = lock(&self.tables);
         let earlier = std::mem::take(&mut *tables);

@@ -1,4 +1,8 @@
-//! Follows the journal, through which a front end learns of the other front ends' writes.
+//! The feed polls the journal, and publishes the changes to subscribers such as the caches. This is
+//! how a front end learns of the other front ends' writes.
+//!
+//! The feed also notices when the database no longer has a revision that an earlier poll has seen,
+//! which means that acknowledged writes were lost.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,20 +16,23 @@ use super::{Change, decode, latest};
 use crate::engine::{Connection, Statement};
 use crate::{Database, EngineError, Error, Result, lock};
 
-/// A front end that is further behind empties its caches.
+/// The most revisions that one poll reads. A front end that is further behind empties its caches.
 const REVISIONS_PER_POLL: i64 = 2_000;
-/// Stand in for a revision number in the rows of a poll.
+/// The poll's query returns four kinds of rows. These values take the place of the revision number
+/// in the rows that are not revisions.
 const UNNUMBERED: i64 = -1;
 const ROLE: i64 = -2;
 const STARTED: i64 = -3;
 
-/// Receives changes, or `None` if anything may have changed. Returns `false` to unsubscribe.
+/// A callback that receives the changes, or `None` if anything may have changed. It returns `false`
+/// to unsubscribe.
 type Subscriber = Box<dyn Fn(Option<&[Change]>) -> bool + Send>;
 
 pub(crate) struct Feed {
     subscribers: Mutex<Vec<Subscriber>>,
-    /// Absent once the caches may hold records of another server or file. Otherwise it outlasts an
-    /// outage, because the next poll shows whether the journal still continues it.
+    /// How far the journal has been published. It is cleared when the caches may hold records from
+    /// another server or file. An outage alone does not clear it, because the next poll shows
+    /// whether the journal still continues from the cursor.
     cursor: Mutex<Option<Arc<Cursor>>>,
     continuity: Mutex<Continuity>,
     opened: Instant,
@@ -33,16 +40,19 @@ pub(crate) struct Feed {
     confirmed: AtomicU64,
 }
 
-/// The last revision that was published. Its content tells whether history was rewound.
+/// The last revision that was published. If the journal later has other content under the same
+/// number, the database was rewound.
 pub(crate) struct Cursor {
     revision: i64,
     records: String,
-    /// A pooler can hide a failover that lost only unnumbered writes.
+    /// The server's start time. A pooler can hide a failover, and the revisions do not reveal one
+    /// that has lost only unnumbered writes, but the start time does.
     server_started: String,
 }
 
 impl Cursor {
-    /// The time of its revision, if the database no longer has that revision in its history.
+    /// Returns the time of the cursor's revision if the database has lost that revision. A revision
+    /// that was merely pruned does not count as lost.
     async fn lost_time(&self, connection: &mut Connection) -> Result<Option<UnixMillis>> {
         let stored = records(connection, self.revision.unsigned_abs()).await?;
         let is_lost = match stored {
@@ -53,18 +63,20 @@ impl Cursor {
     }
 }
 
-/// Whether the database still has what this process has seen in it.
+/// Tracks whether the database still has all the writes that this process has seen.
 #[derive(Default)]
 struct Continuity {
-    /// The last cursor, also after an outage.
+    /// The cursor of the last successful poll. Unlike `Feed::cursor`, it is never cleared.
     seen: Option<Arc<Cursor>>,
-    /// Since when each poll has continued the one before.
+    /// Since when the polls have followed the journal without a gap. `None` during an outage.
     since: Option<Instant>,
     /// The time of a lost revision, until the database has a record of the loss.
     unrecorded_loss: Option<UnixMillis>,
 }
 
+/// What a poll has found out, apart from the changes.
 pub(crate) struct Polled {
+    /// Whether the journal has rows that wait to be numbered.
     pub(crate) has_unnumbered: bool,
     pub(crate) writable: bool,
 }
@@ -88,7 +100,7 @@ impl Feed {
         lock(&self.subscribers).retain(|subscriber| subscriber(changes));
     }
 
-    /// Every change up to here has been published.
+    /// The point in the journal up to which every change has been published.
     pub(crate) fn cursor(&self) -> Option<Arc<Cursor>> {
         lock(&self.cursor).clone()
     }
@@ -97,7 +109,8 @@ impl Feed {
         *lock(&self.cursor) = None;
     }
 
-    /// Until the next poll succeeds, writes may be lost without this process noticing.
+    /// Notes that polling was interrupted. Until the next poll succeeds, the database may lose
+    /// writes without this process noticing.
     pub(crate) fn note_outage(&self) {
         lock(&self.continuity).since = None;
     }
@@ -110,13 +123,14 @@ impl Feed {
         lock(&self.continuity).unrecorded_loss.take_if(|it| *it == time);
     }
 
-    /// After a gap in the journal, finds out whether writes were lost.
+    /// Checks, after an outage or a gap in the journal, whether the last revision seen was lost.
     async fn resume(&self, connection: &mut Connection) -> Result<()> {
         let seen = lock(&self.continuity).seen.clone();
         let lost = match seen {
             Some(seen) => seen.lost_time(connection).await?,
             None => None,
         };
+
         let mut continuity = lock(&self.continuity);
         continuity.unrecorded_loss = continuity.unrecorded_loss.max(lost);
         continuity.since = Some(Instant::now());
@@ -130,9 +144,11 @@ impl Feed {
         if tail.changes.as_ref().is_none_or(|changes| !changes.is_empty()) {
             self.publish(tail.changes.as_deref());
         }
+
         if tail.changes.is_none() || lock(&self.continuity).since.is_none() {
             self.resume(connection).await?;
         }
+
         let cursor = Some(Arc::new(tail.cursor));
         lock(&self.continuity).seen.clone_from(&cursor);
         *lock(&self.cursor) = cursor;
@@ -142,21 +158,26 @@ impl Feed {
 }
 
 pub(super) struct Tail {
-    /// Absent if the journal does not continue from the given cursor.
+    /// The changes after the given cursor. `None` if the journal does not continue from that
+    /// cursor.
     pub(super) changes: Option<Vec<Change>>,
     cursor: Cursor,
     polled: Polled,
 }
 
-/// Reads the journal after `seen`, and decodes the rows that contain `word`.
+/// Reads the journal after the cursor `seen`. Only the rows whose text contains `word` are decoded,
+/// so an empty word selects all.
 pub(super) async fn read_tail(
     connection: &mut Connection,
     seen: Option<&Cursor>,
     word: &str,
 ) -> Result<Tail> {
-    // There is an unnumbered row for each recent write of any account, so the database filters them.
+    // Every recent write of any account has an unnumbered row, so the database filters those rows
+    // by the word instead of sending them all.
     let (has_word, pattern) = (connection.dialect().contains)(2, word);
-    // From the cursor on if it is near the end, and otherwise the latest revision alone.
+
+    // The query reads from the cursor's revision on if that is recent enough. Otherwise it reads
+    // only the latest revision, which becomes the new cursor.
     let select = Statement::new(format!(
         "SELECT revision, records FROM changes WHERE revision >= \
            (SELECT CASE WHEN latest - $1 BETWEEN 0 AND {REVISIONS_PER_POLL} THEN $1 ELSE latest END FROM revision) \
@@ -168,8 +189,12 @@ pub(super) async fn read_tail(
     ));
     let from = seen.map_or(-REVISIONS_PER_POLL - 1, |seen| seen.revision);
     let rows = connection.fetch(select.integer(from).text(&pattern)).await?;
+
     let mut polled = Polled { has_unnumbered: false, writable: false };
-    let (mut changes, mut last, mut started, mut continuous) = (Vec::new(), None, "", false);
+    let mut changes = Vec::new();
+    let mut last = None;
+    let mut started = "";
+    let mut continuous = false;
     for row in &rows {
         let (revision, records) = (row.integer(0)?, row.text(1)?);
         match revision {
@@ -181,19 +206,22 @@ pub(super) async fn read_tail(
             UNNUMBERED => polled.has_unnumbered = true,
             _ => last = last.max(Some((revision, records))),
         }
+
         if revision == from {
             continuous = seen.is_some_and(|seen| seen.records == records);
         } else if revision >= UNNUMBERED && records.contains(word) {
             changes.extend(decode(records)?);
         }
     }
+
     let (revision, records) = last.ok_or(EngineError::NoRow)?;
     let cursor = Cursor { revision, records: records.into(), server_started: started.into() };
     continuous &= seen.is_some_and(|seen| seen.server_started == started);
     Ok(Tail { changes: continuous.then_some(changes), cursor, polled })
 }
 
-/// The ids of the records of one scope or all that were written after `seen`, if that is known.
+/// Returns the ids of the records in `table` that were written after the cursor `seen`, in one
+/// scope or in all. Returns `None` if the journal does not continue from that cursor.
 pub(crate) async fn unseen(
     connection: &mut Connection,
     seen: Option<&Cursor>,
@@ -218,7 +246,8 @@ impl Database {
     }
 
     /// How long this process has followed the journal without a gap in which writes may have been
-    /// lost. `None` during such a gap, and until [`Self::lost_writes`] has what was noticed.
+    /// lost. Returns `None` during such a gap, and also while a loss that was noticed has not yet
+    /// been stored for [`Self::lost_writes`].
     #[must_use]
     pub fn continuous_for(&self) -> Option<Duration> {
         let continuity = lock(&self.shared.feed.continuity);

@@ -1,5 +1,9 @@
-//! Acknowledged writes that the database no longer has, after a failover to a lagging standby, a
-//! rollback or the load of an older dump. The record of a loss stays until the operator settles it.
+//! Tracks acknowledged writes that the database no longer has, after a failover to a lagging
+//! standby, a rollback or the load of an older dump.
+//!
+//! A loss is noticed either by a front end that had seen one of the writes, or because the backup
+//! store has writes that the database lacks. The loss stays on record until the operator settles
+//! it, for example by merging the lost writes back.
 
 use std::collections::BTreeSet;
 
@@ -18,54 +22,62 @@ pub(crate) const SCHEMA: Schema =
 
 const REVISIONS_PER_READ: usize = 100;
 
-/// What is known of a loss. Times are the database's.
+/// What is known about lost writes. All times are from the database's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostWrites {
-    /// What the backup store has of it, oldest first.
+    /// The histories in the backup store that contain lost writes, oldest first.
     pub branches: Vec<Branch>,
     /// The time of the newest lost write that a front end had seen.
     pub seen_until: Option<UnixMillis>,
 }
 
-/// A history in the backup store that the database has left.
+/// A history in the backup store from which the database has forked, so that the database lacks its
+/// last writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Branch {
-    /// The last shipment that the database knew of, which both histories share.
+    /// The position of the last backup that the database knew of. Both histories share it.
     pub base: Option<Position>,
-    /// The generation of the store that holds it.
+    /// The generation in the backup store that holds the branch.
     pub generation: u64,
-    /// The end of that generation.
+    /// The position of that generation's last backup.
     pub head: Position,
-    /// The front end that wrote it.
+    /// The front end that wrote the branch to the store.
     #[serde(default)]
     pub writer: Option<String>,
-    /// Whether the database was in uninterrupted use by then, so that a copy of it must have written.
+    /// Whether this database was already in uninterrupted use when the branch ended. If so, the
+    /// branch must come from a copy of the database that ran at the same time.
     #[serde(default)]
     pub is_concurrent: bool,
 }
 
-/// The records, by table and id, that were written after the last shared backup but before a fork.
+/// The records, by table and id, that were written after the last backup that two histories share,
+/// but before the histories forked. That backup is out of date as a merge base for them.
 #[derive(Default)]
 pub struct Fork {
-    /// Those that the database has not written since, so that each is its own base.
+    /// The records that the database has not written since the fork. Their present version is
+    /// therefore the merge base.
     pub(crate) shared: BTreeSet<(String, String)>,
-    /// Those whose state at the fork is unknown.
+    /// The records for which the version at the fork is unknown.
     pub(crate) doubtful: BTreeSet<(String, String)>,
 }
 
 impl Fork {
-    /// Keeps the records that the first lost backup has too, as it has every write before the fork.
+    /// Keeps only the records in `shipped`, the contents of the first lost backup. That backup has
+    /// every write from before the fork, so any other record was written after the fork.
     pub fn confirm(&mut self, shipped: &BTreeSet<(String, String)>) {
         (self.shared, self.doubtful) = (&self.shared & shipped, &self.doubtful & shipped);
     }
 }
 
-/// A record, so that a restore before the merge does not forget the loss.
+/// The open and the settled losses. The ledger is an ordinary record and so is backed up, because a
+/// restore that precedes the merge must not forget the loss.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ledger {
-    /// What awaits a merge. With a store, each comparison with it renews the branches.
+    /// The loss that awaits a merge. If there is a backup store, each comparison with the store
+    /// replaces the branches.
     pub open: LostWrites,
-    /// What the operator has settled, so that a second witness of it raises no new alarm.
+    /// The loss that the operator has settled last. It is kept so that no new alarm is raised when
+    /// another front end reports the same loss later.
     pub settled: LostWrites,
 }
 
@@ -90,7 +102,7 @@ impl LostWrites {
 }
 
 impl Ledger {
-    /// The id of the only one.
+    /// The id of the table's only record.
     pub const ID: &str = "ledger";
 
     fn add_seen(&mut self, time: UnixMillis) {
@@ -99,7 +111,7 @@ impl Ledger {
         }
     }
 
-    /// Closes what was handled. A loss that was noticed since stays open.
+    /// Settles the loss in `handled`. Any further loss that was noticed meanwhile stays open.
     pub fn settle(&mut self, handled: &LostWrites) {
         self.open.branches.retain(|it| !handled.branches.contains(it));
         self.open.seen_until.take_if(|time| Some(*time) <= handled.until());
@@ -112,10 +124,12 @@ impl Database {
         let mut transaction = self.begin_named(TABLE).await?;
         let before: Ledger = transaction.get(Ledger::ID).await?.unwrap_or_default();
         let mut ledger = before.clone();
+
         change(&mut ledger);
         if ledger != before {
             transaction.put(&ledger).await?;
         }
+
         transaction.commit().await
     }
 
@@ -125,7 +139,8 @@ impl Database {
         Ok(open.until().map(|_| open))
     }
 
-    /// Closes what [`Self::lost_writes`] returned. A loss that was noticed since stays open.
+    /// Settles a loss that [`Self::lost_writes`] returned. Any further loss that was noticed
+    /// meanwhile stays open.
     pub async fn settle_lost_writes(&self, handled: &LostWrites) -> Result<()> {
         self.change_ledger(|ledger| ledger.settle(handled)).await
     }
@@ -146,7 +161,8 @@ impl Database {
         Ok(position.standing(&mut self.shared.pool.connection()).await? == Standing::Retained)
     }
 
-    /// The positions of its last shipment and of its restore point, as far as it has them.
+    /// The positions of this database's last backup and of the backup from which it was restored,
+    /// where they exist.
     pub async fn stored_positions(&self) -> Result<Vec<Position>> {
         let connection = &mut self.shared.pool.connection();
         let origin = properties::get(connection, Property::Origin).await?;
@@ -162,19 +178,24 @@ impl Database {
         Ok(())
     }
 
-    /// What the journal shows about a fork between two consecutive backups, of which the database
-    /// has only `base`. It is empty if the journal does not reach back that far.
+    /// Finds the records that were written between the backup `base` and the fork. The fork lies
+    /// between `base`, which is in this database's history, and the next backup, `first_lost`,
+    /// which is not. The result is empty if the journal no longer reaches back to `base`.
     pub async fn fork(&self, base: &Position, first_lost: &Position) -> Result<Fork> {
-        let (mut fork, mut revision, mut has_forked) = (Fork::default(), base.number, false);
+        let mut fork = Fork::default();
+        let mut revision = base.number;
+        let mut has_forked = false;
         let head = self.journal_head().await?;
         let select =
             "SELECT revision, records FROM changes WHERE revision > $1 ORDER BY revision LIMIT $2";
+
         while revision < head && self.retains(base).await? {
             let page = Statement::new(select).integer(revision).integer(REVISIONS_PER_READ);
             let rows = self.read(page).await?;
             if rows.is_empty() {
                 break;
             }
+
             for row in rows {
                 revision = row.integer(0)?.unsigned_abs();
                 let changes = decode(row.text(1)?)?;
@@ -183,12 +204,15 @@ impl Database {
                     .into_iter()
                     .filter(|it| !it.table.is_empty())
                     .map(|it| (it.table, it.id));
+
                 if !has_forked && time.is_some_and(|it| first_lost.may_follow(revision, it)) {
                     fork.shared.extend(names);
                     continue;
                 }
+
                 for name in names {
-                    // The first revision after the fork numbers the last writes before it.
+                    // The first revision after the fork may also number the last writes from before
+                    // the fork, so all of its records are doubtful.
                     if fork.shared.remove(&name) || !has_forked {
                         fork.doubtful.insert(name);
                     }
@@ -196,6 +220,8 @@ impl Database {
                 has_forked = true;
             }
         }
+
+        // The loop has ended early if the journal does not reach back to `base`.
         Ok(if revision < head { Fork::default() } else { fork })
     }
 }

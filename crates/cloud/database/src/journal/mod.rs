@@ -1,13 +1,20 @@
-//! The journal names the records and blobs that writes have changed.
+//! The journal, which lists the records and blobs that writes have changed. Front ends follow it to
+//! invalidate their caches, and the backup follows it to export increments. It holds no bodies: an
+//! export reads them from a snapshot.
 //!
-//! A transaction adds its names to `unsealed`, which needs no lock. Within a poll interval, some
-//! front end *numbers* what is committed there: it moves the names to `changes`, under the next
-//! revision numbers. Revisions therefore have no gaps and appear in order, although writers do not
-//! wait for each other. The journal holds no bodies: an export reads them from a snapshot.
+//! A transaction inserts its list of changes into the table `unsealed`, which needs no lock. Within
+//! a poll interval, some front end *numbers* the rows that are committed there: it moves their
+//! changes to the table `changes`, as new *revisions* with consecutive numbers. Revisions therefore
+//! have no gaps and appear in order, although writers do not wait for each other. The table
+//! `revision` has one row, with the latest number and a count (`seals`) of the numberings.
+//!
+//! A *history* is one sequence of revisions. After a failover to a lagging standby, the database
+//! reuses revision numbers for other writes, so two histories can *fork*. Each revision begins with
+//! a random stamp, which tells such revisions apart.
 //!
 //! Release 0.3.0 can share the database. It locks the row of `revision` for every write, and both
-//! reads and writes `changes`. One trigger makes its lock exclude today's writers, and another
-//! journals blobs.
+//! reads and writes `changes`. One trigger makes that lock exclude this release's writers too, and
+//! other triggers add changes of blobs to the journal.
 
 pub(crate) mod bookmark;
 pub(crate) mod feed;
@@ -24,19 +31,21 @@ use crate::engine::{Connection, Engine, Purpose, Statement};
 use crate::locks::Exclude;
 use crate::{Database, Migration, Result, Schema};
 
-/// A front end that falls further behind empties its caches, and a backup starts over.
+/// The number of revisions that the journal retains. A front end that falls further behind empties
+/// its caches, and a backup starts over with a full export.
 const REVISIONS_KEPT: i64 = 10_000;
 const CHANGES_PER_REVISION: usize = 100;
 /// The `table` of a change to a blob.
 pub(crate) const BLOBS: &str = "blobs";
-/// The tables that the poll reads.
+/// The journal's tables, all of which the poll reads.
 pub(crate) const TABLES: [&str; 3] = ["revision", "changes", "unsealed"];
 pub(crate) const COMPONENT: &str = "journal";
 
 macro_rules! schema {
     ($triggers:literal) => {
-        // A component of its own, because release 0.3.0 refuses a later version of one it knows.
-        // The tables may exist if a dump of that release was restored over this database.
+        // The journal is a separate component, because release 0.3.0 refuses a later version of a
+        // component that it knows. The tables may already exist if a dump from that release was
+        // restored over this database.
         Schema {
             component: COMPONENT,
             migrations: &[Migration::Sql(concat!(
@@ -86,6 +95,7 @@ pub(crate) fn schema(engine: Engine) -> &'static Schema {
     }
 }
 
+/// Names a record or blob that was inserted, replaced or deleted.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) table: String,
@@ -94,8 +104,9 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Leads a revision, and gives it a time and a content that no other history has. It has the
-    /// form of a change to no table, so that release 0.3.0 reads it.
+    /// Creates the first entry of a revision. It holds the revision's time and a random id, so that
+    /// no other history has a revision with the same content. It has the form of a change with an
+    /// empty table name, so that release 0.3.0 can parse it.
     fn stamp(time: UnixMillis) -> Self {
         Self { table: String::new(), id: ids::uuid(), scope: time.to_string() }
     }
@@ -109,7 +120,7 @@ pub(crate) fn decode(records: &str) -> Result<Vec<Change>> {
     Ok(serde_json::from_str(records)?)
 }
 
-/// Adds what the selected rows of the journal name to the ids of each table.
+/// Runs `select` on the journal, and adds the ids that its rows list to `changed`, by table.
 pub(crate) async fn collect(
     connection: &mut Connection,
     select: Statement<'_>,
@@ -123,6 +134,7 @@ pub(crate) async fn collect(
     Ok(())
 }
 
+/// Adds an unnumbered row to the journal, with the transaction's next round trip.
 pub(crate) fn append(connection: &mut Connection, changes: &[Change]) -> Result<()> {
     let records = serde_json::to_string(changes)?;
     connection.defer(Statement::new("INSERT INTO unsealed VALUES ($1)").owned_text(records));
@@ -133,21 +145,26 @@ pub(crate) async fn latest(connection: &mut Connection) -> Result<i64> {
     connection.one(Statement::new("SELECT latest FROM revision")).await?.integer(0)
 }
 
-/// Adds revisions for `own` and all unnumbered changes, and returns the latest revision. The
-/// transaction must hold the lock of `Exclude::Numbering`.
+/// Turns the caller's `own` changes and all unnumbered rows into new revisions, and returns the
+/// latest revision. The transaction must hold the lock of `Exclude::Numbering` or
+/// `Exclude::Everyone`.
 pub(crate) async fn number_changes(connection: &mut Connection, own: &[Change]) -> Result<i64> {
     let mut changes: BTreeSet<_> = own.iter().cloned().collect();
     for row in connection.fetch(Statement::new("DELETE FROM unsealed RETURNING records")).await? {
         changes.extend(decode(row.text(0)?)?);
     }
+
     let changes: Vec<_> = changes.into_iter().collect();
     let revisions: Vec<_> = changes.chunks(CHANGES_PER_REVISION).collect();
     if revisions.is_empty() {
         return latest(connection).await;
     }
+
     add_revisions(connection, &revisions).await
 }
 
+/// Appends one revision for each list of changes, prunes the oldest revisions, and returns the
+/// latest revision.
 pub(crate) async fn add_revisions(
     connection: &mut Connection,
     revisions: &[&[Change]],
@@ -161,17 +178,19 @@ pub(crate) async fn add_revisions(
     let previous = row.integer(0)?;
     let latest = row.integer(1)?;
     let time = UnixMillis(row.integer(2)?);
+
     for (revision, changes) in (previous + 1..).zip(revisions) {
         let records = serde_json::to_string(&[&[Change::stamp(time)], *changes].concat())?;
         let insert = Statement::new("INSERT INTO changes VALUES ($1, $2)");
         connection.defer(insert.integer(revision).owned_text(records));
     }
+
     let prune = Statement::new("DELETE FROM changes WHERE revision <= $1");
     connection.defer(prune.integer(latest - REVISIONS_KEPT));
     Ok(latest)
 }
 
-/// Empties the journal, and continues it with a revision after `number`.
+/// Empties the journal, and continues it with an empty revision whose number exceeds `number`.
 pub(crate) async fn restart(connection: &mut Connection, number: u64) -> Result<()> {
     connection.execute(Statement::script("DELETE FROM unsealed; DELETE FROM changes")).await?;
     let skip = Statement::new("UPDATE revision SET latest = latest + $1, seals = seals + 1");
@@ -180,13 +199,15 @@ pub(crate) async fn restart(connection: &mut Connection, number: u64) -> Result<
 }
 
 impl Database {
-    /// The number of a revision that includes every write committed so far.
+    /// Returns a revision that includes every write committed so far. If the journal has unnumbered
+    /// rows, this numbers them first.
     pub async fn journal_head(&self) -> Result<u64> {
         let select = Statement::new("SELECT latest, (SELECT COUNT(*) FROM unsealed) FROM revision");
         let row = self.shared.pool.connection().one(select).await?;
         if row.integer(1)? == 0 {
             return Ok(row.integer(0)?.unsigned_abs());
         }
+
         let mut writer = self.writer(Purpose::Write, Exclude::Numbering).await?;
         let latest = number_changes(&mut writer.connection, &[]).await?;
         self.commit(&mut writer).await?;

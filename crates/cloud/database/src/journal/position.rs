@@ -1,4 +1,6 @@
-//! Positions in the journal, and how far a backup has shipped it.
+//! Positions, which identify the snapshot of an export by its place in the journal. The database
+//! also stores the position up to which it has been *shipped*, that is, written to the backup
+//! store.
 
 use std::time::Duration;
 
@@ -16,7 +18,8 @@ use crate::{Database, EngineError, Result};
 /// Identifies the snapshot from which an export was read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// Random, and chosen when the database is created or imported into.
+    /// A random id of the database. It is generated when the database is created, and again when a
+    /// backup is imported into it.
     pub incarnation: String,
     /// The snapshot has all writes up to this revision, and perhaps some later ones.
     pub number: u64,
@@ -24,7 +27,8 @@ pub struct Position {
     pub time: UnixMillis,
     /// The snapshot has no write after this revision.
     bound: u64,
-    /// Of both revisions. A history that has them has every write of the snapshot.
+    /// A digest of the revisions `number` and `bound`. A history in which both revisions match the
+    /// digest has every write of the snapshot.
     digest: String,
 }
 
@@ -39,14 +43,18 @@ pub struct Shipping {
     pub lag: Duration,
 }
 
-/// Where a position stands in a database's journal.
+/// How a position relates to a database's journal.
 #[derive(PartialEq)]
 pub(crate) enum Standing {
+    /// The position is in the database's history, and the journal still has its revisions.
     Retained,
+    /// The journal no longer has the position's revisions, so it can prove nothing.
     Pruned,
+    /// The position belongs to another database or another history.
     Foreign,
 }
 
+/// The JSON list of a revision's changes, or `None` if the journal does not have the revision.
 pub(super) async fn records(connection: &mut Connection, revision: u64) -> Result<Option<String>> {
     let select = Statement::new("SELECT records FROM changes WHERE revision = $1");
     let row = connection.fetch(select.integer(revision)).await?.pop();
@@ -58,7 +66,8 @@ fn digest(number: Option<String>, bound: Option<String>) -> Option<String> {
 }
 
 impl Position {
-    /// Whether this snapshot is no later than `other`, if both are of one history.
+    /// Whether this snapshot is no later than `other`. The answer is meaningful only if both
+    /// positions are of the same history.
     #[must_use]
     pub fn precedes(&self, other: &Self) -> bool {
         self.incarnation == other.incarnation
@@ -66,7 +75,8 @@ impl Position {
             && self.time <= other.time
     }
 
-    /// Whether this snapshot may have been taken after that revision, in another history.
+    /// Whether a revision with this number and time may precede this snapshot, which is of another
+    /// history. If so, the two histories may share the revision.
     pub(super) fn may_follow(&self, revision: u64, time: UnixMillis) -> bool {
         revision < self.bound && time <= self.time
     }
@@ -78,6 +88,7 @@ impl Position {
         {
             return Ok(Standing::Foreign);
         }
+
         let first = records(connection, self.number).await?;
         Ok(match digest(first, records(connection, self.bound).await?) {
             None => Standing::Pruned,
@@ -93,6 +104,8 @@ impl Database {
         if properties::get(&mut connection, Property::Incarnation).await?.is_some() {
             return Ok(());
         }
+
+        // Another process may be doing the same, so the check is repeated under the lock.
         let mut writer = self.writer(Purpose::Write, Exclude::Numbering).await?;
         if properties::get(&mut writer.connection, Property::Incarnation).await?.is_none() {
             properties::set(&mut writer.connection, Property::Incarnation, &ids::hex("", 32))
@@ -108,9 +121,12 @@ impl Database {
         let time = snapshot.now().await?;
         let incarnation =
             properties::get(snapshot, Property::Incarnation).await?.ok_or_else(missing)?;
+
+        // The snapshot may contain unnumbered writes. Numbering them now gives the bound.
         let bound = self.journal_head().await?;
         let last = records(&mut self.shared.pool.connection(), bound).await?;
-        // This comes last, so that it fails if a failover has replaced the connections meanwhile.
+        // The snapshot is read last, so that this fails if a failover has replaced the connections
+        // meanwhile.
         let digest = digest(records(snapshot, number).await?, last).ok_or_else(missing)?;
         Ok(Position { incarnation, number, time, bound, digest })
     }
@@ -122,12 +138,14 @@ impl Database {
         if position.standing(&mut writer.connection).await? == Standing::Foreign {
             return writer.connection.rollback().await;
         }
+
         let value = serde_json::to_string(position)?;
         properties::set(&mut writer.connection, Property::Shipped, &value).await?;
         self.commit(&mut writer).await
     }
 
-    /// Whether the writes up to a [`Self::journal_head`] are in the backup store.
+    /// Whether all writes up to revision `number`, as returned by [`Self::journal_head`], are in
+    /// the backup store.
     pub async fn has_shipped(&self, number: u64) -> Result<bool> {
         let shipped = shipped(&mut self.shared.pool.connection()).await?;
         Ok(shipped.is_some_and(|shipped| shipped.number >= number))
@@ -138,6 +156,7 @@ impl Database {
         let connection = &mut self.shared.pool.connection();
         let shipped = shipped(connection).await?;
         let latest = latest(connection).await?.unsigned_abs();
+
         let mut lag = 0;
         if let Some(shipped) = shipped.as_ref().filter(|shipped| shipped.number < latest) {
             let oldest = records(connection, shipped.number + 1).await?;

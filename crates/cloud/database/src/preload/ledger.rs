@@ -1,4 +1,5 @@
-//! What one cache must load next, and what it has had to leave out. It does no I/O.
+//! Tracks what one preloaded cache must load next, and whether it has had to leave records out for
+//! lack of room. This module does no I/O.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -9,25 +10,29 @@ use super::CacheState;
 use super::memory::Displaced;
 use crate::records::BATCH_ROWS;
 
-/// With more outstanding changes, the table is scanned instead.
+/// If more changed records than this wait to be reloaded, the whole table is scanned instead.
 const CHANGED_MAX: usize = 20_000;
-/// A larger entry that was displaced waits for a scan. Each of its changes would load it in vain.
+/// A displaced entry that is larger than this is reloaded only by the next scan. Otherwise each
+/// change to its records would load it, only for it to be displaced again.
 const RELOADED_BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Default)]
 pub(super) struct Ledger {
     changed: BTreeSet<String>,
     scan: Option<Scan>,
-    /// Counts the scans, so that a batch cannot advance a later one.
+    /// The number of the current scan. A batch carries it, so that a batch of an abandoned scan
+    /// cannot advance a later scan.
     scans: u64,
-    /// The entries that a gap in the journal has evicted, until the scan ends.
+    /// The ids that were cached until the last gap in the journal. They are cleared when the scan
+    /// ends.
     former: HashSet<Arc<str>>,
+    /// The ids of the displaced entries that exceed `RELOADED_BYTES_MAX`.
     too_large: HashSet<Arc<str>>,
     overflow: Option<Overflow>,
     is_loading: bool,
 }
 
-/// Of the displaced entries, the one that expires last.
+/// Describes the displaced entry that expires last. The cache counts as overflowing until then.
 struct Overflow {
     expires: UnixMillis,
     owner: String,
@@ -42,7 +47,7 @@ struct Scan {
 /// Ids to load.
 pub(super) struct Batch {
     pub(super) ids: Vec<String>,
-    /// The scan that listed them. Unset for changed records.
+    /// The number of the scan that listed the ids, or `None` if they are of changed records.
     pub(super) scan: Option<u64>,
 }
 
@@ -59,7 +64,8 @@ impl Ledger {
         }
     }
 
-    /// The cache was emptied of these `entries`.
+    /// Notes that a gap in the journal has emptied the cache, which held `entries`, and restarts
+    /// the scan.
     pub(super) fn note_gap(&mut self, entries: HashSet<Arc<str>>) {
         if entries.len() > self.former.len() {
             self.former = entries;
@@ -85,14 +91,14 @@ impl Ledger {
         (self.scan, self.scans) = (Some(Scan::default()), self.scans + 1);
     }
 
-    /// Looks for the records that were left out, if there are any.
+    /// Starts a scan if records were left out for lack of room and no scan is running.
     pub(super) fn retry(&mut self, now: UnixMillis) {
         if self.state(now).overflows && self.scan.is_none() {
             self.start_scan();
         }
     }
 
-    /// The scan in progress, and the last id that it has passed.
+    /// The number of the scan in progress, and the last id that it has loaded.
     pub(super) fn scan(&self) -> Option<(u64, String)> {
         self.scan.as_ref().map(|scan| (self.scans, scan.after.clone()))
     }
@@ -103,18 +109,22 @@ impl Ledger {
         self.is_loading.then_some(Batch { ids, scan: None })
     }
 
-    /// Takes back a batch that could not be read.
+    /// Queues the changed records of a failed batch again. A scan needs nothing, because it has not
+    /// advanced.
     pub(super) fn fail(&mut self, batch: &Batch) {
         if batch.scan.is_none() {
             batch.ids.iter().for_each(|id| self.note_change(id));
         }
     }
 
+    /// Notes that a batch was loaded. A batch of the current scan advances it, or ends it if the
+    /// batch was not full.
     pub(super) fn settle(&mut self, batch: &Batch) {
         self.is_loading = false;
         let Some(scan) = self.scan.as_mut().filter(|_| batch.scan == Some(self.scans)) else {
             return;
         };
+
         if let Some(last) = batch.ids.get(BATCH_ROWS - 1) {
             scan.after.clone_from(last);
         } else {
@@ -127,7 +137,7 @@ impl Ledger {
         self.former.contains(id)
     }
 
-    /// Without the cache's sizes.
+    /// The cache's state, except for the counts and sizes, which the caller fills in.
     pub(super) fn state(&self, now: UnixMillis) -> CacheState {
         let overflow = self.overflow.as_ref().filter(|it| it.expires > now);
         CacheState {

@@ -1,7 +1,9 @@
-//! Divides the caches' memory among the tenants. It does no I/O.
+//! Divides the caches' memory among the tenants. This module only does the accounting, and tells
+//! the caller which entries to drop.
 //!
-//! A share is what one owner has in one cache, with its sessions apart from the rest. When the
-//! memory is full, the largest share gives way, so no owner displaces one that has less.
+//! A *share* is the memory that one owner uses in one cache. Entries that expire, called sessions
+//! here, form separate shares from those that last. When the memory is full, the largest share
+//! loses an entry, so an owner never displaces another owner who uses less.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -10,12 +12,13 @@ use casemate_aws_wire::UnixMillis;
 
 use super::Charge;
 
-/// What this module itself needs for an entry.
+/// The memory that this module's own accounting takes for each entry.
 pub(super) const ENTRY_BYTES: usize = 224;
-/// The same for each use of a shared part, and for the part.
+/// The memory that the accounting takes for each use of a shared part.
 const USE_BYTES: usize = 8;
+/// The memory that the accounting takes for each shared part.
 const PART_BYTES: usize = 64;
-/// Sessions displace other records only while they have less than this part of the memory.
+/// Sessions displace lasting entries only while they take less than a tenth of the memory.
 const SESSIONS_DIVISOR: usize = 10;
 const NEVER: UnixMillis = UnixMillis::MAX;
 
@@ -28,21 +31,21 @@ struct ShareId {
 #[derive(Default)]
 struct Share {
     bytes: usize,
-    /// The entries' expiries and ids, in the order in which they give way.
+    /// The expiry and the id of each entry, in the order in which the entries are displaced.
     entries: BTreeSet<(UnixMillis, Arc<str>)>,
-    /// By address, the number of uses of each shared part, and its bytes.
+    /// The number of uses and the size of each shared part, by its address.
     parts: BTreeMap<usize, (usize, usize)>,
 }
 
 impl Share {
-    /// Returns the bytes that this adds.
+    /// Counts one more use of a shared part, and returns the bytes by which the share grows.
     fn use_part(&mut self, (address, bytes): (usize, usize)) -> usize {
         let (uses, bytes) = self.parts.entry(address).or_insert((0, bytes + PART_BYTES));
         *uses += 1;
         USE_BYTES + if *uses == 1 { *bytes } else { 0 }
     }
 
-    /// Returns the bytes that this frees.
+    /// Ends one use of a shared part, and returns the bytes by which the share shrinks.
     fn leave_part(&mut self, address: usize) -> usize {
         match self.parts.get_mut(&address) {
             Some((uses @ 2.., _)) => {
@@ -61,7 +64,7 @@ struct Entry {
     expires: UnixMillis,
 }
 
-/// The shares of the records that expire, or of those that do not.
+/// All shares of one kind: either of sessions or of lasting entries.
 #[derive(Default)]
 struct Shares {
     by_id: BTreeMap<Arc<ShareId>, Share>,
@@ -70,12 +73,14 @@ struct Shares {
 }
 
 impl Shares {
-    /// Returns the copy of the id that the share's entries have in common.
+    /// Applies `change` to a share, and keeps the index by size and the total in step. Returns the
+    /// stored `Arc` of the id, so that all entries of a share point to one allocation.
     fn update(&mut self, id: Arc<ShareId>, change: impl FnOnce(&mut Share)) -> Arc<ShareId> {
         let (id, mut share) =
             self.by_id.remove_entry(&id).unwrap_or_else(|| (id, Share::default()));
         self.by_size.remove(&(share.bytes, Arc::clone(&id)));
         self.bytes -= share.bytes;
+
         change(&mut share);
         if !share.entries.is_empty() {
             self.bytes += share.bytes;
@@ -85,6 +90,7 @@ impl Shares {
         id
     }
 
+    /// The cache and the id of the entry that the largest share loses next.
     fn first_of_largest(&self) -> Option<(usize, Arc<str>)> {
         let (_, share) = self.by_size.last()?;
         Some((share.cache, Arc::clone(&self.by_id.get(share)?.entries.first()?.1)))
@@ -138,17 +144,21 @@ impl Memory {
         if expires == NEVER { &mut self.lasting } else { &mut self.sessions }
     }
 
-    /// Replaces or ends the charge for an entry.
+    /// Sets the charge for an entry, replacing any earlier one. `None` ends the charge.
     pub(crate) fn set(&mut self, cache: usize, id: &str, charge: Option<Charge>) {
         self.remove(cache, id);
         let Some(Charge { owner, bytes, shared, expires }) = charge else { return };
-        let (id, bytes, expires) = (Arc::from(id), bytes + ENTRY_BYTES, expires.unwrap_or(NEVER));
+        let id = Arc::from(id);
+        let bytes = bytes + ENTRY_BYTES;
+        let expires = expires.unwrap_or(NEVER);
+
         let mut added = bytes;
         let share = self.shares(expires).update(ShareId { cache, owner }.into(), |share| {
             added += shared.iter().map(|part| share.use_part(*part)).sum::<usize>();
             share.bytes += added;
             share.entries.insert((expires, Arc::clone(&id)));
         });
+
         let contents = self.caches.entry(cache).or_default();
         contents.bytes += added;
         let parts = shared.iter().map(|(address, _)| *address).collect();
@@ -163,11 +173,12 @@ impl Memory {
             share.bytes -= bytes;
             share.entries.remove(&(expires, Arc::clone(&id)));
         });
+
         self.caches.get_mut(&cache)?.bytes -= bytes;
         Some(Displaced { cache, id, owner: share.owner.clone(), bytes, expires })
     }
 
-    /// Ends all charges of a cache, and returns their ids.
+    /// Ends all charges of a cache, and returns the ids of its entries.
     pub(super) fn clear(&mut self, cache: usize) -> HashSet<Arc<str>> {
         for shares in [&mut self.sessions, &mut self.lasting] {
             shares.by_id.retain(|id, _| id.cache != cache);
@@ -177,17 +188,20 @@ impl Memory {
         self.caches.remove(&cache).unwrap_or_default().entries.into_keys().collect()
     }
 
-    /// Removes entries until the rest fits, beginning with all that have expired.
+    /// Ends charges until the rest fit the limit, and returns the entries to drop. If the limit is
+    /// exceeded, all expired entries go first.
     pub(crate) fn make_room(&mut self, now: UnixMillis) -> Vec<Displaced> {
         if self.bytes() <= self.bytes_max {
             return Vec::new();
         }
-        let expired = Vec::from_iter(self.sessions.by_id.iter().flat_map(|(share, it)| {
-            let expired = it.entries.iter().take_while(|(expires, _)| *expires <= now);
+
+        let expired = Vec::from_iter(self.sessions.by_id.iter().flat_map(|(share, contents)| {
+            let expired = contents.entries.iter().take_while(|(expires, _)| *expires <= now);
             expired.map(|(_, id)| (share.cache, Arc::clone(id)))
         }));
         let mut displaced =
             Vec::from_iter(expired.iter().filter_map(|(cache, id)| self.remove(*cache, id)));
+
         while self.bytes() > self.bytes_max {
             let has_excess = self.sessions.bytes > self.bytes_max / SESSIONS_DIVISOR;
             let shares = if has_excess { &self.sessions } else { &self.lasting };
@@ -206,8 +220,8 @@ mod tests {
 
     const NOW: UnixMillis = UnixMillis(1_000);
 
-    /// Each flood is an owner, a number of entries and their expiry. There is room for 100
-    /// entries. Returns how many each owner keeps.
+    /// Inserts the `floods` into a memory with room for 100 entries, and returns how many entries
+    /// each owner keeps. A flood is an owner, a number of entries and their expiry.
     fn kept(floods: &[(&'static str, usize, Option<UnixMillis>)]) -> BTreeMap<&'static str, usize> {
         let (mut memory, mut kept) = (Memory::new(100 * ENTRY_BYTES), BTreeMap::new());
         for &(owner, count, expires) in floods {
@@ -220,6 +234,7 @@ mod tests {
                 }
             }
         }
+
         let count = kept.values().sum();
         assert_eq!(memory.contents(0), (count, memory.bytes()));
         assert_eq!((memory.clear(0).len(), memory.bytes()), (count, 0));

@@ -1,8 +1,8 @@
-//! Callers that wait for the same lock share the next transaction of the database.
+//! Group commit: callers that wait for the same lock share one transaction in the database.
 //!
-//! A task of the group's own takes the lock and reads what all members have named. It gives each
-//! member in turn a [`Transaction`] on the state that the earlier ones have left, and then commits
-//! for all. No member is answered before that.
+//! A spawned task takes the lock and fetches the reads that all members of the group have named. It
+//! then gives each member in turn a [`Transaction`], which sees the writes of the earlier members,
+//! and finally commits for all. No member's commit returns before that.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,11 +40,12 @@ impl Lock {
 type Counted<T> = (Result<T>, u32);
 type Member = oneshot::Sender<Counted<Transaction>>;
 
-/// Each lock that has an entry also has a task that will take the first of its callers.
+/// The callers that wait for a group, by lock. For each entry, a task has been spawned that will
+/// take the first callers as its members.
 #[derive(Default)]
 pub(crate) struct Waiting(std::sync::Mutex<HashMap<Lock, Vec<(Reads, Member)>>>);
 
-/// The end of a shared transaction.
+/// The future result of a shared transaction's commit.
 #[derive(Clone)]
 pub struct Outcome(watch::Receiver<Option<Counted<()>>>);
 
@@ -59,11 +60,13 @@ impl Outcome {
 }
 
 impl Database {
-    /// Like [`Self::begin_call`], but shares the commit with the calls that wait beside this one.
+    /// Like [`Self::begin_call`], but shares one commit with other calls that wait for the same
+    /// account's lock.
     ///
-    /// The caller must decide on what the transaction reads, because nothing else shows the others'
-    /// writes. It must not wait for anything else meanwhile, nor delete records in bulk. If it gives
-    /// an answer without committing, it must first await [`Transaction::basis`].
+    /// The caller must base its decisions on what it reads through the transaction, because caches
+    /// and other reads do not show the other members' writes. While it holds the transaction, it
+    /// must not wait for anything else or delete records in bulk. If it answers without committing,
+    /// it must first await [`Transaction::basis`].
     pub async fn join_call(&self, account: &AccountId, reads: Reads) -> Result<Transaction> {
         self.join(Lock::Call(account.clone()), reads).await
     }
@@ -73,13 +76,15 @@ impl Database {
         self.join(Lock::Named(lock.into()), reads).await
     }
 
-    /// Waits for a group until the caller's own deadline, however many groups come before it.
+    /// Joins the next group, and tries again if that group fails for a reason that need not apply
+    /// to this caller. The caller's own deadline bounds all attempts.
     async fn join(&self, key: Lock, reads: Reads) -> Result<Transaction> {
         let join = async {
             loop {
                 reads.check_tables(&self.shared.pool.table_locks)?;
                 match self.join_next_group(&key, reads.clone()).await {
-                    // The group has failed for another member's table, or for an earlier deadline.
+                    // The locked table may be one that only another member reads, and the group's
+                    // deadline may be earlier than this caller's.
                     Err(Error::TableLocked(table)) if !journal::TABLES.contains(&&*table) => {}
                     Err(Error::Timeout(LOCK_WAIT, _)) => {}
                     joined => return joined,
@@ -110,6 +115,8 @@ impl Database {
         tokio::spawn(async move { count_round_trips(database.run_group(&key)).await });
     }
 
+    /// Takes the waiting callers as members, and combines their reads. Callers beyond the group's
+    /// size are left to a new group.
     fn take_members(&self, key: &Lock) -> (Reads, Vec<Member>) {
         let mut waiting = lock(&self.shared.waiting.0);
         let mut callers = waiting.remove(key).unwrap_or_default();
@@ -150,11 +157,14 @@ impl Database {
 
         let mut session = Arc::clone(&shared).lock_owned().await;
         for member in members {
-            let (outcome, follows_writes) = (Outcome(outcome.clone()), session.has_writes());
+            let outcome = Outcome(outcome.clone());
+            let follows_writes = session.has_writes();
             let mode = Mode::Shared { outcome, follows_writes };
             drop(member.send((Ok(Transaction::new(self, session, mode)), trips)));
 
-            // The member's turn ends when it commits or drops its transaction.
+            // The member's turn ends when it commits or drops its transaction. A member that
+            // commits has marked its writes as kept, so this undoes only those of a member that has
+            // not.
             session = Arc::clone(&shared).lock_owned().await;
             session.undo();
         }

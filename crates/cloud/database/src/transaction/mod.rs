@@ -1,11 +1,16 @@
-//! Writing records.
+//! Write transactions. A transaction that names its reads in advance takes two round trips:
 //!
 //! ```text
 //! [BEGIN, locks, named reads] ──▶ decide in memory ──▶ [writes, journal, COMMIT]
 //! ```
 //!
-//! Each bracket is one round trip. A row that was not named takes one more when it is first read,
-//! put or deleted.
+//! Each bracket is one round trip. A row that was not named takes another round trip when it is
+//! first read, put or deleted.
+//!
+//! A [`Transaction`] is one caller's handle on a `Session`, which is the transaction in the
+//! database. A caller either has the session alone, or shares it in turn with other callers of the
+//! same lock (`group`). A *rehearsal* takes no lock and discards its writes: it runs a request's
+//! code in advance, to refuse bad requests early and to learn which reads to name.
 
 mod group;
 mod session;
@@ -27,19 +32,20 @@ use crate::unknown::Type;
 use crate::writes::Write;
 use crate::{Database, Error, Range, Reads, Record, Result, Writes};
 
-/// PostgreSQL can refuse a row of an index from 2,704 bytes.
+/// The longest id and scope together. PostgreSQL can refuse an index row of 2,704 bytes or more.
 const KEY_BYTES_MAX: usize = 2_600;
 
-/// A write transaction. It reads its own writes. Dropping it rolls them back.
+/// A write transaction. Its reads see its own writes, and dropping it rolls the writes back.
 pub struct Transaction {
     session: OwnedMutexGuard<Session>,
     database: Database,
     mode: Mode,
-    /// By table and id, the rows whose unknown members a put under that id inherits.
+    /// The rows that this transaction has deleted, by table and id. If it puts a record under the
+    /// same id again, that record inherits the deleted row's unknown members.
     deleted: HashMap<(&'static str, String), Stored>,
     bytes: usize,
     written_bytes: usize,
-    /// By table, how many bytes its writes have added.
+    /// The number of bytes by which this transaction's writes have grown each table.
     growth: HashMap<String, i64>,
 }
 
@@ -64,8 +70,9 @@ impl Transaction {
         self.session.connection()
     }
 
-    /// Set if it sees writes of others that have not committed. Whatever it finds holds only once
-    /// they have.
+    /// If this transaction sees uncommitted writes of other callers that share its commit, returns
+    /// the outcome of that commit. An answer that is based on those writes is valid only once the
+    /// commit has succeeded.
     #[must_use]
     pub fn basis(&self) -> Option<Outcome> {
         match &self.mode {
@@ -74,7 +81,8 @@ impl Transaction {
         }
     }
 
-    /// Ends a rehearsal, and returns what the same code is likely to need in a transaction.
+    /// Ends a rehearsal, and returns the reads that the same code is likely to need in a real
+    /// transaction.
     pub fn into_reads(mut self) -> Reads {
         self.session.rehearsed.take().unwrap_or_default()
     }
@@ -85,13 +93,15 @@ impl Transaction {
         self.bytes
     }
 
-    /// The size of the records that it has inserted or changed, all of which go to the backup.
+    /// The size of the records that this transaction has inserted or changed. All of these bytes go
+    /// to the backup.
     #[must_use]
     pub fn written_bytes(&self) -> usize {
         self.written_bytes
     }
 
-    /// By how many bytes its writes have made a table larger.
+    /// The number of bytes by which this transaction's writes have grown a table. It is negative if
+    /// the table has shrunk.
     #[must_use]
     pub fn growth(&self, table: &str) -> i64 {
         self.growth.get(table).copied().unwrap_or(0)
@@ -162,9 +172,9 @@ impl Transaction {
         Box::pin(self.session.count(range))
     }
 
-    /// Also excludes the transactions that lock `name`, for records that accounts share, before its
-    /// next read or write. Locks must always be taken in the same order, so a transaction that needs
-    /// one is not shared.
+    /// Takes the additional lock `name` before the next read or write, to protect records that
+    /// several accounts share. Locks must always be taken in the same order, so a transaction that
+    /// shares its commit with other callers must not call this.
     pub fn lock(&mut self, name: &str) {
         debug_assert!(!matches!(self.mode, Mode::Shared { .. }), "its order is not known");
         if !self.is_rehearsal() {
@@ -177,8 +187,8 @@ impl Transaction {
         self.session.connection_as_is().now().await
     }
 
-    /// Inserts or replaces a record, which keeps the stored members that its type does not know.
-    /// Storing an unchanged record notifies nobody.
+    /// Inserts or replaces a record. Members of the stored version that the record's type does not
+    /// know are preserved. Storing an unchanged record writes nothing and invalidates no cache.
     pub async fn put<R: Record>(&mut self, record: &R) -> Result<()> {
         self.put_many(std::slice::from_ref(record)).await
     }
@@ -193,7 +203,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Inserts a record whose id is random, so that no row has to be read first.
+    /// Inserts a record with a new, random id. Unlike [`Self::put`], it does not read the row
+    /// first.
     pub fn put_new<R: Record>(&mut self, record: &R) -> Result<()> {
         self.stage_put(Type::of::<R>(), Stored::of_record(record)?)
     }
@@ -207,14 +218,15 @@ impl Transaction {
         self.put(record).await
     }
 
-    /// Deletes a record if it exists. If the transaction puts it again, it counts as replaced.
+    /// Deletes a record if it exists. If the transaction later puts the same id, the record counts
+    /// as replaced, and so keeps its unknown members.
     pub async fn delete<R: Record>(&mut self, id: &str) -> Result<()> {
         let mut writes = Writes::default();
         writes.delete::<R>(id);
         self.apply(writes).await
     }
 
-    /// Makes each of the writes.
+    /// Applies the writes in their order.
     pub fn apply(&mut self, writes: Writes) -> Boxed<'_, ()> {
         Box::pin(async move {
             match &mut self.session.rehearsed {
@@ -244,7 +256,9 @@ impl Transaction {
         let deleted = self.deleted.remove(&(table, row.id.clone()));
         let earlier = deleted.as_ref().or_else(|| self.session.row(table, &row.id));
         let authenticator = &self.database.shared.authenticator;
-        // Only an object has members. A row that is not authentic is reported, and replaced whole.
+
+        // The unknown members of the earlier version are carried over, which applies only to JSON
+        // objects. An earlier row that is not authentic is reported, and nothing is taken from it.
         if let Some(earlier) = earlier.filter(|_| row.body.starts_with('{'))
             && let Ok(earlier) = authenticator.verify(earlier.place(table), &earlier.body)
         {
@@ -253,7 +267,8 @@ impl Transaction {
         self.stage(table, row)
     }
 
-    /// Adds the MAC to a row that was just read.
+    /// Adds the MAC to a row and stages its write. Unless the id is new, its stored row must just
+    /// have been read.
     fn stage(&mut self, table: &str, mut row: Stored) -> Result<()> {
         self.check_storable(table, &row)?;
         self.check_unlocked(table)?;
@@ -268,7 +283,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// A row that PostgreSQL refuses would fail all who share the commit.
+    /// Refuses a row that PostgreSQL might not store, if the commit is shared. The server's error
+    /// would otherwise fail every caller that shares the commit.
     fn check_storable(&self, table: &str, Stored { id, scope, .. }: &Stored) -> Result<()> {
         let is_shared = matches!(self.mode, Mode::Shared { .. });
         let is_doubtful =
@@ -279,7 +295,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// A write that waits for its table would fail all who share the commit.
+    /// Refuses a write to a table that another session has locked, if the commit is shared. Waiting
+    /// for the table would otherwise fail every caller that shares the commit.
     fn check_unlocked(&self, table: &str) -> Result<()> {
         match self.mode {
             Mode::Shared { .. } => {
@@ -300,7 +317,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Inserts or replaces rows whose bodies already have their unknown members.
+    /// Inserts or replaces rows with exactly these bodies, adding only the MAC. The caller is
+    /// responsible for preserving unknown members.
     pub(crate) async fn upsert(&mut self, table: &str, rows: Vec<Stored>) -> Result<()> {
         if self.is_rehearsal() {
             return Ok(());
@@ -309,7 +327,7 @@ impl Transaction {
         rows.into_iter().try_for_each(|row| self.stage(table, row))
     }
 
-    /// Deletes those of the records that exist, without reading them.
+    /// Deletes the records with these ids, without reading them. Ids that do not exist are ignored.
     pub async fn delete_many<R: Record>(&mut self, ids: &[String]) -> Result<()> {
         for ids in ids.chunks(BATCH_ROWS) {
             let condition = format!("id IN {}", placeholders(1, ids.len()));
@@ -324,7 +342,7 @@ impl Transaction {
         self.delete_slices(R::TABLE, Range::scope::<R>(scope)).await
     }
 
-    /// Deletes the records that have the id of an `Other` in `scope`.
+    /// Deletes each record of type `R` that has the same id as a record of type `Other` in `scope`.
     pub async fn delete_matching<R: Record, Other: Record>(&mut self, scope: &str) -> Result<()> {
         self.delete_slices(R::TABLE, Range::scope::<Other>(scope)).await
     }
@@ -356,6 +374,7 @@ impl Transaction {
             "DELETE FROM {table} WHERE {condition} RETURNING id, scope, CAST(octet_length(body) AS BIGINT)"
         );
         let delete = Statement::uncached(sql).texts(values.iter().copied());
+
         Box::pin(async move {
             if self.is_rehearsal() {
                 return Ok(());

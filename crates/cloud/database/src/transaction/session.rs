@@ -1,4 +1,5 @@
-//! A transaction of the database, which reads each row once and sends its writes with the commit.
+//! A session is one transaction in the database, which one or several callers use in turn. It
+//! remembers the rows that it has read, and holds writes back until the commit to save round trips.
 
 use super::staged::Staged;
 use crate::engine::{Connection, Purpose, Statement};
@@ -8,7 +9,7 @@ use crate::reads::Fetched;
 use crate::records::{Selection, Stored, select};
 use crate::{Database, Engine, EngineError, Error, Range, Reads, Result};
 
-/// Beyond this size, the rows that were read are forgotten.
+/// When the remembered rows exceed this size, the session forgets them.
 const FETCHED_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct Session {
@@ -16,14 +17,15 @@ pub(super) struct Session {
     database: Database,
     fetched: Fetched,
     pub(super) staged: Staged,
-    /// What the statements that are no longer staged change.
+    /// The changes made by the writes that have left `staged`. The commit adds them to the journal.
     changes: Vec<Change>,
-    /// Operator commands exit before the next poll, and front ends of release 0.3.0 see only numbered
-    /// changes. So a transaction that excludes everyone numbers its own.
+    /// Whether the commit numbers its changes at once, instead of leaving that to a poll. A
+    /// transaction that excludes everyone does so, because operator commands exit before the next
+    /// poll, and front ends of release 0.3.0 see only numbered changes.
     numbers_changes: bool,
-    /// Whether writes since [`Self::keep`] are past undoing.
+    /// Whether writes were handed to the connection since [`Self::keep`], and so cannot be undone.
     has_flushed: bool,
-    /// In a rehearsal, all that it has needed.
+    /// In a rehearsal, all reads that were needed so far. `None` in a real transaction.
     pub(super) rehearsed: Option<Reads>,
 }
 
@@ -40,7 +42,7 @@ impl Session {
         Ok(Self { fetched, numbers_changes, ..Self::new(database, writer) })
     }
 
-    /// `writer` is in no transaction.
+    /// Starts a rehearsal on `writer`, which must not be in a transaction.
     pub(super) fn rehearse(database: &Database, writer: Writer) -> Self {
         Self { rehearsed: Some(Reads::default()), ..Self::new(database, writer) }
     }
@@ -58,7 +60,8 @@ impl Session {
         }
     }
 
-    /// Makes sure that [`Self::row`] knows the rows of `reads`.
+    /// Fetches those of the `reads` that the session does not remember, so that [`Self::row`] can
+    /// answer for them.
     pub(super) async fn read(&mut self, reads: &Reads) -> Result<()> {
         if let Some(rehearsed) = &mut self.rehearsed {
             *rehearsed = std::mem::take(rehearsed).and(reads.clone());
@@ -69,7 +72,7 @@ impl Session {
         self.fetched.fill(&mut self.writer.connection, reads).await
     }
 
-    /// Like [`Self::read`], for those of the rows that it has not written.
+    /// Like [`Self::read`], for rows given by table and id. Rows with a staged write are skipped.
     pub(super) async fn read_rows(
         &mut self,
         rows: impl IntoIterator<Item = (&str, &String)>,
@@ -79,12 +82,14 @@ impl Session {
         self.read(&reads).await
     }
 
-    /// A row that was just read, as the transaction has left it. It is not verified.
+    /// Returns a row that was just read, or its staged version if it has one. The MAC is not
+    /// verified.
     pub(super) fn row(&self, table: &str, id: &str) -> Option<&Stored> {
         self.staged.row(table, id).unwrap_or_else(|| self.fetched.row(table, id))
     }
 
-    /// Puts or deletes a row that was just read. Returns whether that is a change.
+    /// Stages the put or deletion of a row that was just read. Returns whether this changes the
+    /// row.
     pub(super) fn write(&mut self, table: &str, id: &str, row: Option<Stored>) -> bool {
         let present = self.row(table, id);
         if present == row.as_ref() {
@@ -118,9 +123,10 @@ impl Session {
         Ok(self.staged.count(&range, stored))
     }
 
-    /// Takes the lock with the next round trip.
+    /// Takes the advisory lock `name` with the next round trip.
     pub(super) fn lock(&mut self, name: &str) {
-        // Its last holder may have changed what was read without it.
+        // The lock's previous holder may have changed rows that were read before the lock was
+        // taken.
         self.fetched = Fetched::default();
 
         if self.database.engine() == Engine::Postgres {
@@ -128,12 +134,14 @@ impl Session {
         }
     }
 
-    /// For a statement that neither reads nor writes records.
+    /// Returns the connection without sending the staged writes. It is only for statements that
+    /// neither read nor write records.
     pub(super) const fn connection_as_is(&mut self) -> &mut Connection {
         &mut self.writer.connection
     }
 
-    /// For any statement. The staged writes precede it.
+    /// Returns the connection for an arbitrary statement. The staged writes are sent before that
+    /// statement, and the remembered rows are forgotten.
     pub(super) fn connection(&mut self) -> &mut Connection {
         let staged = std::mem::take(&mut self.staged);
         for statement in staged.into_statements(&mut self.changes) {
@@ -143,8 +151,8 @@ impl Session {
         &mut self.writer.connection
     }
 
-    /// Runs a statement that returns the id, scope and size of each row that it deletes. Returns the sum
-    /// of the sizes.
+    /// Runs a statement that returns the id, scope and size of each row that it deletes. Returns
+    /// the sum of the sizes.
     pub(super) async fn delete(&mut self, table: &str, statement: Statement<'_>) -> Result<usize> {
         let mut bytes = 0;
         for row in self.connection().fetch(statement).await? {
@@ -155,7 +163,7 @@ impl Session {
         Ok(bytes)
     }
 
-    /// Whether it has written anything that others cannot see yet.
+    /// Whether the session has uncommitted writes.
     pub(super) fn has_writes(&self) -> bool {
         !self.staged.is_empty() || !self.changes.is_empty()
     }
@@ -166,7 +174,8 @@ impl Session {
         self.has_flushed = false;
     }
 
-    /// Takes back the writes since [`Self::keep`]. If they were sent, the transaction fails.
+    /// Undoes the writes since [`Self::keep`]. If any were already handed to the connection, the
+    /// whole transaction fails instead.
     pub(super) fn undo(&mut self) {
         self.staged.undo();
         if self.has_flushed {
@@ -177,6 +186,7 @@ impl Session {
 
     /// Makes the writes durable, and invalidates this process's caches before it returns.
     pub(super) async fn commit(&mut self) -> Result<()> {
+        // This queues the staged writes, and collects their changes.
         self.connection();
         let connection = &mut self.writer.connection;
         if self.changes.is_empty() {
@@ -191,8 +201,9 @@ impl Session {
 
         let committed = self.database.commit(&mut self.writer).await;
 
-        // A commit whose answer was lost may have succeeded. One that met a lock has not, and the
-        // caches must keep the records, which they might be unable to read again.
+        // The caches are invalidated even after a failure, because a commit whose answer was lost
+        // may have succeeded. A commit that ran into a lock has certainly failed. The caches then
+        // keep their records, which they might be unable to read again.
         if !committed.as_ref().is_err_and(Error::is_locked_out) {
             self.database.shared.feed.publish(Some(&self.changes));
         }

@@ -1,4 +1,5 @@
-//! The writes that a transaction has not sent yet, and how they change what it reads. It does no I/O.
+//! The writes that a transaction has not sent to the database yet. They are overlaid on what the
+//! transaction reads, and can be undone. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +11,16 @@ use crate::records::{BATCH_ROWS, Selection, Stored, placeholders};
 struct Pending {
     /// The scope of the row that the database has under this id, if it has one.
     stored_scope: Option<String>,
-    /// Its body has the MAC. `None` deletes the row.
+    /// The row to store, with the MAC in its body, or `None` to delete the row.
     row: Option<Stored>,
 }
 
 #[derive(Default)]
 pub(super) struct Staged {
-    /// By table and id.
+    /// The pending writes, by table and id.
     tables: BTreeMap<String, BTreeMap<String, Pending>>,
-    /// What each write since [`Self::keep`] has replaced.
+    /// For each write since [`Self::keep`], the table, the id and the pending write that it
+    /// replaced.
     undo: Vec<(String, String, Option<Pending>)>,
 }
 
@@ -31,17 +33,19 @@ impl Staged {
         self.tables.get(table).into_iter().flatten()
     }
 
-    /// The number of a table's rows that are written.
+    /// The number of a table's rows that have a staged write.
     pub(super) fn len(&self, table: &str) -> usize {
         self.tables.get(table).map_or(0, BTreeMap::len)
     }
 
-    /// `None` if the row is not written, and `Some(None)` if it is deleted.
+    /// The staged version of a row: `None` if it has no staged write, and `Some(None)` if its
+    /// deletion is staged.
     pub(super) fn row(&self, table: &str, id: &str) -> Option<Option<&Stored>> {
         Some(self.tables.get(table)?.get(id)?.row.as_ref())
     }
 
-    /// Replaces the row whose scope is `scope` now, or which does not exist.
+    /// Stages a put, or a deletion if `row` is `None`. `scope` is the row's scope before this
+    /// write, or `None` if the row does not exist.
     pub(super) fn set(
         &mut self,
         table: &str,
@@ -55,6 +59,7 @@ impl Staged {
         self.undo.push((table.into(), id.into(), replaced));
     }
 
+    /// Protects the writes so far from [`Self::undo`].
     pub(super) fn keep(&mut self) {
         self.undo.clear();
     }
@@ -70,7 +75,7 @@ impl Staged {
         }
     }
 
-    /// The count after these writes, if the database counts `stored` without them.
+    /// Adjusts the database's count of a range, `stored`, for the staged writes.
     pub(super) fn count(&self, range: &Range, stored: usize) -> usize {
         let (mut added, mut removed) = (0, 0);
         for (id, Pending { stored_scope, row }) in self.of_table(range.table) {
@@ -80,8 +85,9 @@ impl Staged {
         stored.saturating_add(added).saturating_sub(removed)
     }
 
-    /// The selection's rows after these writes. To fill its limit, `stored` must have been read with
-    /// one that is higher by [`Self::len`].
+    /// Applies the staged writes to `stored`, the database's rows for a selection. Staged writes
+    /// can remove rows, so the caller must have raised the selection's limit by [`Self::len`] when
+    /// it read `stored`.
     pub(super) fn select(
         &self,
         table: &str,
@@ -101,7 +107,8 @@ impl Staged {
         stored
     }
 
-    /// The statements that make the writes. It adds what they change to `changes`.
+    /// Converts the staged writes to SQL statements, and appends their journal entries to
+    /// `changes`. A row that moves to another scope gets an entry for both scopes.
     pub(super) fn into_statements(self, changes: &mut Vec<Change>) -> Vec<Statement<'static>> {
         let mut statements = Vec::new();
         for (table, rows) in self.tables {
@@ -137,7 +144,8 @@ fn upsert(table: &str, rows: usize) -> String {
     )
 }
 
-/// Statements that each bind the `columns` values of up to [`BATCH_ROWS`] rows.
+/// Splits `values`, which has `columns` values for each row, into statements of up to
+/// [`BATCH_ROWS`] rows. `sql` returns the statement's text for a number of rows.
 fn batches(
     values: Vec<String>,
     columns: usize,

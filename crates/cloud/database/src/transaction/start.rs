@@ -12,8 +12,9 @@ use crate::locks::Exclude;
 use crate::{Database, Reads, Record, Result};
 
 impl Database {
-    /// Starts a transaction that excludes every other writer, so it must be rare and short. Its
-    /// owner must not write through the `Database` or wait for anything slow.
+    /// Starts a transaction that excludes every other writer, so such transactions must be rare and
+    /// short. While it is open, the caller must not write through the `Database` or wait for
+    /// anything slow.
     pub async fn begin(&self) -> Result<Transaction> {
         self.transaction(Exclude::Everyone, Reads::default()).await
     }
@@ -24,14 +25,14 @@ impl Database {
         self.transaction(Exclude::Account(account), Reads::default()).await
     }
 
-    /// Like [`Self::begin_for`], for records whose writers agree on another lock than an account's,
-    /// such as the name of their table.
+    /// Like [`Self::begin_for`], but takes a lock that is not an account's. All writers of the
+    /// records must agree on the lock's name, such as the name of the table.
     pub async fn begin_named(&self, lock: &str) -> Result<Transaction> {
         self.transaction(Exclude::Account(lock), Reads::default()).await
     }
 
-    /// Like [`Self::begin_for`], for a tenant's call. Every other kind of writer goes first. The
-    /// round trip that takes the lock also makes the `reads`.
+    /// Like [`Self::begin_for`], but for a tenant's call, which gives way to the installation's own
+    /// writers. The round trip that takes the lock also fetches `reads`.
     pub async fn begin_call(&self, account: &AccountId, reads: Reads) -> Result<Transaction> {
         self.transaction(Exclude::Call(account), reads).await
     }
@@ -48,8 +49,9 @@ impl Database {
         Transaction::new(self, Arc::new(Mutex::new(session)).lock_owned().await, mode)
     }
 
-    /// A transaction that takes no lock and ignores writes. Running a request's code with it first
-    /// refuses a request that is unauthorized or invalid before it can delay any writer.
+    /// Starts a rehearsal: a transaction that takes no lock and discards its writes. Running a
+    /// request's code in a rehearsal first refuses an unauthorized or invalid request before it can
+    /// delay any writer.
     pub async fn rehearse(&self) -> Result<Transaction> {
         let writer = Box::pin(self.mock_writer()).await?;
         Ok(Box::pin(self.own(Session::rehearse(self, writer), Mode::Rehearsal)).await)

@@ -15,11 +15,14 @@ type Written = BTreeMap<String, BTreeSet<String>>;
 /// The scope and body of records, by id.
 type Page = BTreeMap<String, (String, String)>;
 
+/// Collects the ids that the journal lists after revision `number`, unnumbered rows included.
 async fn written_after(snapshot: &mut Connection, number: u64) -> Result<Written> {
     let latest = journal::latest(snapshot).await?.unsigned_abs();
-    let (mut written, mut after) = (Written::new(), number);
+    let mut written = Written::new();
+    let mut after = number;
     journal::collect(snapshot, Statement::new("SELECT records FROM unsealed"), &mut written)
         .await?;
+
     while after < latest {
         journal::collect(snapshot, revisions(after), &mut written).await?;
         after += REVISIONS_PER_STEP;
@@ -27,6 +30,7 @@ async fn written_after(snapshot: &mut Connection, number: u64) -> Result<Written
     Ok(written)
 }
 
+/// Reports each id for which the two maps differ, unless the journal shows a later write to it.
 fn differences<'a, V: PartialEq>(
     table: &'a str,
     [original, copy]: [&'a BTreeMap<String, V>; 2],
@@ -46,7 +50,7 @@ fn differences<'a, V: PartialEq>(
     )
 }
 
-/// One of the two databases.
+/// A snapshot of one of the two databases that are compared.
 struct Side {
     snapshot: Connection,
     tables: Vec<String>,
@@ -71,17 +75,22 @@ impl Side {
 }
 
 impl Database {
-    /// The records and blobs in which `copy`, an import up to `position`, differs from this database
-    /// although nobody has written them since. `None` if the journal does not continue from there.
+    /// Compares this database with `copy`, which was imported from its exports up to `position`.
+    /// Returns the records and blobs that differ although nobody has written them since that
+    /// position. Blobs are compared by size only. Returns `None` if the journal does not continue
+    /// from the position.
     pub async fn compare(&self, copy: &Self, position: &Position) -> Result<Option<Vec<Gap>>> {
-        let (mut own, mut other) = (Side::of(self).await?, Side::of(copy).await?);
+        let mut own = Side::of(self).await?;
+        let mut other = Side::of(copy).await?;
         if position.standing(&mut own.snapshot).await? != Standing::Retained {
             return Ok(None);
         }
         let written = written_after(&mut own.snapshot, position.number).await?;
+
         let sizes = blobs::sizes(&mut own.snapshot).await?;
         let copied = blobs::sizes(&mut other.snapshot).await?;
         let mut gaps = Vec::from_iter(differences(BLOBS, [&sizes, &copied], &written));
+
         for table in BTreeSet::from_iter(own.tables.iter().chain(&other.tables).cloned()) {
             let mut after = None::<String>;
             loop {
@@ -89,11 +98,14 @@ impl Database {
                     own.page(&table, after.as_deref()).await?,
                     other.page(&table, after.as_deref()).await?,
                 ];
-                // Both pages are complete up to here.
+
+                // Each page is cut at the last id that both pages cover. If neither page is full,
+                // the table has ended.
                 after = pages.iter().filter_map(|it| it.keys().nth(BATCH_ROWS - 1)).min().cloned();
                 for page in &mut pages {
                     page.retain(|id, _| after.as_ref().is_none_or(|end| id <= end));
                 }
+
                 gaps.extend(differences(&table, pages.each_ref(), &written));
                 if after.is_none() {
                     break;

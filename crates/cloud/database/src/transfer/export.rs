@@ -1,4 +1,4 @@
-//! Reads everything, or what changed after a position, from one snapshot.
+//! Exports a database from one snapshot: either all of it, or what has changed after a position.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,19 +14,21 @@ use crate::{Database, Error, Result, blobs, lock};
 
 pub(super) const REVISIONS_PER_STEP: u64 = 100;
 
-/// What happened after a position.
+/// The result of asking for the changes after a position.
 pub enum Since {
-    /// Nothing.
+    /// Nothing was written after the position.
     Unchanged,
-    /// These entries bring a copy from that position to the export's.
+    /// The export's entries update a copy from the given position to the export's own.
     Changed(Export),
-    /// The journal no longer reaches back that far, or a full export was requested since.
+    /// A full export is needed, because the journal no longer reaches back to the position, or
+    /// because [`Database::request_full_export`] was called since.
     Overflowed,
-    /// The position is not in this database's history: it was restored, it failed over to a
-    /// replica that lacked writes, or it is another database.
+    /// The position is not in this database's history. The database was restored, has failed over
+    /// to a replica that lacked writes, or is a different one.
     Rewound,
 }
 
+/// One unit of an export's remaining work. A step yields entries, queues further steps, or both.
 enum Step {
     Schemas,
     Table { table: String, after: Option<String>, read: u64 },
@@ -37,9 +39,10 @@ enum Step {
     Unnumbered,
 }
 
-/// A stream of entries. A copy is consistent only after the whole stream.
+/// A stream of entries. A copy is consistent only once the whole stream has been applied.
 ///
-/// It holds a snapshot, which PostgreSQL ends after five minutes without a call of [`Self::next`].
+/// The export holds a snapshot open, which PostgreSQL ends after five minutes without a call of
+/// [`Self::next`].
 pub struct Export {
     database: Database,
     snapshot: Box<Connection>,
@@ -49,17 +52,20 @@ pub struct Export {
 }
 
 impl Database {
-    /// All records and blobs. The stream fails unless it has as many records as each table.
+    /// Starts a full export of all records and blobs. The stream fails if the number of records
+    /// that it reads from a table differs from the table's row count.
     pub async fn export(&self) -> Result<Export> {
         self.journal_head().await?;
         let mut export = self.snapshot().await?;
+
         let tables = export.tables.iter().cloned();
         export.steps.extend(tables.map(|table| Step::Table { table, after: None, read: 0 }));
         export.steps.push_back(Step::BlobNames { after: None });
         Ok(export)
     }
 
-    /// The present content of the records and blobs that were written after `position`.
+    /// Starts an incremental export, with the present content of the records and blobs that were
+    /// written after `position`.
     pub async fn export_since(&self, position: &Position) -> Result<Since> {
         let unchanged = self.journal_head().await? == position.number;
         if unchanged
@@ -67,8 +73,10 @@ impl Database {
         {
             return Ok(Since::Unchanged);
         }
+
         let mut export = self.snapshot().await?;
         export.steps.extend([Step::Revisions { after: position.number }, Step::Unnumbered]);
+
         let standing = position.standing(&mut export.snapshot).await?;
         let first = properties::get(&mut export.snapshot, Property::FirstContinued).await?;
         let is_continued = first.and_then(|it| it.parse().ok()) <= Some(position.number);
@@ -81,7 +89,8 @@ impl Database {
         })
     }
 
-    /// Lets no increment continue the exports so far, because they may lack records.
+    /// Forces the next export to be a full one. Earlier exports may lack records, so an increment
+    /// must not build on them.
     pub async fn request_full_export(&self) -> Result<()> {
         let mut writer = self.writer(Purpose::Write, Exclude::Numbering).await?;
         let revision = journal::add_revisions(&mut writer.connection, &[&[]]).await?.to_string();
@@ -94,12 +103,14 @@ impl Database {
         snapshot.begin(Purpose::Snapshot, "").await?;
         let position = self.position(&mut snapshot).await?;
         let tables = record_tables(&mut snapshot).await?;
-        let (database, steps) = (self.clone(), [Step::Schemas].into());
+
+        let database = self.clone();
+        let steps = [Step::Schemas].into();
         Ok(Export { database, snapshot, position, tables, steps })
     }
 }
 
-/// The id, scope and body of the next records of a table.
+/// Reads the id, scope and body of the next batch of a table's records, in id order.
 pub(super) async fn page(
     connection: &mut Connection,
     table: &str,
@@ -130,7 +141,7 @@ impl Export {
         &self.position
     }
 
-    /// One record of the snapshot, verified by the database that it is taken from.
+    /// Reads one record from the export's snapshot. `database` supplies the keys that verify it.
     pub async fn get<R: Record>(&mut self, database: &Database, id: &str) -> Result<Option<R>> {
         let rows = select(&mut self.snapshot, R::TABLE, Selection::Id(id)).await?;
         Ok(database.decode(&rows)?.pop())
@@ -141,18 +152,19 @@ impl Export {
         blobs::sizes(&mut self.snapshot).await
     }
 
-    /// Leaves the blobs out of a full export that has not begun.
+    /// Leaves the blobs out of a full export. Call this before the first [`Self::next`].
     pub fn omit_blobs(&mut self) {
         self.steps.retain(|step| !matches!(step, Step::BlobNames { .. }));
     }
 
-    /// Continues the stream with these blobs, and with a deletion for each that the snapshot lacks.
+    /// Appends the named blobs to the stream. A blob that the snapshot lacks is exported as a
+    /// deletion.
     pub fn add_blobs(&mut self, names: &[String]) {
         self.steps.extend(names.iter().map(|name| Step::Blob { name: name.clone(), part: 0 }));
     }
 
-    /// Up to 200 records or one part of a blob, or `None` at the end. After a call that failed or
-    /// was cancelled, all further calls fail.
+    /// Returns the next entries, at most 200 records or one part of a blob, or `None` at the end.
+    /// After a call has failed or was cancelled, all further calls fail.
     pub async fn next(&mut self) -> Result<Option<Vec<Entry>>> {
         while let Some(step) = self.steps.pop_front() {
             let entries = Box::pin(self.take(step)).await.inspect_err(|_| self.snapshot.close())?;
@@ -160,7 +172,9 @@ impl Export {
                 return Ok(Some(entries));
             }
         }
-        // Fails if the last step did not complete.
+
+        // This statement fails if an earlier step has failed or was cancelled, so that an
+        // incomplete stream never ends normally.
         self.snapshot.now().await.map(|_| None)
     }
 
@@ -194,6 +208,7 @@ impl Export {
                 entries.push(Entry::Schema { component: row.text(0)?.into(), version });
             }
         }
+
         entries.extend(self.tables.iter().map(|name| Entry::Table { name: name.clone() }));
         Ok(entries)
     }
@@ -215,10 +230,13 @@ impl Export {
         rows.iter().map(|row| record(&table, row)).collect()
     }
 
-    /// It counts a column that the primary key lacks, so that a corrupt index cannot agree with itself.
+    /// Fails if the export has read a different number of records than the table has. The count
+    /// uses a column that is not in the primary key, because counting through a corrupt index would
+    /// miss the same rows as the export.
     async fn check_count(&mut self, table: &str, read: u64) -> Result<()> {
         let count = Statement::uncached(format!("SELECT COUNT(body) FROM {table}"));
         let counted = self.snapshot.one_slow(count).await?.integer(0)?.unsigned_abs();
+
         let faults = &self.database.shared.health.export_faults;
         if counted == read {
             lock(faults).remove(table);
@@ -233,12 +251,14 @@ impl Export {
         let list = placeholders(1, ids.len());
         let select =
             Statement::uncached(format!("SELECT id, scope, body FROM {table} WHERE id IN {list}"));
+
         let mut absent: BTreeSet<_> = ids.iter().map(String::as_str).collect();
         let mut entries = Vec::new();
         for row in self.snapshot.fetch(select.texts(ids.iter().map(String::as_str))).await? {
             absent.remove(row.text(0)?);
             entries.push(record(table, &row)?);
         }
+
         entries.extend(
             absent.into_iter().map(|id| Entry::Deleted { table: table.into(), id: id.into() }),
         );
@@ -272,20 +292,24 @@ impl Export {
         Ok(())
     }
 
-    /// Queues the reads of what the selected rows of the journal name.
+    /// Runs `select` on the journal, and queues the export of the records and blobs that it lists.
     async fn queue_changes(&mut self, select: Statement<'_>) -> Result<()> {
         let mut changed = BTreeMap::new();
         journal::collect(&mut self.snapshot, select, &mut changed).await?;
+
         for name in changed.remove(BLOBS).unwrap_or_default() {
             self.steps.push_front(Step::Blob { name, part: 0 });
         }
+
         for table in &self.tables {
             let ids: Vec<_> = changed.remove(table).into_iter().flatten().collect();
             for ids in ids.chunks(BATCH_ROWS) {
                 self.steps.push_front(Step::Records { table: table.clone(), ids: ids.into() });
             }
         }
-        // The other tables' changes, which include revocations, must not wait for these.
+
+        // The remaining changes are to tables that this program does not know. They are reported
+        // instead of failing the export, which would also hold back revocations in other tables.
         for table in changed.into_keys() {
             let fault = format!(
                 "changes to the table {} are left out, because this program does not know it; \

@@ -1,4 +1,4 @@
-//! Fills an empty database from exports, and resumes after an interruption.
+//! Fills an empty database from exports. An import that was interrupted can be resumed.
 
 use std::collections::BTreeMap;
 
@@ -20,15 +20,18 @@ pub struct Import {
     checkpoint: Option<String>,
 }
 
-/// The last entry of each record, by id: its scope and body, unless it is deleted.
+/// The final state of each record in a batch, by id: its scope and body, or `None` if it is
+/// deleted.
 type Rows<'a> = BTreeMap<&'a str, Option<[&'a str; 2]>>;
 
 impl Import {
-    /// Starts an import into an empty database, or resumes the one that has the same `source`.
+    /// Starts an import into an empty database, or resumes an unfinished import of the same
+    /// `source`.
     pub async fn open(url: &str, source: &str) -> Result<Self> {
         let database = Database::open_unfinished(url).await?;
         let mut writer = database.writer(Purpose::Bulk, Exclude::Everyone).await?;
         let connection = &mut writer.connection;
+
         let unfinished = properties::get(connection, Property::ImportSource).await?;
         match unfinished {
             Some(begun) if begun == source => {}
@@ -39,24 +42,27 @@ impl Import {
                 properties::remove(connection, Property::ImportCheckpoint).await?;
             }
         }
+
         let checkpoint = properties::get(connection, Property::ImportCheckpoint).await?;
         database.commit(&mut writer).await?;
         Ok(Self { database, checkpoint })
     }
 
-    /// The checkpoint of the last [`Self::apply`] that committed, also in an earlier process.
+    /// The checkpoint of the last [`Self::apply`] that committed, in this process or an earlier
+    /// one.
     #[must_use]
     pub fn checkpoint(&self) -> Option<&str> {
         self.checkpoint.as_deref()
     }
 
-    /// The database, for changes that must precede its first use.
+    /// The database that is being filled, for changes that must be made before it goes into use.
     #[must_use]
     pub fn database(&self) -> &Database {
         &self.database
     }
 
-    /// Applies entries and stores `checkpoint`, all or none. Repeating a stream is harmless.
+    /// Applies the entries and stores `checkpoint` in one transaction. Applying a stream a second
+    /// time is harmless.
     pub async fn apply(&mut self, entries: &[Entry], checkpoint: &str) -> Result<()> {
         let mut writer = self.database.writer(Purpose::Bulk, Exclude::Everyone).await?;
         let connection = &mut writer.connection;
@@ -64,25 +70,30 @@ impl Import {
             // Another process has finished the import, and the database may be in use.
             return Err(Error::NotEmpty);
         }
+
         Box::pin(apply(connection, entries)).await?;
         properties::set(connection, Property::ImportCheckpoint, checkpoint).await?;
         self.database.commit(&mut writer).await?;
+
         self.database.shared.feed.publish(None);
         self.checkpoint = Some(checkpoint.into());
         Ok(())
     }
 
-    /// Ends the import. The journal continues after `position`, that of the last export applied,
-    /// under a new incarnation.
+    /// Ends the import. `position` is that of the last export that was applied. The database gets a
+    /// new incarnation, and its journal continues after that position.
     pub async fn finish(self, position: &Position) -> Result<Database> {
         let mut writer = self.database.writer(Purpose::Bulk, Exclude::Everyone).await?;
         let connection = &mut writer.connection;
+
         for property in [Property::ImportSource, Property::ImportCheckpoint, Property::Shipped] {
             properties::remove(connection, property).await?;
         }
+
         properties::set(connection, Property::Incarnation, &ids::hex("", 32)).await?;
         properties::set(connection, Property::Origin, &serde_json::to_string(position)?).await?;
         journal::restart(connection, position.number).await?;
+
         self.database.commit(&mut writer).await?;
         Ok(self.database)
     }
@@ -101,6 +112,7 @@ async fn is_empty(connection: &mut Connection) -> Result<bool> {
 async fn apply(connection: &mut Connection, entries: &[Entry]) -> Result<()> {
     let mut tables = record_tables(connection).await?;
     let mut records = BTreeMap::<&String, Rows<'_>>::new();
+
     for entry in entries {
         match entry {
             Entry::Schema { component, version }
@@ -126,6 +138,7 @@ async fn apply(connection: &mut Connection, entries: &[Entry]) -> Result<()> {
             _ => return Err(Error::InvalidEntry(format!("{entry:?}"))),
         }
     }
+
     for (table, rows) in &records {
         write_rows(connection, table, rows).await?;
     }
@@ -140,10 +153,12 @@ async fn write_rows(connection: &mut Connection, table: &str, rows: &Rows<'_>) -
             None => deleted.push(*id),
         }
     }
+
     for ids in deleted.chunks(BATCH_ROWS) {
         let delete = format!("DELETE FROM {table} WHERE id IN {}", placeholders(1, ids.len()));
         connection.execute(Statement::uncached(delete).texts(ids.iter().copied())).await?;
     }
+
     for values in values.chunks(BATCH_ROWS * 3) {
         let upsert = Statement::new(format!(
             "INSERT INTO {table} (id, scope, body) VALUES {} ON CONFLICT (id) DO UPDATE \

@@ -1,4 +1,9 @@
-//! Copies a database as a stream of entries that does not depend on the engine.
+//! Copies a database as a stream of entries that does not depend on the engine. Backups and
+//! restores are built on this.
+//!
+//! An [`Export`] reads either the whole database, or an *increment* with the records and blobs that
+//! have changed since an earlier export. An [`Import`] applies a full export and its increments to
+//! an empty database. `compare` checks such a copy against the original.
 
 mod compare;
 mod export;
@@ -9,58 +14,60 @@ use serde::{Deserialize, Serialize};
 pub use self::export::{Export, Since};
 pub use self::import::Import;
 
-/// One step in rebuilding a database. Backups store the serialized form, so it must keep loading.
+/// One step in rebuilding a database. Backups store entries in serialized form, so every form that
+/// was released must remain readable.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Entry {
-    /// A component's tables have this version.
+    /// Sets the schema version of a component.
     Schema {
         /// See [`crate::Schema::component`].
         component: String,
         /// The number of migrations.
         version: u32,
     },
-    /// A table of records exists. It precedes the table's records.
+    /// Declares a table of records. This entry precedes the table's records.
     Table {
         /// See [`crate::Record::TABLE`].
         name: String,
     },
-    /// A record has this content.
+    /// Inserts or replaces a record.
     Record {
-        /// Its table.
+        /// The record's table.
         table: String,
-        /// Its id.
+        /// The record's id.
         id: String,
-        /// Its scope.
+        /// The record's scope.
         scope: String,
-        /// Its JSON.
+        /// The record's JSON as it is stored, including the MAC.
         body: String,
     },
-    /// A record does not exist.
+    /// Deletes a record.
     Deleted {
-        /// Its table.
+        /// The record's table.
         table: String,
-        /// Its id.
+        /// The record's id.
         id: String,
     },
-    /// A blob has this part. Part 0 replaces the blob, and the others follow in order.
+    /// Stores one part of a blob. Part 0 replaces the whole blob, and the other parts follow in
+    /// order.
     BlobPart {
         /// The blob's name.
         name: String,
         /// The index of the part.
         part: u32,
-        /// Up to 1 MiB.
+        /// The content of the part, up to 1 MiB.
         #[serde(with = "base64_bytes")]
         bytes: Vec<u8>,
     },
-    /// A blob does not exist.
+    /// Deletes a blob.
     BlobDeleted {
         /// The blob's name.
         name: String,
     },
 }
 
-/// Omits the contents.
+/// Shows only the names, and omits the contents of records and blobs.
 impl std::fmt::Debug for Entry {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -89,7 +96,8 @@ mod base64_bytes {
     }
 }
 
-/// Whether this crate owns the component's tables, which are never copied.
+/// Whether the component is one of this crate's internal ones. Their schema versions are never
+/// exported or imported.
 fn is_own(component: &str) -> bool {
     [crate::schema::OWN.component, crate::journal::COMPONENT, "history"].contains(&component)
 }

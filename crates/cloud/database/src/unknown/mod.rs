@@ -1,5 +1,10 @@
-//! Keeps the members that a later release has added to a record, when this release rewrites it. It
-//! does no I/O. `docs/internals/formats.md` has the rule.
+//! Preserves *unknown members*: the JSON fields that a later release has added to a record. During
+//! an upgrade, this release may rewrite such a record, and serde would drop those fields.
+//!
+//! The unknown members are found by passing the stored JSON through the record's type, and are then
+//! copied into the new JSON. A nested object is matched with its earlier version by its place, its
+//! content or its *identity* (its `id` or `name`). If a member has no certain place, the write is
+//! refused. This module does no I/O, and `docs/internals/formats.md` has the rules.
 
 #[cfg(test)]
 mod tests;
@@ -10,14 +15,14 @@ use serde_json::{Value, json};
 
 use crate::{Error, Record, Result};
 
-/// The members that tell a nested object from another, in the order of preference.
+/// The members that serve as a nested object's identity, in order of preference.
 const IDENTITIES: [&str; 2] = ["id", "name"];
 
-/// A record type, for code that is not generic.
+/// A record type with its Rust type erased, for code that is not generic.
 #[derive(Clone, Copy)]
 pub(crate) struct Type {
     pub(crate) table: &'static str,
-    /// Reads JSON as the type, and writes it again.
+    /// Parses JSON as the record type and serializes it again, which drops the unknown members.
     round_trip: fn(&str) -> serde_json::Result<String>,
 }
 
@@ -34,8 +39,9 @@ impl Type {
         serde_json::from_str(&(self.round_trip)(&value.to_string())?)
     }
 
-    /// Gives `content` the unknown members of the first of the `earlier` versions, which must be
-    /// authentic. The others supply only the nested objects that the first lacks.
+    /// Returns the new JSON, `content`, with the unknown members of the record's `earlier` versions
+    /// added. The caller must have verified those versions. The members come from the first
+    /// version, and the other versions serve only for nested objects that the first lacks.
     pub(crate) fn rewrite(self, id: &str, content: String, earlier: &[&str]) -> Result<String> {
         let mut is_all_known = true;
         for version in earlier {
@@ -44,13 +50,17 @@ impl Type {
         if is_all_known {
             return Ok(content);
         }
+
+        // A version can also differ from its round trip in form alone, without any unknown member.
         let versions = earlier.iter().map(|it| self.split(it)).collect::<Result<Vec<_>>>()?;
         let parts = Vec::from_iter(versions.iter().map(|[whole, known]| Part { whole, known }));
         if parts.iter().all(|it| it.whole == it.known) {
             return Ok(content);
         }
+
         let plain: Value = serde_json::from_str(&content)?;
-        let (mut result, mut movable) = (plain.clone(), Vec::new());
+        let mut result = plain.clone();
+        let mut movable = Vec::new();
         parts.iter().for_each(|it| it.collect_movable(&mut movable));
         let refuse = |member: &str| Error::UnknownMember {
             table: self.table,
@@ -58,13 +68,16 @@ impl Type {
             member: member.into(),
         };
         carry(parts.first().copied(), &mut result, &movable).map_err(refuse)?;
+
         if result == plain {
             return Ok(content);
         }
         if parts.first().is_some_and(|it| *it.whole == result) {
-            // The same bytes, so that an unchanged record is no change.
+            // The stored bytes are returned as they are, so that an unchanged record is not
+            // written.
             return Ok(earlier[0].into());
         }
+
         // An unknown member must not change what this release reads.
         if self.read(&result).is_ok_and(|it| it == plain) {
             return Ok(result.to_string());
@@ -72,13 +85,17 @@ impl Type {
         Err(refuse(parts.iter().find_map(|it| it.first_unknown()).unwrap_or_default()))
     }
 
-    /// A version with and without its unknown members.
+    /// Parses a stored version, and returns it with and without its unknown members.
     fn split(self, content: &str) -> Result<[Value; 2]> {
         let whole: Value = serde_json::from_str(content)?;
-        let (read, mut absent) = (self.read(&whole)?, Vec::new());
+        let read = self.read(&whole)?;
+        let mut absent = Vec::new();
         find_absent(&whole, &read, "", &mut absent);
-        // An alias, a retired member and a default that is not written are absent too, but the
-        // type reads them: it notices a value that fits no type.
+
+        // A member can be absent after the round trip although the type knows it: an alias, a
+        // retired member, or a default that is not serialized. To tell these from unknown members,
+        // the probe gives them a value that fits no type. Only an unknown member is then still
+        // ignored.
         let are_ignored = |members: &[(String, &str)]| {
             let mut probe = whole.clone();
             for (parent, name) in members {
@@ -91,6 +108,7 @@ impl Type {
         if !absent.is_empty() && !are_ignored(&absent) {
             absent.retain(|it| are_ignored(std::slice::from_ref(it)));
         }
+
         let mut known = whole.clone();
         for (parent, name) in absent {
             known.pointer_mut(&parent).and_then(Value::as_object_mut).map(|it| it.remove(name));
@@ -99,7 +117,8 @@ impl Type {
     }
 }
 
-/// Finds the members that `read` lacks, each as the JSON pointer of its object and its name.
+/// Collects the members of `whole` that `read` lacks, each as the JSON pointer of its parent object
+/// and its name. `at` is the pointer of `whole` itself.
 fn find_absent<'a>(whole: &'a Value, read: &Value, at: &str, found: &mut Vec<(String, &'a str)>) {
     match (whole, read) {
         (Value::Object(whole), Value::Object(read)) => {
@@ -113,7 +132,8 @@ fn find_absent<'a>(whole: &'a Value, read: &Value, at: &str, found: &mut Vec<(St
             }
         }
         (Value::Array(whole), Value::Array(read)) => {
-            // A set is shorter if elements differ only in unknown members.
+            // `read` is cycled because it can be shorter: a set merges elements that differ only in
+            // unknown members.
             for (index, (whole, read)) in whole.iter().zip(read.iter().cycle()).enumerate() {
                 find_absent(whole, read, &format!("{at}/{index}"), found);
             }
@@ -161,7 +181,8 @@ impl<'a> Part<'a> {
         own.or_else(|| self.children().find_map(Self::first_unknown))
     }
 
-    /// Collects the parts that can be recognized in another place of the record.
+    /// Collects the nested values that contain unknown members, and that could be recognized if
+    /// they moved elsewhere in the record: array elements, and objects with an identity.
     fn collect_movable(self, found: &mut Vec<Self>) {
         for child in self.children().filter(|it| it.whole != it.known) {
             if self.known.is_array() || identity(child.known).is_some() {
@@ -171,7 +192,8 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// Whether `value`, which is in another place, is this part.
+    /// Whether `value`, from another place in the new record, is this part after a move. It must be
+    /// equal to the part, or have the same identity and the same member names.
     fn has_become(self, value: &Value) -> bool {
         let has_same_names = || match (self.known, value) {
             (Value::Object(old), Value::Object(new)) => old.keys().eq(new.keys()),
@@ -184,8 +206,9 @@ impl<'a> Part<'a> {
     }
 }
 
-/// Adds the unknown members of `old` to `new`, its successor. The error names a member that has no
-/// certain place.
+/// Copies the unknown members of `old` into `new`, the value that replaces it, recursively. Nested
+/// values that have moved are looked up in `movable`. The error is the name of an unknown member
+/// that has no certain place in `new`.
 fn carry<'a>(
     old: Option<Part<'a>>,
     new: &mut Value,
@@ -203,6 +226,7 @@ fn carry<'a>(
                     movable,
                 )?;
             }
+
             for (name, value) in old.into_iter().flat_map(Part::unknown) {
                 members.entry(name).or_insert_with(|| value.clone());
             }
@@ -217,6 +241,7 @@ fn carry<'a>(
                 at.map(|at| left.remove(at))
             };
             let same = Vec::from_iter(elements.iter().map(&mut take));
+
             // Without an identity, a changed element looks like a removed and an added one.
             let has_added = same.iter().any(Option::is_none);
             let is_doubtful = |it: &&Part<'_>| {
@@ -226,6 +251,7 @@ fn carry<'a>(
             {
                 return Err(member);
             }
+
             for (element, same) in elements.iter_mut().zip(same) {
                 carry(same.or_else(|| moved(element)), element, movable)?;
             }

@@ -1,4 +1,5 @@
-//! An earlier release's rewrite must give what the later release would have written.
+//! Tests that an earlier release, when it rewrites a record, stores the same JSON as the later
+//! release would have stored.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,8 @@ use serde::Deserialize;
 
 use super::*;
 
-/// The members of the later release, or none. Each has a value of its own.
+/// The members that a release adds to each struct: none for `Earlier`, and one for `Later`. The
+/// test gives each added member a distinct value, so that a misplaced one shows.
 trait Added: Clone + Default + Serialize + DeserializeOwned {}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -49,7 +51,8 @@ struct Sample<A> {
     added: A,
 }
 
-/// `serial` is different in each call.
+/// Makes one edit, selected by `choice`. `serial` must differ in each call, so that all new values
+/// are distinct.
 fn edit<A: Added>(sample: &mut Sample<A>, choice: u64, serial: u64, added: A) {
     let identified = Item { id: Some(serial.to_string()), value: serial, added: added.clone() };
     let anonymous = Item { id: None, value: serial, added };

@@ -1,4 +1,4 @@
-//! Records' MACs, on every path by which a record is read.
+//! Tests that a record's MAC is checked on every path by which the record is read.
 
 use casemate_crypto::Secret;
 use casemate_database::{Database, Error, RecordKeys, Result, Sorted, Trust, Views};
@@ -12,7 +12,8 @@ fn use_keys(database: &Database, current: u8, accepted: &[u8], required: bool) {
     database.use_record_keys(RecordKeys { current: key(&current), accepted, required });
 }
 
-/// For each way to read the record `a`, whether it was refused by name.
+/// Reads the record `a` in each possible way, and returns for each whether the read was refused
+/// with an error that names the record.
 async fn refusals(database: &Database) -> [bool; 10] {
     fn named<T>(read: Result<T>) -> bool {
         match read.map(drop) {
@@ -20,6 +21,7 @@ async fn refusals(database: &Database) -> [bool; 10] {
             other => other.map(|()| false).unwrap(),
         }
     }
+
     let (ids, mut transaction) = (["a".into()], database.rehearse().await.unwrap());
     [
         named(database.get::<Item>("a").await),
@@ -43,6 +45,7 @@ async fn every_read_refuses_an_edited_or_moved_record() {
         let (database, mut sql) = (open(&url).await, connect(&url).await);
         use_keys(&database, 1, &[], true);
         database.put(&item("b", 2)).await.unwrap();
+
         for body in [
             "replace(body, ':1', ':2')",
             r#"'{"id":"a","value":1}'"#,
@@ -52,10 +55,12 @@ async fn every_read_refuses_an_edited_or_moved_record() {
             database.put(&item("a", 1)).await.unwrap();
             assert_eq!(refusals(&database).await, [false; 10]);
             assert_eq!(database.refused_records().await.unwrap(), []);
+
             run_sql(&mut sql, &format!("UPDATE items SET body = {body} WHERE id = 'a'")).await;
             assert_eq!(refusals(&database).await, [true; 10], "{body}");
             assert_eq!(database.refused_records().await.unwrap().len(), 1);
         }
+
         run_sql(&mut sql, "UPDATE items SET scope = 'other' WHERE id = 'b'").await;
         assert!(matches!(database.list::<Item>("other").await, Err(Error::Refused(_))));
         assert!(matches!(database.get_many::<Item>(&["b".into()]).await, Err(Error::Refused(_))));

@@ -1,4 +1,5 @@
-//! An export has every record, whatever an administrator or a later release has done to the schema.
+//! Tests that an export has every record, whatever an administrator or a later release has done to
+//! the schema.
 
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ async fn increment(database: &Database, position: &Position) -> Vec<String> {
     }
 }
 
-/// Writes a record as a program that knows its table would.
+/// The SQL with which a program that knows `table` would write a record and its journal entry.
 fn insert(table: &str) -> String {
     format!(
         r#"INSERT INTO {table} VALUES ('a', '', '{{}}');
@@ -54,11 +55,14 @@ async fn no_change_of_the_catalog_hides_a_table_or_stops_the_journal() {
         let running = open(&url).await;
         running.put(&item("before", 1)).await.unwrap();
         let start = position(&running).await;
+
         run_sql(&mut connect(&url).await, change).await;
         running.put_for(&AccountId::new("a"), &item("after", 1)).await.unwrap();
         assert_eq!(increment(&running, &start).await, ["items after"], "{change}");
+
         let hidden = running.tables_hidden_from_earlier_releases().await.unwrap();
         assert_eq!(hidden.contains(&"items".into()), is_hidden, "{change}");
+
         let opened = [running, Database::open(&url).await.unwrap(), open(&url).await];
         for database in opened {
             let found = records(contents(&database).await);
@@ -74,17 +78,20 @@ async fn a_published_journal_of_an_earlier_release_is_reported_until_it_is_repai
     let servers = Servers::get();
     let url = servers.postgres_alone().await;
     let (database, mut sql) = (open(&url).await, connect(&url).await);
+
     let publish =
         "ALTER TABLE unsealed REPLICA IDENTITY DEFAULT; CREATE PUBLICATION p FOR ALL TABLES";
     run_sql(&mut sql, publish).await;
     run_sql(&mut sql, "BEGIN; LOCK TABLE unsealed IN ACCESS SHARE MODE").await;
     database.put_for(&AccountId::new("a"), &item("a", 1)).await.unwrap();
+
     let wait_until = async |has_failure: bool| {
         while database.state().failure.is_some_and(|it| it.contains("replica")) != has_failure {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), wait_until(true)).await.unwrap();
+
     run_sql(&mut sql, "COMMIT").await;
     tokio::time::timeout(Duration::from_secs(60), wait_until(false)).await.unwrap();
     database.put(&item("b", 1)).await.unwrap();
@@ -123,6 +130,7 @@ async fn a_full_export_fails_while_the_primary_key_misses_a_row() {
     let url = servers.sqlite();
     let (database, mut sql) = (open(&url).await, connect(&url).await);
     run_sql(&mut sql, "INSERT INTO items VALUES (NULL, 'all', '{}')").await;
+
     let mut export = database.export().await.unwrap();
     let error = loop {
         match export.next().await {
@@ -130,8 +138,10 @@ async fn a_full_export_fails_while_the_primary_key_misses_a_row() {
             Err(error) => break error,
         }
     };
+
     assert!(matches!(error, Error::Miscounted { read: 0, counted: 1, .. }), "{error}");
     assert_eq!(database.state().incomplete_export, Some(error.to_string()));
+
     run_sql(&mut sql, "DELETE FROM items").await;
     contents(&database).await;
     assert_eq!(database.state().incomplete_export, None);
@@ -147,10 +157,12 @@ async fn a_copy_differs_only_in_what_the_journal_does_not_explain() {
         transaction.put_many(&Vec::from_iter((100..550).map(|id| item(id, 1)))).await.unwrap();
         transaction.commit().await.unwrap();
         database.put_blob("blob", b"content").await.unwrap();
+
         let (export, copy_url) = (database.export().await.unwrap(), servers.sqlite());
         let (start, mut copy) =
             (export.position().clone(), Import::open(&copy_url, "copy").await.unwrap());
         copy.apply(&entries(export).await, "").await.unwrap();
+
         database.delete::<Item>("101").await.unwrap();
         database.put_for(&AccountId::new("a"), &item(600, 1)).await.unwrap();
         assert_eq!(database.compare(copy.database(), &start).await.unwrap(), Some(Vec::new()));

@@ -1,4 +1,5 @@
-//! Work on more rows than one statement may take, with sizes on both sides of each page's end.
+//! Tests of work on more rows than one statement may handle. The sizes lie on both sides of the
+//! page boundaries.
 
 use casemate_aws_wire::{AccountId, UnixSeconds};
 use casemate_database::{Migration, Owned, Record, Schema};
@@ -9,7 +10,7 @@ use crate::{Item, item, open};
 const RELATED: Schema =
     Schema { component: "related", migrations: &[Migration::Tables(&["parts", "copies"])] };
 
-/// An item under its id in another table.
+/// A copy of an item, with the same id in another table.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Copy(Item);
 
@@ -25,7 +26,7 @@ impl Record for Copy {
     }
 }
 
-/// Inserts `count` rows. `columns` can use `n`, which has the numbers from 1,000,000 on.
+/// Inserts `count` rows. The expressions in `columns` can use `n`, which counts up from 1,000,000.
 async fn insert(sql: &mut Sql, table: &str, count: usize, columns: &str) {
     let last = 999_999 + count;
     let script = format!(
@@ -71,7 +72,8 @@ async fn the_bytes_of_an_account_are_those_of_all_its_pages_and_of_no_other_acco
         let (database, mut sql) = (open(&url).await, connect(&url).await);
         database.migrate(&RELATED).await.unwrap();
 
-        // Each table's bodies have a length of their own.
+        // The bodies of each table have a different length, so the sum shows which rows were
+        // counted.
         insert(&mut sql, "items", 2_021, "'key' || n, '11/' || (n % 3), 'a'").await;
         insert(&mut sql, "items", 20, "'global' || n, '11', 'a'").await;
         insert(&mut sql, "parts", 2_100, "'many' || n, 'key1002020', 'bbb'").await;
@@ -102,7 +104,7 @@ mod slow {
             insert_items(&mut sql, 100_001).await;
             assert_eq!(database.count::<Item>("all").await.unwrap(), 100_001);
 
-            // These are the first records of slices, and those in their middles.
+            // These ids are at the beginnings and in the middles of the search's slices.
             let ids = Vec::from_iter((100..=110).map(|number| format!("{number}0000")));
             let words = [":0}".to_owned()];
             assert_eq!(database.search::<Item>("all", "", &words, 100).await.unwrap(), ids);

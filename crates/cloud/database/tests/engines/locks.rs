@@ -1,4 +1,4 @@
-//! Who waits for whom, including a front end of release 0.3.0.
+//! Tests which writers wait for each other, including a front end of release 0.3.0.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::servers::{Servers, connect, has_rows, run_sql};
 use crate::transfer::entries;
 use crate::{Item, item, open};
 
-/// Release 0.3.0 brackets every write with these statements.
+/// Release 0.3.0 begins every write with `OLD_BEGIN`. `OLD_COMMIT` writes a record and commits as
+/// that release does.
 const OLD_BEGIN: &str = "BEGIN; UPDATE revision SET latest = latest + 1";
 const OLD_COMMIT: &str = r#"INSERT INTO items VALUES ('old', 'all', '{"id":"old","value":1}');
     INSERT INTO changes SELECT latest, '[{"table":"items","id":"old","scope":"all"}]' FROM revision;
@@ -30,21 +31,25 @@ async fn accounts_exclude_themselves_but_not_each_other() {
     let (first, second) = (open(&url).await, open(&url).await);
     let mut held = first.begin_for(&AccountId::new("a")).await.unwrap();
     held.put(&item("a", 1)).await.unwrap();
+
     for database in [&first, &second] {
         database.put_for(&AccountId::new("b"), &item("b", 1)).await.unwrap();
         database.journal_head().await.unwrap();
     }
+
     assert!(
         is_blocked(first.begin_for(&AccountId::new("a"))).await
             && is_blocked(second.begin_for(&AccountId::new("a"))).await
     );
     assert!(is_blocked(first.begin()).await && is_blocked(second.begin()).await);
     held.commit().await.unwrap();
+
     let held = first.begin().await.unwrap();
     assert!(
         is_blocked(first.begin_for(&AccountId::new("b"))).await
             && is_blocked(second.begin_for(&AccountId::new("b"))).await
     );
+
     drop(held);
     second.put_for(&AccountId::new("b"), &item("b", 2)).await.unwrap();
 }
@@ -69,6 +74,7 @@ async fn other_work_waits_only_for_the_calls_that_have_a_lane() {
             });
             queue.recv().await.unwrap();
         }
+
         drop(held);
         let mut own = database.begin().await.unwrap();
         assert_eq!(own.count::<Item>("all").await.unwrap(), lanes);
@@ -85,9 +91,11 @@ async fn a_bookmark_finds_the_later_writes_of_any_front_end() {
         other.put(&item("earlier", 1)).await.unwrap();
         let database = open(&url).await;
         let bookmark = database.bookmark();
+
         other.put(&item("deleted", 1)).await.unwrap();
         other.put(&item("numbered", 1)).await.unwrap();
         other.put_for(&AccountId::new("a"), &item("unnumbered", 1)).await.unwrap();
+
         let mut transaction = database.begin().await.unwrap();
         transaction.delete_many::<Item>(&["absent".into(), "deleted".into()]).await.unwrap();
         let mut written = transaction.written_since::<Item>(&bookmark).await.unwrap().unwrap();
@@ -103,6 +111,7 @@ async fn no_update_is_lost_under_either_lock() {
     for url in servers.both().await {
         let (first, second) = (open(&url).await, open(&url).await);
         first.put(&item("a", 0)).await.unwrap();
+
         let count = async |database: &Database| {
             for _ in 0..10 {
                 database
@@ -112,6 +121,7 @@ async fn no_update_is_lost_under_either_lock() {
                 database.update("a", |it: &mut Item| it.value += 1).await.unwrap();
             }
         };
+
         tokio::join!(count(&first), count(&second), count(&second));
         assert_eq!(first.get("a").await.unwrap(), Some(item("a", 60)));
     }
@@ -125,14 +135,17 @@ async fn a_write_that_commits_after_a_later_one_still_invalidates_caches() {
     let (first, second) = (open(&url).await, open(&url).await);
     let cache = Cache::new(&second, 8, &[("items", Evict::Id)]);
     let mut written = second.watch(&["items"]);
+
     let mut slow = first.begin_for(&AccountId::new("a")).await.unwrap();
     slow.put(&item("a", 1)).await.unwrap();
     first.put_for(&AccountId::new("b"), &item("b", 1)).await.unwrap();
     first.journal_head().await.unwrap();
     written.changed().await.unwrap();
+
     for id in ["a", "untouched"] {
         cache.get_or_load(id, || async { Ok::<_, Error>(Some(0)) }).await.unwrap();
     }
+
     slow.commit().await.unwrap();
     while cache.get("a").is_some() {
         timeout(Duration::from_secs(60), written.changed()).await.unwrap().unwrap();
@@ -147,11 +160,13 @@ async fn the_first_release_excludes_accounts_and_shares_the_journal() {
     for url in [servers.sqlite(), servers.postgres_alone().await] {
         let (database, mut old) = (open(&url).await, connect(&url).await);
         let start = database.export().await.unwrap().position().clone();
+
         run_sql(&mut old, OLD_BEGIN).await;
         assert!(is_blocked(database.begin_for(&AccountId::new("a"))).await);
         run_sql(&mut old, OLD_COMMIT).await;
         let byte = if url.starts_with("sqlite") { "x'07'" } else { r"'\x07'" };
         run_sql(&mut old, &format!("INSERT INTO blobs VALUES ('blob', 0, {byte})")).await;
+
         let Since::Changed(export) = database.export_since(&start).await.unwrap() else { panic!() };
         let shipped = entries(export).await;
         assert!(shipped.iter().any(|it| matches!(it, Entry::Record { id, .. } if id == "old")));

@@ -1,4 +1,4 @@
-//! The journal, exports, imports and locks, on SQLite and on a real PostgreSQL server.
+//! Tests of the journal, exports, imports and locks, on SQLite and on a real PostgreSQL server.
 //! `tests/cloud/test_postgres.py` covers failover, TLS and PgBouncer.
 #![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
@@ -78,16 +78,19 @@ async fn batches_of_any_size_are_written_and_read() {
         let database = open(&url).await;
         let scopes = ["none".into(), "all".into(), "nul\0".into()];
         assert!(database.occupied_scopes::<Item>(&scopes).await.unwrap().is_empty());
+
         for count in [1, 3, 130, 200, 450] {
             let items: Vec<_> = (0..count).map(|id| item(format!("{id:03}"), count)).collect();
             let mut transaction = database.begin().await.unwrap();
             transaction.put_many(&items).await.unwrap();
             transaction.commit().await.unwrap();
+
             let ids: Vec<_> = items.iter().map(Item::id).chain(["absent".into()]).collect();
             let mut found = database.get_many::<Item>(&ids).await.unwrap();
             found.sort_by_key(Item::id);
             assert_eq!(found, items);
         }
+
         assert_eq!(database.occupied_scopes::<Item>(&scopes).await.unwrap(), ["all".into()].into());
     }
 }

@@ -1,4 +1,4 @@
-//! Empty databases of both engines.
+//! Provides each test with empty databases of both engines.
 
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::os::unix::process::CommandExt as _;
@@ -37,6 +37,7 @@ impl Servers {
         if path.metadata().unwrap().uid() == 0 {
             chown(path, Some(NOBODY), None).unwrap();
         }
+
         servers
             .run("initdb", &["--no-sync", "--auth=trust", "-Ucasemate", "-EUTF8", "--no-locale"]);
         servers
@@ -68,7 +69,8 @@ impl Servers {
         url
     }
 
-    /// Advisory locks span all schemas, so a test that holds one needs a database of its own.
+    /// Creates a whole database, where [`Self::postgres`] creates only a schema. Advisory locks
+    /// span all schemas, so a test that holds one would otherwise block the other tests.
     pub(crate) async fn postgres_alone(&self) -> String {
         let name = format!("test{}", self.databases.fetch_add(1, Ordering::Relaxed));
         run_sql(&mut connect(&self.postgres().await).await, &format!("CREATE DATABASE {name}"))
@@ -87,13 +89,13 @@ impl Drop for Servers {
     }
 }
 
-/// An administrator's connection.
+/// A raw SQL connection that bypasses this crate, as an administrator's would.
 pub(crate) enum Sql {
     Sqlite(SqliteConnection),
     Postgres(Client),
 }
 
-/// Takes a URL that [`Servers`] has made.
+/// Connects to a URL that [`Servers`] has returned.
 pub(crate) async fn connect(url: &str) -> Sql {
     let Some(rest) = url.strip_prefix("postgres:///") else {
         return Sql::Sqlite(SqliteConnection::connect(url).await.unwrap());

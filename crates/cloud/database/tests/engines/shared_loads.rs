@@ -1,4 +1,5 @@
-//! Callers who wait for the same cached value share its load, but never an outdated one.
+//! Tests that callers who wait for the same cached value share one load, but never a load that a
+//! write has made outdated.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -26,7 +27,7 @@ async fn write(database: &Database, value: i64) {
     database.put_for(&AccountId::new("a"), &item("id", value)).await.unwrap();
 }
 
-/// Runs a call until it first waits.
+/// Polls a call once, so that it runs until its first wait, and returns a future for the rest.
 fn arrive<F: Future>(call: F) -> impl Future<Output = F::Output> {
     let mut call: Pin<Box<MaybeDone<F>>> = Box::pin(maybe_done(call));
     call.as_mut().now_or_never();

@@ -1,4 +1,5 @@
-//! What a transaction reads of its own writes, how many round trips it takes, and how callers share one.
+//! Tests that a transaction reads its own writes, how many round trips it takes, and how several
+//! callers share one commit.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +95,8 @@ async fn step(tx: &mut Transaction, model: &mut Model, random: &mut Random, is_a
     }
 }
 
-/// Commits or abandons some random steps. The transaction's lock also protects `committed`.
+/// Runs some random steps in a transaction, and then commits or abandons it. `committed` is the
+/// model of the database, and is read and updated only under the transaction's lock.
 async fn caller(database: &Database, committed: &std::sync::Mutex<Model>, seed: u64) {
     let mut random = Random(seed);
     let (is_alone, reads) = (random.below(5) == 0, random.reads());

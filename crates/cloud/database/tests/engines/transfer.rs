@@ -1,4 +1,4 @@
-//! Exports, increments and imports.
+//! Tests of full exports, incremental exports and imports.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -34,6 +34,7 @@ async fn a_database_moves_to_postgres_and_back_through_interruptions() {
     let blob: Vec<u8> = (0..251).cycle().take(1_100_000).collect();
     source.put_blob("backup", &blob).await.unwrap();
     let expected = contents(&source).await;
+
     for url in [servers.postgres().await, servers.sqlite()] {
         let export = source.export().await.unwrap();
         let position = export.position().clone();
@@ -42,20 +43,24 @@ async fn a_database_moves_to_postgres_and_back_through_interruptions() {
             assert_eq!(import.checkpoint().map_or(0, |it| it.parse().unwrap()), index);
             import.apply(batch, &(index + 1).to_string()).await.unwrap();
         }
+
         assert!(matches!(Database::open(&url).await, Err(Error::ImportUnfinished(_))));
         assert!(matches!(Import::open(&url, "two").await, Err(Error::OtherImport(_))));
         Import::open(&url, "one").await.unwrap().finish(&position).await.unwrap();
         assert!(matches!(Import::open(&url, "one").await, Err(Error::NotEmpty)));
+
         source = open(&url).await;
         assert_eq!(contents(&source).await, expected);
         assert!(source.journal_head().await.unwrap() > position.number);
         assert!(matches!(source.export_since(&position).await.unwrap(), Since::Rewound));
     }
+
     assert!(source.get_blob("backup").await.unwrap() == Some(blob));
     assert_eq!(source.search::<Item>("all", "", &["449".into()], 5).await.unwrap(), ["449"]);
 }
 
-/// Each account moves amounts between its items, deleting those that reach zero.
+/// Moves amounts between the items of one account, so that their sum stays zero, and deletes an
+/// item that reaches zero. Each round also rewrites a blob.
 async fn move_amounts(database: &Database, account: u64) {
     let mut seed = account + 1;
     for _ in 0..25 {
@@ -70,6 +75,7 @@ async fn move_amounts(database: &Database, account: u64) {
             }
         }
         transaction.commit().await.unwrap();
+
         let blob = vec![1; usize::try_from((seed >> 40) % 3).unwrap()];
         database.put_blob(&format!("blob-{account}"), &blob).await.unwrap();
     }
@@ -85,6 +91,7 @@ async fn every_increment_is_consistent_and_together_they_miss_nothing() {
         let export = first.export().await.unwrap();
         let mut position = export.position().clone();
         copy.apply(&entries(export).await, "").await.unwrap();
+
         let written = Cell::new(false);
         let write = async {
             tokio::join!(
@@ -94,6 +101,7 @@ async fn every_increment_is_consistent_and_together_they_miss_nothing() {
             );
             written.set(true);
         };
+
         let ship = async {
             loop {
                 let last = written.get();
@@ -110,6 +118,7 @@ async fn every_increment_is_consistent_and_together_they_miss_nothing() {
                 }
             }
         };
+
         tokio::join!(write, ship);
         let copy = copy.finish(&position).await.unwrap();
         copy.migrate(&SCHEMA).await.unwrap();
@@ -135,7 +144,8 @@ async fn the_journal_reports_shipping_rewinds_and_overflow() {
         assert!(!database.shipping().await.unwrap().lag.is_zero());
         let late = database.export().await.unwrap().position().clone();
 
-        // As after a failover to a replica that lacks the write, which is then repeated.
+        // Rewind the journal, as a failover to a replica that lacks the write would. A later write
+        // then reuses the revision's number.
         let rewind = "DELETE FROM changes WHERE revision = (SELECT latest FROM revision); \
                       UPDATE revision SET latest = latest - 1; DELETE FROM items";
         run_sql(&mut sql, &format!("BEGIN; {rewind}; COMMIT")).await;

@@ -1,4 +1,5 @@
-//! The members that a later release wrote, on every path by which a record is rewritten.
+//! Tests that the members which a later release has written survive every path by which a record is
+//! rewritten.
 
 use casemate_aws_wire::UnixMillis;
 use casemate_crypto::Secret;
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 use crate::servers::{Servers, connect, run_sql};
 use crate::{Item, item, open};
 
-/// An [`Item`] as any release stores it.
+/// An [`Item`] as raw JSON, including the members that `Item` does not know.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Whole(Value);
 
@@ -50,19 +51,23 @@ async fn every_write_keeps_them() {
         for id in ["a", "b", "c", "d", "e", "f", "g", "h"] {
             database.put(&Whole(later(id, 0, 7))).await.unwrap();
         }
+
         database.put(&item("a", 1)).await.unwrap();
         database.update("b", |it: &mut Item| it.value = 1).await.unwrap();
+
         let (mut transaction, mut writes) = (database.begin().await.unwrap(), Writes::default());
         transaction.get::<Item>("c").await.unwrap();
         transaction.put_many(&[item("c", 2), item("d", 1), item("new", 1)]).await.unwrap();
         transaction.put(&item("c", 1)).await.unwrap();
         transaction.rename("e", &item("e2", 1)).await.unwrap();
+
         writes.delete::<Item>("f");
         writes.put(&item("f", 1)).unwrap();
         writes.put(&item("g", 1)).unwrap();
         writes.delete::<Item>("h");
         transaction.apply(writes).await.unwrap();
         transaction.commit().await.unwrap();
+
         database.put(&item("h", 1)).await.unwrap();
         use_key(&database, 2);
         assert_eq!(database.authenticate_records(Trust::Authentic).await.unwrap().rewritten, 9);
@@ -85,6 +90,7 @@ async fn a_forged_member_is_reported_and_an_unreadable_record_is_not_replaced() 
         for id in ["a", "b"] {
             database.put(&Whole(later(id, 0, 7))).await.unwrap();
         }
+
         run_sql(&mut sql, "UPDATE items SET body = replace(body, ':7', ':8')").await;
         database.put(&item("a", 1)).await.unwrap();
         let mut transaction = database.begin().await.unwrap();
@@ -98,7 +104,7 @@ async fn a_forged_member_is_reported_and_an_unreadable_record_is_not_replaced() 
     }
 }
 
-/// Like KMS's planner, it writes each result again.
+/// A merge planner that, like that of KMS, puts each merged record again after accepting it.
 fn plan(draft: &mut Draft<'_>) -> casemate_database::Result<()> {
     for merged in draft.merge::<Item>(&Shape::PLAIN)? {
         draft.accept(&merged)?;
@@ -120,6 +126,7 @@ async fn write(database: &Database, merge: &Merge) {
 async fn a_merge_treats_them_like_known_members() {
     let directory = tempfile::tempdir().unwrap();
     let database = open(&format!("sqlite:{}/db?mode=rwc", directory.path().display())).await;
+
     let entry = |record: &Value| Entry::Record {
         table: Item::TABLE.into(),
         id: record["id"].as_str().unwrap().into(),
@@ -131,10 +138,12 @@ async fn a_merge_treats_them_like_known_members() {
     for current in [later("a", 0, 2), later("b", 2, 0), later("c", 0, 2)] {
         database.put(&Whole(current)).await.unwrap();
     }
+
     let mut comparison = Comparison::new(Fork::default());
     base.iter().for_each(|it| comparison.index(entry(it)));
     lost.iter().for_each(|it| comparison.add_lost(entry(it)));
     base.iter().for_each(|it| comparison.add_base(entry(it)));
+
     let end = json!({ "incarnation": "", "number": 1, "time": 1, "bound": 1, "digest": "" });
     let end = serde_json::from_value(end).unwrap();
     write(
@@ -142,6 +151,7 @@ async fn a_merge_treats_them_like_known_members() {
         &Merge::new(&database, comparison, Base::Exact, (UnixMillis::EPOCH, &end)).await.unwrap(),
     )
     .await;
+
     let mut expected = [later("a", 1, 2), later("b", 2, 1), later("c", 0, 2), later("d", 1, 1)];
     assert_eq!(stored(&database).await, expected);
 
@@ -153,7 +163,8 @@ async fn a_merge_treats_them_like_known_members() {
     assert_eq!(stored(&database).await, expected);
 }
 
-/// A write reads the record that it replaces, for its unknown members.
+/// A planner's write must first read the record that it replaces, to keep the unknown members.
+/// Writing a new id in each run therefore asks for another read each time.
 #[tokio::test]
 async fn a_planner_that_writes_another_record_in_each_run_fails_instead_of_hanging() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Views follow single writes, and equal the stored scope.
+//! Tests that a view is updated record by record, and stays equal to the stored scope.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,12 +47,15 @@ async fn a_write_updates_a_view_without_reloading_it() {
         let second = open(&url).await;
         let views = Views::<Values>::new(&second, 8);
         assert_eq!(views.get("all").await.unwrap().by_id.len(), 450);
+
         second.put_for(&AccountId::new("a"), &item("own", 1)).await.unwrap();
         assert_eq!(views.get("all").await.unwrap().by_id["own"], 1);
+
         first.put_for(&AccountId::new("a"), &item("other", 1)).await.unwrap();
         first.delete::<Item>("7").await.unwrap();
         let view = views.latest("all").await.unwrap();
         assert!(view.by_id.contains_key("other") && !view.by_id.contains_key("7"));
+
         first.put_for(&AccountId::new("a"), &item("late", 1)).await.unwrap();
         let appears = async {
             while !views.get("all").await.unwrap().by_id.contains_key("late") {
@@ -72,6 +75,7 @@ async fn a_view_shows_whole_transactions_even_if_its_updates_are_cancelled() {
         let (first, second) = (open(&url).await, open(&url).await);
         fill(&first).await;
         let views = Views::<Values>::new(&second, 8);
+
         for round in 1..=20 {
             let write = async {
                 let mut transaction = first.begin_for(&AccountId::new("a")).await.unwrap();
@@ -84,6 +88,7 @@ async fn a_view_shows_whole_transactions_even_if_its_updates_are_cancelled() {
                 assert_eq!(view.unwrap().by_id.values().sum::<i64>(), 0);
             }
         }
+
         let view = views.latest("all").await.unwrap();
         assert_eq!((view.by_id.len(), view.by_id["0"], view.by_id["99"]), (450, 20, -20));
     }

@@ -1,7 +1,8 @@
-//! One connection to PostgreSQL, which sends a statement without waiting for the previous answer.
+//! One connection to PostgreSQL. It pipelines statements, that is, sends each without waiting for
+//! the previous answer.
 //!
-//! No statement stays prepared. Each therefore takes one round trip from its first use, also through
-//! a pooler, and is planned for the present size of its table.
+//! No statement stays prepared on the server. A statement therefore takes one round trip even at
+//! its first use and through a pooler, and is always planned for the present size of its table.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -19,11 +20,11 @@ use crate::engine::statement::{Kind, Value};
 use crate::engine::{Row, Statement};
 use crate::{EngineError, Error, Result, lock};
 
-/// Dropping it closes the socket, also in the middle of a statement.
+/// A connection. Dropping it closes the socket, even in the middle of a statement.
 pub(in crate::engine) struct Client {
     client: tokio_postgres::Client,
     task: Task,
-    /// Why the connection has ended. A statement learns only that it has.
+    /// Why the connection has ended. The driver tells a statement only that it is closed.
     failure: Arc<Mutex<Option<tokio_postgres::Error>>>,
 }
 
@@ -61,29 +62,32 @@ impl Client {
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);
         let task = tokio::spawn(async move {
-            // The statements in progress fail when `connection` is dropped, which is after this.
+            // The cause is stored before `connection` is dropped. Dropping it fails the statements
+            // in progress, which then look for the cause.
             let ended = (&mut connection).await;
             *lock(&noted) = ended.err();
         });
         Ok(Self { client, task: Task(task), failure })
     }
 
-    /// Without its client, the driver reads the outstanding answers and then ends the session.
+    /// Closes the connection gracefully. Once its client is dropped, the driver reads the
+    /// outstanding answers and then ends the session.
     pub(in crate::engine) async fn close_when_answered(self) {
         let Self { client, mut task, .. } = self;
         drop(client);
         drop((&mut task.0).await);
     }
 
-    /// After a statement that the server has ended at one of its time limits, no answer is outstanding,
-    /// and the connection can be used again.
+    /// Sends the statements, and appends the rows of each to `answers`. If the server ends a
+    /// statement at one of its time limits, the remaining answers are still read, so that the
+    /// connection can be used again.
     pub(in crate::engine) async fn fetch(
         &self,
         statements: &[Statement<'_>],
         answers: &mut Vec<Vec<Row>>,
     ) -> Result<()> {
-        // The first poll sends a statement. Nothing may follow one that could not be sent, because
-        // the server would commit without it.
+        // Polling a statement's future for the first time sends the statement. If one cannot be
+        // sent, no later one may follow, because the server would otherwise commit without it.
         let mut sent = Vec::with_capacity(statements.len());
         for statement in statements {
             let mut answer = Box::pin(self.fetch_one(statement));

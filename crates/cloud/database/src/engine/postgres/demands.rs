@@ -1,5 +1,5 @@
-//! What a URL demands of a server before the server gets a password: `channel_binding`,
-//! `require_auth`, `requirepeer` and `sslcertmode`.
+//! Enforces what a URL requires of a server before the server is sent a password: the parameters
+//! `channel_binding`, `require_auth`, `requirepeer` and `sslcertmode`.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -64,9 +64,12 @@ impl Stream for TlsStream<TcpStream> {
 
 #[derive(Clone)]
 pub(super) struct Demands {
-    /// `prefer` binds nothing: it protects against nobody, and fails behind a proxy that ends TLS.
+    /// Set for `channel_binding=require` only. `prefer` is treated as `disable`, because an
+    /// attacker can simply decline the binding, and because binding fails behind a proxy that
+    /// terminates TLS.
     binds_channel: bool,
-    /// The codes that `require_auth` permits, if it is given.
+    /// The codes of the methods that `require_auth` permits, or `None` if that parameter is not
+    /// given.
     methods: Option<Vec<u32>>,
     peer: Option<String>,
     sends_certificate: bool,
@@ -88,7 +91,8 @@ fn permitted_methods(list: &str) -> Option<Vec<u32>> {
     Some(permitted.filter_map(|(_, code)| *code).collect())
 }
 
-/// `tls-server-end-point` of RFC 5929: the certificate's digest, with the hash of its signature.
+/// Computes the channel binding `tls-server-end-point` of RFC 5929: the digest of the certificate,
+/// under the hash function of the certificate's signature.
 fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let signature = &parsed.signature_algorithm;
@@ -98,7 +102,8 @@ fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
         oid = pss.hash_algorithm_oid().to_id_string();
     }
 
-    // Each row has PKCS#1, ECDSA and the hash of PSS. SHA-256 also stands in for SHA-1.
+    // Each row lists the OIDs of a PKCS#1 signature, an ECDSA signature and a PSS hash. SHA-256 is
+    // also used in place of SHA-1.
     let algorithm = match oid.as_str() {
         "1.2.840.113549.1.1.5" | "1.2.840.10045.4.1" | "1.3.14.3.2.26" => Hash::Sha256,
         "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" | "2.16.840.1.101.3.4.2.4" => Hash::Sha224,
@@ -137,8 +142,9 @@ impl Demands {
     ) -> Result<(Client, Connection<Guarded, Guarded>)> {
         let stream = self.guard(stream).map_err(EngineError::io)?;
 
-        // The driver binds only a channel that it takes for encrypted. Direct negotiation makes it
-        // send nothing of its own before it calls `Established`.
+        // The driver uses channel binding only if it believes that it has set up TLS itself. With
+        // direct negotiation, it calls `Established` without first sending an `SSLRequest` on the
+        // stream, which is already encrypted.
         let mut config = config.clone();
         if self.binds_channel {
             config.channel_binding(ChannelBinding::Require);
@@ -147,7 +153,8 @@ impl Demands {
         Ok(config.connect_raw(stream, Established).await?)
     }
 
-    /// Checks what is known before the first message.
+    /// Checks the requirements that can be decided before the login's first message, and wraps the
+    /// stream to enforce `require_auth`.
     fn guard(&self, stream: Box<dyn Stream>) -> io::Result<Guarded> {
         if let Some(wanted) = &self.peer
             && let Some(id) = stream.peer()?
@@ -170,8 +177,9 @@ impl Demands {
     }
 }
 
-/// Fails a read before the driver can answer a request for a forbidden method. Only the server's
-/// first message needs the check, because the driver refuses a second method.
+/// A stream that enforces `require_auth`. If the server asks for a forbidden method, the read fails
+/// before the driver can answer with a password. Only the server's first message needs this check,
+/// because the driver refuses a second method.
 pub(super) struct Guarded {
     stream: Box<dyn Stream>,
     binding: Option<Vec<u8>>,
@@ -233,7 +241,7 @@ impl tls::TlsStream for Guarded {
     }
 }
 
-/// Hands the driver a stream on which TLS has been negotiated already.
+/// A TLS connector that does nothing, because TLS has already been negotiated on the stream.
 struct Established;
 
 impl TlsConnect<Guarded> for Established {

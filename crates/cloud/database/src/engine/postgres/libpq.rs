@@ -1,11 +1,12 @@
-//! Finds the parts of a URL that libpq reads differently. Released URLs must keep their meaning, so
-//! a difference only gives a warning.
+//! Finds the parts of a URL that libpq, and so `psql`, reads differently from Casemate. URLs that
+//! worked with an earlier release must keep their meaning, so a difference only causes a warning.
 
 use percent_encoding::percent_decode_str;
 
 use super::parameters::Parameters;
 
-/// The parameters that libpq knows too. No other name is shown, because it may be part of a password.
+/// The parameters that are compared with libpq's reading. A warning shows no other name, because an
+/// unknown name may be part of a password.
 const COMPARED: [&str; 12] = [
     "user",
     "password",
@@ -25,7 +26,8 @@ fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into()
 }
 
-/// Splits the list of hosts into that of their names and that of their ports.
+/// Splits a list of `host:port` items into a list of hosts and a list of ports, both
+/// comma-separated.
 fn hosts_and_ports(list: &str) -> [String; 2] {
     let split = list.split(',').map(|host| match host.strip_prefix('[') {
         Some(address) => {
@@ -38,7 +40,7 @@ fn hosts_and_ports(list: &str) -> [String; 2] {
     [hosts.join(","), ports.join(",")]
 }
 
-/// What libpq makes of a URL, if it accepts that.
+/// Parses a URL as libpq does. The result is meaningful only for a URL that libpq accepts.
 fn read(url: &str) -> Parameters {
     let rest = url.split_once("://").unwrap_or_default().1;
     let (login, rest) =
@@ -57,7 +59,8 @@ fn read(url: &str) -> Parameters {
 }
 
 fn differing(ours: &Parameters, theirs: &Parameters) -> Vec<&'static str> {
-    // libpq refuses the names that only Casemate has for a parameter.
+    // If only Casemate finds an SSL parameter, the URL uses an alias such as `ssl-mode`. libpq
+    // refuses such a URL instead of misreading it.
     let differs =
         |name: &&str| match (ours.get(*name).filter(|it| !it.is_empty()), theirs.get(*name)) {
             (Some(_), None) if name.starts_with("ssl") => false,
@@ -66,7 +69,8 @@ fn differing(ours: &Parameters, theirs: &Parameters) -> Vec<&'static str> {
     COMPARED.into_iter().filter(differs).collect()
 }
 
-/// Says how to write `url`, if libpq would not read `ours` from it.
+/// Returns a warning if libpq would read other parameters from `url` than `ours`, which Casemate
+/// has read.
 pub(super) fn warning(url: &str, ours: &Parameters) -> Option<String> {
     let names = Some(differing(ours, &read(url))).filter(|it| !it.is_empty())?.join(", ");
     Some(format!(
@@ -75,7 +79,8 @@ pub(super) fn warning(url: &str, ours: &Parameters) -> Option<String> {
     ))
 }
 
-/// Whether libpq finds a login that Casemate ends at a question mark.
+/// Whether the part that libpq takes for the login contains a question mark, where Casemate instead
+/// sees the start of the query string.
 pub(super) fn has_question_mark_in_login(url: &str) -> bool {
     let rest = url.split_once("://").unwrap_or_default().1;
     rest.split_once('@').is_some_and(|(login, _)| login.contains('?') && !login.contains('/'))
@@ -89,7 +94,8 @@ mod tests {
     use super::super::url::parameters;
     use super::*;
 
-    /// Prints what `PQconninfoParse` makes of each line of its input, or null.
+    /// A Python script that prints how libpq's `PQconninfoParse` parses each line of its input, or
+    /// null for a line that libpq refuses.
     const LIBPQ: &str = r#"
 import ctypes, json, sys
 class Option(ctypes.Structure):
@@ -153,6 +159,7 @@ print(json.dumps([read(it) for it in sys.stdin.buffer.read().splitlines()]))
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         python.stdin.take().unwrap().write_all(urls.join("\n").as_bytes()).unwrap();
         let answers: Vec<Option<Parameters>> =
             serde_json::from_slice(&python.wait_with_output().unwrap().stdout).unwrap();
@@ -168,6 +175,7 @@ print(json.dumps([read(it) for it in sys.stdin.buffer.read().splitlines()]))
             assert_eq!(has_warning, ours != theirs, "{url}: {ours:?} and {theirs:?}");
             counts[usize::from(has_warning)] += 1;
         }
+
         assert!(counts.iter().all(|it| *it > 1000), "{counts:?}");
     }
 }

@@ -1,4 +1,8 @@
-//! From a PostgreSQL URL to a connection to its primary.
+//! Connects to the primary server that a PostgreSQL URL names.
+//!
+//! `url` and `parameters` turn the URL, libpq's files and the `PG*` variables into a list of hosts.
+//! `servers` finds the primary among them. `client` is one connection, which `tls` encrypts, and
+//! for which `demands` checks the server before the login.
 
 mod client;
 mod demands;

@@ -1,7 +1,8 @@
 //! Every connection parameter of libpq, up to PostgreSQL 18, and what Casemate does with it.
 //!
-//! No parameter is overlooked: each is obeyed, or is harmless to ignore, or is refused by name. As
-//! in libpq, the URL comes first, then the service file, and then the environment.
+//! Each parameter is either obeyed, harmless to ignore, or refused with an error that names it. As
+//! in libpq, the URL takes precedence over the service file, and the service file over the
+//! environment.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,7 +21,8 @@ enum Treatment {
     Obeyed,
     /// These values are obeyed, or describe what Casemate does anyway. Any other is refused.
     Only(&'static [&'static str]),
-    /// The parameter neither selects a server nor demands security.
+    /// The parameter is ignored, which is safe because it neither selects a server nor demands
+    /// security.
     Ignored,
 }
 
@@ -55,7 +57,8 @@ const TABLE: [(&str, &str, Treatment); 52] = [
     ("require_auth", "PGREQUIREAUTH", Obeyed),
     ("requirepeer", "PGREQUIREPEER", Obeyed),
     ("channel_binding", "PGCHANNELBINDING", Only(&["disable", "prefer", "require"])),
-    // A server that asks for one of these logins gets none.
+    // These parameters belong to login methods that Casemate does not support, so a login that
+    // needs them fails.
     ("krbsrvname", "PGKRBSRVNAME", Ignored),
     ("gsslib", "PGGSSLIB", Ignored),
     ("gssdelegation", "PGGSSDELEGATION", Ignored),
@@ -79,7 +82,7 @@ const TABLE: [(&str, &str, Treatment); 52] = [
     ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", Only(TLS_VERSIONS)),
     ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", Only(TLS_VERSIONS)),
     ("gssencmode", "PGGSSENCMODE", Only(&["disable", "prefer"])),
-    // An encrypted `sslkey` fails when it is read.
+    // `sslpassword` can be ignored, because reading an encrypted `sslkey` fails anyway.
     ("sslpassword", "", Ignored),
     ("sslcompression", "PGSSLCOMPRESSION", Ignored),
     ("sslkeylogfile", "", Ignored),
@@ -94,8 +97,9 @@ const TABLE: [(&str, &str, Treatment); 52] = [
     ("keepalives_count", "", Ignored),
 ];
 
-/// In libpq, an empty value hides the variable. For these parameters, released URLs rely on the
-/// variable, which selects no other server.
+/// The parameters for which an empty value in the URL counts as absent. In libpq, an empty value
+/// overrides the environment variable. But URLs that worked with earlier releases rely on the
+/// variable for these parameters, none of which can select another server.
 const EMPTY_IS_ABSENT: [&str; 6] =
     ["password", "application_name", "sslmode", "sslrootcert", "sslcert", "sslkey"];
 
@@ -111,7 +115,7 @@ pub(super) fn has_effect(name: &str) -> bool {
     TABLE.iter().any(|(known, _, treatment)| *known == name && *treatment != Ignored)
 }
 
-/// The directory of libpq's default files.
+/// The home directory, in which libpq's default files are looked for.
 pub(super) fn home(variable: Variables<'_>) -> Option<PathBuf> {
     variable("HOME").map(PathBuf::from).or_else(std::env::home_dir)
 }
@@ -130,7 +134,8 @@ pub(super) fn complete(mut given: Parameters, variable: Variables<'_>) -> Result
         }
     }
 
-    // `PGREQUIRESSL` is the former spelling of `PGSSLMODE`, and yields to every `sslmode`.
+    // `PGREQUIRESSL` is the former spelling of `PGSSLMODE`. It is ignored if an `sslmode` is given
+    // anywhere.
     let has_mode = given.contains_key("sslmode") || variable("PGSSLMODE").is_some();
     for (name, key, _) in TABLE {
         let applies = !(key.is_empty() || (name == "requiressl" && has_mode));
@@ -156,7 +161,8 @@ mod tests {
 
     use super::*;
 
-    /// Prints libpq's parameters with their variables. `LD_LIBRARY_PATH` selects another libpq.
+    /// A Python script that prints libpq's parameters with their variables. Set `LD_LIBRARY_PATH`
+    /// to test against another libpq.
     const LIBPQ: &str = r#"
 import ctypes, json
 class Option(ctypes.Structure):

@@ -1,4 +1,4 @@
-//! libpq's password file, whose lines are `host:port:database:user:password`.
+//! Reads libpq's password file, in which each line is `host:port:database:user:password`.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// A connection's host, port, database and user.
 pub(super) type Wanted<'a> = [&'a str; 4];
 
-/// The password of the first line that matches, in `named` or else in `~/.pgpass`.
+/// Returns the password of the first line that matches, in the file `named` or else in `~/.pgpass`.
 pub(super) fn look_up(named: Option<&str>, wanted: Wanted<'_>) -> Option<String> {
     let in_home = std::env::home_dir().map(|home| home.join(".pgpass"));
     let mut files = named.map(PathBuf::from).into_iter().chain(in_home);

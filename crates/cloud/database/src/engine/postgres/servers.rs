@@ -16,7 +16,8 @@ use crate::error::within;
 use crate::{EngineError, Error, Result, lock};
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-/// The length of the further searches that run beside one that waits for a silent host.
+/// The time limit of the extra searches, which run while the main search waits for a host that does
+/// not answer.
 const QUICK_SEARCH: Duration = Duration::from_millis(750);
 const QUICK_SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
@@ -28,11 +29,11 @@ pub(in crate::engine) struct Servers {
 
 #[derive(Default)]
 struct Choice {
-    /// The server in use, with its address. It is kept for as long as it works.
+    /// The server in use, with its resolved address. It stays in use for as long as it works.
     current: Option<Host>,
     /// The server that was chosen last, even if it is no longer in use.
     last: Option<Identity>,
-    /// How often that has changed.
+    /// How often `last` has changed to a different server.
     changes: u64,
 }
 
@@ -43,7 +44,8 @@ fn identity(host: &Host) -> Identity {
 }
 
 impl Choice {
-    /// Returns the server in use, which is `found` unless another was chosen meanwhile.
+    /// Makes `found` the server in use, unless another was chosen meanwhile. Returns the server in
+    /// use.
     fn propose(&mut self, found: &Host) -> Host {
         let host = self.current.get_or_insert_with(|| found.clone()).clone();
         let former = self.last.replace(identity(&host));
@@ -88,8 +90,9 @@ impl Servers {
         self.connect_by(self.search()).await
     }
 
-    /// Like [`Self::connect`], but notices a promotion within a second, even while its search waits
-    /// for the silent former primary. All front ends then return to their balancer together.
+    /// Like [`Self::connect`], but notices the promotion of a standby within a second, even while
+    /// the main search still waits for the former primary to answer. All front ends then become
+    /// healthy for their load balancer at about the same time.
     pub(in crate::engine) async fn connect_promptly(&self) -> Result<Link> {
         let quick_searches = async {
             loop {
@@ -121,7 +124,8 @@ impl Servers {
         let found = search.await?;
         let host = lock(&self.choice).propose(&found.host);
 
-        // Concurrent searches can end differently, and all connections must reach one server.
+        // Concurrent searches can find different servers, but all connections must reach the same
+        // one.
         if identity(&host) == identity(&found.host) {
             Ok(found.link)
         } else {
@@ -129,8 +133,9 @@ impl Servers {
         }
     }
 
-    /// Tries all hosts at once, so that a silent one delays nothing. A primary that was made
-    /// read-only, as providers do when its disk is full, is the last resort.
+    /// Finds a writable server. All hosts are tried at once, so that one which does not answer
+    /// causes no delay. If none is writable, the result may be a primary that was made read-only,
+    /// as providers do when its disk is full.
     pub(in crate::engine) async fn search(&self) -> Result<Connected> {
         let mut attempts = JoinSet::new();
         for host in &self.hosts {
@@ -159,6 +164,7 @@ async fn search_addresses(host: Host, logins: Arc<Logins>) -> Result<Connected> 
     if host.address.is_some() || host.socket().is_some() {
         return connect(host, logins).await;
     }
+
     let name = (host.host.clone(), host.port);
     let resolve = async { Ok(tokio::net::lookup_host(name).await.map_err(EngineError::io)?) };
     let mut attempts = JoinSet::new();
@@ -169,7 +175,8 @@ async fn search_addresses(host: Host, logins: Arc<Logins>) -> Result<Connected> 
     best(attempts).await
 }
 
-/// The first writable server, or else a read-only one, or else the most telling error.
+/// Returns the first writable server, or else a read-only one. If all attempts fail, an error that
+/// is not transient takes precedence.
 async fn best(mut attempts: JoinSet<Result<Connected>>) -> Result<Connected> {
     let (mut read_only, mut errors) = (None, Vec::new());
     while let Some(attempt) = attempts.join_next().await {
@@ -185,8 +192,9 @@ async fn best(mut attempts: JoinSet<Result<Connected>>) -> Result<Connected> {
     })
 }
 
-/// One error that names each distinct cause. A server that has refused the connection because of a
-/// limit may be the primary, so callers then wait as they do for that.
+/// Combines transient errors into one that names each distinct cause. If any server has refused the
+/// connection because of a limit, the result is `TooManyConnections`, because that server may be
+/// the primary.
 fn unavailable(errors: &[Error]) -> Error {
     let cause = |text: String| text.strip_prefix("database: ").unwrap_or(&text).to_owned();
     let causes = BTreeSet::from_iter(errors.iter().map(Error::to_string).map(cause));
@@ -199,7 +207,7 @@ fn unavailable(errors: &[Error]) -> Error {
     }
 }
 
-/// Refuses a standby, whose records can be arbitrarily old.
+/// Connects to one server. A standby is refused, because its records can be arbitrarily old.
 async fn connect(host: Host, logins: Arc<Logins>) -> Result<Connected> {
     let attempt = async {
         let mut link = Link::Postgres(Box::pin(logins.connect(&host)).await?);

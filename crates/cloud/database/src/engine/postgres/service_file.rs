@@ -1,4 +1,5 @@
-//! libpq's service files, in which `[NAME]` begins the `parameter=value` lines of a service.
+//! Reads libpq's connection service files, in which a heading `[NAME]` is followed by the
+//! `parameter=value` lines of that service.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -6,11 +7,12 @@ use std::path::{Path, PathBuf};
 use super::parameters::{Parameters, Variables, home, invalid, is_of_libpq};
 use crate::Result;
 
-/// Each build of libpq has its own directory, and this is Debian's.
+/// The directory of the system's service file. It depends on how libpq was built, and this is
+/// Debian's choice.
 const SYSTEM_DIRECTORY: &str = "/etc/postgresql-common";
 
-/// The parameters of `service`, from the user's file or else from the system's. `named` replaces
-/// the user's file.
+/// Returns the parameters of `service`, from the user's file or else from the system's. `named` is
+/// a file to read instead of the user's, and must exist.
 pub(super) fn look_up(
     service: &str,
     named: Option<String>,
@@ -39,7 +41,8 @@ pub(super) fn look_up(
     Err(refusal("no service file defines it; name the file in PGSERVICEFILE".into()))
 }
 
-/// The error is the number of a line. The line itself may hold a password.
+/// Finds the parameters of `service` in a file's content. The error is only the number of an
+/// invalid line, because the line itself may contain a password.
 fn find(content: &str, service: &str) -> std::result::Result<Option<Parameters>, usize> {
     let heading = format!("[{service}]");
     let mut lines = content.lines().map(str::trim_ascii).zip(1_usize..);
@@ -52,7 +55,7 @@ fn find(content: &str, service: &str) -> std::result::Result<Option<Parameters>,
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        // This also refuses a look-up in LDAP, and a service that names another.
+        // This also refuses an LDAP look-up, and a service that refers to another service.
         let is_allowed = |name: &str| is_of_libpq(name) && !name.starts_with("service");
         let (name, value) = line.split_once('=').filter(|it| is_allowed(it.0)).ok_or(number)?;
         parameters.entry(name.into()).or_insert_with(|| value.into());

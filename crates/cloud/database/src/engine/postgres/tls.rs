@@ -1,4 +1,4 @@
-//! TLS to PostgreSQL, in libpq's modes.
+//! Sets up TLS to PostgreSQL, following libpq's `sslmode` and related parameters.
 
 use std::borrow::Cow;
 use std::io;
@@ -21,10 +21,10 @@ use super::parameters::Parameters;
 use super::verifier::Verifier;
 use crate::{EngineError, Error, Result};
 
-/// The length of the message, and the code 1234.5679.
+/// PostgreSQL's `SSLRequest` message: its length, and the code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
-/// What a refused certificate lacks, by the name of rustls's error.
+/// For the name of each rustls error, the requirement that the refused certificate has not met.
 const CERTIFICATE_REQUIREMENTS: [(&str, &str); 7] = [
     (
         "UnsupportedCertVersion",
@@ -50,11 +50,11 @@ const CERTIFICATE_REQUIREMENTS: [(&str, &str); 7] = [
     ("ExpiredRevocationList", "the revocation lists of sslcrl or sslcrldir must not have expired"),
 ];
 
-/// Each mode checks more than the one before.
+/// libpq's `sslmode`. The variants are ordered from the weakest to the strictest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SslMode {
     Disable,
-    /// It never uses TLS, unless a CA is given.
+    /// Unlike in libpq, this mode never tries TLS, unless a CA is given.
     Allow,
     Prefer,
     Require,
@@ -76,12 +76,13 @@ impl SslMode {
     }
 }
 
-/// The certificates, the key and the revocation lists are each a file's name, or PEM. Every
-/// connection reads the files, so that renewed ones need no restart.
+/// The TLS settings of a host. The certificates, the key and the revocation lists are each given as
+/// a file name or as PEM text. The files are read for every new connection, so that renewing them
+/// needs no restart.
 #[derive(Clone)]
 pub(super) struct Tls {
     pub(super) mode: SslMode,
-    /// The only CAs that are trusted. Without them, the public CAs are.
+    /// The only CAs that are trusted. If `None`, the public CAs are trusted instead.
     root_certificates: Option<String>,
     revocation_lists: Option<String>,
     revocation_directory: Option<String>,
@@ -129,7 +130,8 @@ fn read_all<T: PemObject>(parameter: &str, source: &str) -> Result<Vec<T>> {
     }
 }
 
-/// The files that `openssl rehash` has named as revocation lists, the last one of each CA first.
+/// Lists the files that `openssl rehash` has named as revocation lists (`HASH.rN`), with the
+/// highest `N` first.
 fn hashed_lists(directory: &str) -> io::Result<Vec<String>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
@@ -146,7 +148,8 @@ fn hashed_lists(directory: &str) -> io::Result<Vec<String>> {
     Ok(files.into_iter().rev().map(|(_, file)| file).collect())
 }
 
-/// Notes whether the server has asked for the client's certificate, and has got it.
+/// Wraps the resolver of the client's certificate, to note whether the server has asked for the
+/// certificate and it was sent.
 #[derive(Debug)]
 struct ClientCertificate {
     resolver: Arc<dyn ResolvesClientCert>,
@@ -167,7 +170,8 @@ impl ResolvesClientCert for ClientCertificate {
 }
 
 impl Tls {
-    /// `parameters` are complete and checked. `home` holds libpq's default files.
+    /// Reads the settings from `parameters`, which `parameters::complete` must have checked. `home`
+    /// is the directory in which libpq's default files are looked for.
     pub(super) fn new(parameters: &Parameters, home: Option<&Path>) -> Self {
         let value = |name: &str| parameters.get(name).map(String::as_str);
         let default_file = |name: &str| {
@@ -180,11 +184,14 @@ impl Tls {
         if value("requiressl") == Some("1") || value("sslnegotiation") == Some("direct") {
             mode = mode.max(SslMode::Require);
         }
+
         let given = value("sslrootcert").map(String::from);
         let roots = given.or_else(|| default_file("root.crt").filter(|_| mode >= SslMode::Require));
+
         let (mode, root_certificates) = match (mode, roots) {
             (_, Some(roots)) if roots == "system" => (SslMode::VerifyFull, None),
-            // A public CA issues certificates to everybody, so only the name proves anything.
+            // A public CA issues certificates to everybody, so without a given CA the host name
+            // must be verified too.
             (SslMode::VerifyCa, None) => (SslMode::VerifyFull, None),
             (SslMode::Allow | SslMode::Prefer | SslMode::Require, roots @ Some(_)) => {
                 (SslMode::VerifyCa, roots)
@@ -196,7 +203,7 @@ impl Tls {
         let default_lists = || default_file("root.crl").filter(|_| revocation_directory.is_none());
         let revocation_lists = value("sslcrl").map(String::from).or_else(default_lists);
 
-        // The names of the versions sort as the versions do.
+        // The versions are compared by name, because the names sort in the same order.
         let lowest = value("ssl_min_protocol_version").unwrap_or("TLSv1.2");
         let highest = value("ssl_max_protocol_version").unwrap_or("TLSv1.3");
         let versions = [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)].into_iter();
@@ -221,7 +228,8 @@ impl Tls {
             return Ok(Negotiated::Plain(socket));
         }
 
-        // Only one byte is read, so that no later plaintext can pass for a part of the session.
+        // Exactly one byte of the answer is read. Plaintext that an attacker appends to it then
+        // cannot be taken for part of the encrypted session.
         socket.write_all(&SSL_REQUEST).await.map_err(EngineError::io)?;
         match socket.read_u8().await.map_err(EngineError::io)? {
             b'S' => self.handshake(socket, host).await.map_err(explain),
@@ -294,7 +302,8 @@ impl Tls {
         Ok(Some(roots))
     }
 
-    /// As in libpq, revocation lists count only where the server's CA is verified.
+    /// Reads the revocation lists. As in libpq, they apply only in modes that verify the server's
+    /// CA.
     fn lists(&self) -> Result<Vec<CertificateRevocationListDer<'static>>> {
         let mut lists = Vec::new();
         if self.mode < SslMode::VerifyCa {

@@ -15,7 +15,8 @@ use crate::{Error, Result};
 
 const DEFAULT_POOL_SIZE: usize = 24;
 const DEFAULT_PORT: u16 = 5432;
-/// Where a URL without a host looks for a socket, before it takes `localhost`.
+/// If the URL names no host, these directories are searched for a socket before `localhost` is
+/// used.
 const SOCKET_DIRECTORIES: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 
 pub(in crate::engine) struct Settings {
@@ -25,7 +26,7 @@ pub(in crate::engine) struct Settings {
     pub(in crate::engine) warnings: Vec<String>,
 }
 
-/// As far as the URL itself names it.
+/// The user and the password that the URL itself contains, without those from variables or files.
 #[derive(Clone, PartialEq)]
 pub(super) struct Login {
     user: Option<String>,
@@ -97,16 +98,19 @@ fn decode(text: &str) -> Result<String> {
         .ok_or_else(|| invalid("a percent-encoded part is not UTF-8"))
 }
 
-/// Turns every part of the URL into a named parameter. Only the query can give an empty value.
+/// Turns every part of the URL into a named parameter. An empty part is left out, so only a
+/// parameter of the query string can have an empty value.
 pub(super) fn parameters(url: &str) -> Result<Parameters> {
     let (_, rest) = url.split_once("://").ok_or(Error::UnknownEngine)?;
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
     let (login, list) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
+
     if database.contains('@') && login.is_empty() && list.contains(':') {
         return Err(invalid("write a / in the password as %2F"));
     }
+
     let (mut hosts, mut ports) = (Vec::new(), Vec::new());
     for host in list.split(',') {
         let split = host.rsplit_once(':').filter(|(_, port)| !port.contains(']'));
@@ -114,6 +118,7 @@ pub(super) fn parameters(url: &str) -> Result<Parameters> {
         hosts.push(host.trim_matches(['[', ']']));
         ports.push(port);
     }
+
     let (hosts, ports) = (hosts.join(","), ports.join(","));
     let mut parameters = Parameters::new();
     for (name, value) in [
@@ -138,10 +143,12 @@ pub(super) fn parameters(url: &str) -> Result<Parameters> {
             ("ssl", _) => return Err(invalid("ssl can only be true or false; use sslmode")),
             given => given,
         };
-        // To libpq, `requiressl` is a spelling of `sslmode`, and the later one counts.
+
+        // libpq treats `requiressl` as another spelling of `sslmode`, so the later of the two wins.
         if name == "sslmode" && !value.is_empty() {
             parameters.remove("requiressl");
         }
+
         let joined =
             parameters.get(name).filter(|_| name == "options").map(|it| format!("{it} {value}"));
         parameters.insert(name.to_owned(), joined.unwrap_or_else(|| value.into()));
@@ -149,12 +156,13 @@ pub(super) fn parameters(url: &str) -> Result<Parameters> {
     Ok(parameters)
 }
 
-/// Reads a variable. One that is not UTF-8 must not count as unset, which selects the default.
+/// Reads an environment variable. A value that is not UTF-8 is converted lossily, because treating
+/// it as unset would silently select the default.
 pub(in crate::engine) fn variable(name: &str) -> Option<String> {
     Some(std::env::var_os(name)?.to_string_lossy().into())
 }
 
-/// `variable` reads the environment.
+/// Parses a URL into the settings for connecting. `variable` reads the environment.
 pub(in crate::engine) fn parse(
     url: &str,
     variable: impl Fn(&str) -> Option<String>,
@@ -163,12 +171,14 @@ pub(in crate::engine) fn parse(
     let given = parameters(url)?;
     let difference = libpq::warning(url, &given);
 
-    // What follows a question mark in a password looks like a parameter, and must not be shown.
+    // An unescaped question mark in a password cuts the URL there. The rest of the password then
+    // looks like a parameter, and must not appear in a warning or an error.
     let is_cut = libpq::has_question_mark_in_login(url) && difference.is_some();
     let cut = || invalid("write a ? in the password as %3F");
     if is_cut && given.keys().any(|name| name.contains('@') && !is_own(name)) {
         return Err(cut());
     }
+
     let ignored = given.keys().filter(|name| !(has_effect(name) || is_own(name)));
     let ignored = ignored.filter(|name| is_of_libpq(name) || !is_cut);
     let ignored =
@@ -196,13 +206,14 @@ pub(in crate::engine) fn parse(
     Ok(Settings { hosts, login: login(url)?, pool_size, warnings })
 }
 
-/// Whether Casemate takes a parameter that libpq lacks. No statement stays prepared, whatever the
-/// capacity of their cache.
+/// Whether `name` is a parameter that Casemate accepts but libpq does not have.
+/// `statement-cache-capacity` is accepted without effect, because no statement stays prepared.
 fn is_own(name: &str) -> bool {
     ["pool_size", "statement-cache-capacity"].contains(&name) || name.starts_with("options[")
 }
 
-/// Pairs the items of `host`, `port` and `hostaddr`. A single item serves every host.
+/// Builds the hosts from the comma-separated lists in `host`, `port` and `hostaddr`. A list with a
+/// single item applies to every host.
 fn hosts(
     parameters: &Parameters,
     variable: Variables<'_>,
@@ -255,7 +266,7 @@ fn host(
     let port = if port.is_empty() { Some(DEFAULT_PORT) } else { port.trim_ascii().parse().ok() };
     let port = port.ok_or_else(|| invalid("port (PGPORT) is not a number"))?;
 
-    // An address overrides a socket too.
+    // If `hostaddr` is given, it also replaces a host that is a socket's directory.
     let host = match (name.chars().next(), address) {
         (None, "") => default_host(port),
         (Some('@'), "") => return Err(invalid("host (PGHOST) cannot be an abstract socket")),
@@ -278,13 +289,16 @@ fn default_host(port: u16) -> String {
 fn startup(shared: &Parameters, host: &str, port: u16, variable: Variables<'_>) -> Config {
     let own_name = || User::from_uid(geteuid()).ok().flatten().map(|user| user.name);
     let user = shared.get("user").cloned().or_else(own_name).unwrap_or_default();
-    // It is named even where it is the default, so that it stays when the user changes.
+    // The database is always named, even if it is the default of the user's name, so that it stays
+    // the same when the login changes to another user.
     let database = shared.get("dbname").unwrap_or(&user);
+
     let stored = || {
         let wanted = [host, &port.to_string(), database, &user];
         password_file::look_up(shared.get("passfile").map(String::as_str), wanted)
     };
-    // With an empty password, it is the server that refuses the login.
+
+    // If no password is found, an empty one is sent, so that the refusal comes from the server.
     let password = shared.get("password").cloned().or_else(stored).unwrap_or_default();
 
     let mut config = Config::new();

@@ -1,4 +1,4 @@
-//! Verifies the certificate of a PostgreSQL server, as far as `sslmode` asks.
+//! Verifies the certificate of a PostgreSQL server, as strictly as `sslmode` requires.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureSc
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// Without roots, any certificate is accepted.
+    /// The trusted CAs. If `None`, any certificate is accepted.
     roots: Option<Arc<RootCertStore>>,
     checks_name: bool,
     revocations: Vec<Arc<WebPkiServerVerifier>>,
@@ -24,7 +24,8 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// With `lists`, each CA of the server's chain needs a list that has not expired, as in libpq.
+    /// Creates a verifier. If revocation `lists` are given, each CA of the server's chain needs a
+    /// list that has not expired, as in libpq.
     pub(super) fn new(
         roots: Option<RootCertStore>,
         checks_name: bool,
@@ -72,7 +73,8 @@ impl ServerCertVerifier for Verifier {
         }
 
         for verifier in &self.revocations {
-            // rustls checks the name last, so a wrong name means that nothing is revoked.
+            // rustls checks the name last, so an error about the name means that nothing is
+            // revoked. Whether the name matters is decided below.
             match verifier.verify_server_cert(certificate, intermediates, name, &[], now) {
                 Ok(_)
                 | Err(rustls::Error::InvalidCertificate(
