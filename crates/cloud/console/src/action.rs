@@ -1,11 +1,15 @@
 //! The API call that a submitted form asks for.
+//!
+//! A page turns its form into an [`Action`]. Performing the action asks the user for confirmation
+//! if necessary, calls the API, and decides which page the browser shows next.
 
 use casemate_aws_wire::{Error, Result};
 use serde_json::Value;
 
 use crate::context::Context;
 
-/// What to tell the user after an operation. The URL carries only the operation's name.
+/// The message that is shown after each successful operation. The redirect's `done` parameter
+/// carries only the operation's name, which is looked up here.
 const NOTICES: &[(&str, &str)] = &[
     ("CancelKeyDeletion", "The deletion is cancelled. The key stays disabled until you enable it."),
     ("ConnectCustomKeyStore", "KMS was asked to connect the key store."),
@@ -62,25 +66,33 @@ pub(crate) fn unknown_action() -> Error {
 
 /// The question that precedes a destructive action.
 pub(crate) struct Confirmation {
-    /// Such as "Delete HSM". It is also the button's label.
+    /// The action in words, such as "Delete HSM". It is the page's title and the button's label.
     pub(crate) verb: &'static str,
+    /// The name or id of the affected resource.
     pub(crate) subject: String,
+    /// What will happen if the user confirms.
     pub(crate) consequence: String,
     /// Whether the user must type `delete`.
     pub(crate) typed: bool,
-    /// Whether the subject is a key whose aliases and use are shown first.
+    /// Whether `subject` is a KMS key that will stop working. The page then also shows the key's
+    /// aliases and recent use.
     pub(crate) stops_key: bool,
 }
 
+/// What the browser shows after the call has succeeded.
 enum Afterwards {
+    /// Redirects to the same page.
     Reload,
-    /// Shows the form again with what was typed, and with the reply.
+    /// Renders the same page with the form's input and the API's reply, without a redirect.
     Stay,
+    /// Redirects to this section, such as `clusters`.
     Open(&'static str),
-    /// Opens the page in this section whose id is at this JSON pointer in the reply.
+    /// Redirects to the created resource's page. The fields are the section, and the JSON pointer
+    /// to the resource's id in the reply.
     OpenCreated(&'static str, &'static str),
 }
 
+/// An API call, with its optional confirmation and the page that follows it.
 pub(crate) struct Action {
     service: &'static str,
     operation: &'static str,
@@ -90,10 +102,13 @@ pub(crate) struct Action {
     afterwards: Afterwards,
 }
 
+/// How to answer a submitted form.
 pub(crate) enum Outcome {
     Redirect(String),
-    /// The page shows the API's reply, which no URL may carry.
+    /// Show the page with this API reply. There is no redirect, because a reply can hold a secret
+    /// that must not appear in a URL.
     Reply(Value),
+    /// Ask the user to confirm. The API has not been called.
     Ask(Confirmation),
 }
 
@@ -103,11 +118,13 @@ impl Action {
         Self { service, operation, input, replaced_policy: None, confirmation: None, afterwards }
     }
 
-    /// Makes it fail if `policy` has been changed since it was read.
+    /// Makes the call fail if the stored policy no longer equals `policy`, so that the call cannot
+    /// overwrite a concurrent edit.
     pub(crate) fn replacing(self, policy: String) -> Self {
         Self { replaced_policy: Some(policy), ..self }
     }
 
+    /// Asks the user for confirmation before the call.
     pub(crate) fn confirm(self, verb: &'static str, subject: &str, consequence: &str) -> Self {
         let (subject, consequence) = (subject.into(), consequence.into());
         Self {
@@ -122,6 +139,7 @@ impl Action {
         }
     }
 
+    /// Makes the user confirm by typing `delete`. Call this after [`Self::confirm`].
     pub(crate) fn by_typing(self) -> Self {
         Self {
             confirmation: self.confirmation.map(|it| Confirmation { typed: true, ..it }),
@@ -129,6 +147,8 @@ impl Action {
         }
     }
 
+    /// Shows the key's aliases and recent use in the confirmation. Call this after
+    /// [`Self::confirm`].
     pub(crate) fn stopping_key(self) -> Self {
         Self {
             confirmation: self.confirmation.map(|it| Confirmation { stops_key: true, ..it }),
@@ -148,15 +168,19 @@ impl Action {
         Self { afterwards: Afterwards::OpenCreated(section, pointer), ..self }
     }
 
+    /// Calls the API, unless the action needs a confirmation that the form does not carry yet.
     pub(crate) async fn perform(self, cx: &Context<'_>) -> Result<Outcome> {
         let Self { service, operation, input, replaced_policy, confirmation, afterwards } = self;
+
         let answer = cx.form.text("confirm");
-        let open = |it: &Confirmation| answer != if it.typed { "delete" } else { "yes" };
-        if let Some(confirmation) = confirmation.filter(open) {
+        let is_unanswered = |it: &Confirmation| answer != if it.typed { "delete" } else { "yes" };
+        if let Some(confirmation) = confirmation.filter(is_unanswered) {
             return Ok(Outcome::Ask(confirmation));
         }
+
         let reply: Value =
             cx.call_replacing(service, operation, input, replaced_policy.as_deref()).await?;
+
         Ok(Outcome::Redirect(match afterwards {
             Afterwards::Stay => return Ok(Outcome::Reply(reply)),
             Afterwards::Reload => cx.url(&[], &[("done", operation)]),

@@ -15,7 +15,8 @@ const FILES: [(&str, &str, &str); 3] = [
 static VERSION: LazyLock<String> =
     LazyLock::new(|| hex::encode(&sha256(&FILES.map(|(_, _, text)| text.as_bytes()))[..8]));
 
-/// The URL changes with the content, so browsers may keep the file.
+/// Returns an asset's URL. It includes a hash of all assets, so browsers can cache the file
+/// indefinitely.
 pub(crate) fn url(name: &str) -> String {
     format!("/console/_assets/{name}?{}", *VERSION)
 }
@@ -23,7 +24,9 @@ pub(crate) fn url(name: &str) -> String {
 pub(crate) fn serve(uri: &http::Uri) -> Option<Response> {
     let name = uri.path().strip_prefix("/console/_assets/")?;
     let (_, content_type, text) = FILES.into_iter().find(|(known, ..)| *known == name)?;
-    // During an upgrade, a front end is also asked for another release's files.
+
+    // During an upgrade, a browser may ask this front end for another release's version of the
+    // file. That response must not be cached under the other release's URL.
     let current = uri.query() == Some(&VERSION);
     let caching = if current { "max-age=31536000, immutable" } else { "no-store" };
     Some(response::with_header(response::new(200, content_type, text), "cache-control", caching))

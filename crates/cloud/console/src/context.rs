@@ -1,4 +1,5 @@
-//! A signed-in request, as pages and their templates see it.
+//! The request of a signed-in user, as pages and their templates see it. Pages call the APIs and
+//! build their links through [`Context`].
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub(crate) struct Context<'a> {
     origin: &'a Origin<'a>,
     pub(crate) caller: Arc<Caller>,
     pub(crate) region: &'a Region,
-    /// `/console/REGION`
+    /// The prefix of this region's pages: `/console/REGION`.
     pub(crate) base: String,
     pub(crate) path: &'a str,
     pub(crate) query: &'a Fields,
@@ -61,7 +62,8 @@ impl<'a> Context<'a> {
         self.call_replacing(service, operation, input, None).await
     }
 
-    /// The call fails if its resource no longer has `policy`.
+    /// Like [`Self::call`], but if `policy` is given, the call fails unless the resource still has
+    /// that policy.
     pub(crate) async fn call_replacing<T: DeserializeOwned>(
         &self,
         service: &'static str,
@@ -83,11 +85,14 @@ impl<'a> Context<'a> {
         if let Some(members) = input.as_object_mut() {
             members.retain(|_, member| !member.is_null());
         }
+
         let body = Output::new(input.to_string().into());
         let input = Input { protocol: Protocol::Json, body: &body };
+
         let Origin { source_ip, user_agent, secure, .. } = *self.origin;
         let origin = Origin::new(source_ip, user_agent, secure);
         let origin = Origin { console: true, replaced_policy, ..origin };
+
         let call = Call::new(operation, self.region, &self.caller, &origin, input);
         self.services.call(service, &call).await
     }
@@ -100,7 +105,7 @@ impl<'a> Context<'a> {
         self.origin.secure
     }
 
-    /// What a client of this listener must trust, in PEM.
+    /// The root certificate that API clients must trust, in PEM. Returns `None` without TLS.
     pub(crate) fn certificate_authority(&self) -> Option<String> {
         self.is_secure().then(|| self.services.certificate_authority()).flatten()
     }
@@ -113,22 +118,24 @@ impl<'a> Context<'a> {
         self.services.action_scopes()
     }
 
-    /// `root`, or the name of the user or of the role and its session.
+    /// The signed-in principal's short name: `root`, a user name, or `ROLE/SESSION`.
     pub(crate) fn principal(&self) -> &str {
         crate::format::principal(&self.caller.arn)
     }
 
-    /// What the user typed into a form that failed, or else `default`.
+    /// Returns the submitted value of a field, or else `default`. A form that is shown again after
+    /// an error keeps the user's input this way.
     pub(crate) fn typed<'b>(&'b self, name: &str, default: &'b str) -> &'b str {
         self.form.verbatim(name).unwrap_or(default)
     }
 
-    /// The position in a list.
+    /// The pagination marker of the requested page of a list, or `None` on the first page.
     pub(crate) fn marker(&self) -> Option<&str> {
         self.query.optional("after")
     }
 
-    /// This page with its filters and the parameters `added`, in place of those in `removed`.
+    /// Returns this page's URL without the query parameters in `removed`, and with those in
+    /// `added`. The `done` parameter is always dropped, so that a notice is shown only once.
     pub(crate) fn url(&self, removed: &[&str], added: &[(&str, &str)]) -> String {
         let kept =
             self.query.pairs().filter(|(name, _)| *name != "done" && !removed.contains(name));

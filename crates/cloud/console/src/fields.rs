@@ -7,7 +7,8 @@ use casemate_aws_wire::limits::QUERY_PARAMETERS;
 use casemate_aws_wire::{Blob, Error, Result};
 use zeroize::Zeroizing;
 
-/// Values are wiped, because some forms carry a secret.
+/// Name-value pairs in the order in which they were sent. The values are zeroized on drop, because
+/// some forms carry a secret.
 #[derive(Default)]
 pub(crate) struct Fields(Vec<(String, Zeroizing<String>)>);
 
@@ -42,17 +43,18 @@ impl Fields {
         Some(self.text(name)).filter(|text| !text.is_empty())
     }
 
-    /// The content of a text area, whose line ends a browser sends as CRLF.
+    /// Returns the content of a text area, with the CRLF line ends that browsers send turned into
+    /// LF.
     pub(crate) fn lines(&self, name: &str) -> String {
         self.text(name).replace("\r\n", "\n")
     }
 
-    /// The checked boxes of a group.
+    /// Returns every value of a repeated field, such as the checked boxes of a group.
     pub(crate) fn all(&self, name: &str) -> Vec<&str> {
         self.pairs().filter(|(known, _)| *known == name).map(|(_, value)| value).collect()
     }
 
-    /// Base64, in which white space is ignored. `label` names the field in the error.
+    /// Decodes a Base64 field, ignoring white space. `label` names the field in the error.
     pub(crate) fn binary(&self, name: &str, label: &str) -> Result<Blob> {
         let bytes = BASE64_STANDARD.decode(String::from_iter(self.text(name).split_whitespace()));
         let bytes = bytes.ok().filter(|it| !it.is_empty());
@@ -61,7 +63,8 @@ impl Fields {
             .ok_or_else(|| Error::validation(format!("Enter the {label} in Base64.")))
     }
 
-    /// Reads one `name=value` per line. `None` if there is no line.
+    /// Parses the `context` field, which has one `name=value` pair per line. Returns `None` if the
+    /// field is blank.
     pub(crate) fn encryption_context(&self) -> Result<Option<BTreeMap<&str, &str>>> {
         let (mut pairs, lines) = (BTreeMap::new(), self.text("context").lines());
         for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.trim().is_empty()) {
@@ -72,6 +75,7 @@ impl Fields {
                 return Err(invalid("repeats a name"));
             }
         }
+
         Ok(Some(pairs).filter(|it| !it.is_empty()))
     }
 

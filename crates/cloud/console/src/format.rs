@@ -31,7 +31,8 @@ impl TryFrom<WireTime> for Time {
     }
 }
 
-/// A time that is `millis` ahead, in the largest unit of which it has two.
+/// Words a time that is `millis` in the future, or in the past if `millis` is negative. It uses the
+/// largest unit that fits at least twice, so one day reads "24 hours".
 fn distance(millis: i64) -> String {
     let units = [(DAY_MILLIS, "days"), (3_600_000, "hours"), (60_000, "minutes")];
     let unit = units.into_iter().find(|(length, _)| millis.abs() >= 2 * length);
@@ -42,7 +43,7 @@ fn distance(millis: i64) -> String {
 }
 
 impl Time {
-    /// Such as "3 hours ago" or "in 7 days".
+    /// The time relative to now, such as "3 hours ago" or "in 7 days".
     pub(crate) fn relative(&self) -> String {
         distance(self.0.0.millis_since(UnixMillis::now()))
     }
@@ -51,7 +52,7 @@ impl Time {
         format!("{:.10}", self.0.iso8601())
     }
 
-    /// Negative for a time in the past.
+    /// The whole days until this time. The result is negative for a time in the past.
     pub(crate) fn days_left(&self) -> i64 {
         self.0.0.millis_since(UnixMillis::now()).div_euclid(DAY_MILLIS)
     }
@@ -72,7 +73,7 @@ impl State {
         self.0 == name
     }
 
-    /// The class that colors its badge.
+    /// The CSS class that colors the state's badge.
     pub(crate) fn tone(&self) -> &'static str {
         match self.0.as_str() {
             "ACTIVE" | "READY" | "CONNECTED" | "HEALTHY" | "Enabled" | "Active" | "CURRENT" => {
@@ -102,7 +103,7 @@ impl Display for State {
     }
 }
 
-/// With a comma between thousands.
+/// Formats a whole number with commas between the thousands.
 pub(crate) fn count(number: impl Display) -> String {
     let mut text = number.to_string();
     for position in (1..text.len()).rev().skip(2).step_by(3) {
@@ -111,19 +112,19 @@ pub(crate) fn count(number: impl Display) -> String {
     text
 }
 
-/// The resource of an ARN, without its type.
+/// Shortens an ARN to its resource name, without the resource type: `user/alice` becomes `alice`.
 pub(crate) fn principal(arn: &str) -> &str {
     let resource = casemate_aws_wire::Arn::parse(arn).map_or(arn, |arn| arn.resource);
     resource.split_once('/').map_or(resource, |(_, name)| name)
 }
 
-/// A SubjectPublicKeyInfo as PEM.
+/// Encodes a DER SubjectPublicKeyInfo as PEM.
 pub(crate) fn public_key_pem(der: &[u8]) -> String {
     let lines = String::from_iter(der.chunks(48).map(|it| BASE64_STANDARD.encode(it) + "\n"));
     format!("-----BEGIN PUBLIC KEY-----\n{lines}-----END PUBLIC KEY-----\n")
 }
 
-/// One word of a POSIX shell.
+/// Quotes `text` as a single word for a POSIX shell.
 pub(crate) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -19,7 +19,8 @@ pub(crate) struct Request<'a> {
     pub(crate) is_post: bool,
 }
 
-/// The prefix keeps other hosts of the domain from setting the cookie. It needs TLS.
+/// Returns the session cookie's name. The `__Host-` prefix keeps other hosts of the domain from
+/// setting the cookie, but browsers accept the prefix only over TLS.
 const fn cookie_name(secure: bool) -> &'static str {
     if secure { "__Host-casemate" } else { "casemate" }
 }
@@ -31,13 +32,17 @@ impl<'a> Request<'a> {
             let message = "The console accepts only GET and POST.";
             return Err(Error::new(Code::MethodNotAllowed, message).with_status(405));
         }
+
         let headers = parts.headers.get_all("cookie").into_iter();
         let cookies = headers.filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(';'));
         let token = cookies
             .filter_map(|cookie| cookie.trim().split_once('='))
             .find(|(name, _)| *name == cookie_name(origin.secure))
             .and_then(|(_, value)| Token::parse(value));
+
         let form = if is_post { Fields::parse(body)? } else { Fields::default() };
+        // A POST must come from the console's own origin, and carry the CSRF token that is derived
+        // from the cookie.
         let own_site = parts.headers.get("sec-fetch-site").is_none_or(|it| it == "same-origin");
         let genuine =
             own_site && token.as_ref().is_some_and(|it| it.accepts_csrf(form.text("csrf")));
@@ -46,6 +51,7 @@ impl<'a> Request<'a> {
                            Allow cookies, reload the page and try again.";
             return Err(Error::new(Code::InvalidForm, message).with_status(403));
         }
+
         let query = Fields::parse(parts.uri.query().unwrap_or_default().as_bytes())?;
         Ok(Self { uri: &parts.uri, origin, token, query, form, is_post })
     }
@@ -58,7 +64,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Only a page of the console, whatever the query asks for.
+/// Returns the page to open after a sign-in. `next` comes from the query, so anything other than a
+/// path of the console is replaced, to prevent an open redirect.
 pub(crate) fn destination(next: &str) -> &str {
     let own = next.starts_with("/console/") && next.bytes().all(|byte| byte.is_ascii_graphic());
     if own { next } else { "/console/" }

@@ -1,4 +1,5 @@
-//! Responses, each with the console's security headers.
+//! Builds HTTP responses, all of which carry the console's security headers, and maps API errors to
+//! statuses.
 
 use askama::Template;
 use casemate_aws_wire::{Code, Error, Result};
@@ -60,7 +61,8 @@ pub(crate) fn not_found() -> Error {
     Error::new(Code::NotFound, "There is no page at this address.")
 }
 
-/// The AWS APIs answer most errors with 400.
+/// Returns the HTTP status for a page that shows `error`. The AWS APIs answer most errors with 400,
+/// so the error code decides where it is more specific.
 pub(crate) fn status_of(error: &Error) -> u16 {
     match error.code {
         Code::AccessDeniedException | Code::UnauthorizedOperation => 403,

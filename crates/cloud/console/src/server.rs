@@ -1,4 +1,5 @@
-//! Takes a request through the session and CSRF checks to its page.
+//! The console's entry point, which checks a request's CSRF token and session, and routes the
+//! request to its page.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub struct Console {
     shared: Shared,
 }
 
-/// An error for a visitor who may not be signed in.
+/// An error page without the layout, because the visitor may not be signed in.
 #[derive(Template)]
 #[template(path = "failure.html")]
 struct Failure<'a> {
@@ -32,7 +33,8 @@ struct Failure<'a> {
 }
 
 impl Console {
-    /// Run [`Sessions::delete_expired`] beside the console.
+    /// Creates the console. The caller must also run [`Sessions::delete_expired`] in the
+    /// background.
     #[must_use]
     pub fn new(services: Box<dyn Services>, sessions: Arc<Sessions>) -> Self {
         let sign_ins = RateLimiter::new(SIGN_INS_PER_SECOND);
@@ -40,7 +42,7 @@ impl Console {
     }
 
     /// Answers a request. `body` is an error if it could not be read.
-    // Without the `dyn`, the caller's crate would compile every page.
+    // The future is boxed as `dyn`, because otherwise the caller's crate would compile every page.
     pub fn handle<'a>(
         &'a self,
         parts: &'a Parts,
@@ -59,12 +61,14 @@ impl Console {
         if let Some(asset) = assets::serve(&parts.uri) {
             return asset;
         }
+
         let origin = Origin { console: true, ..origin };
         let result =
             match body.map_err(Error::clone).and_then(|it| Request::check(parts, it, origin)) {
                 Ok(request) => self.route(&request).await,
                 Err(error) => Err(error),
             };
+
         result
             .or_else(|error| {
                 response::html(response::status_of(&error), &Failure { error: &error })
@@ -74,6 +78,7 @@ impl Console {
 
     async fn route(&self, request: &Request<'_>) -> Result<Response> {
         self.shared.services.check_health()?;
+
         let path = request.uri.path().trim_start_matches("/console").trim_matches('/');
         if path == "sign-in" {
             return sign_in::serve(&self.shared, request).await;
@@ -81,6 +86,7 @@ impl Console {
         if path == "sign-in/callback" {
             return sign_in::serve_callback(&self.shared, request).await;
         }
+
         let caller = match &request.token {
             Some(token) => self.shared.sessions.resume(token, &request.origin).await?,
             None => None,
@@ -88,6 +94,7 @@ impl Console {
         let (Some(caller), Some(token)) = (caller, &request.token) else {
             return Ok(to_sign_in(request, path));
         };
+
         let regions = self.shared.services.regions();
         let (region, page) = path.split_once('/').unwrap_or((path, ""));
         match region {

@@ -4,20 +4,20 @@ use casemate_aws_wire::{Region, Result};
 use casemate_iam::policy::ActionScope;
 use casemate_iam::{Call, CallLog, Federation, Reply};
 
-/// A key spec with one of its usages, as KMS offers it.
+/// A combination of key spec and key usage that KMS offers.
 #[derive(Clone)]
 pub struct KeyType {
-    /// Its `KeySpec`.
+    /// The API's name for the `KeySpec`.
     pub spec: &'static str,
-    /// Its `KeyUsage`.
+    /// The API's name for the `KeyUsage`.
     pub usage: &'static str,
     /// The length of a generated secret key, or `None` for a key pair.
     pub secret_bytes: Option<usize>,
-    /// What an application can do with the key, as policies and grants name it.
+    /// The cryptographic operations that such a key supports, as policies and grants name them.
     pub operations: Vec<&'static str>,
 }
 
-/// The console's only way to the services.
+/// The console's only access to the cloud's services.
 pub trait Services: Send + Sync {
     /// Makes a call with the API's authorization, rate limits and event log.
     fn call<'a>(&'a self, service: &'static str, call: &'a Call<'a>) -> Reply<'a>;
@@ -28,10 +28,10 @@ pub trait Services: Send + Sync {
     /// Where sign-ins are recorded.
     fn events(&self) -> &CallLog;
 
-    /// Signs people in through an issuer.
+    /// The service that signs people in through an OpenID Connect issuer.
     fn federation(&self) -> &Federation;
 
-    /// The regions that are served. Empty means any.
+    /// The regions that the installation serves. An empty list means that it serves any region.
     fn regions(&self) -> &[Region];
 
     /// The root of the API's TLS certificate in PEM, if the front end has it.
@@ -40,6 +40,7 @@ pub trait Services: Send + Sync {
     /// Every type of key, grouped by usage. The default comes first.
     fn key_types(&self) -> &[KeyType];
 
-    /// The actions whose resources are known.
+    /// The resources to which each known action applies. The console uses them to warn about
+    /// policies that do not work as written.
     fn action_scopes(&self) -> &[ActionScope];
 }

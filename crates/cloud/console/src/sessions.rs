@@ -1,4 +1,7 @@
-//! Sessions and sign-in links. The database holds only the hashes of their tokens.
+//! The console's sessions and its one-time sign-in links.
+//!
+//! Both are records in the database, so they are valid on every front end. A record holds only a
+//! hash of its token, so reading the database does not let anyone sign in.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +20,14 @@ pub const SCHEMA: Schema =
     Schema { component: "console", migrations: &[Migration::Tables(&[Session::TABLE])] };
 const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 const LINK_LIFETIME: Duration = Duration::from_mins(15);
-/// A further sign-in with the access key ends its oldest session.
+/// The most sessions and links that one access key can have. A further sign-in deletes the one that
+/// expires first.
 const SESSIONS_PER_KEY: usize = 20;
 const SESSIONS_CACHED: usize = 10_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// A session that a lost history ended stays ended, and none returns.
+/// Returns how `restore merge` treats sessions. A session that was ended in the lost history is
+/// ended in the database too, and no session is brought back.
 #[must_use]
 pub fn merge_rules() -> Rules {
     Rules::ended(&[Session::TABLE])
@@ -45,11 +50,12 @@ impl Token {
         &self.0
     }
 
+    /// Hashes the token together with `purpose`, so that each use gets an unrelated value.
     pub(crate) fn derive(&self, purpose: &str) -> String {
         hex::encode(sha256(&[purpose.as_bytes(), self.0.as_bytes()]))
     }
 
-    /// What this browser's forms must send back.
+    /// The CSRF token that this browser's forms must send back.
     pub(crate) fn csrf(&self) -> String {
         self.derive("csrf")
     }
@@ -59,10 +65,15 @@ impl Token {
     }
 }
 
+/// A session or a sign-in link.
 #[derive(Serialize, Deserialize)]
 struct Session {
+    /// The hash of the token. Sessions and links hash it with different purposes, so neither can be
+    /// used as the other.
     id: String,
     access_key_id: String,
+    /// The access key's version at sign-in. The session is invalid once the version changes, for
+    /// example because the key was deactivated.
     access_key_version: (UnixMillis, u32),
     expires: UnixMillis,
 }
@@ -79,7 +90,7 @@ impl Record for Session {
     }
 }
 
-/// Who is signed in, on any front end.
+/// The store of console sessions, which all front ends share.
 pub struct Sessions {
     pub(crate) iam: Arc<Iam>,
     database: Database,
@@ -94,7 +105,8 @@ impl Sessions {
         Ok(Self { iam, database, cache })
     }
 
-    /// A path that signs in as `caller`, once and within 15 minutes.
+    /// Creates a link that signs in as `caller`, and returns its path. The link works once, within
+    /// 15 minutes.
     pub async fn sign_in_link(&self, caller: &Caller) -> Result<String> {
         let token = self.create("link", caller, LINK_LIFETIME).await?;
         Ok(format!("/console/sign-in?link={}", token.expose()))
@@ -112,6 +124,7 @@ impl Sessions {
     async fn sweep(&self) -> casemate_database::Result<()> {
         let mut sessions = self.database.all::<Session>().await?;
         sessions.retain(|session| session.expires <= UnixMillis::now());
+
         for batch in sessions.chunks(200) {
             let mut transaction = self.database.begin_named(Session::TABLE).await?;
             for session in batch {
@@ -130,12 +143,14 @@ impl Sessions {
             access_key_version: caller.access_key_version,
             expires: UnixMillis::now() + lifetime,
         };
+
         let mut transaction = self.database.begin_named(&session.access_key_id).await?;
         let mut others = transaction.list::<Session>(&session.scope()).await?;
         others.sort_by_key(|other| std::cmp::Reverse(other.expires));
         for oldest in others.iter().skip(SESSIONS_PER_KEY - 1) {
             transaction.delete::<Session>(&oldest.id).await?;
         }
+
         transaction.put(&session).await?;
         transaction.commit().await?;
         Ok(token)
@@ -149,10 +164,12 @@ impl Sessions {
         self.take(&token.derive("session")).await.map(drop)
     }
 
-    /// Deletes a session or link, and returns it to one caller only.
+    /// Deletes a session or link and returns it. Of several concurrent callers, only one gets the
+    /// record.
     async fn take(&self, id: &str) -> Result<Option<Session>> {
-        // An unknown id must not take a write lock.
+        // Reading first keeps a request with an unknown id from taking a write lock.
         let Some(found) = self.database.get::<Session>(id).await? else { return Ok(None) };
+
         let mut transaction = self.database.begin_named(&found.access_key_id).await?;
         let session = transaction.get(id).await?;
         transaction.delete::<Session>(id).await?;
@@ -160,7 +177,8 @@ impl Sessions {
         Ok(session)
     }
 
-    /// The signed-in principal with its current policies.
+    /// Returns the session's principal with its current policies, or `None` if the session is not
+    /// valid.
     pub(crate) async fn resume(
         &self,
         token: &Token,
@@ -172,7 +190,7 @@ impl Sessions {
         self.caller(&session, origin).await
     }
 
-    /// Uses up a sign-in link.
+    /// Consumes a sign-in link and returns its principal, or `None` if the link is not valid.
     pub(crate) async fn redeem(
         &self,
         token: &Token,
@@ -186,6 +204,7 @@ impl Sessions {
         if session.expires <= origin.time.0 {
             return Ok(None);
         }
+
         match self.iam.resume(&session.access_key_id, origin).await {
             Ok(caller) => {
                 Ok((caller.access_key_version == session.access_key_version).then_some(caller))

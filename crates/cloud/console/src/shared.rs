@@ -1,4 +1,4 @@
-//! What all requests share.
+//! The state that all of the console's requests share.
 
 use std::sync::Arc;
 
@@ -10,6 +10,6 @@ use crate::sessions::Sessions;
 pub(crate) struct Shared {
     pub(crate) services: Box<dyn Services>,
     pub(crate) sessions: Arc<Sessions>,
-    /// Per client address.
+    /// Limits the sign-in attempts of each client address.
     pub(crate) sign_ins: RateLimiter,
 }

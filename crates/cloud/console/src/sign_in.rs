@@ -1,4 +1,5 @@
-//! Signing in with IAM credentials, with a link or through an issuer.
+//! The sign-in page. A visitor signs in with IAM credentials, with a one-time link or through an
+//! OpenID Connect issuer.
 
 use std::sync::Arc;
 
@@ -21,15 +22,18 @@ struct Form<'a> {
     access_key_id: &'a str,
     issuer: Option<&'a str>,
     role: &'a str,
-    /// The callback shows the form too, at another address.
+    /// The URL to which the form posts. It is explicit, because the issuer's callback shows this
+    /// form at a different address.
     action: String,
     error: Option<&'a Error>,
 }
 
 fn show_form(shared: &Shared, request: &Request<'_>, error: Option<&Error>) -> Result<Response> {
-    // The cookie signs nobody in yet. It binds the form to this browser.
+    // A new visitor gets a cookie that belongs to no session. It only binds the form's CSRF token
+    // to this browser.
     let fresh = Token::generate();
     let token = request.token.as_ref().unwrap_or(&fresh);
+
     let next = destination(request.query.text("next"));
     let form = Form {
         csrf: token.csrf(),
@@ -39,6 +43,7 @@ fn show_form(shared: &Shared, request: &Request<'_>, error: Option<&Error>) -> R
         action: format!("/console/sign-in?{}", fields::encode([("next", next)])),
         error,
     };
+
     let page = response::html(error.map_or(200, response::status_of), &form)?;
     Ok(if request.token.is_some() { page } else { request.set_cookie(page, token) })
 }
@@ -47,17 +52,19 @@ pub(crate) async fn serve(shared: &Shared, request: &Request<'_>) -> Result<Resp
     if !request.is_post && request.query.optional("link").is_none() {
         return show_form(shared, request, None);
     }
+
     if request.form.verbatim("role").is_some() {
         return go_to_issuer(shared, request)
             .await
             .or_else(|error| show_form(shared, request, Some(&error)));
     }
+
     let caller = authenticate(shared, request).await;
     complete_sign_in(shared, request, caller.map(|it| (it, request.query.text("next").into())))
         .await
 }
 
-/// Answers the issuer's redirect.
+/// Handles the request with which the OpenID Connect issuer sends the visitor back.
 pub(crate) async fn serve_callback(shared: &Shared, request: &Request<'_>) -> Result<Response> {
     if let Some(page) = retry_at_issuer(shared, request).await {
         return page.or_else(|error| show_form(shared, request, Some(&error)));
@@ -65,7 +72,8 @@ pub(crate) async fn serve_callback(shared: &Shared, request: &Request<'_>) -> Re
     complete_sign_in(shared, request, return_from_issuer(shared, request).await).await
 }
 
-/// Begins a session and leads to the wanted page, or shows the form with the error.
+/// Starts a session and redirects to the page that the visitor wanted. If `outcome` is an error,
+/// shows the sign-in form again instead.
 async fn complete_sign_in(
     shared: &Shared,
     request: &Request<'_>,
@@ -75,25 +83,30 @@ async fn complete_sign_in(
         Ok(accepted) => accepted,
         Err(error) => return show_form(shared, request, Some(&error)),
     };
+
     if let Some(previous) = &request.token {
         shared.sessions.end(previous).await?;
     }
     let token = shared.sessions.begin(&caller).await?;
+
     let input = Input { protocol: Protocol::Json, body: &[] };
     let region = Region::new("us-east-1");
     let call = Call::new("ConsoleLogin", &region, &caller, &request.origin, input);
     shared.services.events().record_sign_in(&call);
+
     Ok(request.set_cookie(response::redirect(destination(&next)), &token))
 }
 
 async fn authenticate(shared: &Shared, request: &Request<'_>) -> Result<Arc<Caller>> {
     let Request { origin, form, query, .. } = request;
     shared.sign_ins.admit(&origin.source_ip.to_string())?;
+
     if !request.is_post {
         let used = || rejected("This link has expired or was already used.");
         let link = Token::parse(query.text("link")).ok_or_else(used)?;
         return shared.sessions.redeem(&link, origin).await?.ok_or_else(used);
     }
+
     let id = form.text("access_key_id");
     let secret = Secret::from_slice(form.text("secret_access_key").as_bytes());
     let caller = shared.sessions.iam.sign_in(id, &secret, form.optional("session_token"), origin);
@@ -101,10 +114,13 @@ async fn authenticate(shared: &Shared, request: &Request<'_>) -> Result<Arc<Call
         Ok(caller) => return Ok(caller),
         Err(error) => error,
     };
-    // Anything else in this field may be a secret that was pasted into the wrong one.
+
+    // The event records the id only if it looks like an access key id. Anything else may be a
+    // secret that was pasted into the wrong field.
     let is_id = id.len() == 20 && (id.starts_with("AKIA") || id.starts_with("ASIA"));
     let (events, id) = (shared.services.events(), if is_id { id } else { "" });
     events.record_failed_sign_in(&shared.sessions.iam, id, origin, &error).await;
+
     if is_invalid_credential(&error) {
         return Err(rejected("These credentials are wrong, deactivated or expired."));
     }

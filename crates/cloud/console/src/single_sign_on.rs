@@ -1,7 +1,9 @@
 //! Signing in to a role through the operator's OpenID Connect issuer.
 //!
-//! Nothing is stored until it succeeds. The issuer hands back the visitor's request in `state`,
-//! which only this browser's cookie can authenticate. That cookie changes with every sign-in.
+//! The server stores nothing until the sign-in succeeds. Instead, the sign-in's parameters (the
+//! role, the next page and an expiry) travel to the issuer and back in the OAuth `state`. The
+//! `state` also has a hash of the parameters and the browser's cookie, so it is valid only in the
+//! browser that began the sign-in. That cookie changes with every successful sign-in.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,28 +29,33 @@ struct ToIssuer<'a> {
     url: &'a str,
 }
 
-fn attempt(browser: &Token, wish: &str) -> Attempt {
-    let derive = |purpose: &str| browser.derive(&format!("{purpose}:{wish}"));
-    let state = format!("{}.{}", derive("state"), hex::encode(wish));
-    let is_retry = Fields::parse(wish.as_bytes()).is_ok_and(|it| it.text("retry") == "true");
+/// Derives the `state`, the nonce and the PKCE verifier from the browser's cookie and the
+/// URL-encoded parameters, so that the callback can compute them again.
+fn attempt(browser: &Token, parameters: &str) -> Attempt {
+    let derive = |purpose: &str| browser.derive(&format!("{purpose}:{parameters}"));
+    let state = format!("{}.{}", derive("state"), hex::encode(parameters));
+    let is_retry = Fields::parse(parameters.as_bytes()).is_ok_and(|it| it.text("retry") == "true");
     Attempt { state, nonce: derive("nonce"), verifier: derive("verifier").into(), is_retry }
 }
 
-/// The attempt that this browser has begun, and what it asked for.
+/// Recovers the attempt and its parameters from the callback's `state`. Returns `None` if another
+/// browser began the attempt, or if it has expired.
 fn resume(request: &Request<'_>) -> Option<(Attempt, Fields)> {
     let state = request.query.text("state");
-    let wish = String::from_utf8(hex::decode(state.split_once('.')?.1).ok()?).ok()?;
-    let attempt = attempt(request.token.as_ref()?, &wish);
-    let wish = Fields::parse(wish.as_bytes()).ok()?;
+    let parameters = String::from_utf8(hex::decode(state.split_once('.')?.1).ok()?).ok()?;
+    let attempt = attempt(request.token.as_ref()?, &parameters);
+    let parameters = Fields::parse(parameters.as_bytes()).ok()?;
+
     let valid = constant_time_eq(attempt.state.as_bytes(), state.as_bytes())
-        && request.origin.time.seconds() < wish.text("until").parse().ok()?;
-    valid.then_some((attempt, wish))
+        && request.origin.time.seconds() < parameters.text("until").parse().ok()?;
+    valid.then_some((attempt, parameters))
 }
 
-/// The role that the visitor has typed, that a link names, or that a failed sign-in asked for.
+/// Returns the role with which to fill the sign-in form: the role that the visitor typed, that the
+/// link names, or that the failed attempt asked for.
 pub(crate) fn wanted_role(request: &Request<'_>) -> String {
-    let wish = resume(request).map(|(_, wish)| wish).unwrap_or_default();
-    [&request.form, &request.query, &wish]
+    let parameters = resume(request).map(|(_, parameters)| parameters).unwrap_or_default();
+    [&request.form, &request.query, &parameters]
         .into_iter()
         .find_map(|it| it.optional("role"))
         .unwrap_or_default()
@@ -60,17 +67,19 @@ pub(crate) async fn go_to_issuer(shared: &Shared, request: &Request<'_>) -> Resu
     begin(shared, request, request.form.text("role"), request.query.text("next"), false).await
 }
 
-/// Leads to the issuer once more, if it has refused a scope that the operator did not ask for.
+/// Sends the visitor to the issuer again with fewer scopes, if the issuer has refused a scope that
+/// the operator did not configure. Returns `None` if no retry is due.
 pub(crate) async fn retry_at_issuer(
     shared: &Shared,
     request: &Request<'_>,
 ) -> Option<Result<Response>> {
-    let (attempt, wish) = resume(request)?;
+    let (attempt, parameters) = resume(request)?;
     let issuer = shared.services.federation().console_issuer()?;
     if !issuer.should_retry(&attempt, request.query.text("error")) {
         return None;
     }
-    let page = begin(shared, request, wish.text("role"), wish.text("next"), true).await;
+
+    let page = begin(shared, request, parameters.text("role"), parameters.text("next"), true).await;
     Some(page.inspect(|_| {
         tracing::warn!(
             "the issuer refused the scope `groups`: allow it there, or set `console.scopes`"
@@ -86,43 +95,54 @@ async fn begin(
     is_retry: bool,
 ) -> Result<Response> {
     shared.sign_ins.admit(&request.origin.source_ip.to_string())?;
+
     let issuer = shared.services.federation().console_issuer();
     let (issuer, browser) = issuer.zip(request.token.as_ref()).ok_or_else(response::not_found)?;
     if role.len() > 600 || !Arn::parse(role).is_some_and(|arn| arn.resource.starts_with("role/")) {
         return Err(Error::validation("Enter a role's ARN: arn:aws:iam::ACCOUNT:role/NAME."));
     }
+
     let until = (request.origin.time.seconds() + ATTEMPT_LIFETIME).to_string();
     let next = Some(destination(next)).filter(|next| next.len() <= 300);
-    let wish = [
+    let parameters = [
         ("role", role),
         ("next", next.unwrap_or_default()),
         ("until", &until),
         ("retry", &is_retry.to_string()),
         ("salt", &ids::base32("", 16)),
     ];
-    let url = issuer.authorization_url(&attempt(browser, &fields::encode(wish))).await?;
-    // The content security policy forbids a form to redirect to another site.
+    let url = issuer.authorization_url(&attempt(browser, &fields::encode(parameters))).await?;
+
+    // The content security policy forbids a form to redirect to another site, so the response is a
+    // page with a `refresh` header instead.
     let page = response::html(200, &ToIssuer { issuer: &issuer.label, url: &url })?;
     Ok(response::with_header(page, "refresh", &format!("0; url={url}")))
 }
 
-/// The role session of a visitor whom the issuer has sent back, and the page that they wanted.
+/// Completes the sign-in of a visitor whom the issuer has sent back. Returns the role session and
+/// the page that the visitor wanted.
 pub(crate) async fn return_from_issuer(
     shared: &Shared,
     request: &Request<'_>,
 ) -> Result<(Arc<Caller>, String)> {
     shared.sign_ins.admit(&request.origin.source_ip.to_string())?;
+
     let outdated =
         || rejected("This sign-in has expired, or began in another browser or at another address.");
-    let (attempt, wish) = resume(request).ok_or_else(outdated)?;
+    let (attempt, parameters) = resume(request).ok_or_else(outdated)?;
     let Some(code) = request.query.optional("code") else {
         let reason = request.query.text("error");
         return Err(rejected(&format!(
             "The identity provider refused the sign-in ({reason:.64})."
         )));
     };
-    let caller =
-        shared.services.federation().sign_in(wish.text("role"), &attempt, code, &request.origin);
+
+    let caller = shared.services.federation().sign_in(
+        parameters.text("role"),
+        &attempt,
+        code,
+        &request.origin,
+    );
     let explain = |error: Error| match error.code {
         Code::AccessDenied | Code::AccessDeniedException => rejected(&format!(
             "{}. Check the role's ARN, or ask an administrator of its account to look up the reason \
@@ -131,5 +151,5 @@ pub(crate) async fn return_from_issuer(
         )),
         _ => error,
     };
-    Ok((caller.await.map_err(explain)?, wish.text("next").into()))
+    Ok((caller.await.map_err(explain)?, parameters.text("next").into()))
 }

@@ -1,5 +1,8 @@
-//! Who has access to a key, and choosing its users and administrators. Their statements have the
-//! same `Sid` as those that AWS's console writes, so a policy that was copied from there can be edited here.
+//! A key's Access tab, which shows who has access and lets the user choose the key's users and
+//! administrators.
+//!
+//! Each of these two groups is one statement of the key policy. The statements have the same `Sid`
+//! as in AWS's console, so a policy that was copied from AWS can be edited here.
 
 use askama::Template;
 use casemate_aws_wire::{Error, Result};
@@ -18,12 +21,13 @@ const ADMINISTRATION: &str = "CancelKeyDeletion Create* Delete* Describe* Disabl
     ImportKeyMaterial List* Put* Revoke* RotateKeyOnDemand ScheduleKeyDeletion TagResource \
     UntagResource Update*";
 
+/// The key's users or its administrators.
 struct Group {
-    /// In forms.
+    /// The group's name in a form's `action` field, as in `add-user`.
     name: &'static str,
     sid: &'static str,
     title: &'static str,
-    /// The actions of a new statement, without their prefix.
+    /// Returns the actions that a newly created statement allows, without the `kms:` prefix.
     actions: fn(&Key) -> Vec<&'static str>,
 }
 
@@ -65,7 +69,7 @@ impl Page<'_> {
         self.statements(group).into_iter().flat_map(members::principals).collect()
     }
 
-    /// What a new member may do.
+    /// Describes the actions that a new member of `group` would be allowed.
     fn permissions(&self, group: &Group) -> String {
         let Some(statement) = self.statements(group).first().copied() else {
             return (group.actions)(self.key).join(", ");
@@ -81,6 +85,7 @@ impl Page<'_> {
 
 pub(super) async fn show(cx: &Context<'_>, key: &Key) -> Result<Content> {
     let document = Document::parse(&policy::read(cx, &key.key_id).await?)?;
+
     let (mut choices, mut unlisted) = (Vec::new(), None);
     for (title, operation) in [("Users", "ListUsers"), ("Roles", "ListRoles")] {
         match identities::all(cx, operation).await {
@@ -104,8 +109,10 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let principal = cx.form.optional("principal").xor(cx.form.optional("arn"));
     let principal = principal
         .ok_or_else(|| Error::validation("Either choose a user or role, or enter an ARN."))?;
+
     let stored = policy::read(cx, id).await?;
     let mut document = Document::parse(&stored)?;
+
     let mut consequences = Vec::new();
     let question = match verb {
         "add" if !principal.starts_with("arn:") => {
@@ -131,8 +138,10 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
         }
         _ => return Err(unknown_action()),
     };
+
     let gone = Vec::from_iter(document.remove_unique_ids());
-    // Without its Deny, a renamed principal would gain access.
+    // KMS rejects a policy that still has a unique id. Removing the id from the remaining
+    // statements is not safe: without its Deny, a renamed principal would gain access.
     if let Some(id) =
         document.statements.iter().flat_map(members::principals).find(|it| is_unique_id(it))
     {
@@ -140,12 +149,14 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
             "Another statement names {id}, which is deleted or renamed. Replace or remove it on the Policy tab first."
         )));
     }
+
     if !gone.is_empty() {
         consequences.push(format!(
             "Saving also removes these deleted or renamed principals: {}.",
             gone.join(", ")
         ));
     }
+
     let input = json!({ "KeyId": id, "Policy": document.into_text() });
     let action = Action::new(KMS, "PutKeyPolicy", input).replacing(stored);
     Ok(if consequences.is_empty() {

@@ -37,7 +37,7 @@ pub(super) async fn of_key(cx: &Context<'_>, id: &str) -> Result<Aliases> {
     cx.call(KMS, "ListAliases", json!({ "KeyId": id, "Limit": 100 })).await
 }
 
-/// Users may leave out the prefix.
+/// Adds the `alias/` prefix to a name, unless the user has already typed it.
 pub(super) fn full_name(name: &str) -> String {
     format!("alias/{}", name.strip_prefix("alias/").unwrap_or(name))
 }

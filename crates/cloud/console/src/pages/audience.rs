@@ -1,4 +1,5 @@
-//! Everybody who can use or administer a key.
+//! The table of all principals who can use or administer a key, as `ListKeyAccess` returns them. It
+//! is part of the key's Access tab.
 
 use casemate_aws_wire::Result;
 use serde::Deserialize;
@@ -12,10 +13,13 @@ use crate::{fields, format};
 pub(super) struct Audience {
     pub(super) principals: Vec<Principal>,
     pub(super) next_marker: Option<String>,
-    /// How many actions use the key, and how many change it.
+    /// The total number of actions that use the key.
     uses: usize,
+    /// The total number of actions that administer the key.
     changes: usize,
+    /// Whether the caller may not read the policies of every user and role.
     pub(super) hides_identities: bool,
+    /// Whether grants are left out, because the caller may not list them.
     pub(super) hides_grants: bool,
 }
 
@@ -24,6 +28,7 @@ pub(super) struct Audience {
 pub(super) struct Principal {
     pub(super) kind: String,
     pub(super) name: String,
+    /// Whether the principal's own policies were left out, so that its actual access may differ.
     pub(super) is_unread: bool,
     actions: Vec<Permitted>,
     pub(super) reasons: Vec<String>,
@@ -37,10 +42,12 @@ struct Permitted {
     is_conditional: bool,
 }
 
-/// The actions of one purpose that a principal has with the same certainty.
+/// One badge in the table: the actions of a column that a principal is allowed, either always or
+/// only under conditions.
 pub(super) struct Ability {
     pub(super) is_conditional: bool,
     pub(super) actions: String,
+    /// Whether `actions` lists every action of the column.
     pub(super) is_complete: bool,
 }
 
@@ -49,7 +56,7 @@ impl Audience {
         cx.call(KMS, "ListKeyAccess", json!({ "KeyId": id, "Marker": cx.marker() })).await
     }
 
-    /// The label of each column, with what the principal has there.
+    /// Returns the columns "Use" and "Administer", each with the badges of `principal`.
     pub(super) fn abilities(&self, principal: &Principal) -> [(&'static str, Vec<Ability>); 2] {
         [("Use", true, self.uses), ("Administer", false, self.changes)].map(
             |(label, is_use, all)| {
@@ -90,7 +97,8 @@ impl Principal {
         }
     }
 
-    /// Its page, relative to the region.
+    /// The path of the user's or role's page, relative to the region. Other principals, and those
+    /// whose policies were left out, get no link.
     pub(super) fn path(&self) -> Option<String> {
         let section = match self.kind.as_str() {
             "User" => "users",

@@ -1,4 +1,5 @@
-//! The list of backups. Restoring one creates a cluster.
+//! The list of CloudHSM backups. Restoring a backup creates a cluster, so that form is in
+//! `clusters.rs`.
 
 use askama::Template;
 use casemate_aws_wire::{Region, Result};
@@ -51,6 +52,7 @@ pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
         let input = json!({ "BackupId": id, "NeverExpires": forever });
         Action::new(CLOUDHSM, "ModifyBackupAttributes", input)
     };
+
     Ok(match cx.form.text("action") {
         "keep" => keep(true),
         "expire" => keep(false).confirm(

@@ -1,4 +1,5 @@
-//! One cluster: its HSMs by zone with their live health, and the steps that put it into service.
+//! The page of one cluster: its HSMs by zone with their live health, and a guide to the steps that
+//! put the cluster into service.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use crate::format::{self, State, Time};
 use crate::response::{self, Response};
 
 const STEPS: [&str; 5] = ["Create", "Add an HSM", "Sign the CSR", "Activate", "Connect clients"];
-/// Keeps the chart of an idle cluster flat.
+/// The lowest top of the charts' scale, which keeps the chart of an idle cluster flat.
 const CHART_RATE_MIN: f64 = 10.0;
 const EXPIRY_WARNING_DAYS: i64 = 30;
 
@@ -25,13 +26,14 @@ struct Health {
     cluster: Cluster,
     custody: String,
     has_accept_list: bool,
-    /// `None` until every HSM has confirmed it.
+    /// Whether the HSMs enforce the security group. It is `None` while an HSM has not confirmed the
+    /// group's rules.
     security_group_enforced: Option<bool>,
     certificate_expiry: Option<Time>,
     members: Vec<Member>,
 }
 
-/// A running daemon.
+/// A running daemon of the cluster: an HSM, or the witness.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Member {
@@ -59,7 +61,8 @@ impl Member {
         rate_text(self.request_rates.last().copied())
     }
 
-    /// The points of a line chart in a box of 116 by 32, with the newest rate at the right edge.
+    /// Returns the SVG points of the request rate's chart, in a box of 116 by 32. The newest rate
+    /// is at the right edge, and `highest` is the top of the scale.
     fn chart(&self, highest: f64) -> String {
         let step = 116.0 / (self.request_rates.len().max(2) - 1) as f64;
         let point = |(age, rate): (u8, &f64)| {
@@ -111,7 +114,8 @@ fn stage(cluster: &Cluster) -> Stage {
 }
 
 impl Page<'_> {
-    /// Each step's title and its class: `done`, `current` or `open`.
+    /// Returns the title of each step of the guide, with its CSS class: `done`, `current` or
+    /// `open`.
     fn steps(&self) -> Vec<(&'static str, &'static str)> {
         let current = match self.stage {
             Stage::AddHsm | Stage::AwaitHsm => 1,
@@ -119,13 +123,16 @@ impl Page<'_> {
             Stage::Activate => 3,
             Stage::InService | Stage::Deleted => 4,
         };
+
         let class = |index: usize| match index.cmp(&current) {
             std::cmp::Ordering::Equal => "current",
-            // A cluster with a backup keeps its certificate and its users.
+            // An active cluster that has lost all its HSMs keeps its certificate and its users in
+            // its backup, so those steps need not be repeated.
             _ if self.cluster.state.is("ACTIVE") && index < 4 => "done",
             std::cmp::Ordering::Less => "done",
             std::cmp::Ordering::Greater => "open",
         };
+
         STEPS.into_iter().enumerate().map(|(index, title)| (title, class(index))).collect()
     }
 
@@ -133,7 +140,8 @@ impl Page<'_> {
         self.health.custody == "attested"
     }
 
-    /// The address of the HSM that generated the cluster's key.
+    /// The address of the first active HSM. During the setup, that HSM has generated the cluster's
+    /// key.
     fn first_address(&self) -> &str {
         let first = self.cluster.hsms.iter().find(|hsm| hsm.state.is("ACTIVE"));
         first.map_or("ADDRESS", |hsm| &hsm.eni_ip)
@@ -155,7 +163,7 @@ impl Page<'_> {
         zones.collect()
     }
 
-    /// The zones for a new HSM, the emptiest first.
+    /// The zones that can take a new HSM, starting with the zone that has the fewest HSMs.
     fn placements(&self) -> Vec<&String> {
         let mut zones: Vec<_> = self.cluster.subnet_mapping.keys().collect();
         let hsms = &self.cluster.hsms;
@@ -173,7 +181,7 @@ impl Page<'_> {
         rate_text(rates.map(f64::ceil).reduce(|sum, rate| sum + rate))
     }
 
-    /// All charts share a scale, so that the HSMs can be compared.
+    /// The top of the scale, which all charts share so that the HSMs can be compared.
     fn highest_rate(&self) -> f64 {
         let rates = self.health.members.iter().flat_map(|member| &member.request_rates);
         rates.copied().fold(CHART_RATE_MIN, f64::max)
@@ -192,9 +200,13 @@ impl Page<'_> {
             !hsm.state.is("CREATE_IN_PROGRESS") && !hsm.state.is("DELETE_IN_PROGRESS")
         });
         let addresses: Vec<_> = serving.map(|hsm| hsm.eni_ip.as_str()).collect();
-        // The provider serves this page, so the key must come from the customer's own verification.
+
+        // The command has only a placeholder for the key's hash. The provider serves this page, so
+        // the customer must get the hash from their own verification of the attestation.
         let key = if self.is_attested() { " --cluster-key-sha256 KEY" } else { "" };
-        // The HSMs know the cluster by another id, which the client would otherwise show.
+
+        // The HSMs know the cluster by a different id, which the client would show without
+        // `--cluster-id`.
         let (id, addresses) = (&self.cluster.cluster_id, addresses.join(" "));
         format!(
             "casemate configure --cluster-id {id} --hsm-ca-cert customerCA.crt{key} -a {addresses}"
@@ -225,6 +237,7 @@ pub(super) fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
         input["ClusterId"] = id.into();
         Action::new(CLOUDHSM, operation, input)
     };
+
     Ok(match form.text("action") {
         "add-hsm" => call("CreateHsm", json!({ "AvailabilityZone": form.text("zone") })),
         "delete-hsm" => call("DeleteHsm", json!({ "HsmId": form.text("hsm") })).confirm(

@@ -1,4 +1,4 @@
-//! The list of clusters, and creating one, empty or from a backup.
+//! The list of clusters, and the form that creates a cluster, either empty or from a backup.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ pub(super) struct Tag {
 }
 
 impl Cluster {
-    /// The tag `Name`.
+    /// The value of the cluster's `Name` tag, unless it is missing or empty.
     pub(super) fn name(&self) -> Option<&str> {
         let tag = self.tag_list.iter().find(|tag| tag.key == "Name" && !tag.value.is_empty());
         tag.map(|tag| tag.value.as_str())
@@ -168,6 +168,7 @@ pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
             let tags = tags.into_iter().filter(|(_, value)| value.is_some());
             let tags: Vec<_> =
                 tags.map(|(key, value)| json!({ "Key": key, "Value": value })).collect();
+
             let input = json!({
                 "HsmType": "hsm2m.medium",
                 "Mode": form.optional("mode"),

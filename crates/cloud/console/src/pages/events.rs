@@ -29,7 +29,7 @@ const SERVICES: [(&str, &str); 9] = [
     ("casemate", "Operator"),
 ];
 
-/// Where an event may name its resource, best first.
+/// JSON pointers to the members in which an event may name its resource, in order of preference.
 const RESOURCE_POINTERS: [&str; 5] = [
     "/responseElements/keyMetadata/arn",
     "/responseElements/cluster/clusterId",
@@ -45,7 +45,7 @@ struct Events {
     next_token: Option<String>,
 }
 
-/// A record of the event log, which the page also shows whole.
+/// One event as JSON. The page shows a summary row and the complete record.
 #[derive(Deserialize)]
 struct Event(Value);
 
@@ -75,7 +75,7 @@ impl Event {
         let mut names = RESOURCE_POINTERS.into_iter().map(|pointer| self.text(pointer));
         let name = names.find(|name| !name.is_empty()).unwrap_or_default();
         let name = name.rsplit(':').next().unwrap_or(name);
-        // These ids already begin with their type.
+        // The ids of clusters and backups already begin with their type.
         name.trim_start_matches("cluster/").trim_start_matches("backup/")
     }
 

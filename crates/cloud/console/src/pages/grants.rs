@@ -43,7 +43,7 @@ struct List<'a> {
 }
 
 impl List<'_> {
-    /// The operations that can be granted on the key, and whether each is checked.
+    /// Returns the operations that can be granted on the key, each with the state of its checkbox.
     fn operations(&self) -> Vec<(&'static str, bool)> {
         let checked = self.cx.form.all("operation");
         let names = self.key.operations().chain(["DescribeKey", "CreateGrant", "RetireGrant"]);

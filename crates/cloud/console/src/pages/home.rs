@@ -1,4 +1,5 @@
-//! The home page: what the principal may see, and what needs attention.
+//! The home page, which counts the resources that the principal may list and shows those that need
+//! attention.
 
 use askama::Template;
 use casemate_aws_wire::{Error, Result};
@@ -54,7 +55,7 @@ struct Item {
     is_urgent: bool,
     label: &'static str,
     name: String,
-    /// Relative to the region.
+    /// The path of the resource's page, relative to the region.
     path: String,
     text: String,
 }
@@ -133,9 +134,9 @@ impl Item {
 #[template(path = "home.html")]
 struct Page<'a> {
     cx: &'a Context<'a>,
-    /// The path, title and size of each section that the principal may list.
+    /// The path, title and resource count of each section that the principal may list.
     sections: Vec<(&'static str, &'static str, usize)>,
-    /// The titles of the other sections.
+    /// The titles of the sections that the principal may not list.
     denied: Vec<&'static str>,
     failures: Vec<(&'static str, Error)>,
     items: Vec<Item>,
@@ -147,6 +148,8 @@ impl Page<'_> {
         self.sections.iter().any(|(path, ..)| *path == "keys")
     }
 
+    /// Records the result of listing a section as a count, a denial or a failure. Returns the
+    /// listing if it succeeded.
     fn add<T>(
         &mut self,
         path: &'static str,
@@ -174,6 +177,7 @@ pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
         page.items.extend(deletions.keys.iter().map(Item::of_deletion));
         page.items.extend(expiries.keys.iter().map(Item::of_expiry));
         page.has_more_keys = deletions.truncated || expiries.truncated;
+
         let input = json!({ "Query": "", "State": "PendingImport" });
         match cx.call::<Value>(KMS, "SearchKeys", input).await {
             Ok(found) => {
@@ -183,12 +187,15 @@ pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
             Err(error) => page.failures.push(("Imported material", error)),
         }
     }
+
     let stores = key_stores::describe(cx).await.map(|it| it.custom_key_stores);
     let stores = page.add("key-stores", "Custom key stores", stores, Vec::len);
     page.items.extend(stores.iter().flatten().filter_map(Item::of_store));
+
     let clusters =
         page.add("clusters", "Clusters", clusters::in_states(cx, &EXISTING).await, Vec::len);
     page.items.extend(clusters.iter().flatten().filter_map(Item::of_cluster));
+
     page.add("users", "Users", identities::all(cx, "ListUsers").await, Vec::len);
     let roles = page.add("roles", "Roles", identities::all(cx, "ListRoles").await, Vec::len);
     page.items.extend(roles.iter().flatten().filter_map(Item::of_role));

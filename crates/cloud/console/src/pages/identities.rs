@@ -37,7 +37,7 @@ pub(super) struct Identity {
     pub(super) create_date: Time,
     pub(super) description: Option<String>,
     permissions_boundary: Option<Boundary>,
-    /// URL-encoded.
+    /// A role's trust policy, URL-encoded.
     assume_role_policy_document: Option<String>,
 }
 
@@ -57,7 +57,7 @@ impl Identity {
         documents::decode(self.assume_role_policy_document.as_deref().unwrap_or_default())
     }
 
-    /// The principals of the trust policy's Allow statements.
+    /// Lists the principals that the trust policy's Allow statements name, separated by commas.
     fn trusted(&self) -> String {
         let policy = self.trust_policy();
         let allows = items(&policy["Statement"]).iter().filter(|it| it["Effect"] == "Allow");
@@ -74,7 +74,7 @@ impl Identity {
     }
 }
 
-/// Every result of `ListUsers` or `ListRoles`. An account has at most 1,000 of each.
+/// Collects all pages of `ListUsers` or `ListRoles`. An account has at most 1,000 of each.
 pub(super) async fn all(cx: &Context<'_>, operation: &str) -> Result<Vec<Identity>> {
     let (mut identities, mut marker) = (Vec::new(), None);
     loop {
@@ -88,14 +88,15 @@ pub(super) async fn all(cx: &Context<'_>, operation: &str) -> Result<Vec<Identit
     }
 }
 
-/// The requested page of those whose name contains the searched text.
+/// Returns one page of the users or roles whose name contains the query parameter `q`.
 async fn search(cx: &Context<'_>, operation: &str) -> Result<(Vec<Identity>, Pager)> {
     let [text, after] = ["q", "after"].map(|name| cx.query.text(name).to_lowercase());
     let mut found = all(cx, operation).await?;
-    found.retain(|it| {
-        let name = it.name.to_lowercase();
+    found.retain(|identity| {
+        let name = identity.name.to_lowercase();
         name > after && name.contains(&text)
     });
+
     let last = found.get(PAGE_ROWS - 1).filter(|_| found.len() > PAGE_ROWS);
     let pager = cx.pager(last.map(|it| it.name.as_str()));
     found.truncate(PAGE_ROWS);
@@ -135,7 +136,7 @@ pub(super) async fn create_user(cx: &Context<'_>) -> Result<Outcome> {
     Ok(Outcome::Redirect(format!("{}/users/details?{query}", cx.base)))
 }
 
-/// `kind` is `User` or `Role`.
+/// Returns the action that deletes a user or a role. `kind` is `User` or `Role`.
 pub(super) fn deletion(kind: &str, name: &str) -> Action {
     let (operation, verb, section) = match kind {
         "User" => ("DeleteUser", "Delete user", "users"),

@@ -1,4 +1,5 @@
-//! Importing a key's material. The user wraps it on their own machine, so the console never has it.
+//! A key's Import tab. The user wraps the key material on their own machine, so the console never
+//! sees it in plaintext.
 
 use askama::Template;
 use casemate_aws_wire::{Blob, Code, Error, Result, Timestamp};
@@ -13,7 +14,7 @@ use crate::format;
 
 struct Parameters<'a> {
     token: &'a str,
-    /// In Base64.
+    /// The public wrapping key, in Base64.
     public_key: &'a str,
     pem: String,
 }
@@ -26,7 +27,8 @@ struct Page<'a> {
     parameters: Option<Parameters<'a>>,
 }
 
-/// The parameters that KMS has just issued, or those of an import that it has rejected.
+/// Returns the import parameters that KMS has just issued. After a rejected import they come from
+/// the submitted form instead, so that the user can try again.
 fn parameters<'a>(cx: &Context<'a>, reply: &'a Value) -> Option<Parameters<'a>> {
     let token = reply["ImportToken"].as_str().or_else(|| cx.form.optional("token"))?;
     let public_key = reply["PublicKey"].as_str().or_else(|| cx.form.optional("public_key"))?;
@@ -62,6 +64,7 @@ fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
                     .ok_or_else(|| Error::validation("Write the date as YYYY-MM-DD."))
             };
             let expiry = form.optional("expiry").map(date).transpose()?;
+
             let input = json!({
                 "KeyId": id,
                 "ImportToken": form.text("token"),

@@ -1,4 +1,4 @@
-//! One KMS key: the heading that its tabs share, and the overview.
+//! The page of one KMS key: the heading that all of its tabs share, and the Overview tab.
 
 use std::fmt::Display;
 
@@ -58,7 +58,7 @@ struct Page<'a> {
     cx: &'a Context<'a>,
     key: &'a Key,
     title: &'a str,
-    /// Whether it is the current one, its path and its title.
+    /// For each tab: whether it is selected, its path and its title.
     tabs: Vec<(bool, &'a str, &'a str)>,
     tab: &'a Content,
 }
@@ -100,6 +100,7 @@ pub(super) async fn show(
 ) -> Result<Content> {
     let key = &Key::describe(cx, id).await?;
     let aliases = &aliases::of_key(cx, id).await;
+
     let tab = match current {
         _ if !current.exists_for(key) => Err(response::not_found()),
         Tab::Overview => {
@@ -115,10 +116,12 @@ pub(super) async fn show(
         Tab::Trial => trial::show(cx, key, reply),
     };
     let tab = &tab.or_else(|error| Content::failure(&error))?;
+
     let first = aliases.as_ref().ok().and_then(|it| it.aliases.first());
     let title = first.map_or(id, |alias| &alias.alias_name);
     let tabs = TABS.into_iter().filter(|(tab, ..)| tab.exists_for(key));
     let tabs = tabs.map(|(tab, path, title)| (tab == current, path, title)).collect();
+
     let page =
         Content::new(&format!("{} · {title}", tab.title), &Page { cx, key, title, tabs, tab })?;
     Ok(Content { status: tab.status, ..page })
@@ -130,7 +133,8 @@ pub(super) async fn public_key(cx: &Context<'_>, id: &str) -> Result<Response> {
     Ok(response::download(&format!("{id}.pem"), "application/x-pem-file", pem))
 }
 
-/// `key` is `None` if the caller may not describe it.
+/// Explains what scheduling the key's deletion will do. `key` is `None` if the caller may not
+/// describe the key.
 fn effect_of_deletion(key: Option<&Key>, days: impl Display) -> String {
     let others = key.map(Key::other_regions).unwrap_or_default();
     let effect = match key.map(|it| (others.is_empty(), it.is_primary())) {
@@ -168,6 +172,7 @@ pub(super) async fn action(cx: &Context<'_>, id: &str) -> Result<Action> {
     let name = aliases::full_name(form.text("alias"));
     let point =
         |operation| Action::new(KMS, operation, json!({ "AliasName": name, "TargetKeyId": id }));
+
     Ok(match form.text("action") {
         "describe" => {
             let input = json!({ "KeyId": id, "Description": form.lines("description") });

@@ -8,7 +8,7 @@ use crate::context::{Context, KMS};
 use crate::format::{State, Time};
 use crate::services::KeyType;
 
-/// What the console calls a `KeyUsage`. One without a title keeps its name.
+/// Returns the console's title for a `KeyUsage`, or the API's name if there is no title.
 pub(super) fn usage_title(usage: &str) -> &str {
     match usage {
         "ENCRYPT_DECRYPT" => "Encrypt and decrypt",
@@ -55,7 +55,7 @@ pub(super) struct Key {
         alias = "MacAlgorithms"
     )]
     pub(super) algorithms: Vec<String>,
-    /// Set by [`Self::describe`].
+    /// The entry of KMS's key types that matches this key. Only [`Self::describe`] sets it.
     #[serde(skip)]
     key_type: Option<KeyType>,
 }
@@ -89,7 +89,7 @@ impl Key {
         Ok(Self { key_type: key_type.cloned(), ..key })
     }
 
-    /// What an application can do with the key, as policies and grants name it.
+    /// The cryptographic operations that the key supports, as policies and grants name them.
     pub(super) fn operations(&self) -> impl Iterator<Item = &'static str> {
         self.key_type.iter().flat_map(|it| &it.operations).copied()
     }
@@ -102,12 +102,12 @@ impl Key {
         self.key_type.as_ref()?.secret_bytes
     }
 
-    /// Whether it is not a replica.
+    /// Whether the key is a single-region key or the primary of a multi-region key.
     pub(super) fn is_primary(&self) -> bool {
         self.multi_region_configuration.as_ref().is_none_or(|it| it.primary_key.arn == self.arn)
     }
 
-    /// The other regions that have the same material, in words.
+    /// Lists the other regions of a multi-region key, separated by commas.
     pub(super) fn other_regions(&self) -> String {
         let regions = self.multi_region_configuration.iter();
         let members = regions.flat_map(|it| [&it.primary_key].into_iter().chain(&it.replica_keys));
@@ -127,12 +127,12 @@ impl Key {
         self.key_spec == "SYMMETRIC_DEFAULT"
     }
 
-    /// A service's managed key cannot be changed.
+    /// Whether the customer manages the key. A key that a service manages cannot be changed.
     pub(super) fn is_own(&self) -> bool {
         self.key_manager == "CUSTOMER"
     }
 
-    /// Whether it takes a new description, alias or tag.
+    /// Whether the user can change the key's description, aliases and tags.
     pub(super) fn is_editable(&self) -> bool {
         self.is_own() && !self.is_deleting()
     }

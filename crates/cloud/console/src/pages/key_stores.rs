@@ -1,5 +1,6 @@
-//! Custom key stores. Their secret is the password of `kmsuser` or the credential of an XKS proxy,
-//! as in the API.
+//! The list of custom key stores, and the forms that create them. As in the API, a CloudHSM key
+//! store needs the password of `kmsuser`, and an external key store the credential of its XKS
+//! proxy.
 
 use askama::Template;
 use casemate_aws_wire::Result;

@@ -62,7 +62,7 @@ pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
 #[template(path = "key_new.html")]
 struct Form<'a> {
     cx: &'a Context<'a>,
-    /// The title of each usage, with its types.
+    /// The title of each key usage, with the key types that have this usage.
     usages: Vec<(&'a str, &'a [KeyType])>,
     stores: Vec<Store>,
     has_external_store: bool,
@@ -74,6 +74,7 @@ pub(super) async fn form(cx: &Context<'_>) -> Result<Content> {
         key_stores::describe(cx).await.map(|it| it.custom_key_stores).unwrap_or_default();
     stores.retain(|store| store.connection_state.is("CONNECTED"));
     let has_external_store = stores.iter().any(|store| store.xks_proxy_configuration.is_some());
+
     let usages = cx.key_types().chunk_by(|a, b| a.usage == b.usage);
     let usages = usages.map(|types| (usage_title(types[0].usage), types)).collect();
     Content::new("Create a key", &Form { cx, usages, stores, has_external_store })
@@ -83,10 +84,13 @@ pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
     let form = cx.form;
     let (usage, spec) = form.text("type").split_once(' ').unzip();
     let (store, alias) = (form.optional("store"), form.optional("alias").map(aliases::full_name));
-    // A key cannot be deleted for a week, so a mistyped or taken alias must not leave one behind.
+
+    // The alias is checked first. Deleting a key takes at least a week, so an invalid or taken
+    // alias must not leave an unwanted key behind.
     if let Some(name) = &alias {
         cx.call::<IgnoredAny>(KMS, "ValidateAlias", json!({ "AliasName": name })).await?;
     }
+
     let (xks_key_id, is_imported) =
         (form.optional("xks_key_id"), form.text("material") == "import");
     let origin = match (is_imported, store, xks_key_id) {
@@ -97,6 +101,7 @@ pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
         (false, _, Some(_)) => Some("EXTERNAL_KEY_STORE"),
         (false, _, None) => store.map(|_| "AWS_CLOUDHSM"),
     };
+
     let input = json!({
         "Description": form.optional("description"),
         "KeySpec": spec,
@@ -106,6 +111,7 @@ pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
         "Origin": origin,
     });
     let Described { key_metadata: key } = cx.call(KMS, "CreateKey", input).await?;
+
     let (mut tab, mut done) = (if is_imported { "/import" } else { "" }, "CreateKey");
     if let Some(name) = alias {
         let input = json!({ "AliasName": name, "TargetKeyId": key.key_id });
@@ -113,5 +119,6 @@ pub(super) async fn create(cx: &Context<'_>) -> Result<Outcome> {
             (tab, done) = ("", "CreateKeyOnly");
         }
     }
+
     Ok(Outcome::Redirect(format!("{}/keys/{}{tab}?done={done}", cx.base, key.key_id)))
 }

@@ -1,4 +1,8 @@
-//! The pages of one region, and the layout around them. A form posts to the page that shows it.
+//! Routes a request to a page of one region, and renders the layout around the page.
+//!
+//! Each page has a module, which renders the page for a GET and turns a submitted form into an API
+//! call. A form always posts to the page that shows it. After a success the browser is usually
+//! redirected, and after a failure the page is shown again with the error.
 
 mod access;
 mod aliases;
@@ -37,7 +41,7 @@ use crate::action::{self, Confirmation, Outcome, unknown_action};
 use crate::context::Context;
 use crate::response::{self, Response, not_found};
 
-/// The navigation: each group with its sections' paths and titles.
+/// The navigation menu: the title of each group, with the paths and titles of its sections.
 const NAVIGATION: [(&str, &[(&str, &str)]); 5] = [
     ("", &[("home", "Home")]),
     ("KMS", &[("keys", "Keys"), ("aliases", "Aliases"), ("key-stores", "Custom key stores")]),
@@ -46,7 +50,7 @@ const NAVIGATION: [(&str, &[(&str, &str)]); 5] = [
     ("Audit", &[("events", "Event history")]),
 ];
 
-/// The section with this path, or else the first.
+/// Returns `path` if it names a section of the menu, and `home` otherwise.
 pub(crate) fn section(path: &str) -> &'static str {
     let mut paths = NAVIGATION.iter().flat_map(|(_, sections)| *sections).map(|(path, _)| *path);
     paths.find(|known| *known == path).unwrap_or("home")
@@ -72,7 +76,8 @@ struct Question<'a> {
 }
 
 impl Question<'_> {
-    /// On a phone, a focused control would scroll the warning out of sight.
+    /// Whether the page warns that the key is, or may be, still in use. No control gets the focus
+    /// then, because on a phone that would scroll the warning out of sight.
     fn has_warning(&self) -> bool {
         self.dependents.as_ref().is_some_and(|it| it.usage.is_recent() || it.usage.last.is_err())
     }
@@ -169,7 +174,8 @@ impl<'a> Page<'a> {
         action?.perform(cx).await
     }
 
-    /// `reply` is null, unless a form's result is shown.
+    /// Renders the page. `reply` is the API's reply to a submitted form if the page is to show it,
+    /// and null otherwise.
     async fn show(self, cx: &Context<'_>, reply: &Value) -> Result<Content> {
         match self {
             Self::Home => home::show(cx).await,
@@ -194,7 +200,7 @@ impl<'a> Page<'a> {
     }
 }
 
-/// `path` is what follows the region.
+/// Serves a page. `path` is the part of the URL's path after `/console/REGION/`.
 pub(crate) async fn serve(cx: &Context<'_>, path: &str) -> Result<Response> {
     let (mut notice, mut error) = (None, None);
     let content = match Page::parse(path) {
@@ -221,6 +227,7 @@ pub(crate) async fn serve(cx: &Context<'_>, path: &str) -> Result<Response> {
             page.show(cx, &Value::Null).await
         }
     };
+
     let content = content.or_else(|error| Content::failure(&error))?;
     let status = error.as_ref().map_or(content.status, response::status_of);
     let section = section(path.split('/').next().unwrap_or_default());

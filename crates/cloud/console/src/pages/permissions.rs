@@ -1,4 +1,5 @@
-//! The policies of a user or a role: its own, its groups' and its permissions boundary.
+//! Collects the policies that apply to a user or a role: its own policies, those of its groups, and
+//! its permissions boundary.
 
 use casemate_aws_wire::Error;
 use casemate_iam::policy::PolicyKind;
@@ -9,7 +10,8 @@ use super::identities::Identity;
 use super::members::items;
 use crate::context::{Context, IAM, Pager};
 
-/// Each takes up to two calls, and a page must stay within the account's rate limit.
+/// The number of policies on one page. Reading a policy takes up to two calls, and a page must stay
+/// within the account's rate limit.
 const PAGE_POLICIES: usize = 20;
 
 /// A failed call, and the permission that it needs.
@@ -20,18 +22,21 @@ pub(super) struct Unread {
 
 type Read<T> = Result<T, Unread>;
 
-/// What has policies. `kind` is `User`, `Group` or `Role`, as in the operations' names.
+/// A user, group or role that has policies. `kind` is `User`, `Group` or `Role`, as in the names of
+/// IAM's operations.
 #[derive(Clone)]
 struct Holder {
     kind: &'static str,
     name: String,
 }
 
+/// Where a policy comes from.
 enum Source {
-    /// With the policy's name.
+    /// An inline policy, with its name.
     Inline(Holder, String),
-    /// With the policy's ARN.
+    /// An attached managed policy, with its ARN.
     Attached(Holder, String),
+    /// The permissions boundary, with its ARN.
     Boundary(String),
 }
 
@@ -42,7 +47,7 @@ pub(super) struct Entry {
 
 pub(super) struct Permissions {
     pub(super) policies: Vec<Entry>,
-    /// Why policies may be missing.
+    /// The failed calls because of which `policies` may be incomplete.
     pub(super) unlisted: Vec<Unread>,
     pub(super) pager: Pager,
 }
@@ -61,7 +66,8 @@ impl Holder {
         json!({ format!("{}Name", self.kind): self.name })
     }
 
-    /// All items of the list `member`. A failure is added to `unlisted`.
+    /// Calls a list operation and collects the items of `member` from all its pages. A failure ends
+    /// the list early and is added to `unlisted`.
     async fn list(
         &self,
         cx: &Context<'_>,
@@ -134,7 +140,7 @@ impl Entry {
         name.rsplit('/').next().unwrap_or(name)
     }
 
-    /// How the identity comes to have the policy.
+    /// Describes how the policy applies to the identity, such as "Attached, through the group X".
     pub(super) fn origin(&self) -> String {
         let (kind, holder) = match &self.source {
             Source::Inline(holder, _) => ("Inline", holder),
@@ -156,7 +162,8 @@ impl Entry {
 }
 
 impl Permissions {
-    /// `kind` is `User` or `Role`. `described` is the result of `GetUser` or `GetRole`.
+    /// Lists an identity's policies, and reads the documents of those on the requested page. `kind`
+    /// is `User` or `Role`, and `described` is the result of `GetUser` or `GetRole`.
     pub(super) async fn read(
         cx: &Context<'_>,
         (kind, name): (&'static str, &str),
@@ -173,6 +180,7 @@ impl Permissions {
                 unlisted.push(Unread { error: error.clone(), permission });
             }
         }
+
         sources.extend(own.sources(cx, &mut unlisted).await);
         if kind == "User" {
             for group in own.list(cx, ("ListGroupsForUser", "Groups"), &mut unlisted).await {
@@ -180,9 +188,11 @@ impl Permissions {
                 sources.extend(group.sources(cx, &mut unlisted).await);
             }
         }
+
         let start = cx.marker().and_then(|it| it.parse().ok()).filter(|it| *it < sources.len());
         let start = start.unwrap_or(0);
         let next = Some(start + PAGE_POLICIES).filter(|end| *end < sources.len());
+
         let mut policies = Vec::new();
         for source in sources.into_iter().skip(start).take(PAGE_POLICIES) {
             policies.push(Entry { document: source.document(cx).await, source });

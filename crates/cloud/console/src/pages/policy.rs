@@ -1,4 +1,4 @@
-//! Editing a key's policy.
+//! A key's Policy tab, which validates and saves the key policy.
 
 use askama::Template;
 use casemate_aws_wire::Result;
@@ -25,14 +25,17 @@ struct Editor<'a> {
     cx: &'a Context<'a>,
     key: &'a Key,
     policy: String,
-    /// Set if the typed policy is valid.
+    /// The warnings about the submitted policy. It is `None` unless a valid policy was submitted.
     warnings: Option<Vec<String>>,
+    /// A digest of the validation's reply. The form sends it back to show that the user has seen
+    /// these warnings.
     seen: String,
-    /// The digest of the stored policy, which a save must find unchanged.
+    /// A digest of the stored policy. The form sends it back, so that saving can detect a
+    /// concurrent edit.
     base: String,
-    /// Whether the stored policy is no longer the one from which the submitted form began.
+    /// Whether the stored policy has changed since the user opened the submitted form.
     is_outdated: bool,
-    /// The warnings about the stored policy, until a form is submitted.
+    /// The warnings about the stored policy. They are shown only until a form is submitted.
     faults: Vec<String>,
 }
 
@@ -56,29 +59,36 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key, reply: &Value) -> Result<C
     let warnings = Vec::deserialize(&reply["Warnings"]).ok();
     let (seen, base) = (digest(&reply.to_string()), digest(&policy));
     let is_outdated = cx.is_post && cx.form.text("base") != base;
+
     let faults = if cx.is_post {
         Vec::new()
     } else {
         let document = documents::parse(&policy);
         documents::warnings(&document, PolicyKind::Resource, cx.action_scopes(), Some(&key.arn))
     };
-    // Programs store a policy on one line.
+
+    // Programs often store a policy on one line, which is pretty-printed for editing.
     let tree = serde_json::from_str::<Value>(&policy).ok();
     let policy = tree.filter(|_| !policy.contains('\n')).map_or(policy, |tree| format!("{tree:#}"));
     Content::new("Policy", &Editor { cx, key, policy, warnings, seen, base, is_outdated, faults })
 }
 
-/// A policy is saved only when the user has seen its very warnings, and the policy that it replaces.
+/// Validates the submitted policy, and saves it if the user asked for that.
+///
+/// The policy is saved only if the user has seen exactly these warnings, and the stored policy is
+/// still the one that they were editing. Otherwise the page is shown again.
 pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {
     let saves = match cx.form.text("action") {
         "validate" => false,
         "save" => true,
         _ => return Err(unknown_action()),
     };
+
     let input = json!({ "KeyId": id, "Policy": cx.form.lines("policy") });
     let reply: Value = cx.call(KMS, "ValidateKeyPolicy", input.clone()).await?;
     let is_accepted =
         reply["Warnings"] == json!([]) || cx.form.text("seen") == digest(&reply.to_string());
+
     if saves && is_accepted {
         let stored = read(cx, id).await?;
         if cx.form.text("base") == digest(&stored) {

@@ -58,6 +58,7 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key) -> Result<Content> {
         });
         materials = cx.call(KMS, "ListKeyRotations", input).await?;
     }
+
     let days = schedule.rotation_period_in_days.unwrap_or(365).to_string();
     let (pager, materials) = (cx.pager(materials.next_marker.as_deref()), materials.rotations);
     Content::new("Rotation", &Page { cx, key, rotatable, schedule, days, materials, pager })

@@ -1,4 +1,4 @@
-//! Trying a key on a short text, with the commands that do the same in the AWS CLI.
+//! A key's Try tab, which uses the key on a short text and shows the equivalent AWS CLI commands.
 
 use askama::Template;
 use casemate_aws_wire::{Blob, Code, Error, Result};
@@ -18,7 +18,8 @@ const MISMATCHES: [Code; 3] = [
     Code::KMSInvalidMacException,
 ];
 
-/// The two operations of a key usage, and the names of their members.
+/// The pair of operations for one key usage, such as `Sign` and `Verify`, with the API's names for
+/// their algorithm, input and output.
 struct Mode {
     usage: &'static str,
     produce: &'static str,
@@ -74,13 +75,14 @@ pub(super) fn supports(key: &Key) -> bool {
     Mode::of(key).is_some()
 }
 
-/// The AWS CLI's spelling of an operation or a member.
+/// Converts the name of an operation or a member to the AWS CLI's spelling.
 fn kebab_case(name: &str) -> String {
     let spell = |it: char| [it.is_uppercase().then_some('-'), Some(it.to_ascii_lowercase())];
     name.chars().flat_map(spell).flatten().skip(1).collect()
 }
 
-/// White space counts, but a browser's line ends do not.
+/// Returns the message that the user typed. It is not trimmed, but the browser's CRLF line ends
+/// become LF.
 fn message(cx: &Context<'_>) -> String {
     cx.typed("message", "Hello, world").replace("\r\n", "\n")
 }
@@ -96,7 +98,8 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// The chosen one comes first. Ed25519ph is left out, because it signs only digests.
+    /// The key's algorithms, with the selected algorithm first and SHA-1 last. Ed25519ph is left
+    /// out, because it signs only digests.
     fn algorithms(&self) -> Vec<&str> {
         let mut names = Vec::from_iter(self.key.algorithms.iter().map(String::as_str));
         names.retain(|it| *it != "ED25519_PH_SHA_512");
@@ -108,7 +111,7 @@ impl Page<'_> {
         self.reply[self.mode.output].as_str().unwrap_or_else(|| self.cx.typed("output", ""))
     }
 
-    /// The title and the text of a decrypted plaintext.
+    /// Returns a heading and the decrypted plaintext, which is in Base64 unless it is printable.
     fn plaintext(&self) -> Option<(&'static str, String)> {
         let encoded = &self.reply["Plaintext"];
         let bytes = Blob::deserialize(encoded).ok()?;
@@ -126,7 +129,9 @@ impl Page<'_> {
 
     fn commands(&self) -> String {
         let (mode, file) = (self.mode, self.mode.label.to_lowercase());
-        // An older CLI ignores the variable, and would send the text to AWS.
+
+        // The endpoint is explicit, because an older CLI ignores `AWS_ENDPOINT_URL` and would send
+        // the text to AWS.
         let endpoint = r#"--endpoint-url "${AWS_ENDPOINT_URL:?}""#.to_owned();
         let mut options =
             vec![endpoint, format!("--region {} --key-id {}", self.cx.region, self.key.key_id)];
@@ -136,13 +141,16 @@ impl Page<'_> {
         if let Ok(Some(pairs)) = self.cx.form.encryption_context() {
             options.push(format!("--encryption-context {}", quoted(&json!(pairs).to_string())));
         }
+
         let command = |operation, files: &str, end: &str| {
             let lines = Vec::from_iter(options.iter().map(String::as_str).chain([files, end]));
             format!("aws kms {} {}", kebab_case(operation), lines.join(" \\\n    "))
         };
+
         let input = format!("--{} fileb://message.txt", kebab_case(mode.input));
         let output = format!("--{} fileb://{file}.bin", kebab_case(mode.output));
         let decode = |member| format!("--query {member} --output text | base64 -d");
+
         let produce = command(mode.produce, &input, &decode(mode.output));
         let check =
             command(mode.check, &output, &if mode.decrypts() { decode(mode.input) } else { input });
@@ -159,6 +167,7 @@ pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {
     let (form, operation) = (cx.form, cx.form.text("action"));
     let mode = MODES.iter().find(|it| [it.produce, it.check].contains(&operation));
     let mode = mode.ok_or_else(unknown_action)?;
+
     let mut input = json!({
         "KeyId": id,
         mode.algorithm: form.optional("algorithm"),
@@ -170,8 +179,9 @@ pub(super) async fn submit(cx: &Context<'_>, id: &str) -> Result<Outcome> {
     if operation == mode.produce || !mode.decrypts() {
         input[mode.input] = json!(Blob::from(message(cx).into_bytes()));
     }
+
     cx.call(KMS, operation, input).await.map(Outcome::Reply).map_err(|error| {
-        // KMS does not say which check has failed.
+        // KMS does not say which input is wrong, so the message names all of them.
         let rest = if mode.decrypts() { "encryption context" } else { "message" };
         let message = format!(
             "The {} does not match this key, algorithm and {rest}.",

@@ -8,7 +8,8 @@ use super::aliases::{self, Aliases};
 use crate::context::{CLOUDTRAIL, Context, KMS};
 use crate::format::{self, Time};
 
-/// Each period's name in the query, its title and its seconds.
+/// A period for which calls can be counted: its name in the query, its title and its length in
+/// seconds.
 type Period = (&'static str, &'static str, u32);
 
 const DAY: Period = ("day", "24 hours", 86_400);
@@ -25,7 +26,7 @@ struct Tracked {
     key_last_usage: LastUse,
 }
 
-/// Empty if the key was never used.
+/// A key's last use. Both fields are empty if the key was never used.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct LastUse {
@@ -59,7 +60,7 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// A principal of another account keeps its ARN.
+    /// Returns the caller's short name, or the full ARN if the caller is in another account.
     pub(super) fn name(&self, cx: &Context<'_>) -> &str {
         let is_own = self.arn.split(':').nth(4) == Some(&cx.caller.account);
         if is_own { format::principal(&self.arn) } else { &self.arn }
@@ -90,14 +91,16 @@ impl Calls {
         self.intervals.iter().map(|it| it.count.calls).max().unwrap_or_default()
     }
 
-    /// The heights of an interval's two bars, out of 100. A single call stays visible.
+    /// Returns the heights of an interval's bars for calls and errors, in percent of the peak. A
+    /// count above zero gets at least 3, so that a single call stays visible.
     pub(super) fn heights(&self, interval: &Interval) -> Count {
         let height = |count: u32| if count == 0 { 0 } else { (100 * count / self.peak()).max(3) };
         Count { calls: height(interval.count.calls), errors: height(interval.count.errors) }
     }
 }
 
-/// Each part fails alone, because each needs a permission of its own.
+/// A key's last use and its recent calls. Each needs a different permission, so one can fail while
+/// the other is shown.
 pub(super) struct Usage {
     pub(super) last: Result<LastUse>,
     pub(super) calls: Result<Calls>,
@@ -108,6 +111,7 @@ impl Usage {
     pub(super) async fn read(cx: &Context<'_>, id: &str, period: &str) -> Self {
         let period = PERIODS.into_iter().find(|(name, ..)| *name == period).unwrap_or(DAY);
         let last = cx.call::<Tracked>(KMS, "GetKeyLastUsage", json!({ "KeyId": id })).await;
+
         let input = json!({
             "ResourceArn": format!("arn:aws:kms:{}:{}:key/{id}", cx.region, cx.caller.account),
             "EventNames": Vec::from_iter(OPERATIONS.split(' ')),
@@ -117,7 +121,7 @@ impl Usage {
         Self { last: last.map(|it| it.key_last_usage), calls, period }
     }
 
-    /// Whether each period is the shown one, its name and its title.
+    /// For each period: whether it is selected, its name and its title.
     pub(super) fn periods(&self) -> [(bool, &'static str, &'static str); 3] {
         PERIODS.map(|(name, title, _)| (name == self.period.0, name, title))
     }
@@ -129,7 +133,8 @@ impl Usage {
     }
 }
 
-/// What the user sees before they stop a key.
+/// The aliases and the recent use of a key, which the user sees before confirming an action that
+/// stops the key from working.
 pub(super) struct Dependents {
     pub(super) aliases: Result<Aliases>,
     pub(super) usage: Usage,

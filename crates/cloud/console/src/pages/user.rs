@@ -80,12 +80,15 @@ pub(super) async fn show(cx: &Context<'_>, reply: &Value) -> Result<Content> {
     let name = cx.query.optional("name").ok_or_else(not_found)?;
     let member = |name: &str| reply["AccessKey"][name].as_str();
     let created = member("AccessKeyId").zip(member("SecretAccessKey"));
+
     let keys = access_keys(cx, name).await;
     let user = match cx.call::<Described>(IAM, "GetUser", json!({ "UserName": name })).await {
-        // No failure may hide a new secret, which cannot be read again.
+        // The page fails only if it has nothing to show. In particular, an error must not hide a
+        // new access key's secret, which cannot be read again.
         Err(error) if keys.is_err() && created.is_none() => return Err(error),
         described => described.map(|it| it.user),
     };
+
     let permissions = Permissions::read(cx, ("User", name), user.as_ref()).await;
     Content::new(name, &Page { cx, name, user: user.ok(), keys, permissions, created })
 }
@@ -99,6 +102,7 @@ pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
             json!({ "UserName": name, "AccessKeyId": id, "Status": status }),
         )
     };
+
     Ok(match cx.form.text("action") {
         "create" => Action::new(IAM, "CreateAccessKey", json!({ "UserName": name })).stay(),
         "activate" => call("UpdateAccessKey", Some("Active")),
