@@ -1,14 +1,16 @@
-//! The classes of events, which the history keeps apart.
+//! The kinds of events, which the history stores separately.
 
 use serde::{Deserialize, Serialize};
 
-/// An event can evict only events of its own kind.
+/// The kind of an event. Each kind has its own space in the history, so that a flood of reads or
+/// denied calls cannot evict the record of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
     /// A successful read or cryptographic call.
     Read,
-    /// A failed call, a sign-in or a new session. A principal needs no permission to cause these.
+    /// A failed call, a sign-in or a new session. A principal needs no permission to cause such
+    /// events.
     Notable,
     /// A successful change.
     Change,

@@ -1,4 +1,13 @@
-//! Where the cloud's events are kept. An event is one line of JSON, which `casemate-iam` composes.
+//! Stores the cloud's events. An event is one line of JSON that records an API call, as in
+//! CloudTrail. `casemate-iam` composes it.
+//!
+//! - The *log* is the complete record. It consists of files on each front end's disk, which are
+//!   compressed and then shipped to the backup store.
+//! - The *history* is a bounded copy in the database, which `LookupEvents` searches.
+//! - The *trail* is an optional signed copy in an object store, which `casemate-trail` writes.
+//!
+//! The event of a change commits in the same transaction as the change, so a crash cannot lose it.
+//! The *relay* later moves it on. All other events are first collected in memory:
 //!
 //! ```text
 //! a change ─▶ its own transaction ─▶ relay ─┬─▶ the history, in the database
@@ -52,7 +61,8 @@ pub const SCHEMA: Schema = Schema {
 /// All tables of this crate.
 pub const SCHEMAS: &[&Schema] = &[&SCHEMA, &UNDELIVERED_SCHEMA, &REQUESTS_SCHEMA];
 
-/// A merge adds the events of a lost history's changes, including the changes that it leaves out.
+/// Returns how `restore merge` treats this crate's tables. A merge adds the events of all changes
+/// in the lost history, even of the changes that it does not bring back.
 #[must_use]
 pub fn merge_rules() -> [Rules; 3] {
     [

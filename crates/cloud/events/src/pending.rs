@@ -8,10 +8,12 @@ use tokio::sync::Notify;
 use crate::Kind;
 use crate::history::next_order;
 
-/// Wakes this process's relay. Other processes find the event when they poll.
+/// Wakes this process's relay after a commit. The relays of other processes find the event when
+/// they poll.
 pub(crate) static COMMITTED: Notify = Notify::const_new();
 
-/// An event that the log does not have yet. Searches of the history already find it.
+/// An event that waits in the database until the relay copies it to the log. Searches of the
+/// history already find it.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct PendingEvent {
     id: String,
@@ -34,7 +36,8 @@ impl Record for PendingEvent {
 }
 
 impl PendingEvent {
-    /// `account` receives the event, and is empty if only the operator does.
+    /// Creates an event for `account`. The account is empty for an event that only the operator
+    /// sees.
     #[must_use]
     pub fn new(account: &AccountId, kind: Kind, event: String) -> Self {
         let order = next_order();
@@ -42,7 +45,7 @@ impl PendingEvent {
         Self { id, account: account.clone(), kind, order, event }
     }
 
-    /// The size of the event's line.
+    /// The length of the event's JSON in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.event.len()

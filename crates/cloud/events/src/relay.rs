@@ -1,8 +1,9 @@
-//! Moves committed events to the log, the history and the trail's queue in the database. One front
-//! end does so at a time.
+//! The relay, which moves committed events from the table of pending events to the log, the history
+//! and the trail's queue in the database. It works in rounds of up to 200 events. A lease ensures
+//! that only one front end relays at a time.
 //!
-//! An event leaves the database only after the log is synced. A crash between the two steps
-//! repeats the event in the log, with the same `eventID`.
+//! A pending event is deleted only after the log is synced. A crash between the two steps repeats
+//! the event in the log, with the same `eventID`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +22,8 @@ const LEASE: &str = "event-relay";
 const LEASE_TERM: Duration = Duration::from_secs(4);
 const LEASE_RENEWAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Lets the changes of a busy front end share a sync and a transaction.
+/// The pause between rounds, which lets a busy front end's changes share one sync and one
+/// transaction.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const EVENTS_PER_ROUND: usize = 200;
 
@@ -32,18 +34,19 @@ pub struct Relay {
     database: Database,
     log: Arc<EventLog>,
     holder: String,
-    /// When the lease was last renewed. It is locked during a round.
+    /// When the lease was last renewed. This mutex is held during a round, so rounds do not
+    /// overlap.
     renewed: Mutex<Option<Instant>>,
     failure: std::sync::Mutex<Option<String>>,
-    /// How many rounds may wait for the trail in the database. It is unset without a trail.
+    /// How many rounds may wait for the trail in the database, or `None` if there is no trail.
     undelivered_max: Option<usize>,
-    /// Whether fewer waited when the lease was last renewed.
+    /// Whether fewer than `undelivered_max` rounds were waiting when the lease was last renewed.
     has_room: AtomicBool,
     overflowed: AtomicU64,
 }
 
 impl Relay {
-    /// `holder` names this front end.
+    /// Creates the relay. `holder` is this front end's name in the lease.
     #[must_use]
     pub fn new(database: Database, log: Arc<EventLog>, holder: String) -> Self {
         let (renewed, failure, has_room, overflowed) = Default::default();
@@ -51,14 +54,16 @@ impl Relay {
         Self { database, log, holder, renewed, failure, undelivered_max, has_room, overflowed }
     }
 
-    /// Keeps up to `undelivered_max` rounds, each of at least one event, in the database until the
-    /// trail has them. `None` means that there is no trail.
+    /// Makes the relay keep each round's events in the database until the trail has them. While
+    /// `undelivered_max` rounds are waiting there, further events wait on this front end's disk
+    /// instead. `None` means that there is no trail.
     #[must_use]
     pub fn with_trail(self, undelivered_max: Option<usize>) -> Self {
         Self { undelivered_max, ..self }
     }
 
-    /// How many events had to wait for the trail on this disk, because the database had no room.
+    /// How many events had to wait for the trail on this disk, because the database's queue was
+    /// full.
     #[must_use]
     pub fn overflowed(&self) -> u64 {
         self.overflowed.load(Ordering::Relaxed)
@@ -83,21 +88,24 @@ impl Relay {
         }
     }
 
-    /// Relays what is pending, unless another front end does so.
+    /// Relays all pending events, unless another front end holds the lease.
     pub async fn drain(&self) -> Result<()> {
         while self.relay_oldest().await? == EVENTS_PER_ROUND {}
         Ok(())
     }
 
-    /// Returns the number of events.
+    /// Runs one round, which relays the oldest pending events. Returns how many it has relayed.
     async fn relay_oldest(&self) -> Result<usize> {
         let mut renewed = self.renewed.lock().await;
-        // The lease then passes to a front end whose disk works.
+        // A front end that cannot write its log lets the lease expire, so that a front end with a
+        // working disk takes over.
         if self.log.state().failure.is_some() {
             return Ok(0);
         }
+
         let oldest = self.database.scan::<PendingEvent>("", EVENTS_PER_ROUND).await?;
         let Some(first) = oldest.first() else { return Ok(0) };
+
         if renewed.is_none_or(|at| at.elapsed() >= LEASE_RENEWAL) {
             let asked = Instant::now();
             if !self.database.acquire_lease(LEASE, &self.holder, LEASE_TERM).await? {
@@ -109,11 +117,15 @@ impl Relay {
             }
             *renewed = Some(asked);
         }
+
         let (mut lines, mut labelled) = (String::new(), Vec::new());
         for PendingEvent { account, kind, order, event, .. } in &oldest {
             lines.extend([event, "\n"]);
             batches::add_line(&mut labelled, account, *kind, *order, event.as_bytes());
         }
+
+        // The log is synced first. If the trail gets the events from the database, they go into a
+        // segment that is not queued for the trail.
         let (log, first, count) = (Arc::clone(&self.log), first.id(), oldest.len());
         let is_kept = self.has_room.load(Ordering::Relaxed);
         let write = move || {
@@ -126,9 +138,11 @@ impl Relay {
             batches::pack(&labelled, &format!("{first} {count}")).map(|packed| (packed, round))
         };
         let (packed, round) = tokio::task::spawn_blocking(write).await??;
+
         if !packed.others.is_empty() {
             self.database.add_history(&packed.others).await?;
         }
+
         let mut transaction = self.database.begin_named(PendingEvent::TABLE).await?;
         transaction.put_many(&packed.changes).await?;
         if let Some(round) = &round {
@@ -137,6 +151,7 @@ impl Relay {
         let ids = Vec::from_iter(oldest.iter().map(PendingEvent::id));
         transaction.delete_many::<PendingEvent>(&ids).await?;
         transaction.commit().await?;
+
         if self.undelivered_max.is_some() && !is_kept {
             self.overflowed.fetch_add(count as u64, Ordering::Relaxed);
         }

@@ -1,7 +1,8 @@
 //! Counts each account's requests by month, and the bytes of their events and records.
 //!
-//! Each run of a front end stores its own totals, and a report adds them up. A total only grows and
-//! has one writer, so neither a repeated write nor a merge can count a request twice.
+//! Each run of a front end, from its start to its exit, stores its own totals, and a report adds
+//! them up. A total only grows and has a single writer, so neither a repeated write nor a merge can
+//! count a request twice.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
@@ -14,20 +15,21 @@ use serde::{Deserialize, Serialize};
 use crate::log::lock;
 
 const DAY_MILLIS: i64 = 86_400_000;
-/// How long a month is kept after its end.
+/// How long a month's counts are kept after the month has ended.
 const RETENTION: Duration = Duration::from_hours(400 * 24);
 const STORE_PAUSE: Duration = Duration::from_secs(60);
 const RECORDS_PER_QUERY: usize = 100;
 
-/// The table of the counts. It is apart from [`crate::SCHEMA`], so that front ends of an earlier
-/// release can still open the database.
+/// The table of the request counts. It is separate from [`crate::SCHEMA`], so that front ends of an
+/// earlier release can still open the database.
 pub const REQUESTS_SCHEMA: Schema =
     Schema { component: "request-counts", migrations: &[Migration::Tables(&[Totals::TABLE])] };
 
-/// What one run has counted in one month, for the accounts whose ids end in the same digit.
+/// The counts of one run in one month, for the accounts whose ids end in the same digit.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Totals {
-    /// For bytes, it has the form of [`bytes_scope`].
+    /// `YYYY-MM` if the record counts requests, or the result of [`bytes_scope`] if it counts
+    /// bytes.
     month: String,
     writer: String,
     accounts: BTreeMap<AccountId, u64>,
@@ -49,14 +51,16 @@ fn month_of(time: UnixMillis) -> String {
     format!("{:.7}", Timestamp(time).iso8601())
 }
 
-/// Release 0.7.0 does not read this scope, and deletes it when its month expires.
+/// Returns the scope of a month's byte counts. Release 0.7.0 does not read this scope, but still
+/// deletes it when the month expires.
 fn bytes_scope(month: &str) -> String {
     format!("{month}/bytes")
 }
 
+/// The totals of this process since its start.
 #[derive(Default)]
 struct Run {
-    /// By month and last digit.
+    /// The records by month and by the last digit of the account id.
     totals: BTreeMap<(String, Option<char>), Totals>,
     has_changed: bool,
 }
@@ -70,16 +74,17 @@ impl Run {
     }
 }
 
-/// The requests that this process has served.
+/// Counts the requests that this process has served.
 #[derive(Default)]
 pub struct RequestCounts {
-    /// The requests and their bytes, by Unix day and account. `run` does not have them yet.
+    /// The number and the bytes of the requests that have not been added to `run` yet, by Unix day
+    /// and account.
     recent: Mutex<BTreeMap<i64, HashMap<AccountId, [u64; 2]>>>,
     run: tokio::sync::Mutex<Run>,
 }
 
 impl RequestCounts {
-    /// Counts one request. It never waits for I/O.
+    /// Counts one request whose events and records take `bytes`. This never waits for I/O.
     pub fn add(&self, account: &AccountId, time: Timestamp, bytes: usize) {
         let mut recent = lock(&self.recent);
         let counts = recent.entry(time.0.0.div_euclid(DAY_MILLIS)).or_default();
@@ -101,21 +106,24 @@ impl RequestCounts {
                 run.add(&month, account, count);
             });
         }
+
         if !run.has_changed {
             return Ok(());
         }
+
         let mut transaction = database.begin_named(Totals::TABLE).await?;
         for totals in run.totals.values() {
             transaction.put(totals).await?;
         }
         transaction.commit().await?;
+
         let present = month_of(Timestamp::now().0);
         run.totals.retain(|_, totals| totals.month.starts_with(&present));
         run.has_changed = false;
         Ok(())
     }
 
-    /// Stores the counts for as long as the process runs.
+    /// Stores the counts once a minute, for as long as the process runs.
     pub async fn keep_storing(&self, database: &Database) {
         loop {
             tokio::time::sleep(STORE_PAUSE).await;
@@ -124,8 +132,9 @@ impl RequestCounts {
     }
 }
 
-/// The requests of each account that made any in `month`, which is `YYYY-MM` in UTC. A running
-/// front end has not yet stored up to a minute of them.
+/// Returns the number of requests of each account that made any in `month`, which is `YYYY-MM` in
+/// UTC. The last minute's requests may be missing, because front ends store their counts once a
+/// minute.
 pub async fn monthly_requests(
     database: &Database,
     month: &str,
@@ -134,7 +143,8 @@ pub async fn monthly_requests(
     add_up(database, month).await
 }
 
-/// Like [`monthly_requests`], for the bytes of their events and records. It creates no table.
+/// Like [`monthly_requests`], but returns the bytes of the requests' events and records. Unlike
+/// that function, it does not create the table.
 pub async fn monthly_bytes(database: &Database, month: &str) -> Result<BTreeMap<AccountId, u64>> {
     add_up(database, &bytes_scope(month)).await
 }
@@ -151,11 +161,12 @@ async fn add_up(database: &Database, month: &str) -> Result<BTreeMap<AccountId, 
     }
 }
 
-/// Deletes the oldest month if it has expired.
+/// Deletes the counts of the oldest month, if that month has expired.
 pub(crate) async fn prune(database: &Database, now: Timestamp) -> Result<()> {
     let first = month_of((now.0 - RETENTION).max(UnixMillis::EPOCH));
     let oldest = database.scan::<Totals>("", 1).await?.pop();
     let Some(expired) = oldest.filter(|totals| totals.month < first) else { return Ok(()) };
+
     let mut transaction = database.begin_named(Totals::TABLE).await?;
     let month = format!("{:.7}", expired.month);
     transaction.delete_scope::<Totals>(&month).await?;
@@ -185,6 +196,7 @@ mod tests {
             }
             database.migrate(&REQUESTS_SCHEMA).await.unwrap();
         }
+
         let sums = monthly_requests(&database, &month).await.unwrap();
         assert_eq!(Vec::from_iter(sums.into_values()), [6; 1000]);
         let sums = monthly_bytes(&database, &month).await.unwrap();
@@ -203,6 +215,7 @@ mod tests {
             counts.add(&AccountId::new("a"), Timestamp(time), 1);
             counts.store(&database).await.unwrap();
         }
+
         let expiry = february + RETENTION;
         let earlier = expiry - Duration::from_millis(1);
         for (now, january) in [(UnixMillis::EPOCH, Some(&2)), (earlier, Some(&2)), (expiry, None)] {

@@ -1,4 +1,5 @@
-//! The periodic work of this process that fails. `status` reports what has failed for long.
+//! Tracks which of this process's periodic tasks are failing, so that `status` can report the tasks
+//! that have been failing for a long time.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -7,23 +8,26 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// The longest pause after a failure, so that a repair soon ends its finding.
+/// The longest pause after a failed attempt, so that `status` stops reporting a task soon after the
+/// cause is repaired.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
-/// Work that is not attempted for this long has ended, or another front end has taken it over.
+/// A failure is forgotten if the task is not attempted again for this long. The task has then
+/// ended, or another front end has taken it over.
 const FORGET_AFTER: Duration = Duration::from_secs(300);
 
 static FAILURES: Mutex<Failures> = Mutex::new(Failures(BTreeMap::new()));
 
-/// Work whose last attempt has failed.
+/// A task whose last attempt has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailingTask {
-    /// From the first to the last of its consecutive failures.
+    /// The time from the first to the last of the task's consecutive failures.
     pub seconds: u64,
-    /// Of the last one.
+    /// The error message of the last failure.
     pub cause: String,
 }
 
+/// The consecutive failures of one task.
 struct Series {
     first: Instant,
     last: Instant,
@@ -33,7 +37,8 @@ struct Series {
 struct Failures(BTreeMap<String, Series>);
 
 impl Failures {
-    /// Returns whether the failure differs from the previous one.
+    /// Records a failure, and returns whether its cause differs from that of the task's previous
+    /// failure.
     fn add(&mut self, work: &str, cause: &str, now: Instant) -> bool {
         self.forget(now);
 
@@ -63,7 +68,8 @@ fn lock() -> MutexGuard<'static, Failures> {
     FAILURES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Like [`note`], without a log line. Returns the cause of a failure that differs from the last one.
+/// Records the result of an attempt like [`note`], but logs nothing. Returns the error message if
+/// the attempt failed with a different cause than the previous attempt.
 pub fn record<T>(work: &str, result: &Result<T, impl Display>) -> Option<String> {
     let Err(error) = result else {
         lock().0.remove(work);
@@ -74,19 +80,21 @@ pub fn record<T>(work: &str, result: &Result<T, impl Display>) -> Option<String>
     is_new.then_some(cause)
 }
 
-/// Records and logs the result of an attempt. `work` completes the words "this front end cannot".
+/// Records the result of an attempt, and logs a failure unless it repeats the previous one. `work`
+/// names the task, and must complete the sentence "this front end cannot ...".
 pub fn note<T>(work: &str, result: &Result<T, impl Display>) {
     if let Some(error) = record(work, result) {
         tracing::warn!(error, "cannot {work}; retrying");
     }
 }
 
-/// The pause after an attempt, for work that rests for `usual` after a success.
+/// Returns how long to wait before the next attempt: `usual` after a success, and at most a minute
+/// after a failure.
 pub fn pause<T, E>(result: &Result<T, E>, usual: Duration) -> Duration {
     if result.is_ok() { usual } else { usual.min(RETRY_PAUSE) }
 }
 
-/// By the words for the work.
+/// Returns the failing tasks, keyed by the `work` text that was passed to [`note`] or [`record`].
 #[must_use]
 pub fn failing() -> BTreeMap<String, FailingTask> {
     lock().list(Instant::now())

@@ -1,4 +1,8 @@
-//! Committed events wait for the trail in the database, so that they outlast every front end's disk.
+//! The trail's queue in the database.
+//!
+//! The events of changes wait here until the trail has them, so that they survive the loss of any
+//! front end's disk. The relay adds one record per round. Delivery combines the oldest rounds into
+//! a batch, and deletes them once the trail has stored the batch.
 
 use std::io;
 
@@ -9,14 +13,14 @@ use tokio::runtime::Handle;
 
 use crate::{Destination, PendingEvent, gzip};
 
-/// Each batch costs a log file for each of its accounts, so batches are large.
+/// Batches are large, because the trail writes a log file for each account in each batch.
 const ROUNDS_PER_BATCH: usize = 1000;
-/// Before compression. A batch can exceed it by one round.
+/// The size limit of a batch, before compression. A batch can exceed it by one round.
 const BATCH_BYTES: usize = 8 << 20;
 const BATCH_ID: &str = "next";
 
-/// The tables of the events that wait for the trail. It is apart from [`crate::SCHEMA`], so that
-/// front ends of an earlier release can still open the database.
+/// The tables of the events that wait for the trail. They are separate from [`crate::SCHEMA`], so
+/// that front ends of an earlier release can still open the database.
 pub const UNDELIVERED_SCHEMA: Schema = Schema {
     component: "undelivered-events",
     migrations: &[Migration::Tables(&[Round::TABLE, Batch::TABLE])],
@@ -25,7 +29,8 @@ pub const UNDELIVERED_SCHEMA: Schema = Schema {
 /// The events of one round of the relay.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Round {
-    /// `FIRST_EVENT/BYTES`, so that a batch can be chosen from ids alone.
+    /// `FIRST_EVENT/BYTES`. The id includes the size, so that a batch can be chosen from the ids
+    /// alone.
     id: String,
     gzip: Blob,
 }
@@ -49,7 +54,7 @@ impl Round {
     }
 }
 
-/// The rounds of the next delivery. They are chosen once, so that every attempt of any front end
+/// The rounds of the next delivery. The choice is stored, so that every attempt by any front end
 /// writes the same log files. Otherwise a failed attempt would leave files that no digest lists.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Batch {
@@ -69,7 +74,7 @@ impl Record for Batch {
 }
 
 impl Batch {
-    /// The first of these rounds that fill a batch.
+    /// Takes rounds from the start of the list until the batch is full.
     fn of(mut rounds: Vec<String>) -> Self {
         let mut room = BATCH_BYTES;
         rounds.retain(|id| {
@@ -81,15 +86,19 @@ impl Batch {
         Self { rounds }
     }
 
+    /// Returns the stored batch, or else chooses and stores a new one. Returns `None` if no round
+    /// waits.
     async fn next(database: &Database) -> Result<Option<Self>> {
         let oldest = database.search::<Round>("", "", &[], ROUNDS_PER_BATCH).await?;
         if oldest.is_empty() {
             return Ok(None);
         }
+
         let mut transaction = database.begin_named(Self::TABLE).await?;
         if let Some(chosen) = transaction.get::<Self>(BATCH_ID).await? {
             return Ok(Some(chosen));
         }
+
         let batch = Self::of(oldest);
         transaction.put(&batch).await?;
         transaction.commit().await.map(|()| Some(batch))
@@ -107,7 +116,8 @@ impl Batch {
     }
 }
 
-/// The times of the oldest events that wait in the database for the relay and for the trail.
+/// Returns the times of two events in the database: the oldest that waits for the relay, and the
+/// oldest that waits for the trail.
 pub async fn oldest_waiting(database: &Database) -> Result<[Option<UnixMillis>; 2]> {
     let pending = database.scan::<PendingEvent>("", 1).await?.pop().map(|it| it.id());
     let round = database.search::<Round>("", "", &[], 1).await?.pop();
@@ -121,9 +131,9 @@ pub async fn oldest_waiting(database: &Database) -> Result<[Option<UnixMillis>; 
 
 /// The committed events that the trail does not have yet.
 pub struct UndeliveredEvents {
-    /// It must have [`UNDELIVERED_SCHEMA`].
+    /// The database, which must have [`UNDELIVERED_SCHEMA`].
     pub database: Database,
-    /// Runs the queries.
+    /// The runtime that runs the database queries.
     pub runtime: Handle,
 }
 
@@ -132,7 +142,8 @@ impl UndeliveredEvents {
         self.runtime.block_on(query).map_err(io::Error::other)
     }
 
-    /// Delivers at least those that wait now. It blocks.
+    /// Delivers at least the events that are waiting when it is called, and blocks until that is
+    /// done.
     pub(crate) fn deliver_to(&self, trail: &dyn Destination) -> io::Result<()> {
         let mut left = self.run(self.database.count::<Round>(""))?;
         while left > 0 {
@@ -143,11 +154,13 @@ impl UndeliveredEvents {
                 left = left.saturating_sub(rounds.len());
                 continue;
             }
+
             rounds.sort_by(|one, other| one.id.cmp(&other.id));
             let mut lines = Vec::new();
             for round in &rounds {
                 lines.extend(gzip::decompress(&round.gzip)?);
             }
+
             trail.deliver(Round::TABLE, &gzip::compress(&lines)?)?;
             self.run(batch.delete(&self.database))?;
             left = left.saturating_sub(rounds.len());

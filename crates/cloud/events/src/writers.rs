@@ -1,5 +1,8 @@
-//! The front ends that hold events in memory. One that ends without removing its record has
-//! crashed, or was lost with its machine, and may have taken events with it.
+//! Detects front ends that may have lost events.
+//!
+//! A front end holds recent events in memory. So it keeps a record in the database while it runs,
+//! and removes the record when it shuts down cleanly. A record that outlives its process shows that
+//! the front end crashed or lost its machine.
 
 use std::time::Duration;
 
@@ -11,10 +14,10 @@ use crate::PendingEvent;
 
 const LEASE_TERM: Duration = Duration::from_secs(90);
 
-/// One run of a front end.
+/// One run of a front end, from its start to its exit.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writer {
-    /// The front end. No two that run have the same name.
+    /// The front end's name, which is unique among the running front ends.
     pub name: String,
     /// When the run began.
     pub started: UnixMillis,
@@ -40,13 +43,15 @@ impl Writer {
         format!("event-writer/{}", self.name)
     }
 
-    /// Shows that this run continues, and returns the runs that ended without [`Self::remove`].
+    /// Renews this run's lease and ensures that its record exists. Returns the other runs that have
+    /// ended without calling [`Self::remove`].
     pub async fn renew(&self, database: &Database) -> Result<Vec<Self>> {
         database.acquire_lease(&self.lease(), &self.name, LEASE_TERM).await?;
         let (known, mut ended) = (database.all::<Self>().await?, Vec::new());
         if !known.contains(self) {
             database.put_named(Self::TABLE, self).await?;
         }
+
         for other in known.into_iter().filter(|other| other != self) {
             if other.name == self.name {
                 ended.push(other);
@@ -58,7 +63,8 @@ impl Writer {
         Ok(ended)
     }
 
-    /// Replaces the record with `events`, unless another front end has already done so.
+    /// Deletes this run's record and commits `events` in the same transaction. Does nothing if
+    /// another front end has already deleted the record.
     pub async fn remove(&self, database: &Database, events: &[PendingEvent]) -> Result<()> {
         let mut transaction = database.begin_named(Self::TABLE).await?;
         if transaction.get::<Self>(&self.id()).await?.is_none() {

@@ -1,6 +1,8 @@
-//! The stored form of the history: gzip of `ORDER EVENT` lines, per account, kind and second.
+//! The stored form of the event history.
 //!
-//! A batch of reads can span several seconds, and is then filed under the last.
+//! A batch holds one account's events of one kind from one second. It is a gzip file of lines of
+//! the form `ORDER EVENT`, where `ORDER` sorts the events within their second. To save rows, a
+//! batch of reads can span several seconds, and is then filed under the last of them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,18 +17,21 @@ use serde::Deserialize;
 use super::{ChangeBatch, index};
 use crate::Kind;
 
-/// Before compression. A batch can exceed it by one event.
+/// The size limit of a batch, before compression. A batch can exceed it by one event.
 const BATCH_BYTES: usize = 256 << 10;
-/// How much older than its batch an event can be. Stored batches rely on this bound.
+/// How much older an event can be than the second under which its batch is filed. Searches rely on
+/// this bound to find the events of batches that are already stored.
 pub(super) const SPAN: Duration = Duration::from_secs(6);
 
+/// Compressed batches. Changes are stored as records, and all other events in the history's table.
 #[derive(Default)]
 pub(crate) struct Packed {
     pub(crate) changes: Vec<ChangeBatch>,
     pub(crate) others: Vec<HistoryBatch>,
 }
 
-/// Adds a line to the input of [`pack`]. An event of no account is not part of the history.
+/// Appends an event to `lines`, in the form that [`pack`] takes. An event without an account is
+/// skipped, because the history is kept by account.
 pub(crate) fn add_line(lines: &mut Vec<u8>, account: &str, kind: Kind, order: u64, event: &[u8]) {
     let kind = match kind {
         Kind::Read => 'r',
@@ -47,15 +52,17 @@ pub(super) fn event_second(event: &str) -> Option<UnixSeconds> {
     event_time(event).and_then(Timestamp::parse).map(Timestamp::seconds)
 }
 
-/// Compresses lines of the form `ACCOUNT KIND ORDER EVENT`. The ids derive from `seed`.
+/// Groups lines of the form `ACCOUNT KIND ORDER EVENT` into compressed batches. The batches' ids
+/// are derived from `seed`, so packing the same lines with the same seed gives the same ids.
 pub(crate) fn pack(lines: &[u8], seed: &str) -> io::Result<Packed> {
     pack_spanning(lines, seed, Duration::ZERO)
 }
 
 /// Like [`pack`], but reads that are up to `span` apart share a batch.
 pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: Duration) -> io::Result<Packed> {
-    // The strict check is many times faster.
+    // Strict UTF-8 validation is many times faster than the lossy conversion, so it is tried first.
     let lines = str::from_utf8(lines).map_or_else(|_| String::from_utf8_lossy(lines), Into::into);
+
     let mut groups = BTreeMap::<_, Vec<&str>>::new();
     for line in lines.split_inclusive('\n') {
         let mut fields = line.splitn(3, ' ');
@@ -65,14 +72,17 @@ pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: Duration) -> io::Res
         let time = event_time(rest).unwrap_or_default();
         groups.entry((account, kind, time)).or_default().push(rest);
     }
+
     let second_of = |time| Timestamp::parse(time).unwrap_or_else(Timestamp::now).seconds();
     let groups = groups
         .into_iter()
         .map(|((account, kind, time), events)| ((account, kind), second_of(time), events));
+
     let (mut groups, mut packed, mut text) = (groups.peekable(), Packed::default(), String::new());
     while let Some(((account, kind), mut second, mut events)) = groups.next() {
         let (last, mut bytes) = (second + span, events.iter().map(|it| it.len()).sum::<usize>());
-        // A search reads all batches of a second, so a busy account's seconds stay apart.
+        // Reads of later seconds join the batch only while it is small. A search cannot stop within
+        // a second, so a busy account's seconds must stay in separate batches.
         while kind == "r"
             && bytes < BATCH_BYTES / 4
             && let Some((_, next, more)) = groups.next_if(|(stream, next, _)| {
@@ -82,11 +92,13 @@ pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: Duration) -> io::Res
             (second, bytes) = (next, bytes + more.iter().map(|it| it.len()).sum::<usize>());
             events.extend(more);
         }
+
         for (count, event) in (1..).zip(&events) {
             text.push_str(event);
             if text.len() < BATCH_BYTES && count < events.len() {
                 continue;
             }
+
             let number = packed.changes.len() + packed.others.len();
             let [a, b, c, d, e, f, g, h, ..] =
                 digest::sha256(&[seed.as_bytes(), &number.to_le_bytes()]);
@@ -105,10 +117,11 @@ pub(super) fn pack_spanning(lines: &[u8], seed: &str, span: Duration) -> io::Res
             text.clear();
         }
     }
+
     Ok(packed)
 }
 
-/// The events of a decompressed batch, each with its order.
+/// Splits a decompressed batch into its events, each with its order.
 pub(super) fn events(text: &str) -> impl Iterator<Item = (u64, &str)> {
     text.lines().filter_map(|line| {
         let (order, event) = line.split_once(' ')?;
@@ -128,8 +141,8 @@ struct Logged<'a> {
     recipient_account_id: &'a str,
 }
 
-/// Turns lines of the event log into the input of [`pack`]. A crash can leave a torn line, which is
-/// skipped.
+/// Turns lines of the event log into the input of [`pack`]. Successful reads are included only if
+/// `all` is set. An incomplete line, which a crash can leave, is skipped.
 pub(super) fn label(log: &[u8], first_order: u64, all: bool) -> Vec<u8> {
     let mut lines = Vec::new();
     for (order, event) in (first_order..).zip(String::from_utf8_lossy(log).lines()) {

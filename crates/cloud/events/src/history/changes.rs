@@ -1,4 +1,5 @@
-//! The history of changes. Its batches are records, so backups have them.
+//! The part of the event history that holds successful changes. Unlike the batches of other events,
+//! these are ordinary database records, so backups include them.
 
 use casemate_aws_wire::{AccountId, Blob, UnixSeconds};
 use casemate_database::{Database, HistoryBatch, Record, Result};
@@ -6,17 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use super::quota;
 
-/// Ids count down from this second, so that an account's newest batch is its first.
+/// Ids hold the time as a countdown to this second, so that an account's newest batch sorts first.
 const LAST_SECOND: i64 = 9_999_999_999;
-/// What a row and its index entries take besides the batch.
+/// The bytes that a row and its index entries occupy in addition to the compressed events.
 const ROW_BYTES: usize = 300;
 const IDS_PER_QUERY: usize = 5000;
 const ROWS_PER_DELETE: usize = 200;
 
-/// Changes of one account from one second.
+/// A compressed batch of one account's changes from one second.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ChangeBatch {
-    /// `ACCOUNT/COUNTDOWN/NUMBER/BYTES`, so that pruning reads only ids.
+    /// `ACCOUNT/COUNTDOWN/NUMBER/BYTES`. The id includes the time and the size, so that pruning can
+    /// decide from the ids alone.
     id: String,
     account: AccountId,
     pub(super) second: UnixSeconds,
@@ -35,12 +37,13 @@ impl Record for ChangeBatch {
     }
 }
 
-/// Sorts before the account's batches of `second` and earlier, and after its later ones.
+/// Returns the prefix of the ids of an account's batches from `second`. A scan that starts at this
+/// prefix finds the batches of that second, and then the older ones.
 pub(super) fn id_prefix(account: &AccountId, second: UnixSeconds) -> String {
     format!("{account}/{:010}", LAST_SECOND - second.0.clamp(0, LAST_SECOND))
 }
 
-/// The second and the size that an id states.
+/// Extracts a batch's second and size from its id.
 fn parse_id(id: &str) -> Option<(UnixSeconds, i64)> {
     let [_, countdown, _, bytes] = id.split('/').collect::<Vec<_>>()[..] else { return None };
     let second = UnixSeconds(LAST_SECOND - countdown.parse::<i64>().ok()?);
@@ -76,13 +79,15 @@ async fn walk(
     }
 }
 
-/// Deletes the batches before `first_second`, and the oldest of the accounts that exceed their
-/// share of `budget` bytes.
+/// Deletes the batches from before `first_second`. If the rest exceeds `budget` bytes, also deletes
+/// the oldest batches of each account that exceeds its share.
 pub(super) async fn prune(
     database: &Database,
     budget: i64,
     first_second: UnixSeconds,
 ) -> Result<()> {
+    // Measure each account. `ACCOUNT/~` sorts after all of an account's ids, so the next scan finds
+    // the next account.
     let (mut accounts, mut after) = (Vec::new(), String::new());
     while let Some(batch) = database.scan::<ChangeBatch>(&after, 1).await?.pop() {
         let (mut total, mut has_expired) = (0, false);
@@ -97,11 +102,13 @@ pub(super) async fn prune(
         after = format!("{}/~", batch.account).max(batch.id);
         accounts.push((batch.account, total, has_expired));
     }
+
     let share = quota::share(accounts.iter().map(|(_, total, _)| *total).collect(), budget);
     for (account, total, has_expired) in accounts {
         if total <= share && !has_expired {
             continue;
         }
+
         let (mut seen, mut evicted) = (0, Vec::new());
         let select = |id: &str, second, bytes| {
             seen += bytes;
@@ -110,6 +117,7 @@ pub(super) async fn prune(
             }
         };
         walk(database, &account, select).await?;
+
         for ids in evicted.rchunks(ROWS_PER_DELETE) {
             let mut transaction = database.begin_named(ChangeBatch::TABLE).await?;
             transaction.delete_many::<ChangeBatch>(ids).await?;

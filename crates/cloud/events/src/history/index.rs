@@ -1,7 +1,9 @@
-//! Lets a search skip a batch without decompressing it, or even fetching it.
+//! An index in each batch, which lets a search skip the batch without decompressing or even
+//! fetching it.
 //!
-//! The extra field of a batch's gzip header (RFC 1952, section 2.3.1.1) lists a checksum of each
-//! term in its events. Earlier releases ignore the field, and a batch without it is always read.
+//! A term is the checksum of a searchable value, such as an event's name. The index lists the terms
+//! of all events in the batch, and is stored in the extra field of the gzip header (RFC 1952,
+//! section 2.3.1.1). Earlier releases ignore that field, and a batch without it is always read.
 
 use std::sync::LazyLock;
 
@@ -9,23 +11,26 @@ use casemate_database::HistoryFilter;
 use flate2::Crc;
 use memchr::memmem::{self, Finder};
 
-/// The start of a gzip file that has an extra field and no other optional one.
+/// The first bytes of an indexed batch: a gzip header whose only optional part is the extra field.
 const MARK: &[u8] = &[0x1f, 0x8b, 8, 4];
 const FIXED_HEADER_BYTES: usize = 10;
 const SUBFIELD: &[u8] = b"Ci";
 /// The index ends within this many bytes of a batch's start.
 const HEAD_BYTES: u16 = 3900;
 const LIST_BYTES_MAX: u16 = HEAD_BYTES - 16;
-/// Stored batches rely on this list, so a further member needs another [`MARK`].
+/// The JSON members whose values are indexed. Searches assume that every stored index covers this
+/// list, so adding a member requires a different [`MARK`].
 const MEMBERS: [&str; 7] =
     ["eventName", "eventSource", "eventID", "accessKeyId", "userName", "arn", "ARN"];
 
-/// Stands for an event's name, source, id, access key, user or resource.
+/// The checksum under which the index lists an event's name, source, id, access key, user or
+/// resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Term(u32);
 
 impl Term {
-    /// Only what follows the last `/` or `:` counts, so an ARN and its end have the same term.
+    /// Computes the term of `value`. Only the part after the last `/` or `:` counts, so a search
+    /// for a resource's id also finds its ARN.
     #[must_use]
     pub fn new(value: &[u8]) -> Self {
         let mut checksum = Crc::new();
@@ -34,10 +39,12 @@ impl Term {
     }
 }
 
-/// The terms of [`MEMBERS`] at any depth, unless a value has an escape.
+/// Collects the terms of all [`MEMBERS`], at any depth of the JSON. Returns `None` if a value
+/// contains an escape sequence, in which case the batch gets no index.
 fn terms(events: &[u8]) -> Option<Vec<Term>> {
     static FINDERS: LazyLock<[Finder<'static>; MEMBERS.len()]> =
         LazyLock::new(|| MEMBERS.map(|name| Finder::new(&format!(r#""{name}":""#)).into_owned()));
+
     let mut terms = Vec::new();
     for finder in &*FINDERS {
         let mut previous = None;
@@ -50,29 +57,33 @@ fn terms(events: &[u8]) -> Option<Vec<Term>> {
             }
         }
     }
+
     terms.sort_unstable();
     terms.dedup();
     Some(terms)
 }
 
-/// Compresses a batch, with an index if one fits.
+/// Compresses a batch, and adds an index unless the batch has too many terms.
 pub(super) fn compress(events: &[u8]) -> std::io::Result<Vec<u8>> {
     let gzip = crate::gzip::compress(events)?;
+
     let Some(terms) = terms(events) else { return Ok(gzip) };
     let list = Vec::from_iter(terms.iter().flat_map(|term| term.0.to_le_bytes()));
     let Ok(length @ ..=LIST_BYTES_MAX) = u16::try_from(list.len()) else { return Ok(gzip) };
+
     let (header, body) = gzip.split_at(FIXED_HEADER_BYTES);
     let (outer, inner) = ((length + 4).to_le_bytes(), length.to_le_bytes());
     Ok([MARK, &header[MARK.len()..], &outer, SUBFIELD, &inner, &list, body].concat())
 }
 
-/// Selects the batches that may have all `terms`.
+/// Returns a database filter that selects the batches that may contain all `terms`.
 pub(super) fn filter(terms: &[Term]) -> HistoryFilter {
     let parts = terms.iter().map(|term| term.0.to_le_bytes()).collect();
     HistoryFilter { notable_only: false, mark: MARK, head_bytes: HEAD_BYTES, parts }
 }
 
-/// What the database decides for [`filter`].
+/// Whether `batch` may contain all `terms`. This is the same test that the database applies for
+/// [`filter`].
 pub(super) fn may_have(batch: &[u8], terms: &[Term]) -> bool {
     let head = batch.get(..HEAD_BYTES.into()).unwrap_or(batch);
     !batch.starts_with(MARK)

@@ -1,6 +1,13 @@
 //! The event history: each account's recent events, in the database that all front ends share.
 //!
-//! The history is a bounded index for searches. The event log is the complete record.
+//! The history serves searches, and is bounded in size and age. The event log is the complete
+//! record.
+//!
+//! A front end collects events in memory, and publishes them every few seconds: it compresses them
+//! into batches (`batches`) and stores those in the database. Batches of changes are records
+//! (`changes`), and the other batches have a table of their own. A search (`search`) merges both
+//! with the events that still wait for the relay. One front end at a time prunes the history, and
+//! gives each account a fair share of its size (`quota`).
 
 pub(crate) mod batches;
 mod changes;
@@ -32,26 +39,29 @@ use crate::log::{EventSettings, ExpiryClock, clear_for_reuse};
 const PUBLISH_PAUSE: Duration = Duration::from_secs(1);
 const PRUNE_PAUSE: Duration = Duration::from_secs(300);
 const PRUNE_LEASE: &str = "event-history";
-/// Events wait for the database up to this size. Further ones are only in the event log.
+/// The most bytes of events that wait in memory for the database. Further events are left out of
+/// the history, but still go to the event log.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 const BATCHES_PER_TRANSACTION: usize = 128;
 
-/// Each account's lines, as [`batches::pack`] takes them.
+/// Each account's events, in the form that [`batches::pack`] takes.
 type Lines = HashMap<AccountId, Vec<u8>>;
 
+/// The events that have been collected since the last publication.
 #[derive(Default)]
 struct Pending {
     lines: Lines,
     /// The size of all `lines`.
     bytes: usize,
-    /// For how many of the publisher's pauses `lines` have been collected.
+    /// How long `lines` have been collected, counted in the publisher's one-second pauses.
     seconds: usize,
-    /// The next `lines`, with an empty buffer for each account that was active.
+    /// The emptied buffers of the last publication. They replace `lines` at the next one, so that
+    /// their memory is reused.
     spare: Lines,
 }
 
 impl Pending {
-    /// Counts a pause, and returns whether the lines must be stored now.
+    /// Counts one more second of collecting, and returns whether the lines must be stored now.
     fn tick(&mut self) -> bool {
         self.seconds += 1;
         let accounts = self.lines.values().filter(|it| !it.is_empty()).count();
@@ -73,7 +83,8 @@ fn pack_all(accounts: &mut Lines, span: Duration) -> std::io::Result<Packed> {
     Ok(all)
 }
 
-/// Orders the events of one second: Unix nanoseconds, made strictly increasing.
+/// Returns the number that orders an event within its second. It is the Unix time in nanoseconds,
+/// raised where necessary so that it strictly increases within this process.
 pub(crate) fn next_order() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
@@ -81,14 +92,15 @@ pub(crate) fn next_order() -> u64 {
     LAST.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Collects this front end's events for the history, and searches those of all.
+/// Adds this front end's events to the history, and searches the events of all front ends.
 pub struct EventHistory {
     database: Database,
     pending: Mutex<Pending>,
-    /// Compressed, but not yet known to be stored.
+    /// Batches that are compressed but not yet stored. After a failure they stay here for the next
+    /// attempt.
     unpublished: tokio::sync::Mutex<Packed>,
     dropped: AtomicU64,
-    /// Long searches take turns, so that together they occupy one connection to the database.
+    /// Makes long searches take turns, so that together they occupy only one database connection.
     long_search: tokio::sync::Mutex<()>,
 }
 
@@ -121,6 +133,7 @@ impl EventHistory {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
+
         let lines = match lines.get_mut(account) {
             Some(known) => known,
             None => lines.entry(account.clone()).or_default(),
@@ -141,7 +154,8 @@ impl EventHistory {
         Ok(())
     }
 
-    /// Stores one account's events, so that its search does not split the batches of all others.
+    /// Stores one account's events before a search. Storing all accounts' events would split their
+    /// batches into many small ones.
     async fn publish_account(&self, account: &AccountId) -> Result<()> {
         let take = |Pending { lines, bytes, .. }: &mut Pending| {
             Lines::from_iter(lines.remove_entry(account).inspect(|(_, own)| *bytes -= own.len()))
@@ -149,11 +163,14 @@ impl EventHistory {
         self.publish_taken(take).await.map(drop)
     }
 
-    /// Returns the emptied buffers.
+    /// Compresses and stores the lines that `take` removes from the pending events, after any
+    /// batches that an earlier failure has left. Returns the emptied buffers for reuse.
     async fn publish_taken(&self, take: impl FnOnce(&mut Pending) -> Lines) -> Result<Lines> {
         let mut unpublished = self.unpublished.lock().await;
         self.store(&mut unpublished).await?;
-        // Release 0.6 dates an event by its batch, so batches span seconds only when that pays.
+
+        // Release 0.6 takes an event's time from its batch, which is inexact if the batch spans
+        // several seconds. So batches span seconds only when the load has delayed publishing.
         let span = if self.pending().seconds > 1 { batches::SPAN } else { Duration::ZERO };
         let mut lines = take(&mut self.pending());
         if !lines.is_empty() {
@@ -162,10 +179,12 @@ impl EventHistory {
             (packed, lines) = tokio::task::spawn_blocking(pack).await.map_err(Error::internal)?;
             *unpublished = packed.map_err(Error::internal)?;
         }
+
         self.store(&mut unpublished).await.map(|()| lines)
     }
 
-    /// Removes from `packed` what it has stored.
+    /// Stores the batches, and removes each from the argument once it is stored. After a failure,
+    /// the argument holds the batches that remain.
     async fn store(&self, Packed { changes, others }: &mut Packed) -> Result<()> {
         let stored = async {
             while !others.is_empty() {
@@ -173,6 +192,7 @@ impl EventHistory {
                 self.database.add_history(&others[rest..]).await?;
                 others.truncate(rest);
             }
+
             while !changes.is_empty() {
                 let rest = changes.len().saturating_sub(BATCHES_PER_TRANSACTION);
                 let mut transaction = self.database.begin_named(ChangeBatch::TABLE).await?;
@@ -185,13 +205,14 @@ impl EventHistory {
         stored.await.map_err(|error| Error::unavailable(error.to_string()))
     }
 
-    /// Adds the events in a part of a log file. Importing the same `name` again changes nothing.
+    /// Adds the events from one part of a log segment to the history. Successful reads are added
+    /// only if `all` is set. Importing the same `name` again changes nothing.
     pub(crate) async fn import(&self, name: &str, part: u32, log: &[u8], all: bool) -> Result<()> {
         let lines = batches::label(log, u64::from(part) << 32, all);
         self.store(&mut batches::pack(&lines, name).map_err(Error::internal)?).await
     }
 
-    /// Publishes for as long as the process runs.
+    /// Stores the collected events periodically, for as long as the process runs.
     pub async fn keep_publishing(self: Arc<Self>) {
         loop {
             tokio::time::sleep(PUBLISH_PAUSE).await;
@@ -202,7 +223,8 @@ impl EventHistory {
         }
     }
 
-    /// Prunes for as long as the process runs, whenever this front end holds the lease.
+    /// Prunes the history periodically, for as long as the process runs. A lease ensures that only
+    /// one front end prunes at a time.
     pub async fn keep_pruning(
         self: Arc<Self>,
         settings: EventSettings,
@@ -214,6 +236,8 @@ impl EventHistory {
                 if !self.database.acquire_lease(PRUNE_LEASE, &holder, PRUNE_PAUSE).await? {
                     return Ok(());
                 }
+
+                // While the clock is not trusted, the time counts as the epoch, so nothing expires.
                 let clock = Arc::clone(&clock);
                 let now = tokio::task::spawn_blocking(move || clock()).await;
                 self.prune(
@@ -222,6 +246,7 @@ impl EventHistory {
                 )
                 .await
             };
+
             let pruned = pruned.await;
             crate::tasks::note("prune the event history", &pruned);
             tokio::time::sleep(crate::tasks::pause(&pruned, PRUNE_PAUSE)).await;
@@ -236,12 +261,14 @@ impl EventHistory {
         let first =
             now.seconds() - Duration::from_hours(24 * u64::from(settings.history_days.get()));
         let budget = i64::from(settings.history_mib.get()) << 20;
+
         let streams = self.database.history_streams().await?;
         let sizes = streams.iter().map(|stream| stream.bytes).collect();
         let share = quota::share(sizes, budget);
         for stream in streams.iter().filter(|it| it.bytes > share || it.first_second < first) {
             self.database.trim_history(stream, share, first).await?;
         }
+
         changes::prune(&self.database, budget, first).await?;
         crate::requests::prune(&self.database, now).await
     }

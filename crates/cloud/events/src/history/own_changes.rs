@@ -1,4 +1,7 @@
-//! The changes that a database has made since it diverged from a lost history.
+//! Finds the changes that were made in this database after it diverged from a lost history.
+//!
+//! A lost history is a sequence of writes that the backup store has and the database lacks, for
+//! example after the database was restored to an older state.
 
 use casemate_aws_wire::AccountId;
 use casemate_database::{Database, Merge, Record as _, Result};
@@ -8,7 +11,8 @@ use crate::{Kind, PendingEvent, gzip};
 
 const PAGE: usize = 50;
 
-/// Visits the event of each such change in an account. An event can come twice.
+/// Calls `visit` with the event of each change in `account` that only this database has. The same
+/// event can be visited twice.
 pub async fn visit_own_changes(
     database: &Database,
     merge: &Merge,
@@ -20,12 +24,14 @@ pub async fn visit_own_changes(
             visit(&pending.event);
         }
     }
+
     let mut after = String::new();
     loop {
         let mut page = database.page::<ChangeBatch>(account, &after, PAGE).await?;
         page.retain(|it| it.second >= merge.base_time().to_seconds());
         let Some(last) = page.last() else { return Ok(()) };
         after = last.id();
+
         for batch in page.iter().filter(|it| !merge.knows::<ChangeBatch>(&it.id())) {
             let text = gzip::decompress(&batch.gzip).map_err(serde_json::Error::io)?;
             batches::events(&String::from_utf8_lossy(&text)).for_each(|(_, event)| visit(event));

@@ -1,12 +1,14 @@
-//! Decides when the collected events are stored. Each active account then costs a row, however few
-//! its events are, so a front end with many active accounts collects for longer.
+//! Decides when the collected events are stored. Storing costs a row for each active account, even
+//! if the account has few events, so a front end with many active accounts collects for longer.
 
 const ROWS_PER_SECOND: usize = 200;
 const SECONDS_MAX: usize = 5;
 
-/// Whether to store the events that `accounts` have caused in the last `seconds`.
+/// Whether to store the collected events now. They come from `accounts` accounts over `seconds`
+/// seconds, and occupy `bytes` of a buffer that can hold `room` bytes.
 pub(super) const fn is_due(seconds: usize, accounts: usize, bytes: usize, room: usize) -> bool {
-    // Half of the room stays free for the time that the database takes.
+    // Store before another second at this rate would fill half of the buffer. The other half is for
+    // the events that arrive while the database is writing.
     let would_outgrow = bytes * (seconds + 1) > room / 2 * seconds;
     accounts <= ROWS_PER_SECOND * seconds || seconds >= SECONDS_MAX || would_outgrow
 }

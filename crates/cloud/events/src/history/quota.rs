@@ -1,6 +1,8 @@
-//! Divides the history's size among the accounts, so that a busy one cannot evict a quiet one.
+//! Divides the history's size among the accounts, so that a busy account cannot evict the events of
+//! a quiet one.
 
-/// The largest size to which all larger streams can be cut so that the sum fits `budget`.
+/// Returns the largest cap for which the sum of the capped `sizes` fits in `budget`. Returns
+/// `i64::MAX` if the sizes fit without a cap.
 pub(super) fn share(mut sizes: Vec<i64>, mut budget: i64) -> i64 {
     sizes.sort_unstable();
     for (index, size) in sizes.iter().enumerate() {

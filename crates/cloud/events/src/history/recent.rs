@@ -1,4 +1,5 @@
-//! Passes over an account's newest reads and failed calls, without keeping them.
+//! Visits an account's most recent events other than changes, so that a caller can count them
+//! without holding them in memory.
 
 use casemate_aws_wire::{AccountId, Error, Result, UnixSeconds};
 use casemate_database::{HistoryBatch, HistoryFilter};
@@ -7,11 +8,12 @@ use super::{EventHistory, batches};
 use crate::gzip;
 
 const BATCHES_PER_QUERY: usize = 100;
-/// A pass that has read this much ends with the present second.
+/// A pass that has decompressed this many bytes finishes the second that it is reading, and stops.
 const BYTES_PER_PASS: usize = 8 << 20;
-/// Bounds the pass for an account whose batches have few events each.
+/// A pass also stops after this many batches, which bounds it if the batches are small.
 const BATCHES_PER_PASS: usize = 2000;
 
+/// The progress of one call of `visit_recent`.
 struct Pass<S> {
     state: S,
     visit: fn(&mut S, UnixSeconds, &str),
@@ -29,11 +31,13 @@ impl<S> Pass<S> {
             if is_spent && batch.second != self.before.0 {
                 return Ok(Self { is_cut_short: true, ..self });
             }
+
             let text = gzip::decompress(&batch.bytes)?;
             for (_, event) in batches::events(str::from_utf8(&text).map_err(std::io::Error::other)?)
             {
                 (self.visit)(&mut self.state, batch.second, event);
             }
+
             (self.bytes, self.batches) = (self.bytes + text.len(), self.batches + 1);
             self.before = (batch.second, batch.id);
         }
@@ -42,9 +46,12 @@ impl<S> Pass<S> {
 }
 
 impl EventHistory {
-    /// Visits the events other than changes from the second `first` on, each with the second
-    /// of its batch, which can be a few seconds after the event.
-    /// Returns `state` and the first second that was covered, which is later in a busy account.
+    /// Calls `visit` for the account's events other than changes, from the newest batch back to the
+    /// second `first`. `visit` gets the second of the event's batch, which can be a few seconds
+    /// after the event.
+    ///
+    /// Returns `state` and the earliest second that was covered. That second is later than `first`
+    /// if the account has too many events.
     pub async fn visit_recent<S: Send + 'static>(
         &self,
         account: &AccountId,
@@ -53,12 +60,14 @@ impl EventHistory {
         visit: fn(&mut S, UnixSeconds, &str),
     ) -> Result<(S, UnixSeconds)> {
         self.publish_account(account).await?;
+
         let (all, before) = (HistoryFilter::default(), (UnixSeconds::MAX, i64::MIN));
         let mut pass = Pass { state, visit, bytes: 0, batches: 0, before, is_cut_short: false };
         loop {
             let page =
                 self.database.history(account, &all, first, pass.before, BATCHES_PER_QUERY).await?;
             let is_last = page.len() < BATCHES_PER_QUERY;
+
             let read = tokio::task::spawn_blocking(move || pass.read(&page));
             pass = read.await.map_err(Error::internal)?.map_err(Error::internal)?;
             if pass.is_cut_short || is_last {

@@ -1,4 +1,7 @@
-//! Reads an account's history, newest first, one bounded page at a time.
+//! Searches an account's history, newest first, one bounded page at a time.
+//!
+//! A search merges three sources: the committed events that wait for the relay, the batches of
+//! changes, and the batches of all other events.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,14 +14,17 @@ use casemate_database::{HistoryFilter, Record as _};
 use super::{ChangeBatch, EventHistory, Term, batches, changes, index};
 use crate::{Kind, PendingEvent, gzip};
 
-/// More events wait only while no front end can write its log. They are found once one can.
+/// How many of the events that wait for the relay a search reads. More accumulate only while no
+/// front end can write its log, and those are found once the relay has moved them.
 const PENDING_PER_SEARCH: usize = 1000;
 const BATCHES_PER_QUERY: usize = 100;
-/// A search that has read this much finishes its second, and returns a position to continue from.
+/// A search that has decompressed this many bytes of one source finishes the second that it is
+/// reading, and returns a position to continue from.
 const BYTES_PER_SEARCH: usize = 8 << 20;
-/// The same holds after this time in one source, which bounds the skipping of batches.
+/// A search stops in the same way after this time in one source. Skipped batches add no bytes, so
+/// only this limit bounds a search that skips most of them.
 const TIME_PER_SOURCE: Duration = Duration::from_secs(5);
-/// How many batches one query may skip.
+/// How many batches one database query may examine while it filters them by their index.
 const BATCHES_PER_WINDOW: usize = 5000;
 /// The events of these services are listed in every region.
 const GLOBAL_SERVICES: [&str; 4] = ["iam", "sts", "signin", "casemate"];
@@ -28,12 +34,13 @@ const GLOBAL_SERVICES: [&str; 4] = ["iam", "sts", "signin", "casemate"];
 pub struct Position {
     second: UnixSeconds,
     order: u64,
-    /// Of the event's text, so that two copies of an event have one position.
+    /// A hash of the event's text. It breaks ties, and gives two copies of an event the same
+    /// position.
     hash: i64,
 }
 
 impl Position {
-    /// Reads what `Display` wrote.
+    /// Parses a pagination token that `Display` has written.
     #[must_use]
     pub fn parse(token: &str) -> Option<Self> {
         let [second, order, hash] = token.split('_').collect::<Vec<_>>()[..] else { return None };
@@ -52,34 +59,36 @@ impl std::fmt::Display for Position {
 pub struct Query {
     /// Leaves out successful reads.
     pub notable_only: bool,
-    /// When the events happened.
+    /// The period in which the events happened.
     pub seconds: RangeInclusive<UnixSeconds>,
-    /// Only events before this one.
+    /// Restricts the search to events before this position, to continue an earlier page.
     pub before: Option<Position>,
-    /// The most events on the page.
+    /// The maximum number of events on the page.
     pub limit: usize,
-    /// What every matching event has. Batches that lack one are skipped.
+    /// Index terms that every matching event has. A batch that lacks any of them is skipped.
     pub terms: Vec<Term>,
-    /// Tests an event's text.
+    /// Decides from an event's JSON whether the event matches.
     pub matches: Box<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
 /// The result of a search.
 pub struct Page {
-    /// Newest first.
+    /// The matching events as JSON, newest first.
     pub events: Vec<String>,
-    /// Where the search continues.
+    /// The position from which the next page continues, or `None` on the last page.
     pub next: Option<Position>,
 }
 
-/// The members before `requestParameters`, which hold no text that a caller has structured.
-/// Quotes inside JSON strings are escaped, so a member with its quotes is matched by structure.
+/// Returns the part of an event's JSON before `requestParameters`.
+///
+/// No member name in this part comes from the caller, and quotes inside JSON strings are escaped.
+/// So a text search for `"name":"value"` in the head finds only real members, without parsing.
 #[must_use]
 pub fn head(event: &str) -> &str {
     event.split_once(r#""requestParameters":"#).map_or(event, |(head, _)| head)
 }
 
-/// The `eventSource` member of a service, as an event spells it.
+/// Returns the `eventSource` member exactly as it appears in the JSON of the service's events.
 #[must_use]
 pub fn source_member(service: &str) -> String {
     format!(r#""eventSource":"{service}.amazonaws.com""#)
@@ -88,15 +97,17 @@ pub fn source_member(service: &str) -> String {
 /// Collects the newest matches of several sources, each of which is read newest first.
 struct Scan {
     query: Query,
-    /// An event is listed if its head has one of these members.
+    /// The JSON members for the searched region and for the global services. An event is listed
+    /// only if its head has one of them.
     scopes: Vec<String>,
     /// The newest matches: at most a page, and one more that shows that a next page exists.
     found: BTreeMap<Position, String>,
-    /// Some source was read only back to this second, because it took too many bytes or too long.
+    /// Set if the reading of a source stopped at this second, because it reached a limit. Older
+    /// matches may be incomplete, so they are left for the next page.
     complete_since: Option<UnixSeconds>,
-    /// The last second and the bytes that were read of the present source.
+    /// The second that the current source has reached, and the bytes decompressed from that source.
     progress: Option<(UnixSeconds, usize)>,
-    /// When the reading of the present source began.
+    /// When the reading of the current source began.
     started: Instant,
 }
 
@@ -107,6 +118,7 @@ impl Scan {
         self.query.before.map_or(end, |before| before.second.min(end))
     }
 
+    /// Adds an event to `found` if it matches the query and is among the newest matches.
     fn offer(&mut self, second: UnixSeconds, order: u64, event: &str) {
         let before = self.query.before;
         if !self.query.seconds.contains(&second)
@@ -116,6 +128,7 @@ impl Scan {
         {
             return;
         }
+
         let [a, b, c, d, e, f, g, h, ..] = sha256(&[event.as_bytes()]);
         let position =
             Position { second, order, hash: i64::from_le_bytes([a, b, c, d, e, f, g, h]) };
@@ -127,17 +140,23 @@ impl Scan {
         }
     }
 
-    /// Goes on to a batch of `second`, unless the source has no more to give. Events are ordered
-    /// across the batches of a second, so a scan can stop only between two seconds.
+    /// Moves on to a batch of `second`. Returns `false` if the source need not or may not be read
+    /// any further.
+    ///
+    /// The batches of one second are in no order, so a scan can stop only between two seconds.
     fn advance(&mut self, second: UnixSeconds) -> bool {
         let oldest = self.found.keys().next().filter(|_| self.found.len() > self.query.limit);
         if second < *self.query.seconds.start() || oldest.is_some_and(|it| second < it.second) {
             return false;
         }
-        // Later batches are read for their older events. A page that ended among them would repeat.
+
+        // A batch that is filed after the page's range is read because it may hold older events.
+        // The limits do not apply to it: if the page ended here, the next page would start at the
+        // same place.
         if second > self.last() {
             return true;
         }
+
         let (last, bytes) = self.progress.unwrap_or((second, 0));
         let is_spent = bytes >= BYTES_PER_SEARCH || self.started.elapsed() >= TIME_PER_SOURCE;
         if is_spent && last != second {
@@ -148,7 +167,7 @@ impl Scan {
         true
     }
 
-    /// Returns whether the scan needs no more of the source.
+    /// Searches the batches, and returns whether the scan has finished with this source.
     fn read(&mut self, batches: &[(UnixSeconds, Vec<u8>)]) -> std::io::Result<bool> {
         for (second, compressed) in batches {
             if !self.advance(*second) {
@@ -157,6 +176,7 @@ impl Scan {
             if !index::may_have(compressed, &self.query.terms) {
                 continue;
             }
+
             let text = gzip::decompress(compressed)?;
             self.progress = self.progress.map(|(last, bytes)| (last, bytes + text.len()));
             for (order, event) in batches::events(&String::from_utf8_lossy(&text)) {
@@ -192,17 +212,20 @@ impl Scan {
 }
 
 impl EventHistory {
-    /// One page of an account's events in `region`.
+    /// Returns one page of an account's events in `region` and in the global services.
     pub async fn search(&self, account: &AccountId, region: &Region, query: Query) -> Result<Page> {
-        // This front end's own reads are found at once, and the others' within five seconds.
+        // Publishing makes this front end's own events visible at once. Those of other front ends
+        // appear within five seconds.
         self.publish_account(account).await.map_err(Error::internal)?;
+
         let notable_only = query.notable_only;
         let region = format!(r#""awsRegion":"{region}""#);
         let scopes = GLOBAL_SERVICES.map(source_member).into_iter().chain([region]).collect();
         let (found, started) = (BTreeMap::new(), Instant::now());
         let mut scan = Scan { query, scopes, found, complete_since: None, progress: None, started };
 
-        // First, so that an event that the relay moves meanwhile is not missed.
+        // Pending events are read first. If the relay moves an event into a batch during the
+        // search, it is then found in at least one of the two places.
         for pending in self.database.page::<PendingEvent>(account, "", PENDING_PER_SEARCH).await? {
             let second = batches::event_second(&pending.event);
             if let Some(second) = second.filter(|_| !notable_only || pending.kind != Kind::Read) {
@@ -215,7 +238,8 @@ impl EventHistory {
         Ok(self.scan_others(account, scan).await?.page())
     }
 
-    /// Only the first query of a source does not wait for other searches.
+    /// Takes the lock that long searches share. A source's first query takes no lock, so that a
+    /// short search never waits for other searches.
     async fn turn(&self, scan: &Scan) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         scan.progress?;
         Some(self.long_search.lock().await)
@@ -235,11 +259,14 @@ impl EventHistory {
         Ok(scan)
     }
 
+    /// Reads the batches of reads and notable events. A search with terms advances in windows of
+    /// [`BATCHES_PER_WINDOW`] batches, so that no single query examines the whole history.
     async fn scan_others(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
         let (first, notable_only) = (*scan.query.seconds.start(), scan.query.notable_only);
         let filter = HistoryFilter { notable_only, ..index::filter(&scan.query.terms) };
         let span = if notable_only { Duration::ZERO } else { batches::SPAN };
         let end = scan.last() + span + Duration::from_secs(1);
+
         let (database, mut before) = (&self.database, (end, i64::MIN));
         let (mut window, mut done) = (None, false);
         while !done {
@@ -249,11 +276,13 @@ impl EventHistory {
                 window =
                     database.history_second_after(account, &filter, first, before, count).await?;
             }
+
             let since = window.unwrap_or(first);
             let page = database.history(account, &filter, since, before, BATCHES_PER_QUERY).await?;
             let next = page.get(BATCHES_PER_QUERY - 1).map(|batch| (batch.second, batch.id));
             let batches = page.into_iter().map(|batch| (batch.second, batch.bytes)).collect();
             (scan, done) = scan.read_in_background(batches).await?;
+
             before = next.unwrap_or((since, i64::MIN));
             if next.is_none() && !done {
                 done = window.take().is_none() || !scan.advance(since);

@@ -1,4 +1,4 @@
-//! Two handles on one SQLite file stand for two front ends.
+//! Tests of the event history. Two handles on one SQLite file simulate two front ends.
 
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
@@ -24,7 +24,8 @@ fn event(number: usize, age_seconds: i64, now: Timestamp, padding: &str) -> Vec<
         .into()
 }
 
-/// The numbers of all matching events, oldest first, and the number of pages.
+/// Reads all pages of a search for `word`. Returns the numbers of the matching events, oldest
+/// first, and the number of pages.
 async fn read(
     history: &EventHistory,
     account: &AccountId,
@@ -49,6 +50,7 @@ async fn read_between(
         let query = Query { notable_only: false, seconds, before, limit, terms, matches };
         let page = history.search(account, &Region::new("r"), query).await.unwrap();
         assert!(page.events.len() <= limit);
+
         let parsed = page.events.iter().map(|it| serde_json::from_str::<Value>(it).unwrap());
         numbers.extend(parsed.map(|event| event["n"].as_u64().unwrap()));
         let Some(next) = page.next else {
@@ -74,6 +76,7 @@ async fn pages_yield_the_events_of_all_front_ends_once_and_in_order() {
         history.add(&AccountId::new("b"), Kind::Change, &event(999, age, now, ""));
     }
     front_ends[1].publish().await.unwrap();
+
     for limit in [7, 50, 300] {
         assert_eq!(
             read(&front_ends[0], &AccountId::new("a"), limit, "").await.0,
@@ -93,6 +96,7 @@ async fn reads_that_share_a_batch_are_found_by_their_own_time() {
     }
     history.pending().seconds = 5;
     history.publish().await.unwrap();
+
     let all = casemate_database::HistoryFilter::default();
     let batches = history
         .database
@@ -100,6 +104,7 @@ async fn reads_that_share_a_batch_are_found_by_their_own_time() {
         .await
         .unwrap();
     assert_eq!(batches.len(), 3);
+
     let start = now.seconds().0 - 20;
     for (first, last) in (0..21).flat_map(|it| [(it, it), (0, it), (it, 20)]) {
         let (found, _) =
@@ -120,6 +125,7 @@ async fn a_long_search_continues_on_the_next_page() {
         );
         history.add(&AccountId::new("a"), Kind::Read, &event(number, age / 2, now, "needle"));
     }
+
     assert_eq!(read(&history, &AccountId::new("a"), 100, "needle").await, ((0..60).collect(), 2));
 }
 
@@ -151,8 +157,10 @@ async fn pruning_takes_what_has_expired_and_the_oldest_of_the_busiest_account() 
         );
     }
     history.publish().await.unwrap();
+
     let settings = EventSettings { history_mib: NonZeroU32::MIN, ..EventSettings::default() };
     history.prune(&settings, now).await.unwrap();
+
     assert_eq!(read(&history, &AccountId::new("quiet"), 50, "").await.0, [1]);
     let (busy, _) = read(&history, &AccountId::new("busy"), 50, "").await;
     assert!(busy[0] == 0 && (10..20).contains(&busy[1]), "{busy:?}");
@@ -171,8 +179,10 @@ async fn only_age_and_other_changes_evict_a_change() {
         history.add(&AccountId::new("busy"), Kind::Change, &noise());
     }
     history.publish().await.unwrap();
+
     let settings = EventSettings { history_mib: NonZeroU32::MIN, ..EventSettings::default() };
     history.prune(&settings, now).await.unwrap();
+
     assert_eq!(read(&history, &AccountId::new("denied"), 50, "change").await.0, [1]);
     let (busy, _) = read(&history, &AccountId::new("busy"), 50, "").await;
     assert!((15..35).contains(&busy[0]), "{busy:?}");
@@ -194,7 +204,8 @@ async fn a_committed_event_is_found_once_before_and_after_the_relay() {
     let (events, all) = (Vec::from_iter((0..250).map(pending)), Vec::from_iter(0..250));
     let log = EventLog::open(&directory.path().join("events")).unwrap();
     let relay = Relay::new(history.database.clone(), log, "one".into());
-    // The second round stands for a crash that kept the relay from deleting its input.
+
+    // The second round simulates a crash after which the relay finds the same events again.
     for _ in 0..2 {
         PendingEvent::commit(history.database.begin().await.unwrap(), &events).await.unwrap();
         assert_eq!(read(&history, &AccountId::new("a"), 70, "").await.0, all);
@@ -212,8 +223,10 @@ async fn a_run_that_did_not_finish_is_reported_once() {
     assert!(run("a", UnixMillis(1)).renew(database).await.unwrap().is_empty());
     assert!(run("b", UnixMillis(1)).renew(database).await.unwrap().is_empty());
     database.release_lease("event-writer/b", "b").await.unwrap();
+
     let ended = run("a", UnixMillis(2)).renew(database).await.unwrap();
     assert!(ended == [run("a", UnixMillis(1)), run("b", UnixMillis(1))]);
+
     for writer in ended.iter().chain(&ended) {
         let gap = PendingEvent::new(&AccountId::new(""), Kind::Notable, "{}".into());
         writer.remove(database, &[gap]).await.unwrap();

@@ -1,13 +1,13 @@
-//! Release 0.3.0 recorded every parameter of a presigned IAM or EC2 request, so that a reader of
-//! the event could repeat the request.
+//! Removes credentials from the events of release 0.3.0. That release recorded every parameter of a
+//! presigned IAM or EC2 request, which would let a reader of the event replay the request.
 
 use std::borrow::Cow;
 
 const MEMBERS: [&str; 2] = [r#""X-Amz-Signature":""#, r#""X-Amz-Security-Token":""#];
 const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
 
-/// Removes signatures and session tokens from a stored event, and changes nothing else in it.
-/// Apply it before searching the text, or a search reveals them.
+/// Replaces the signatures and session tokens in a stored event, and changes nothing else. Call
+/// this before the text is searched, or the search's results would reveal them.
 pub(super) fn hide_credentials(line: &str) -> Cow<'_, str> {
     if !line.contains(r#""X-Amz-S"#) {
         return line.into();

@@ -1,5 +1,7 @@
-//! Compressed segments wait in a folder of their own until the trail has them. The same thread
-//! delivers the events that wait in the database.
+//! The queue of events that the trail does not have yet.
+//!
+//! Compressed segments wait in the `undelivered` folder, or in memory if the disk is full. The
+//! events of changes wait in the database. One thread delivers all of them.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -15,16 +17,17 @@ use serde::{Deserialize, Serialize};
 use super::{BACKLOG_BYTES_MAX, disk, lock};
 use crate::UndeliveredEvents;
 
-/// Not `.jsonl.gz`, so that a log collector does not read these events twice.
+/// The suffix is not `.jsonl.gz`, so that a log collector that reads the archive's files does not
+/// read these events a second time.
 const SUFFIX: &str = ".gz";
 const PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The trail.
+/// The receiver of the queued events. `casemate-trail` implements it.
 pub trait Destination: Send + Sync {
-    /// Stores the lines of a gzip file durably, and blocks meanwhile. `name` says where they come
-    /// from. Delivering the same file again changes nothing.
+    /// Stores the events of a gzip file durably, and blocks until that is done. `name` identifies
+    /// the events' origin, such as a segment. Delivering the same file again changes nothing.
     fn deliver(&self, name: &str, gzip: &[u8]) -> io::Result<()>;
 }
 
@@ -32,14 +35,14 @@ pub trait Destination: Send + Sync {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeliveryState {
-    /// The size of the files that wait.
+    /// The total size of the files that wait on the disk.
     pub bytes: u64,
-    /// When the oldest of them was compressed.
+    /// When the oldest waiting file was compressed.
     pub waiting_since: Option<UnixSeconds>,
     /// Why the last delivery failed.
     pub failure: Option<String>,
-    /// Events that only the backup store took, because the trail was down, and neither the disk nor
-    /// the memory had room.
+    /// The number of events that the trail will never get, because it was down and neither the disk
+    /// nor the memory had room for them. The backup store has these events.
     pub dropped: u64,
 }
 
@@ -54,7 +57,7 @@ pub struct DeliveryQueue {
 }
 
 impl DeliveryQueue {
-    /// The queue of an event directory.
+    /// Creates the queue for the event log in `directory`.
     #[must_use]
     pub fn new(
         directory: &Path,
@@ -70,7 +73,7 @@ impl DeliveryQueue {
         }
     }
 
-    /// The result of the last attempt. It never waits for I/O.
+    /// Returns the result of the last delivery attempt, without waiting for I/O.
     #[must_use]
     pub fn state(&self) -> DeliveryState {
         lock(&self.state).clone()
@@ -80,7 +83,8 @@ impl DeliveryQueue {
         self.folder.join(format!("{name}{SUFFIX}"))
     }
 
-    /// Keeps a file of that many events in memory until the trail takes it, or else counts them.
+    /// Keeps a file in memory until the trail accepts it. If the memory limit is reached, the file
+    /// is discarded and its `events` are counted as dropped.
     pub(super) fn hold(&self, name: String, gzip: Vec<u8>, events: u64) {
         let mut held = lock(&self.held);
         if held.iter().map(|(_, gzip)| gzip.len()).sum::<usize>() < BACKLOG_BYTES_MAX {
@@ -90,7 +94,8 @@ impl DeliveryQueue {
         }
     }
 
-    /// A file stays in the queue during its delivery, so that a shutdown waits for it too.
+    /// Delivers the files that are held in memory. A file stays in the queue until its delivery has
+    /// succeeded, so that a concurrent drain at shutdown does not miss it.
     fn drain_memory(&self) -> io::Result<()> {
         loop {
             let first = lock(&self.held).front().cloned();
@@ -100,8 +105,8 @@ impl DeliveryQueue {
         }
     }
 
-    /// Delivers for as long as the process runs. The database's events are collected for an
-    /// `interval`, so that they share a log file.
+    /// Delivers events for as long as the process runs. The events in the database are delivered
+    /// only once per `interval`, so that many of them share a log file.
     pub fn run(&self, interval: Duration) -> ! {
         let mut due = Instant::now();
         loop {
@@ -109,10 +114,12 @@ impl DeliveryQueue {
             if now >= due {
                 result = self.drain_database().inspect(|()| due = now + interval);
             }
+
             let failure = self.drain().and(result).err().map(|error| error.to_string());
             if let (Some(error), None) = (&failure, self.state().failure) {
                 tracing::warn!(error, "cannot deliver events to the trail; retrying");
             }
+
             let pause = if failure.is_some() { RETRY_PAUSE } else { PAUSE };
             lock(&self.state).failure = failure;
             std::thread::sleep(pause);
@@ -130,35 +137,41 @@ impl DeliveryQueue {
         self.drain_folder().and(from_memory)
     }
 
-    /// Front ends that share the directory take turns.
+    /// Delivers the files on the disk. Front ends that share the directory take turns by locking
+    /// the folder.
     fn drain_folder(&self) -> io::Result<()> {
         if self.measure()?.is_empty() {
             return Ok(());
         }
+
         let folder = File::open(&self.folder)?;
         folder.lock()?;
+
         let mut result = Ok(());
         let mut measured = Instant::now();
         for name in self.measure()? {
-            // A long backlog must show its progress.
+            // The state is refreshed regularly, so that it shows the progress through a long
+            // backlog.
             if measured.elapsed() >= MEASURE_INTERVAL {
                 self.measure()?;
                 measured = Instant::now();
             }
+
             let path = self.path(&name);
             match self.destination.deliver(&name, &fs::read(&path)?) {
                 Ok(()) => fs::remove_file(&path)?,
-                // A damaged file must not hold up the later ones.
+                // A corrupt file is reported, but must not block the later files.
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     result = Err(io::Error::other(format!("{}: {error}", path.display())));
                 }
                 Err(error) => return Err(error),
             }
         }
+
         self.measure().and(result)
     }
 
-    /// Returns the names of the files that wait.
+    /// Updates the state from the files that wait on the disk, and returns their names.
     fn measure(&self) -> io::Result<Vec<String>> {
         let files = disk::list(&self.folder, SUFFIX)?;
         let mut state = lock(&self.state);

@@ -1,4 +1,4 @@
-//! The event directory's files and free space.
+//! Creates, writes and lists the files of the event directory, and measures its free space.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 const RESERVE_BYTES_MAX: u64 = 256 << 20;
 
-/// The size of a file system.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct DiskSpace {
     /// The bytes that an unprivileged process can still write.
     pub free: u64,
-    /// All its bytes.
+    /// The file system's total size in bytes.
     pub size: u64,
 }
 
@@ -27,7 +27,8 @@ impl DiskSpace {
         Ok(Self { free: found.blocks_available() * unit, size: found.blocks() * unit })
     }
 
-    /// What events leave free, because the HSMs and SQLite may share the disk.
+    /// The free space that the event log must leave, because the HSMs and SQLite may share the
+    /// disk.
     pub(super) fn reserve(self) -> u64 {
         (self.size / 20).min(RESERVE_BYTES_MAX)
     }
@@ -37,7 +38,8 @@ pub(super) fn full() -> io::Error {
     io::Error::new(io::ErrorKind::StorageFull, "the disk is full")
 }
 
-/// What root's commands create must stay usable for the front end's user.
+/// If the process runs as root, gives `path` to the owner of its parent directory. Files that
+/// root's commands create must stay usable for the front end's user.
 fn inherit_owner(path: &Path) -> io::Result<()> {
     match path.parent().filter(|_| nix::unistd::geteuid().is_root()).map(fs::metadata) {
         Some(Ok(parent)) if parent.uid() != 0 => {
@@ -61,8 +63,8 @@ pub(super) fn create_file(path: &Path) -> io::Result<File> {
     inherit_owner(path).map(|()| file)
 }
 
-/// Writes a file atomically and durably. A directory's files share one temporary name, so the
-/// caller must be its only writer.
+/// Writes a file atomically and durably. All writes in a directory use the same temporary name, so
+/// the caller must be the directory's only writer.
 pub(super) fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
     path.parent().map(create_directory).transpose()?;
     let temporary = path.with_file_name("unfinished");
@@ -71,12 +73,13 @@ pub(super) fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
     file.commit(content)
 }
 
-/// The files whose names end in `suffix`, sorted. Their names come without it.
+/// Lists the files whose names end in `suffix`, sorted by name. The returned names lack the suffix.
 pub(super) fn list(directory: &Path, suffix: &str) -> io::Result<Vec<(String, fs::Metadata)>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
+
     let mut files = Vec::new();
     for entry in entries {
         let entry = entry?;
@@ -87,6 +90,7 @@ pub(super) fn list(directory: &Path, suffix: &str) -> io::Result<Vec<(String, fs
             files.push((name.to_owned(), metadata));
         }
     }
+
     files.sort_by(|one, other| one.0.cmp(&other.0));
     Ok(files)
 }

@@ -17,13 +17,15 @@ pub(super) fn encoder() -> GzEncoder<Vec<u8>> {
     GzEncoder::new(Vec::new(), LEVEL)
 }
 
-/// A whole gzip file.
+/// Compresses `bytes` into a complete gzip file.
 pub fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    // Allocating its state costs more than compressing a small batch.
+    // The compressor is reused, because allocating its state costs more than compressing a small
+    // batch.
     static COMPRESSOR: LazyLock<Mutex<Compress>> =
         LazyLock::new(|| Mutex::new(Compress::new_gzip(LEVEL, WINDOW_BITS)));
     let mut compressor = lock(&COMPRESSOR);
     compressor.reset();
+
     let mut gzip = Vec::new();
     loop {
         let read = usize::try_from(compressor.total_in()).map_err(io::Error::other)?;

@@ -1,12 +1,14 @@
-//! The event log.
+//! The event log: the complete record of events, in files on the front end's disk.
 //!
 //! ```text
 //! DIRECTORY/NAME.jsonl ─┬─▶ archive/*.jsonl.gz ─▶ backup store, and shipped/
 //!                       └─▶ undelivered/*.gz ───▶ trail
 //! ```
 //!
-//! Each process appends to a segment of its own. A front end's [`Archive`] compresses, ships and
-//! prunes the closed segments of all processes that share the directory.
+//! A segment is a file with one event per line. Each process appends to a segment of its own, and
+//! closes it when it reaches a certain age or size. A front end's [`Archive`] compresses the closed
+//! segments of all processes that share the directory, ships them to the backup store, and prunes
+//! old files.
 
 mod archive;
 mod credentials;
@@ -36,14 +38,15 @@ pub use self::settings::{ErrorCodes, EventSettings, ExpiryClock, WhenFull};
 use crate::{EventHistory, Kind, RequestCounts};
 
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
-/// Events that cannot be written wait in memory up to this size. Further ones are dropped.
+/// Events that cannot be written wait in memory up to this size. Further events are dropped.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Keeps as much capacity as the load needs. Fresh memory would cost the calls a page fault for every few events.
+/// Empties a buffer, but keeps its memory unless less than a quarter was used. With a fresh buffer,
+/// API calls would take a page fault for every few events.
 pub(crate) fn clear_for_reuse(buffer: &mut Vec<u8>) {
     if buffer.len() < buffer.capacity() / 4 {
         *buffer = Vec::new();
@@ -60,7 +63,7 @@ pub struct EventLogState {
     pub dropped: u64,
 }
 
-/// Collects events in memory. A thread appends them to this process's segment.
+/// Collects events in memory. A background thread appends them to this process's segment.
 pub struct EventLog {
     directory: PathBuf,
     when_full: WhenFull,
@@ -68,7 +71,7 @@ pub struct EventLog {
     history: Option<Arc<EventHistory>>,
     pending: Mutex<Vec<u8>>,
     output: Mutex<Output>,
-    /// Apart from `output`, so that reading it never waits for the disk.
+    /// Why the last write failed. It has its own lock, so that reading it never waits for the disk.
     failure: Mutex<Option<String>>,
     failing: AtomicBool,
     dropped: AtomicU64,
@@ -77,14 +80,16 @@ pub struct EventLog {
 
 struct Output {
     writer: Writer,
-    /// For the events that the trail gets from the database.
+    /// Writes the events that reach the trail through the database. They get separate segments,
+    /// which are not queued for the trail.
     copies: Writer,
-    /// What a failed write left. It goes first the next time.
+    /// The events that a failed write has left over. The next write starts with them.
     backlog: Vec<u8>,
 }
 
 impl EventLog {
-    /// Opens the log for a command. A front end adds its events to the history later.
+    /// Opens the log for a command-line process, which does not write the history. A front end
+    /// later imports the command's segments into the history.
     pub fn open(directory: &Path) -> io::Result<Arc<Self>> {
         disk::create_directory(directory)?;
         Self::start(directory, &EventSettings::default(), None)
@@ -122,6 +127,7 @@ impl EventLog {
             dropped: AtomicU64::new(0),
             requests: RequestCounts::default(),
         });
+
         let weak = Arc::downgrade(&log);
         std::thread::Builder::new().name("event-log".into()).spawn(move || {
             while weak.upgrade().inspect(|log| log.flush()).is_some() {
@@ -131,19 +137,19 @@ impl EventLog {
         Ok(log)
     }
 
-    /// Where the files are.
+    /// The directory that holds the log's files.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// How the events of calls are to spell their error codes.
+    /// Whether events record error codes as CloudTrail does, or as the API returned them.
     #[must_use]
     pub const fn error_codes(&self) -> ErrorCodes {
         self.error_codes
     }
 
-    /// The counts of the calls that are recorded here.
+    /// The request counts of this process.
     #[must_use]
     pub const fn requests(&self) -> &RequestCounts {
         &self.requests
@@ -152,8 +158,10 @@ impl EventLog {
     /// Writes the pending events now.
     pub fn flush(&self) {
         let Output { writer, copies, backlog } = &mut *lock(&self.output);
-        // This closes a segment that is due. The relay reports the failures of its own writes.
+        // Appending nothing closes the segment of copies if it is due. An error is ignored here,
+        // because the relay reports the failures of its own writes.
         drop(copies.append(&[]));
+
         let waiting = backlog.len();
         let mut pending = lock(&self.pending);
         if backlog.is_empty() {
@@ -162,6 +170,7 @@ impl EventLog {
             backlog.append(&mut pending);
         }
         drop(pending);
+
         let failure = writer.append(backlog).err().map(|error| error.to_string());
         if failure.is_none() {
             clear_for_reuse(backlog);
@@ -169,6 +178,7 @@ impl EventLog {
             let dropped = backlog.drain(waiting..).filter(|byte| *byte == b'\n').count();
             self.dropped.fetch_add(dropped as u64, Ordering::Relaxed);
         }
+
         match (self.failing.swap(failure.is_some(), Ordering::Relaxed), &failure) {
             (false, Some(error)) => tracing::error!(error, "cannot write the event log"),
             (true, None) => tracing::info!("the event log is written again"),
@@ -182,14 +192,15 @@ impl EventLog {
         self.append_durably(&[])
     }
 
-    /// Like [`Self::sync`], and ends the segments, so that they can be compressed at once.
+    /// Like [`Self::sync`], but also closes the segments, so that they can be compressed at once.
     pub fn close_segment(&self) -> io::Result<()> {
         self.sync()?;
         let Output { writer, copies, .. } = &mut *lock(&self.output);
         writer.close().and_then(|()| copies.close())
     }
 
-    /// Writes the pending events and then `lines`, and syncs them. It keeps no copy of `lines`.
+    /// Writes the pending events and then `lines`, and syncs them. If that fails, `lines` are not
+    /// added to the backlog, so the caller must retry.
     pub(crate) fn append_durably(&self, lines: &[u8]) -> io::Result<()> {
         self.flush();
         if let Some(failure) = self.state().failure {
@@ -206,12 +217,14 @@ impl EventLog {
         copies.append(lines).and_then(|()| copies.sync())
     }
 
-    /// Offers the events that could not be written to `ship`, and forgets them if it succeeds.
+    /// Passes the events that could not be written to `ship`. If that fails, they return to the
+    /// backlog.
     fn ship_backlog(&self, ship: impl FnOnce(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut lines = std::mem::take(&mut lock(&self.output).backlog);
         if lines.is_empty() {
             return Ok(());
         }
+
         ship(&lines).inspect_err(|_| {
             let backlog = &mut lock(&self.output).backlog;
             if lines.len() < BACKLOG_BYTES_MAX {
@@ -229,26 +242,30 @@ impl EventLog {
         self.when_full == WhenFull::Refuse && self.failing.load(Ordering::Relaxed)
     }
 
-    /// Whether events reach the disk. It never waits for I/O.
+    /// Returns whether events reach the disk, without waiting for I/O.
     #[must_use]
     pub fn state(&self) -> EventLogState {
         let dropped = self.dropped.load(Ordering::Relaxed);
         EventLogState { failure: lock(&self.failure).clone(), dropped }
     }
 
-    /// Stores an event, which is one JSON object. It never waits for I/O.
+    /// Adds an event, which is one JSON object, to the log and the history. This never waits for
+    /// I/O.
     pub fn store(&self, account: &AccountId, kind: Kind, event: &[u8]) {
         if let Some(history) = &self.history {
             history.add(account, kind, event);
         }
+
         let mut pending = lock(&self.pending);
-        // Only a write that hangs lets this many accumulate.
+        // The flushing thread empties this buffer even if writes fail, so it fills up only if a
+        // write hangs.
         if pending.len() >= BACKLOG_BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             *lock(&self.failure) = Some("the disk does not answer".into());
             self.failing.store(true, Ordering::Relaxed);
             return;
         }
+
         pending.extend_from_slice(event);
         pending.push(b'\n');
     }

@@ -3,7 +3,7 @@
 /// A compressed file in the event directory.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
-    /// It begins with the day of the file's first event.
+    /// The file's name, which begins with the day of its first event.
     pub(super) name: String,
     pub(super) bytes: u64,
     pub(super) shipped: bool,
@@ -12,17 +12,20 @@ pub(super) struct Stored {
 pub(super) struct Limits {
     /// Files from before this `YYYY-MM-DD` have expired.
     pub(super) first_day: String,
-    /// How much must go, for the size limit or for free space.
+    /// How many bytes must be deleted to meet the size limit and to leave enough free space.
     pub(super) excess_bytes: u64,
     pub(super) prune_unshipped: bool,
 }
 
-/// Shipped files go before unshipped ones, and older before newer.
+/// Selects all expired files, and then further files until `excess_bytes` are freed. Shipped files
+/// are chosen before unshipped files, and older files before newer ones.
 pub(super) fn select<'a>(files: &'a [Stored], limits: &Limits) -> Vec<&'a Stored> {
     let allowed = files.iter().filter(|file| file.shipped || limits.prune_unshipped);
     let mut selected: Vec<_> = allowed.collect();
+
     let expired = |file: &Stored| file.name < limits.first_day;
     selected.sort_by_key(|file| (!expired(file), !file.shipped, &file.name));
+
     let mut excess = limits.excess_bytes;
     selected.retain(|file| {
         let needed = excess > 0 || expired(file);

@@ -1,4 +1,7 @@
-//! Segments: files of JSON lines that one process writes, and locks until it has closed them.
+//! Writes the log's segments.
+//!
+//! A segment is a file of JSON lines with a single writer. The writer locks the file until it
+//! closes the segment, which tells the archive that the segment is still in use.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -11,18 +14,19 @@ use super::disk::{self, DiskSpace};
 
 pub(super) const SUFFIX: &str = ".jsonl";
 pub(super) const BYTES_MAX: u64 = 64 << 20;
-/// Ends the name of a segment whose events are not yet in the history.
+/// The name suffix of a segment whose events must still be imported into the history.
 pub(super) const IMPORT: &str = "-import";
-/// Ends the name of a segment whose events reach the trail from the database.
+/// The name suffix of a segment whose events reach the trail through the database instead.
 pub(super) const COPY: &str = "-copy";
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
-/// A unique name that sorts by time. `mark` is [`IMPORT`], [`COPY`] or empty.
+/// Returns a unique segment name that sorts by time. `mark` is [`IMPORT`], [`COPY`] or empty.
 pub(super) fn name(time: Timestamp, mark: &str) -> String {
     format!("{}{}{mark}", time.iso8601().replace(':', ""), ids::base32("-", 8))
 }
 
-/// The day in a name, as `YYYY-MM-DD`. Files without one are not ours.
+/// Returns the day with which a file's name begins, as `YYYY-MM-DD`. A file without a day in its
+/// name does not belong to the log.
 pub(super) fn day(name: &str) -> Option<&str> {
     name.get(..10)
         .filter(|day| day.matches('-').count() == 2 && Timestamp::parse(day).is_some())
@@ -36,6 +40,7 @@ struct Open {
     unsynced_since: Option<Instant>,
 }
 
+/// Appends to a segment, and starts a new segment when the open one is too large or too old.
 pub(super) struct Writer {
     directory: PathBuf,
     lifetime: Duration,
@@ -49,10 +54,12 @@ impl Writer {
         Self { directory: directory.into(), lifetime, mark, open: None, failed: false }
     }
 
-    /// Writes all lines or none. After a failure it tests the disk even if there are no lines.
+    /// Appends all of `lines` or, on failure, none of them. After a failure, even a call without
+    /// lines tries to write, which detects that the disk has recovered.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         if let Some(open) = &self.open {
-            // What exceeded the size would become a second part, with log files of its own.
+            // The segment is closed before it exceeds the limit. The excess would be compressed as
+            // a second part, which costs the trail additional log files.
             let is_full = open.length > 0 && open.length + lines.len() as u64 > BYTES_MAX;
             if is_full || open.since.elapsed() >= self.lifetime {
                 self.close()?;
@@ -60,19 +67,21 @@ impl Writer {
                 self.sync()?;
             }
         }
+
         if lines.is_empty() && !self.failed {
             return Ok(());
         }
+
         let written = self.write(lines);
         self.failed = written.is_err();
         if self.failed {
-            // Compressing the segment may be what frees the disk.
+            // The segment is closed so that it can be compressed, which may free enough space.
             self.open.take_if(|open| open.length > 0);
         }
         written
     }
 
-    /// Makes what was appended durable. A segment that fails here is closed.
+    /// Makes the appended lines durable. If syncing fails, the segment is closed.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         let synced = open.unsynced_since.take().map_or(Ok(()), |_| open.file.sync_data());
@@ -92,6 +101,7 @@ impl Writer {
         if space.size > 0 && space.free < space.reserve() + lines.len() as u64 {
             return Err(disk::full());
         }
+
         let open = match &mut self.open {
             Some(open) => open,
             closed => {
@@ -102,9 +112,11 @@ impl Writer {
                 closed.insert(Open { file, length: 0, since: Instant::now(), unsynced_since: None })
             }
         };
+
         if let Err(error) = open.file.write_all(lines) {
             return open.file.set_len(open.length).and(Err(error));
         }
+
         open.length += lines.len() as u64;
         open.unsynced_since.get_or_insert_with(Instant::now);
         Ok(())

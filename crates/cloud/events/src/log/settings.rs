@@ -6,26 +6,27 @@ use std::sync::Arc;
 use casemate_aws_wire::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The time by which events expire, or `None` while the clock is not trusted. It may block.
+/// Returns the current time for deciding which events have expired, or `None` while the system
+/// clock is not trusted. The function may block.
 pub type ExpiryClock = Arc<dyn Fn() -> Option<Timestamp> + Send + Sync>;
 
 /// What happens to calls while their events cannot be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WhenFull {
-    /// They are served.
+    /// Calls are still served.
     Serve,
-    /// They are refused, so that none goes unrecorded.
+    /// Calls are refused, so that no call goes unrecorded.
     Refuse,
 }
 
-/// How an event spells its `errorCode`.
+/// The form in which an event records its `errorCode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ErrorCodes {
-    /// As CloudTrail records it.
+    /// The code that CloudTrail records for the error.
     CloudTrail,
-    /// As the client received it.
+    /// The code that the client received.
     Api,
 }
 
@@ -51,7 +52,8 @@ pub struct EventSettings {
     pub history_days: NonZeroU16,
     /// The size to which the history is pruned.
     pub history_mib: NonZeroU32,
-    /// The default depends on the release that created the installation.
+    /// The form of the events' error codes. The default depends on the release that created the
+    /// installation.
     pub error_codes: Option<ErrorCodes>,
 }
 

@@ -1,4 +1,5 @@
-//! The way of events through a real directory. `tests/cloud` covers a full disk and real stores.
+//! Tests that follow events through a real directory. `tests/cloud` covers a full disk and real
+//! stores.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -24,6 +25,7 @@ use crate::{EventHistory, Kind, PendingEvent, Relay, UNDELIVERED_SCHEMA, Undeliv
 const EVENT: &str =
     r#"{"eventTime":"2020-01-02T03:04:05Z","readOnly":false,"recipientAccountId":"1"}"#;
 
+/// A backup store in memory, which a test can take down.
 #[derive(Clone, Default)]
 struct Memory {
     files: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
@@ -72,6 +74,7 @@ impl FrontEnd {
         let url = format!("sqlite:{}/db?mode=rwc", directory.path().display());
         let database = runtime.block_on(Database::open(&url)).unwrap();
         let history = runtime.block_on(EventHistory::open(database.clone())).unwrap();
+
         let settings = EventSettings { store_days: NonZeroU16::new(400), ..Default::default() };
         let log = EventLog::open_with_history(&directory.path().join("events"), &settings, history);
         let (log, store, handle) = (log.unwrap(), Memory::default(), runtime.handle().clone());
@@ -103,6 +106,7 @@ fn a_commands_segment_is_shipped_and_imported_once_it_is_closed() {
     command.flush();
     front_end.archive.sweep(true).unwrap();
     assert_eq!((front_end.count("", ".jsonl"), front_end.store.text()), (1, String::new()));
+
     drop(command);
     while front_end.count("", ".jsonl") > 0 {
         front_end.archive.sweep(false).unwrap();
@@ -118,6 +122,7 @@ fn an_expired_daily_file_of_version_0_3_is_kept_until_it_is_shipped_whole() {
     let text = format!("{{\"torn{EVENT}\n{signed}\n{{\"torn");
     write_old(&front_end.log.directory().join("2020-01-02.jsonl"), &text);
     write_old(&front_end.log.directory().join("notes.jsonl"), "the operator's");
+
     front_end.store.down.store(true, Ordering::Relaxed);
     front_end.archive.sweep(true).unwrap();
     front_end.archive.sweep(true).unwrap_err();
@@ -144,6 +149,7 @@ fn what_cannot_be_written_is_shipped_from_a_bounded_backlog() {
         log.flush();
     }
     assert!(log.state().failure.is_some() && log.state().dropped == 1 && !log.is_failing());
+
     store.down.store(true, Ordering::Relaxed);
     archive.ship_backlog().unwrap_err();
     store.down.store(false, Ordering::Relaxed);
@@ -167,7 +173,7 @@ fn a_full_segment_is_one_part() {
     assert_eq!(Vec::from_iter(segments.iter().map(|it| it.1.len())), [lines.len() as u64; 2]);
 }
 
-/// A trail that notes every attempt, also while it is down.
+/// A trail that records every delivery attempt, even while it is down.
 #[derive(Clone, Default)]
 struct Attempts {
     texts: Arc<Mutex<Vec<String>>>,
@@ -190,6 +196,7 @@ fn changes_wait_in_the_database_up_to_a_bound_and_are_retried_in_the_same_batch(
         UndeliveredEvents { database: database.clone(), runtime: runtime.handle().clone() };
     let queue = Arc::new(DeliveryQueue::new(log.directory(), committed, Box::new(trail.clone())));
     let archive = archive.with_trail(Some(Arc::clone(&queue)));
+
     let line = |number: u8| format!("{}\n", EVENT.replace("05Z", &format!("0{number}Z")));
     let change = |number| {
         let event =
@@ -205,11 +212,13 @@ fn changes_wait_in_the_database_up_to_a_bound_and_are_retried_in_the_same_batch(
     assert_eq!(change(1), 0);
     queue.drain_database().unwrap_err();
     assert_eq!([change(2), change(3)], [0, 1]);
+
     trail.down.store(false, Ordering::Relaxed);
     queue.drain_database().unwrap();
     queue.drain_database().unwrap();
     archive.deliver_now().unwrap();
     assert_eq!(*trail.texts.lock().unwrap(), [1, 1, 2, 3].map(line));
+
     archive.sweep(true).unwrap();
     assert_eq!(store.text().lines().count(), 3);
 }
