@@ -10,10 +10,12 @@ use serde::{Deserialize, Deserializer, de};
 use crate::Result;
 use crate::store::reworded;
 
-/// CloudTrail's interval. The AWS CLI looks only this far past the end of a range for its digest.
+/// One hour, as in CloudTrail. The AWS CLI looks only this far past the end of a time range for the
+/// range's last digest.
 const DIGEST_SECONDS_MAX: NonZeroU16 = NonZeroU16::new(3600).unwrap();
 
-/// Where the trail goes. The keys that reach the store are those of `[backup]`.
+/// The trail's store and digest interval. The settings for reaching the store have the same names
+/// as in `[backup]`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "Section")]
 pub struct TrailConfig {
@@ -21,7 +23,8 @@ pub struct TrailConfig {
     pub(crate) digest_seconds: NonZeroU16,
 }
 
-/// With `flatten`, an error could not name its key.
+/// The table as it is written. It repeats the fields of `StoreConfig`, because with
+/// `#[serde(flatten)]` an error could not name the faulty key.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Section {
@@ -69,7 +72,8 @@ impl From<Section> for TrailConfig {
 }
 
 impl TrailConfig {
-    /// The trail at `url`, reached with the endpoint and credentials of `configured`.
+    /// Returns the configuration of a trail at `url`, with the endpoint and credentials of
+    /// `configured` if that is given.
     #[must_use]
     pub fn at(url: String, configured: Option<Self>) -> Self {
         match configured {
@@ -84,16 +88,18 @@ impl TrailConfig {
         &self.store
     }
 
-    /// Makes the paths relative to `base`.
+    /// Resolves the configuration's relative paths against `base`.
     pub fn resolve_paths(&mut self, base: &Path) {
         self.store.resolve_paths(base);
     }
 
-    /// Rejects malformed settings, and a place that overlaps the backups. It reads no file.
+    /// Rejects malformed settings, and a location that overlaps the backups' location. This reads
+    /// no file.
     pub fn check(&self, backup: Option<&StoreConfig>) -> Result<()> {
         let url = StoreConfig::new(&self.store.url).check();
         url.map_err(|error| format!("`trail.url`: {}", reworded(error)))?;
         self.store.check().map_err(reworded)?;
+
         let folder = |store: &StoreConfig| format!("{}/", store.url.trim_end_matches('/'));
         let own = folder(&self.store);
         let backups = backup.filter(|it| it.endpoint == self.store.endpoint).map(folder);

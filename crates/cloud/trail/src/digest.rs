@@ -1,4 +1,7 @@
-//! CloudTrail's digest file, and reading one from the store.
+//! The digest file in CloudTrail's format, and how to read and verify one.
+//!
+//! A digest lists the hashes of the log files of one period, and the hash and signature of the
+//! previous digest.
 
 use std::collections::BTreeMap;
 
@@ -25,14 +28,15 @@ pub(crate) fn hash(content: &[u8]) -> String {
 pub(crate) struct LogFile {
     pub(crate) s3_bucket: String,
     pub(crate) s3_object: String,
-    /// Of the content before compression.
+    /// The hash of the file's content before compression.
     pub(crate) hash_value: String,
     pub(crate) hash_algorithm: String,
     pub(crate) newest_event_time: String,
     pub(crate) oldest_event_time: String,
 }
 
-/// What the next digest says of a digest.
+/// The location, hash, signature and end time of a digest. The next digest of the chain refers to
+/// it by these values.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Link {
     pub(crate) bucket: String,
@@ -74,14 +78,15 @@ pub(crate) struct Digest {
     pub(crate) previous_signature: Option<String>,
     #[serde(rename = "logFiles")]
     pub(crate) log_files: Vec<LogFile>,
-    /// When the newest digests of other chains end, by `ACCOUNT/REGION`. CloudTrail has no such
-    /// member, and its validator ignores it.
+    /// The end time of the newest digest of other chains, by `ACCOUNT/REGION`. It reveals the
+    /// removal of a whole chain. CloudTrail has no such member, and its validator ignores it.
     #[serde(rename = "otherChains", default)]
     pub(crate) other_chains: BTreeMap<String, String>,
 }
 
 impl Digest {
-    /// The text that is signed. `hash` is that of the digest's JSON.
+    /// Returns the text that the digest's signature covers. `hash` is the hash of the digest's
+    /// JSON.
     pub(crate) fn message(&self, hash: &str) -> String {
         let previous = self.previous_signature.as_deref().unwrap_or("null");
         format!("{}\n{}/{}\n{hash}\n{previous}", self.end, self.bucket, self.key)
@@ -92,21 +97,24 @@ impl Digest {
         Link { bucket: self.bucket.clone(), key: self.key.clone(), hash, signature, end }
     }
 
-    /// Returns the digest in the file `name`, and the hash of its JSON.
+    /// Decodes the digest file `name`, and checks that it was written under that name. Returns the
+    /// digest and the hash of its JSON.
     fn decode(name: &str, gzip: &[u8]) -> Checked<(Self, String)> {
         let json = decompress(gzip).unwrap_or_default();
         let digest = serde_json::from_slice::<Self>(&json).ok().ok_or(Fault::Unsigned)?;
         if name_of(&digest.key) == name { Ok((digest, hash(&json))) } else { Err(Fault::Moved) }
     }
 
-    /// `signature` is in hexadecimal.
+    /// Verifies the digest's signature, which is in hexadecimal, and returns the link to the
+    /// digest.
     pub(crate) fn check(&self, keys: &PublicKeys, hash: String, signature: &[u8]) -> Checked<Link> {
         let signature = hex::decode(signature.trim_ascii()).unwrap_or_default();
         let (message, link) = (self.message(&hash), self.link(hash, hex::encode(&signature)));
         keys.verify(&self.fingerprint, &message, &signature, link.end).map(|()| link)
     }
 
-    /// Reads a digest and verifies its signature. The outer error is the store's.
+    /// Reads a digest and verifies its signature. The outer error means that the store failed, and
+    /// the inner error that the digest is missing or invalid.
     pub(crate) fn read(
         files: &Files,
         keys: &PublicKeys,
@@ -117,6 +125,7 @@ impl Digest {
             Ok(decoded) => decoded,
             Err(fault) => return Ok(Err(fault)),
         };
+
         let signature = files.read(&signature_name(name, &hash))?.unwrap_or_default();
         Ok(digest.check(keys, hash, &signature).map(|link| (digest, link)))
     }

@@ -18,15 +18,15 @@ use crate::{Fault, Result};
 /// How far the clocks of two front ends may differ when one replaces the other's key.
 const SKEW: Duration = Duration::from_mins(5);
 
-/// Holds the private key. Its methods block.
+/// The holder of the private key that signs digests. All methods block.
 pub trait Signer: Send + Sync {
-    /// The `SubjectPublicKeyInfo` of an RSA key.
+    /// Returns the `SubjectPublicKeyInfo` of the RSA key.
     fn public_key(&self) -> Result<Vec<u8>>;
 
     /// Signs with PKCS #1 v1.5 and SHA-256.
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>>;
 
-    /// The present time, if other clocks confirm it.
+    /// Returns the current time, or fails if other clocks do not confirm it.
     fn time(&self) -> Result<Timestamp>;
 }
 
@@ -40,7 +40,7 @@ impl PublicKey {
     }
 }
 
-/// The keys whose digests count, by fingerprint.
+/// The public keys that are trusted to have signed digests, by fingerprint.
 pub struct PublicKeys(BTreeMap<String, Known>);
 
 struct Known {
@@ -77,7 +77,7 @@ impl Listed {
 }
 
 impl PublicKeys {
-    /// Every key that the installation has used.
+    /// Loads every key that the installation has used.
     pub async fn load(database: &Database) -> Result<Self> {
         Self::new(&database.all().await?)
     }
@@ -101,6 +101,7 @@ impl PublicKeys {
             };
             rsa::PublicKey::new(modulus.as_bytes(), exponent.as_bytes()).ok()
         };
+
         let entry = |PublicKey { fingerprint, pkcs1, created }: &PublicKey| {
             let invalid = || format!("the key {fingerprint:?} is not an RSA public key");
             let replaced = keys.iter().map(|it| it.created).filter(|it| it > created).min();
@@ -114,8 +115,8 @@ impl PublicKeys {
         self.0.get(fingerprint).is_some_and(|known| known.replaced.is_none())
     }
 
-    /// Checks the signature of a digest that ends at `end`. A key is replaced
-    /// because it may be stolen, so it vouches for no later digest.
+    /// Verifies the signature of a digest that ends at `end`. A replaced key may have been stolen,
+    /// so it is not accepted for a digest that ends after the replacement.
     pub(crate) fn verify(
         &self,
         fingerprint: &str,
@@ -126,6 +127,7 @@ impl PublicKeys {
         let Known { key, replaced } = self.0.get(fingerprint).ok_or(Fault::UnknownKey)?;
         let verified = key.verify_pkcs1(Hash::Sha256, &sha256(&[message.as_bytes()]), signature);
         verified.ok().ok_or(Fault::Unsigned)?;
+
         let is_late = replaced.is_some_and(|replaced| end > replaced + SKEW);
         if is_late { Err(Fault::ReplacedKey) } else { Ok(()) }
     }

@@ -1,9 +1,14 @@
-//! What CloudTrail's clients see: the `cloudtrail` API, and a trail of files in a store.
+//! The equivalent of CloudTrail: the `cloudtrail` API, and a *trail* of signed event files in an
+//! object store or a directory.
 //!
-//! Each front end delivers its own events as log files, and notes their hashes in the database. One
-//! front end at a time lists those hashes in a signed digest, which also names the previous digest.
-//! There is one such chain for each account and region, and chains name each other, so that the
-//! removal of a whole one shows. The AWS CLI's `validate-logs` defines the format.
+//! Each front end uploads its own events as *log files*, and records their hashes in the database.
+//! Once per period, one front end lists those hashes in a signed *digest*, which also names the
+//! previous digest. The digests thus form a *chain*. There is one chain for each *stream*, which is
+//! a pair of account and region. Digests also name the newest digests of other chains, so that the
+//! removal of a whole chain is detected.
+//!
+//! The files have the format that the AWS CLI's `validate-logs` checks. `delivery` writes the log
+//! files, `signing` writes the digests, and `verify` checks both.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 

@@ -1,12 +1,13 @@
-//! Overlaps blocking requests to the store, whose latency would otherwise bound the trail's rate.
+//! Runs blocking requests to the store in parallel. Otherwise the store's latency would limit the
+//! trail's throughput.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use crate::Result;
 
-/// Applies `work` to the items on up to `threads` threads, and returns the results in no order. No
-/// further item is started after a failure.
+/// Applies `work` to the items on up to `threads` threads, and returns the results in arbitrary
+/// order. After a failure, no further item is started.
 pub(crate) fn map<'a, Item: Sync, Output: Send>(
     items: &'a [Item],
     threads: usize,
@@ -18,10 +19,12 @@ pub(crate) fn map<'a, Item: Sync, Output: Send>(
         let outputs: Result<_> = taken.map(&work).collect();
         outputs.inspect_err(|_| next.store(items.len(), Ordering::Relaxed))
     };
+
     thread::scope(|scope| {
-        // If the system refuses a thread, the others do its share.
+        // If a thread cannot be spawned, the remaining threads do its share of the work.
         let spawn = |_| thread::Builder::new().spawn_scoped(scope, worker).ok();
         let others = Vec::from_iter((1..threads.min(items.len())).filter_map(spawn));
+
         let mut outputs = worker()?;
         for other in others {
             outputs.extend(other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);

@@ -15,8 +15,9 @@ pub const SCHEMA: Schema = Schema {
     migrations: &[Migration::Tables(&[Delivered::TABLE, Chain::TABLE, PublicKey::TABLE])],
 };
 
-/// A merge adds a lost history's keys, and the files that it left for the next digest to list. A
-/// chain that the database has catches up from the store.
+/// Returns how `restore merge` treats the trail's tables. It adds the lost history's public keys,
+/// and the log files that were still waiting for a digest. A chain that the database already has is
+/// not changed, because signing catches up with the digests in the store.
 #[must_use]
 pub fn merge_rules() -> Rules {
     Rules::appended(&[PublicKey::TABLE, Delivered::TABLE, Chain::TABLE])
@@ -25,7 +26,9 @@ pub fn merge_rules() -> Rules {
 /// The table of the keys that have signed digests.
 pub const KEYS_TABLE: &str = PublicKey::TABLE;
 
-/// Adds the keys that the database lacks, from a backup's entries by id. It verifies their MACs.
+/// Adds the public keys from a backup that the database lacks. `entries` are the backup's entries
+/// of the key table, with their ids. An entry with an invalid MAC causes an error, but the other
+/// keys are still added.
 pub async fn add_keys(database: &Database, entries: Vec<(String, Entry)>) -> Result<()> {
     database.migrate(&SCHEMA).await?;
     let mut result = Ok(());
@@ -46,8 +49,8 @@ pub async fn newest_digests(database: &Database) -> Result<BTreeMap<String, Stri
     Ok(database.all::<Chain>().await?.into_iter().filter_map(newest).collect())
 }
 
-/// A log file that no digest lists yet. Digests take their hashes from here and not from the
-/// store, so that a file that someone changes or adds there is never signed.
+/// A log file that no digest lists yet. A digest takes the files' hashes from these records instead
+/// of the store, so that a file that someone changes or adds in the store is never signed.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Delivered {
     pub(crate) stream: Stream,
@@ -66,7 +69,8 @@ impl Record for Delivered {
     }
 }
 
-/// The newest digest of a stream. The next one names it even if the store has lost it.
+/// A stream's chain. `head` is its newest digest, which the next digest names even if the store has
+/// lost it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Chain {
     pub(crate) stream: Stream,
@@ -89,7 +93,7 @@ impl Record for Chain {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PublicKey {
     pub(crate) fingerprint: String,
-    /// `RSAPublicKey` in DER.
+    /// The key as a DER-encoded PKCS #1 `RSAPublicKey`.
     pub(crate) pkcs1: Blob,
     pub(crate) created: UnixMillis,
 }

@@ -1,4 +1,5 @@
-//! The members of the record types that front ends of two releases rewrite.
+//! Lists the released members of this crate's records that front ends rewrite. Front ends of two
+//! releases share these records during an upgrade, so no member may be removed.
 
 use casemate_database::Members;
 

@@ -9,10 +9,10 @@ use tokio::runtime::Handle;
 
 use crate::{Error, Result, TrailConfig};
 
-/// No file of ours is larger, compressed or not.
+/// The size limit for reading a file, compressed or not. The trail never writes a larger file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The store's client words its errors for backups.
+/// Rewords an error of the store's client, which speaks of backups, so that it speaks of the trail.
 pub(crate) fn reworded(error: casemate_backup::Error) -> Error {
     let terms =
         [("`backup.", "`trail."), ("backup store", "trail store"), ("backup URL", "trail URL")];
@@ -22,7 +22,8 @@ pub(crate) fn reworded(error: casemate_backup::Error) -> Error {
         .into()
 }
 
-/// The content of a gzip file that has nothing after its end.
+/// Decompresses a gzip file. Data after the end of the gzip stream is an error, so that nothing can
+/// be appended to a file unnoticed.
 pub(crate) fn decompress(gzip: &[u8]) -> io::Result<Vec<u8>> {
     let (mut decoder, mut content) = (GzDecoder::new(gzip), Vec::new());
     decoder.by_ref().take(FILE_BYTES_MAX).read_to_end(&mut content)?;
@@ -33,12 +34,12 @@ pub(crate) fn decompress(gzip: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Names are relative to the trail's URL, and begin with `AWSLogs/`.
+/// The files of a trail. Their names are relative to the trail's URL, and begin with `AWSLogs/`.
 #[derive(Clone)]
 pub(crate) struct Files {
     store: Store,
     runtime: Handle,
-    /// What digests give as the bucket. It is empty for a directory.
+    /// The bucket name that digests record. It is empty if the store is a directory.
     pub(crate) bucket: String,
     prefix: String,
 }
@@ -52,12 +53,13 @@ impl Files {
         Ok(Self { store, runtime, bucket: bucket.into(), prefix: prefix.collect() })
     }
 
-    /// The key in the bucket.
+    /// Returns the S3 key of the file `name`, which includes the trail's prefix.
     pub(crate) fn key(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
 
-    /// Returns `false` if the name is taken, possibly by an earlier attempt of this call.
+    /// Creates a file, and never replaces one. Returns `false` if the name already exists, possibly
+    /// from an earlier attempt of this same call.
     pub(crate) fn create(
         &self,
         name: &str,
@@ -71,7 +73,8 @@ impl Files {
         self.runtime.block_on(self.store.read_plain(name, FILE_BYTES_MAX)).map_err(reworded)
     }
 
-    /// The names in order, each with its modification time.
+    /// Lists the files below `folder` whose names sort after `after`, in order and with their
+    /// modification times.
     pub(crate) fn list(
         &self,
         folder: &str,
@@ -80,8 +83,8 @@ impl Files {
         self.runtime.block_on(self.store.list_plain(folder, after)).map_err(reworded)
     }
 
-    /// Like [`Self::list`], for files that lie as deep as `after`. In a directory it does not walk
-    /// through the earlier folders, which grow with the trail's age.
+    /// Like [`Self::list`], for files at the same folder depth as `after`. If the store is a
+    /// directory, this avoids walking the earlier folders, whose number grows with the trail's age.
     pub(crate) fn list_later(
         &self,
         folder: &str,
@@ -92,6 +95,7 @@ impl Files {
         let Some((first, _)) = below.filter(|_| self.bucket.is_empty()) else {
             return self.list(folder, after);
         };
+
         let mut files = Vec::new();
         for child in self.folders(folder)?.iter().filter(|child| child.as_str() >= first) {
             let after = after.filter(|_| child == first);

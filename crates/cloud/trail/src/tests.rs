@@ -1,4 +1,5 @@
-//! A trail in a directory, with a software key and a clock that the tests set.
+//! Tests of delivery, signing and verification. They use a trail in a directory, a software key and
+//! a clock that each test sets.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -45,7 +46,8 @@ impl Signer for SoftwareSigner {
 
 type Stall = Box<dyn FnOnce() -> Result<()> + Send>;
 
-/// Runs the stall before its first signature.
+/// A signer that runs a callback before its first signature, to simulate what happens while a front
+/// end is stalled.
 struct StallingSigner(SoftwareSigner, Mutex<Option<Stall>>);
 
 impl Signer for StallingSigner {
@@ -76,7 +78,7 @@ fn stream() -> Stream {
     Stream { account: ACCOUNT.clone(), region: Region::new("us-east-1") }
 }
 
-struct Site {
+struct Setup {
     config: TrailConfig,
     delivery: Delivery,
     signing: Signing,
@@ -85,13 +87,14 @@ struct Site {
     directory: tempfile::TempDir,
 }
 
-impl Site {
+impl Setup {
     fn new() -> Self {
         let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
         let url = format!("sqlite:{}/db?mode=rwc", directory.path().display());
         let database = runtime.block_on(Database::open(&url)).unwrap();
         runtime.block_on(database.migrate(&crate::SCHEMA)).unwrap();
         let config = TrailConfig::at(format!("file://{}", directory.path().display()), None);
+
         let (handle, clock) = (runtime.handle(), Arc::new(AtomicI64::new(0)));
         let files = Files::open(&config, handle.clone()).unwrap();
         let delivery = Delivery {
@@ -100,6 +103,7 @@ impl Site {
             runtime: handle.clone(),
             regions: vec![Region::new("eu-west-1")],
         };
+
         let signer = Box::new(SoftwareSigner(Arc::clone(&clock)));
         let holder = "one".into();
         let period = Duration::from_hours(1);
@@ -107,14 +111,14 @@ impl Site {
         Self { config, delivery, signing, clock, runtime, directory }
     }
 
-    /// Four hours, each with one log file and one digest.
+    /// Creates a trail of four hours, each with one log file and one digest.
     fn with_history() -> Self {
-        let site = Self::new();
+        let setup = Self::new();
         for hour in 1..=4 {
-            site.deliver_in(hour);
-            site.sign_after(hour).unwrap();
+            setup.deliver_in(hour);
+            setup.sign_after(hour).unwrap();
         }
-        site
+        setup
     }
 
     fn deliver(&self, lines: &[String]) {
@@ -136,7 +140,8 @@ impl Site {
         self.signing.sign_all()
     }
 
-    /// Another front end, which shares the lease as if each one's term had passed.
+    /// Returns another front end whose clock is just past `hour`. It uses the same holder name, so
+    /// it always gets the lease, as if the previous holder's lease had expired.
     fn front_end(&self, hour: i64, stall: Option<Stall>) -> Signing {
         let clock = SoftwareSigner(Arc::new(AtomicI64::new(hour * HOUR + 1)));
         Signing {
@@ -165,7 +170,7 @@ impl Site {
         reports
     }
 
-    /// The first report of the account.
+    /// Verifies the trail, and returns the first report for `ACCOUNT`.
     fn report(&self, selection: Selection) -> ChainReport {
         self.reports(&selection)
             .into_iter()
@@ -181,7 +186,7 @@ impl Site {
         self.report(Selection::default()).faults.into_iter().collect()
     }
 
-    /// The fault of the hour's log file if its digest is not valid.
+    /// Returns the fault that is expected for the hour's log file when no valid digest lists it.
     fn unlisted(&self, hour: usize) -> (String, Fault) {
         (self.logs(&stream()).remove(hour - 1), Fault::Late)
     }
@@ -202,7 +207,7 @@ proptest! {
 
 #[test]
 fn each_account_and_listed_region_has_its_own_files() {
-    let (site, time) = (Site::new(), "2030-01-31T12:34:56Z");
+    let (setup, time) = (Setup::new(), "2030-01-31T12:34:56Z");
     let places = [
         (ACCOUNT, "eu-west-1"),
         (ACCOUNT, "made-up-1"),
@@ -212,15 +217,17 @@ fn each_account_and_listed_region_has_its_own_files() {
     let mut lines =
         Vec::from(places.map(|(account, region)| event(account, &Region::new(region), time, "")));
     lines.push(r#"{"torn"#.into());
-    site.deliver(&lines);
-    site.deliver(&lines);
+
+    setup.deliver(&lines);
+    setup.deliver(&lines);
+
     for (account, region, events) in [
         (ACCOUNT, "eu-west-1", &lines[..1]),
         (ACCOUNT, "us-east-1", &lines[1..2]),
         (&AccountId::new("operator"), "us-east-1", &lines[2..4]),
     ] {
         let [name] =
-            &site.logs(&Stream { account: account.clone(), region: Region::new(region) })[..]
+            &setup.logs(&Stream { account: account.clone(), region: Region::new(region) })[..]
         else {
             panic!()
         };
@@ -228,7 +235,7 @@ fn each_account_and_listed_region_has_its_own_files() {
             "AWSLogs/{account}/CloudTrail/{region}/2030/01/31/{account}_CloudTrail_{region}_20300131T1234Z_"
         );
         assert!(name.starts_with(&start), "{name}");
-        let json = decompress(&fs::read(site.path(name)).unwrap()).unwrap();
+        let json = decompress(&fs::read(setup.path(name)).unwrap()).unwrap();
         assert_eq!(
             String::from_utf8(json).unwrap(),
             format!(r#"{{"Records":[{}]}}"#, events.join(","))
@@ -238,183 +245,198 @@ fn each_account_and_listed_region_has_its_own_files() {
 
 #[test]
 fn changed_missing_and_inserted_log_files_are_named() {
-    let site = Site::with_history();
-    let report = site.report(Selection::default());
+    let setup = Setup::with_history();
+    let report = setup.report(Selection::default());
     assert_eq!((report.digests, report.log_files, report.faults.len()), (4, 4, 0));
-    let logs = site.logs(&stream());
+
+    let logs = setup.logs(&stream());
     let inserted = logs[3].replace(SUFFIX, "x.json.gz");
-    fs::copy(site.path(&logs[3]), site.path(&inserted)).unwrap();
-    fs::write(site.path(&logs[0]), gzip::compress(br#"{"Records":[]}"#).unwrap()).unwrap();
-    fs::remove_file(site.path(&logs[1])).unwrap();
-    fs::write(site.path(&logs[2]), fs::read(site.path(&logs[2])).unwrap().repeat(2)).unwrap();
+    fs::copy(setup.path(&logs[3]), setup.path(&inserted)).unwrap();
+    fs::write(setup.path(&logs[0]), gzip::compress(br#"{"Records":[]}"#).unwrap()).unwrap();
+    fs::remove_file(setup.path(&logs[1])).unwrap();
+    fs::write(setup.path(&logs[2]), fs::read(setup.path(&logs[2])).unwrap().repeat(2)).unwrap();
+
     let names = logs[..3].iter().cloned().chain([inserted]);
     let faults = [Fault::Changed, Fault::Missing, Fault::Changed, Fault::Inserted];
-    assert_eq!(site.faults(), Vec::from_iter(names.zip(faults)));
+    assert_eq!(setup.faults(), Vec::from_iter(names.zip(faults)));
 }
 
 #[test]
 fn only_a_recent_file_with_recent_events_may_wait_for_its_digest() {
-    let site = Site::with_history();
-    site.deliver_in(5);
-    site.deliver(&[event(
+    let setup = Setup::with_history();
+    setup.deliver_in(5);
+    setup.deliver(&[event(
         ACCOUNT,
         &Region::new("us-east-1"),
         &Timestamp(UnixMillis::EPOCH).iso8601(),
         "",
     )]);
-    let (logs, report) = (site.logs(&stream()), site.report(Selection::default()));
+    let (logs, report) = (setup.logs(&stream()), setup.report(Selection::default()));
     assert_eq!(report.unsigned, logs[5..]);
-    assert_eq!(site.faults(), [(logs[0].clone(), Fault::Late)]);
-    File::open(site.path(&logs[5])).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
-    assert_eq!(site.faults()[1], (logs[5].clone(), Fault::Inserted));
-    site.sign_after(5).unwrap();
-    assert_eq!(site.faults(), []);
+    assert_eq!(setup.faults(), [(logs[0].clone(), Fault::Late)]);
+
+    File::open(setup.path(&logs[5])).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    assert_eq!(setup.faults()[1], (logs[5].clone(), Fault::Inserted));
+
+    setup.sign_after(5).unwrap();
+    assert_eq!(setup.faults(), []);
 }
 
 #[test]
 fn a_stray_file_and_a_deleted_account_show() {
-    let (site, stray) = (Site::with_history(), format!("AWSLogs/{ACCOUNT}/CloudTrail/x.json.gz"));
-    fs::write(site.path(&stray), "").unwrap();
-    assert_eq!(site.faults(), [(stray, Fault::Inserted)]);
-    fs::remove_dir_all(site.path(&format!("AWSLogs/{ACCOUNT}"))).unwrap();
-    fs::remove_dir_all(site.path("AWSLogs/operator")).unwrap();
-    let expected = site.runtime.block_on(crate::newest_digests(&site.signing.database)).unwrap();
-    let faults = site.report(Selection { expected, ..Selection::default() }).faults;
+    let (setup, stray) = (Setup::with_history(), format!("AWSLogs/{ACCOUNT}/CloudTrail/x.json.gz"));
+    fs::write(setup.path(&stray), "").unwrap();
+    assert_eq!(setup.faults(), [(stray, Fault::Inserted)]);
+
+    fs::remove_dir_all(setup.path(&format!("AWSLogs/{ACCOUNT}"))).unwrap();
+    fs::remove_dir_all(setup.path("AWSLogs/operator")).unwrap();
+    let expected = setup.runtime.block_on(crate::newest_digests(&setup.signing.database)).unwrap();
+    let faults = setup.report(Selection { expected, ..Selection::default() }).faults;
     assert_eq!(Vec::from_iter(faults), [(digest(4), Fault::Missing)]);
 }
 
 #[test]
 fn the_other_chains_name_a_removed_chain_or_its_removed_end() {
-    let site = Site::with_history();
+    let setup = Setup::with_history();
     let [europe, other] = [(ACCOUNT, "eu-west-1"), (&AccountId::new("444455556666"), "us-east-1")]
         .map(|(account, region)| Stream { account: account.clone(), region: Region::new(region) });
     let time = Timestamp(UnixMillis(5 * HOUR - 1)).iso8601();
-    site.deliver(&[&europe, &other].map(|it| event(&it.account, &it.region, &time, "")));
-    site.sign_after(5).unwrap();
-    site.sign_after(6).unwrap();
+    setup.deliver(&[&europe, &other].map(|it| event(&it.account, &it.region, &time, "")));
+    setup.sign_after(5).unwrap();
+    setup.sign_after(6).unwrap();
+
     let faults_without = |names: &[&str], account: Option<&AccountId>| {
-        let aside = |index: usize| site.path(&index.to_string());
+        let aside = |index: usize| setup.path(&index.to_string());
         for (index, name) in names.iter().enumerate() {
-            fs::rename(site.path(name), aside(index)).unwrap();
+            fs::rename(setup.path(name), aside(index)).unwrap();
         }
         let selection = Selection { account: account.cloned(), ..Selection::default() };
-        let faults = site.all_faults(&selection);
+        let faults = setup.all_faults(&selection);
         for (index, name) in names.iter().enumerate() {
-            fs::rename(aside(index), site.path(name)).unwrap();
+            fs::rename(aside(index), setup.path(name)).unwrap();
         }
         faults
     };
+
     let missing =
         |of: &Stream, hour| [(of.digest_name(Timestamp(UnixMillis(hour * HOUR))), Fault::Missing)];
     let (operator, account) = ("AWSLogs/operator", "AWSLogs/444455556666");
     let (logs, digests) = (europe.folder(LOGS), europe.folder(DIGESTS));
+
     assert_eq!(faults_without(&[account], None), missing(&other, 6));
     assert_eq!(faults_without(&[&logs, &digests], None), missing(&europe, 6));
     assert_eq!(faults_without(&[&digest(6)], None), missing(&stream(), 6));
     assert_eq!(faults_without(&[operator, account], None), missing(&Stream::operator(), 5));
-    // A tenant has only its own prefix, and learns of no other tenant.
+    // A tenant can verify with only its own folder, and its digests reveal no other tenant.
     assert_eq!(faults_without(&[operator, account], Some(ACCOUNT)), []);
     assert_eq!(faults_without(&[operator, &logs, &digests], Some(ACCOUNT)), missing(&europe, 6));
-    let json = decompress(&fs::read(site.path(&digest(6))).unwrap()).unwrap();
+    let json = decompress(&fs::read(setup.path(&digest(6))).unwrap()).unwrap();
     assert!(!String::from_utf8(json).unwrap().contains(other.account.as_str()));
 }
 
 #[test]
 fn a_digest_from_the_future_holds_up_no_event() {
-    let site = Site::with_history();
-    site.sign_after(100).unwrap();
-    site.sign_after(5).unwrap();
-    site.deliver_in(6);
-    site.sign_after(6).unwrap();
-    let report = site.report(Selection::default());
+    let setup = Setup::with_history();
+    setup.sign_after(100).unwrap();
+    setup.sign_after(5).unwrap();
+    setup.deliver_in(6);
+    setup.sign_after(6).unwrap();
+    let report = setup.report(Selection::default());
     assert_eq!((report.digests, report.log_files), (6, 5));
-    site.sign_after(101).unwrap();
-    assert_eq!(site.all_faults(&Selection::default()), []);
+    setup.sign_after(101).unwrap();
+    assert_eq!(setup.all_faults(&Selection::default()), []);
 }
 
 #[test]
 fn changed_missing_and_moved_digests_are_named() {
-    let site = Site::with_history();
-    let json = decompress(&fs::read(site.path(&digest(1))).unwrap()).unwrap();
-    fs::write(site.path(&digest(1)), gzip::compress(&[&json[..], b" "].concat()).unwrap()).unwrap();
-    fs::rename(site.path(&digest(3)), site.path(&digest(9))).unwrap();
+    let setup = Setup::with_history();
+    let json = decompress(&fs::read(setup.path(&digest(1))).unwrap()).unwrap();
+    fs::write(setup.path(&digest(1)), gzip::compress(&[&json[..], b" "].concat()).unwrap())
+        .unwrap();
+    fs::rename(setup.path(&digest(3)), setup.path(&digest(9))).unwrap();
+
     let faults = [
         (digest(1), Fault::Unsigned),
         (digest(3), Fault::Missing),
         (digest(9), Fault::Moved),
-        site.unlisted(1),
-        site.unlisted(3),
+        setup.unlisted(1),
+        setup.unlisted(3),
     ];
-    assert_eq!(site.faults(), faults);
+    assert_eq!(setup.faults(), faults);
+
     let since = Some(Timestamp(UnixMillis(4 * HOUR)));
-    let faults = site.report(Selection { since, ..Selection::default() }).faults;
+    let faults = setup.report(Selection { since, ..Selection::default() }).faults;
     assert_eq!(Vec::from_iter(faults), [(digest(9), Fault::Moved)]);
 }
 
 #[test]
 fn deleting_the_end_of_a_chain_shows() {
-    let site = Site::with_history();
-    fs::remove_file(site.path(&digest(4))).unwrap();
+    let setup = Setup::with_history();
+    fs::remove_file(setup.path(&digest(4))).unwrap();
     let until = Some(Timestamp(UnixMillis(4 * HOUR)));
     assert_eq!(
-        site.report(Selection { until, ..Selection::default() }).faults[&digest(3)],
+        setup.report(Selection { until, ..Selection::default() }).faults[&digest(3)],
         Fault::Stale
     );
-    site.sign_after(5).unwrap();
-    assert_eq!(site.faults(), [(digest(4), Fault::Missing), site.unlisted(4)]);
+    setup.sign_after(5).unwrap();
+    assert_eq!(setup.faults(), [(digest(4), Fault::Missing), setup.unlisted(4)]);
 }
 
 #[test]
 fn an_older_database_continues_the_chain_in_the_store() {
-    let site = Site::with_history();
-    let database = &site.signing.database;
-    site.deliver_in(5);
-    let chains = site.runtime.block_on(database.all::<Chain>()).unwrap();
-    let files = site.runtime.block_on(database.all::<Delivered>()).unwrap();
-    site.sign_after(5).unwrap();
-    site.sign_after(6).unwrap();
-    site.runtime.block_on(database.put(&chains[0])).unwrap();
-    site.runtime.block_on(database.put(&files[0])).unwrap();
-    site.sign_after(8).unwrap();
-    let report = site.report(Selection::default());
+    let setup = Setup::with_history();
+    let database = &setup.signing.database;
+    setup.deliver_in(5);
+    let chains = setup.runtime.block_on(database.all::<Chain>()).unwrap();
+    let files = setup.runtime.block_on(database.all::<Delivered>()).unwrap();
+    setup.sign_after(5).unwrap();
+    setup.sign_after(6).unwrap();
+
+    setup.runtime.block_on(database.put(&chains[0])).unwrap();
+    setup.runtime.block_on(database.put(&files[0])).unwrap();
+    setup.sign_after(8).unwrap();
+
+    let report = setup.report(Selection::default());
     assert_eq!((report.digests, report.log_files, report.faults.len()), (7, 5, 0));
     let last =
-        String::from_utf8(decompress(&fs::read(site.path(&digest(8))).unwrap()).unwrap()).unwrap();
+        String::from_utf8(decompress(&fs::read(setup.path(&digest(8))).unwrap()).unwrap()).unwrap();
     assert!(last.contains(&digest(6)) && last.contains(r#""logFiles":[]"#), "{last}");
 }
 
 #[test]
 fn a_holder_that_stalls_past_its_lease_does_not_fork_a_chain() {
     for (stalled, successor, digests) in [(5, 5, 5), (5, 6, 6), (5, 9, 6), (6, 5, 5)] {
-        let site = Site::with_history();
-        site.deliver_in(5);
-        let successor = site.front_end(successor, None);
+        let setup = Setup::with_history();
+        setup.deliver_in(5);
+        let successor = setup.front_end(successor, None);
         let stall: Stall = Box::new(move || successor.sign_all().map(drop));
-        site.front_end(stalled, Some(stall)).sign_all().unwrap();
-        assert_eq!(site.all_faults(&Selection::default()), []);
-        let report = site.report(Selection::default());
+        setup.front_end(stalled, Some(stall)).sign_all().unwrap();
+
+        assert_eq!(setup.all_faults(&Selection::default()), []);
+        let report = setup.report(Selection::default());
         assert_eq!((report.digests, report.log_files), (digests, 5));
-        let reserved = site.signing.database.leases("trail-digests/");
-        assert_eq!(site.runtime.block_on(reserved).unwrap(), []);
+        let reserved = setup.signing.database.leases("trail-digests/");
+        assert_eq!(setup.runtime.block_on(reserved).unwrap(), []);
     }
 }
 
 #[test]
 fn a_reservation_that_no_front_end_can_have_made_is_dropped() {
     for holder in [3 * HOUR, 4 * HOUR, 4 * HOUR + 1500, 900 * HOUR].map(|it| it.to_string()) {
-        let (site, name) = (Site::with_history(), format!("trail-digests/{}", stream().id()));
-        let reserve = site.signing.database.acquire_lease(&name, &holder, Duration::MAX);
-        assert!(site.runtime.block_on(reserve).unwrap());
-        site.sign_after(5).unwrap();
-        assert!(site.path(&digest(5)).exists());
-        assert_eq!((site.report(Selection::default()).digests, site.faults()), (5, vec![]));
+        let (setup, name) = (Setup::with_history(), format!("trail-digests/{}", stream().id()));
+        let reserve = setup.signing.database.acquire_lease(&name, &holder, Duration::MAX);
+        assert!(setup.runtime.block_on(reserve).unwrap());
+
+        setup.sign_after(5).unwrap();
+        assert!(setup.path(&digest(5)).exists());
+        assert_eq!((setup.report(Selection::default()).digests, setup.faults()), (5, vec![]));
     }
 }
 
 #[test]
 fn later_digests_are_listed_across_days_months_and_years() {
-    let (site, folder) = (Site::new(), stream().folder(DIGESTS));
-    let (files, names) = (&site.signing.files, [1, 2, 30, 800, 900, 8761, 9600].map(digest));
+    let (setup, folder) = (Setup::new(), stream().folder(DIGESTS));
+    let (files, names) = (&setup.signing.files, [1, 2, 30, 800, 900, 8761, 9600].map(digest));
     for name in &names {
         files.create(name, vec![0], &[]).unwrap();
     }
@@ -426,39 +448,42 @@ fn later_digests_are_listed_across_days_months_and_years() {
 
 #[test]
 fn a_planted_digest_is_reported_and_not_continued() {
-    let site = Site::with_history();
-    site.deliver_in(5);
-    fs::copy(site.path(&digest(4)), site.path(&digest(5))).unwrap();
-    assert!(site.sign_after(5).unwrap_err().to_string().contains(&digest(5)));
-    site.sign_after(6).unwrap();
-    assert_eq!(site.faults(), [(digest(5), Fault::Moved)]);
-    assert_eq!(site.report(Selection::default()).log_files, 5);
+    let setup = Setup::with_history();
+    setup.deliver_in(5);
+    fs::copy(setup.path(&digest(4)), setup.path(&digest(5))).unwrap();
+    assert!(setup.sign_after(5).unwrap_err().to_string().contains(&digest(5)));
+    setup.sign_after(6).unwrap();
+    assert_eq!(setup.faults(), [(digest(5), Fault::Moved)]);
+    assert_eq!(setup.report(Selection::default()).log_files, 5);
 }
 
 #[test]
 fn a_replaced_key_vouches_only_for_earlier_digests() {
-    let site = Site::with_history();
-    let database = &site.signing.database;
-    let key = site.runtime.block_on(database.all::<PublicKey>()).unwrap().remove(0);
+    let setup = Setup::with_history();
+    let database = &setup.signing.database;
+    let key = setup.runtime.block_on(database.all::<PublicKey>()).unwrap().remove(0);
     let next = PublicKey { fingerprint: "next".into(), created: UnixMillis(3 * HOUR + 1), ..key };
-    site.runtime.block_on(database.put(&next)).unwrap();
-    assert_eq!(site.faults(), [(digest(4), Fault::ReplacedKey)]);
-    // If a recovery brings the key back into use, it counts again.
-    site.sign_after(5).unwrap();
-    assert_eq!(site.faults(), []);
+
+    setup.runtime.block_on(database.put(&next)).unwrap();
+    assert_eq!(setup.faults(), [(digest(4), Fault::ReplacedKey)]);
+    // If a recovery brings the key back into use, its digests are valid again.
+    setup.sign_after(5).unwrap();
+    assert_eq!(setup.faults(), []);
 }
 
 #[test]
 fn a_digest_that_the_chain_passes_over_shows() {
-    let site = Site::with_history();
-    let database = &site.signing.database;
-    let chains = site.runtime.block_on(database.all::<Chain>()).unwrap();
-    site.sign_after(5).unwrap();
-    fs::rename(site.path(&digest(5)), site.path("aside")).unwrap();
-    site.runtime.block_on(database.put(&chains[0])).unwrap();
-    site.sign_after(6).unwrap();
-    fs::rename(site.path("aside"), site.path(&digest(5))).unwrap();
-    assert_eq!(site.faults(), [(digest(6), Fault::Gap)]);
+    let setup = Setup::with_history();
+    let database = &setup.signing.database;
+    let chains = setup.runtime.block_on(database.all::<Chain>()).unwrap();
+    setup.sign_after(5).unwrap();
+
+    fs::rename(setup.path(&digest(5)), setup.path("aside")).unwrap();
+    setup.runtime.block_on(database.put(&chains[0])).unwrap();
+    setup.sign_after(6).unwrap();
+    fs::rename(setup.path("aside"), setup.path(&digest(5))).unwrap();
+
+    assert_eq!(setup.faults(), [(digest(6), Fault::Gap)]);
 }
 
 #[test]
@@ -471,6 +496,7 @@ fn both_versions_of_the_aws_cli_can_list_the_keys() {
     let listing = |time| {
         json!({ "PublicKeyList": [entry("a", time), entry("b", json!(3600.5))] }).to_string()
     };
+
     for (time, is_newest) in
         [(json!(7200), true), (json!("1970-01-01T02:00:00.250000+02:00"), false)]
     {
@@ -486,6 +512,7 @@ fn the_table_is_checked() {
         let config = toml::from_str::<TrailConfig>(text).map_err(|error| error.to_string());
         config.and_then(|it| it.check(Some(&backup)).map_err(|it| it.to_string())).err()
     };
+
     assert_eq!(fault("url = 's3://b/site-trail'\ndigest_seconds = 60"), None);
     for (text, expected) in [
         ("url = 's3://b'", "apart from"),

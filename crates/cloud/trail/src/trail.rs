@@ -1,4 +1,5 @@
-//! A front end's background work on the trail.
+//! Starts a front end's two background threads for the trail, which deliver log files and sign
+//! digests, and reports their state.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,27 +21,27 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// What the trail needs from its front end.
 pub struct Settings {
-    /// Where the event log is.
+    /// The directory of the event log.
     pub events_directory: PathBuf,
     /// How long events are collected in the database before they are delivered.
     pub delivery_interval: Duration,
     /// The regions that the configuration lists.
     pub regions: Vec<Region>,
-    /// Signs the digests.
+    /// The holder of the key that signs the digests.
     pub signer: Box<dyn Signer>,
-    /// It must have [`crate::SCHEMA`] and [`casemate_events::UNDELIVERED_SCHEMA`].
+    /// The database, which must have [`crate::SCHEMA`] and [`casemate_events::UNDELIVERED_SCHEMA`].
     pub database: Database,
     /// This front end's name in leases.
     pub holder: String,
-    /// Runs the requests to the database and the store.
+    /// The runtime for the requests to the database and the store.
     pub runtime: Handle,
 }
 
-/// Whether the trail keeps up.
+/// Whether this front end's deliveries and digests are up to date.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TrailState {
-    /// Of this front end's log files.
+    /// The state of the delivery of this front end's log files.
     pub delivery: DeliveryState,
     /// Why this front end's last attempt to write digests failed.
     pub signing_failure: Option<String>,
@@ -49,14 +50,14 @@ pub struct TrailState {
 }
 
 impl TrailState {
-    /// Why the trail is behind.
+    /// Returns the last failure of delivery or, if there is none, of signing.
     #[must_use]
     pub fn failure(&self) -> Option<&String> {
         self.delivery.failure.as_ref().or(self.signing_failure.as_ref())
     }
 }
 
-/// Delivers and signs for as long as the process runs.
+/// A handle to the threads that deliver log files and sign digests for as long as the process runs.
 pub struct Trail {
     queue: Arc<DeliveryQueue>,
     signing: Arc<Mutex<TrailState>>,
@@ -74,8 +75,10 @@ fn keep_signing(signing: &Signing, state: &Mutex<TrailState>) -> ! {
             *state() = TrailState::default();
             continue;
         }
+
         state().unsigned_since.get_or_insert_with(|| Timestamp::now().seconds());
         let result = signing.sign_all().map_err(|error| error.to_string());
+
         let mut last = state();
         if let (Err(error), None) = (&result, &last.signing_failure) {
             tracing::warn!(error, "cannot write the trail's digests; retrying");
@@ -83,6 +86,7 @@ fn keep_signing(signing: &Signing, state: &Mutex<TrailState>) -> ! {
         last.signing_failure = result.as_ref().err().cloned();
         last.unsigned_since.take_if(|_| matches!(result, Ok(Some(_))));
         drop(last);
+
         match result {
             Ok(end) => signed_until = end,
             Err(_) => std::thread::sleep(RETRY_PAUSE),
@@ -102,6 +106,7 @@ impl Trail {
             holder,
             runtime,
         } = settings;
+
         let files = Files::open(config, runtime.clone())?;
         let delivery = Delivery {
             files: files.clone(),
@@ -111,8 +116,10 @@ impl Trail {
         };
         let committed = UndeliveredEvents { database: database.clone(), runtime: runtime.clone() };
         let queue = Arc::new(DeliveryQueue::new(&events_directory, committed, Box::new(delivery)));
+
         let period = Duration::from_secs(config.digest_seconds.get().into());
         let signing = Signing { files, signer, database, runtime, holder, period };
+
         let trail = Self { queue: Arc::clone(&queue), signing: Arc::default() };
         let state = Arc::clone(&trail.signing);
         let thread = |name: &str| std::thread::Builder::new().name(name.into());
@@ -121,13 +128,13 @@ impl Trail {
         Ok(trail)
     }
 
-    /// Where the event log puts its segments.
+    /// Returns the queue into which the event log puts its compressed segments.
     #[must_use]
     pub fn queue(&self) -> Arc<DeliveryQueue> {
         Arc::clone(&self.queue)
     }
 
-    /// It never waits for I/O.
+    /// Returns the state of delivery and signing, without waiting for I/O.
     #[must_use]
     pub fn state(&self) -> TrailState {
         let signing = self.signing.lock().unwrap_or_else(PoisonError::into_inner).clone();

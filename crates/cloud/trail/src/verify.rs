@@ -1,4 +1,8 @@
-//! Checks a trail with nothing but its store and the public keys.
+//! Verifies a trail, using only its store and the public keys.
+//!
+//! For each stream, it follows the chain of digests, checks the log files that they list, and then
+//! examines the files that no digest lists. Finally it looks for chains that are missing or
+//! truncated according to the other chains.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,34 +16,35 @@ use crate::layout::{DIGESTS, ROOT, SUFFIX, Stream, name_of};
 use crate::store::{Files, decompress};
 use crate::{PublicKeys, Result, TrailConfig, parallel};
 
-/// How far the store's clock may be ahead of ours.
+/// How far the store's clock may be ahead of this machine's clock.
 const SKEW: Duration = Duration::from_mins(5);
-/// Without an outage, a log file's events are at most this much older than the last digest.
+/// Without an outage, the events of a log file that still waits for its digest are at most this
+/// much older than the end of the last digest.
 const DELIVERY: Duration = Duration::from_hours(1);
 const READS_AT_ONCE: usize = 16;
 
 /// What is wrong with a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A digest names it, and the store lacks it.
+    /// A digest names the file, but the store does not have it.
     Missing,
-    /// It differs from the hash in a digest.
+    /// The file's hash differs from the hash that a digest records.
     Changed,
-    /// No digest lists it, although one should by now.
+    /// No digest lists the file, although a digest should have listed it by now.
     Inserted,
-    /// No digest lists it yet, and its events are old. An outage can be the cause.
+    /// No digest lists the file yet, and its events are old. An outage may have delayed it.
     Late,
-    /// A digest that has no valid signature.
+    /// The digest has no valid signature.
     Unsigned,
-    /// A digest that names a key that was not given.
+    /// The digest names a signing key that is not among the given keys.
     UnknownKey,
-    /// A digest from after the replacement of its key.
+    /// The digest ends after its signing key was replaced.
     ReplacedKey,
-    /// A digest that was written under another name.
+    /// The digest was written under a different name.
     Moved,
-    /// A digest that begins a new chain, or that passes over an earlier digest.
+    /// The digest does not name the digest before it: it starts a new chain, or skips a digest.
     Gap,
-    /// The last digest, which is older than it must be.
+    /// The digest is the last of its chain, but ends before the time that the chain must reach.
     Stale,
 }
 
@@ -65,13 +70,13 @@ impl fmt::Display for Fault {
 /// Which part of a trail to check.
 #[derive(Default)]
 pub struct Selection {
-    /// Only this account.
+    /// Restricts the check to this account.
     pub account: Option<AccountId>,
-    /// Only the digests that end at or after this time, and their files.
+    /// Restricts the check to the digests that end at or after this time, and their log files.
     pub since: Option<Timestamp>,
     /// Every chain must reach this time.
     pub until: Option<Timestamp>,
-    /// Digests that must exist, by `ACCOUNT/REGION`.
+    /// The names of digests that must exist, by `ACCOUNT/REGION`.
     pub expected: BTreeMap<String, String>,
 }
 
@@ -86,15 +91,16 @@ pub struct ChainReport {
     pub digests: usize,
     /// The number of valid log files.
     pub log_files: usize,
-    /// By file name.
+    /// The faults that were found, by file name.
     pub faults: BTreeMap<String, Fault>,
-    /// Log files that are too recent for a digest to list them. Nothing vouches for them yet.
+    /// Log files that are too recent for a digest to list them, and so cannot be verified yet.
     pub unsigned: Vec<String>,
 }
 
 /// When the newest digest of each chain ends, by `ACCOUNT/REGION`.
 type Ends = BTreeMap<String, String>;
 
+/// The verification of one stream.
 struct Check<'a> {
     files: &'a Files,
     keys: &'a PublicKeys,
@@ -103,9 +109,10 @@ struct Check<'a> {
     report: ChainReport,
     /// The log files that valid digests list.
     listed: BTreeSet<String>,
-    /// When the last valid digest starts and ends, and its name.
+    /// The start, the end and the name of the last valid digest.
     last: Option<(UnixMillis, UnixMillis, String)>,
-    /// What the valid digests of all chains say of other chains.
+    /// The latest end that any valid digest has recorded for each other chain. All streams' checks
+    /// add to it.
     named: &'a mut Ends,
 }
 
@@ -114,12 +121,14 @@ impl Check<'_> {
         let folder = self.stream.folder(DIGESTS);
         let first = self.selection.since.map(|since| self.stream.digest_name(since));
         let is_selected = |name: &str| first.as_ref().is_none_or(|first| name >= first.as_str());
-        // The hash of each digest, if it is valid.
+
+        // Each digest seen so far, with its hash if it is valid.
         let mut seen = BTreeMap::<String, Option<String>>::new();
         for (name, _) in self.files.list(&folder, None)? {
             if name.ends_with(".signature") || !is_selected(&name) {
                 continue;
             }
+
             let read = match name.ends_with(SUFFIX) {
                 true => Digest::read(self.files, self.keys, &name)?,
                 false => Err(Fault::Inserted),
@@ -132,6 +141,8 @@ impl Check<'_> {
                     continue;
                 }
             };
+
+            // Check the link to the previous digest. An invalid predecessor is already reported.
             let fault = match digest.previous_key.as_deref().map(name_of) {
                 None => self.last.is_some().then_some((&*name, Fault::Gap)),
                 Some(previous) => match seen.get(previous) {
@@ -143,7 +154,9 @@ impl Check<'_> {
                 },
             };
             self.report.faults.extend(fault.map(|(name, fault)| (name.to_owned(), fault)));
+
             self.check_log_files(&digest)?;
+
             let start = Timestamp::parse(&digest.start).map_or(UnixMillis::EPOCH, |start| start.0);
             self.last = Some((start, link.end, name.clone()));
             let since = self.report.period.take().map_or(digest.start, |(since, _)| since);
@@ -168,29 +181,36 @@ impl Check<'_> {
             };
             Ok(Some((name.to_owned(), fault)))
         })?;
+
         self.report.log_files += checked.iter().filter(|fault| fault.is_none()).count();
         self.report.faults.extend(checked.into_iter().flatten());
         Ok(())
     }
 
-    /// What is wrong with a log file that no digest lists, unless the next digest may list it.
+    /// Returns the fault of a log file that no digest lists, or `None` if the next digest may still
+    /// list the file.
     fn judge_unlisted(&self, name: &str, modified: UnixMillis) -> Result<Option<Fault>> {
         let (start, end) = self.last.as_ref().map(|last| (last.0, last.1)).unwrap_or_default();
         // A file that was stored during the last digest's period may belong to the next one.
         if !(start..UnixMillis::now() + SKEW).contains(&modified) {
             return Ok(Some(Fault::Inserted));
         }
+
+        // A genuine log file's name ends with the start of its content's hash.
         let json = self.files.read(name)?.and_then(|gzip| decompress(&gzip).ok());
         if !json.is_some_and(|json| name.ends_with(&format!("Z_{:.16}{SUFFIX}", hash(&json)))) {
             return Ok(Some(Fault::Inserted));
         }
+
         let oldest = self.stream.log_name(Timestamp((end - DELIVERY).max(UnixMillis::EPOCH)), "");
         Ok((*name < *oldest).then_some(Fault::Late))
     }
 
-    /// `stored` must be listed before, so that the digests are at least as recent.
+    /// Checks the stream. `stored` is the list of its log files, which must have been taken before
+    /// this call, so that the digests that are read here are at least as recent as the list.
     fn run(mut self, stored: Vec<(String, UnixMillis)>) -> Result<ChainReport> {
         self.check_digests()?;
+
         let first = self.selection.since.map(|since| self.stream.log_name(since, "~"));
         for (name, modified) in stored {
             if self.listed.contains(&name) || first.as_ref().is_some_and(|first| name < *first) {
@@ -201,6 +221,7 @@ impl Check<'_> {
                 None => self.report.unsigned.push(name),
             }
         }
+
         match (self.selection.until, self.last) {
             (Some(until), Some((_, end, name))) if end < until.0 => {
                 self.report.faults.entry(name).or_insert(Fault::Stale);
@@ -221,7 +242,8 @@ fn keep_greatest<K: Ord>(greatest: &mut BTreeMap<K, String>, key: K, value: Stri
     }
 }
 
-/// The newest digest of each selected chain that must exist, unless the chain has `reached` it.
+/// Returns the name of the newest digest that each selected chain must have, according to the other
+/// chains (`named`) and the selection. Chains that have `reached` that digest are left out.
 fn expected_digests(
     selection: &Selection,
     named: &Ends,
@@ -235,6 +257,7 @@ fn expected_digests(
             keep_greatest(&mut expected, stream, name);
         }
     }
+
     expected.retain(|stream, digest| {
         let id = stream.id();
         selection.account.as_ref().is_none_or(|account| *account == stream.account)
@@ -244,8 +267,8 @@ fn expected_digests(
     expected
 }
 
-/// Checks each chain of a trail, and passes its report to `each`. A chain whose newest digest is
-/// missing gets a further report at the end. It blocks.
+/// Verifies each chain of a trail, and passes its report to `each`. A chain whose newest digest is
+/// missing gets an additional report at the end. This function blocks.
 pub fn verify(
     config: &TrailConfig,
     keys: &PublicKeys,
@@ -258,6 +281,7 @@ pub fn verify(
         Some(account) => vec![account.to_string()],
         None => files.folders(ROOT)?,
     };
+
     let (mut named, mut reached) = (Ends::new(), Ends::new());
     for account in accounts {
         let mut logs = BTreeMap::<_, Vec<_>>::new();
@@ -273,6 +297,7 @@ pub fn verify(
         if !strays.is_empty() {
             each(ChainReport { stream: account, faults: strays, ..ChainReport::default() });
         }
+
         for (stream, stored) in logs {
             let report = ChainReport { stream: stream.id(), ..ChainReport::default() };
             let (listed, named) = (BTreeSet::new(), &mut named);
@@ -282,8 +307,9 @@ pub fn verify(
             each(report);
         }
     }
+
     for (stream, name) in expected_digests(selection, &named, &reached) {
-        // It may have been written after its chain was checked.
+        // The digest may have been written after its chain was checked, so look for it again.
         if files.read(&name)?.is_none() {
             let faults = [(name, Fault::Missing)].into();
             each(ChainReport { stream: stream.id(), faults, ..ChainReport::default() });

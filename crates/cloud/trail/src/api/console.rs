@@ -1,4 +1,4 @@
-//! The console's search of the history, by kind, service and words.
+//! The console's variant of `LookupEvents`, which filters the history by kind, service and words.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ enum Kind {
     All,
 }
 
-/// An empty member matches every event.
+/// The console's filters. An empty string matches every event.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all(deserialize = "PascalCase", serialize = "camelCase"))]
 struct Search {
@@ -41,10 +41,11 @@ struct Page {
 }
 
 impl Search {
-    /// Tests events without parsing them.
+    /// Returns a predicate that tests an event's JSON as text, without parsing it.
     fn filter(&self) -> impl Fn(&str) -> bool + use<> {
         let code = |start: &str| format!(r#""errorCode":"{start}"#);
-        // An event's head must contain one text of each group.
+        // Each group lists alternative substrings. An event's head must contain one from every
+        // group.
         let mut groups = match self.kind {
             Kind::Notable | Kind::All => vec![],
             Kind::Failed => vec![vec![code("")]],
@@ -53,6 +54,7 @@ impl Search {
         if !self.service.is_empty() {
             groups.push(vec![source_member(&self.service)]);
         }
+
         let words: Vec<_> = self.text.split_whitespace().map(str::to_lowercase).collect();
         move |event| {
             let has_words = |text: String| words.iter().all(|word| text.contains(word));
@@ -68,10 +70,12 @@ impl Search {
             "" => None,
             token => Some(Position::parse(token).ok_or_else(invalid)?),
         };
+
         let last = match self.until.as_str() {
             "" => Some(UnixSeconds::MAX),
             day => Timestamp::parse(day).map(|day| day.seconds() + Duration::from_secs(86_399)),
         };
+
         Ok(Query {
             notable_only: self.kind != Kind::All,
             seconds: UnixSeconds::EPOCH
@@ -89,6 +93,7 @@ pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Ou
     validate::length("text", search.text.chars().count(), 0..=256)?;
     call.record_parameters(&search);
     call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;
+
     let page = history.search(&call.caller.account, call.region, search.query()?).await?;
     let events = page.events.into_iter().flat_map(RawValue::from_string).collect();
     call.reply(&Page { events, next_token: page.next.map(|next| next.to_string()) })

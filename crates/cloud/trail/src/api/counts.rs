@@ -26,7 +26,7 @@ struct Request {
 #[derive(Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Count {
-    /// Includes the failed calls.
+    /// All calls, including the failed ones.
     calls: u32,
     errors: u32,
 }
@@ -48,14 +48,15 @@ struct Caller {
 }
 
 struct Counter {
-    /// The resource, as an event spells it.
+    /// The resource's `"ARN":"..."` member, exactly as it appears in an event's JSON.
     member: String,
     event_names: Vec<String>,
     seconds: BTreeMap<UnixSeconds, Count>,
     callers: BTreeMap<String, Caller>,
 }
 
-/// The rest of the string that begins with `start`. None of those that are read here has an escape.
+/// Returns the text between `start` and the next quote. The values that are read this way never
+/// contain an escape sequence.
 fn text_after<'a>(json: &'a str, start: &str) -> Option<&'a str> {
     Some(json.split_once(start)?.1.split_once('"')?.0)
 }
@@ -72,20 +73,24 @@ impl Counter {
     }
 
     fn add(&mut self, second: UnixSeconds, event: &str) {
-        // An encryption context can have a member of the same name, but it precedes the resources.
+        // An encryption context can also have a member named `resources`. The event's own list
+        // comes later, so the search starts from the end.
         let resources = event.rsplit_once(r#""resources":["#);
         if !resources.is_some_and(|(_, list)| list.contains(&self.member)) {
             return;
         }
+
         let Some((identity, call)) = head(event).split_once(r#""eventName":""#) else { return };
         let name = call.split('"').next().unwrap_or_default();
         if !self.event_names.iter().any(|it| it == name) {
             return;
         }
+
         let error = text_after(call, r#""errorCode":""#);
         let count = Count { calls: 1, errors: error.is_some().into() };
         let in_second = self.seconds.entry(second).or_default();
         *in_second = in_second.plus(count);
+
         let arn = text_after(identity, r#""arn":""#).unwrap_or_default();
         let new = || Caller { arn: arn.into(), ..Caller::default() };
         let caller = self.callers.entry(arn.into()).or_insert_with(new);
@@ -110,19 +115,23 @@ pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Ou
     if !call.origin.console {
         return Err(Error::unknown_operation(call.operation));
     }
+
     let request: Request = call.input.parse()?;
     call.record_parameters(&request);
     call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;
+
     let now = Timestamp::now().seconds();
     let account = &call.caller.account;
     let wanted = now + Duration::from_secs(1) - Duration::from_secs(request.seconds.into());
     let (counter, first) =
         history.visit_recent(account, wanted, Counter::new(request), Counter::add).await?;
-    // Another front end's clock may be ahead.
+
+    // The newest event can be in the future, if another front end's clock is ahead.
     let last = counter.seconds.keys().next_back().map_or(now, |newest| now.max(*newest));
     let mut callers = Vec::from_iter(counter.callers.values());
     callers.sort_by_key(|it| Reverse(it.count.calls));
     callers.truncate(CALLERS_LISTED);
+
     call.reply(&json!({
         "Since": first,
         "Truncated": first > wanted,

@@ -1,4 +1,4 @@
-//! CloudTrail's `LookupEvents`.
+//! CloudTrail's `LookupEvents`, which searches the caller's event history by attributes and time.
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixSeconds};
 use casemate_events::{EventHistory, Position, Query, Term};
@@ -36,11 +36,12 @@ struct Attribute {
 }
 
 impl Attribute {
-    /// What the history's index lists for every event that has this attribute.
+    /// Returns the term under which the history's index lists the events with this attribute, or
+    /// `None` if the attribute is not indexed.
     fn term(&self) -> Option<Term> {
         let is_indexed = match self.attribute_key.as_str() {
             "EventId" | "EventName" | "EventSource" | "AccessKeyId" | "ResourceName" => true,
-            // This name follows from the type of the identity.
+            // The name `root` is derived from the identity's type, so the index does not have it.
             "Username" => self.attribute_value != "root",
             _ => false,
         };
@@ -90,11 +91,13 @@ impl Event {
             Some("AssumedRole") => text(&identity["arn"]).rsplit('/').next()?.into(),
             _ => text(&identity["userName"]),
         };
+
         let resources =
             event["resources"].as_array().into_iter().flatten().map(|resource| Resource {
                 resource_type: text(&resource["type"]),
                 resource_name: text(&resource["ARN"]),
             });
+
         Some(Self {
             event_id: text(&event["eventID"]),
             event_name: text(&event["eventName"]),
@@ -109,11 +112,12 @@ impl Event {
     }
 }
 
-/// An attribute that events must have.
+/// A lookup attribute that events must match.
 struct Condition {
     holds: fn(&Event, &str) -> bool,
     value: String,
-    /// Most events that do not match lack this text, and so are never parsed.
+    /// The value as it appears in JSON. An event that lacks this text cannot match, so most events
+    /// are rejected without being parsed.
     hint: String,
 }
 
@@ -140,6 +144,7 @@ impl Condition {
             },
             _ => return Err(invalid("You must specify a valid AttributeKey.")),
         };
+
         if !(1..=VALUE_CHARACTERS_MAX).contains(&value.chars().count()) {
             return Err(invalid("An AttributeValue has 1 to 2000 characters."));
         }
@@ -156,6 +161,7 @@ impl Request {
             return Err(Error::new(Code::InvalidLookupAttributesException, message));
         }
         let conditions = attributes.iter().map(Condition::new).collect::<Result<Vec<_>>>()?;
+
         if self.start_time.zip(self.end_time).is_some_and(|(start, end)| start > end) {
             let message = "The start time must not be after the end time.";
             return Err(Error::new(Code::InvalidTimeRangeException, message));
@@ -164,16 +170,18 @@ impl Request {
             let message = "The only valid EventCategory is insight.";
             return Err(Error::new(Code::InvalidEventCategoryException, message));
         }
+
         let limit = self.max_results.map_or(Ok(RESULTS_MAX), usize::try_from).unwrap_or_default();
         if !(1..=RESULTS_MAX).contains(&limit) {
             let message = format!("MaxResults must be 1 to {RESULTS_MAX}.");
             return Err(Error::new(Code::InvalidMaxResultsException, message));
         }
+
         let invalid = || Error::new(Code::InvalidNextTokenException, "The NextToken is invalid.");
         let token = self.next_token.as_deref().filter(|token| !token.is_empty());
         let first = self.start_time.map_or(UnixSeconds::EPOCH, Timestamp::seconds);
         Ok(Query {
-            // Every change is notable.
+            // A search for changes can skip the batches of successful reads.
             notable_only: attributes
                 .iter()
                 .any(|it| it.attribute_key == "ReadOnly" && it.attribute_value == "false"),
@@ -194,11 +202,13 @@ pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Ou
     let request: Request = call.input.parse()?;
     call.record_parameters(&request);
     call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;
+
     let query = request.query()?;
-    // There are no Insights events.
+    // The only valid category is `insight`, and this service has no Insights events.
     if request.event_category.is_some() {
         return call.reply(&Response { events: Vec::new(), next_token: None });
     }
+
     let page = history.search(&call.caller.account, call.region, query).await?;
     let events = page.events.iter().filter_map(|record| Event::parse(record)).collect();
     call.reply(&Response { events, next_token: page.next.map(|next| next.to_string()) })

@@ -1,4 +1,4 @@
-//! The `cloudtrail` service.
+//! The `cloudtrail` API: its table of operations, each of which has a module here.
 
 mod console;
 mod counts;
@@ -39,16 +39,16 @@ pub struct CloudTrail {
 }
 
 impl CloudTrail {
-    /// The rate limit per account, which bounds how much of the history a tenant can have read.
+    /// The rate limit per account. It bounds how much reading of the history one tenant can cause.
     pub const CALLS_PER_SECOND: u32 = 10;
 
-    /// The database must have [`crate::SCHEMA`].
+    /// Creates the service. The database must have [`crate::SCHEMA`].
     #[must_use]
     pub fn new(database: Database, history: Arc<EventHistory>) -> Self {
         Self { database, history }
     }
 
-    /// The console has filters of its own.
+    /// Serves `LookupEvents`. Calls from the console take different filters than calls to the API.
     async fn look_up(&self, call: &Call<'_>) -> Result<Output> {
         if call.origin.console {
             console::events(&self.history, call).await

@@ -1,4 +1,4 @@
-//! `ListPublicKeys`.
+//! `ListPublicKeys`, which returns the keys with which a client can verify the trail's digests.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::records::PublicKey;
 
-/// How far ahead the key in use is said to be valid.
+/// The current key has no expiry, so the response reports it as valid for this long from now.
 const VALIDITY: Duration = Duration::from_hours(30 * 24);
 
 input! {
@@ -32,7 +32,8 @@ struct Entry<'a> {
     validity_end_time: Timestamp,
 }
 
-/// Lists every key for any range, because a digest that an outage delayed has a later key.
+/// Lists all keys, whatever time range is requested. A digest that was delayed by an outage can be
+/// signed with a key from after its period.
 pub(super) async fn list(database: &Database, call: &Call<'_>) -> Result<Output> {
     let Request { start_time, end_time } = call.read()?;
     call.authorize(&Access::new("cloudtrail:ListPublicKeys", "*"))?;
@@ -40,6 +41,7 @@ pub(super) async fn list(database: &Database, call: &Call<'_>) -> Result<Output>
         let message = "The start time must not be after the end time.";
         return Err(Error::new(Code::InvalidTimeRangeException, message));
     }
+
     let mut keys = database.all::<PublicKey>().await?;
     keys.sort_by_key(|key| key.created);
     let ends = keys.iter().skip(1).map(|next| next.created);
@@ -50,5 +52,6 @@ pub(super) async fn list(database: &Database, call: &Call<'_>) -> Result<Output>
         validity_start_time: Timestamp(key.created),
         validity_end_time: Timestamp(end),
     });
+
     call.reply(&Response { public_key_list: entries.collect() })
 }
