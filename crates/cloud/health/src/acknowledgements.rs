@@ -1,13 +1,14 @@
-//! Keeps the commands that accept a loss out of the remedies, while another can still undo one.
+//! Removes the commands that accept a loss from all remedies, as long as any finding offers a
+//! command that can still bring data back. The operator must not give up data that is recoverable.
 
 use casemate_control_plane::Remedy;
 
 use crate::finding::Finding;
 
-/// They bring data back.
+/// The commands that bring data back.
 const REPAIRS: [&str; 5] =
     ["restore all", "restore database", "restore merge", "restore conflicts", "cluster recover"];
-/// They end a finding without a repair, or let backups and keys expire.
+/// The commands that end a finding without repairing anything, or that let backups and keys expire.
 const ACKNOWLEDGEMENTS: [&str; 5] = [
     "backup acknowledge-loss",
     "check keys --acknowledge",
@@ -16,6 +17,7 @@ const ACKNOWLEDGEMENTS: [&str; 5] = [
     "restore accept-loss",
 ];
 
+/// Whether `step` runs `casemate-cloud` with arguments that begin with one of `commands`.
 pub(crate) fn runs_one_of(commands: &[&str], step: &Remedy) -> bool {
     let Remedy::Run { command } = step else { return false };
     let arguments = Vec::from_iter(command.iter().skip(1).map(String::as_str));

@@ -1,4 +1,4 @@
-//! The share of real calls that end in a server error.
+//! Measures the share of clients' recent calls that ended in a server error.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,22 +6,23 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 const WINDOW: Duration = Duration::from_secs(60);
-/// After this long with successes and no failure, the earlier failures no longer count.
+/// Once calls have succeeded without any failure for this long, earlier failures no longer count.
 const RECOVERY: Duration = Duration::from_secs(15);
 const FAILURES_MIN: u64 = 3;
 const FAILED_PERCENT_MAX: u64 = 5;
 
-/// Calls of one kind in some period.
+/// The numbers of successful and failed calls in some period.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct CallCounts {
-    /// Those that succeeded. A client's own error proves nothing, and is not counted.
+    /// The calls that succeeded. A call that ends in a client error says nothing about the
+    /// service's health, and is not counted at all.
     pub succeeded: u64,
-    /// Those that ended in a server error.
+    /// The calls that ended in a server error.
     pub failed: u64,
 }
 
 impl CallCounts {
-    /// Describes the failures, if they are too many.
+    /// Describes the failures if there are too many, and returns `None` otherwise.
     pub(crate) fn excess(self) -> Option<String> {
         let (failed, all) = (self.failed, self.failed + self.succeeded);
         (failed >= FAILURES_MIN && failed * 100 > all * FAILED_PERCENT_MAX)
@@ -29,7 +30,8 @@ impl CallCounts {
     }
 }
 
-/// Writes are counted apart, because they are too rare to show in the total.
+/// The calls of the last minute. Writes are counted separately, because they are so rare that their
+/// failures would not show in a total.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecentCalls {
@@ -39,20 +41,23 @@ pub struct RecentCalls {
     pub writes: CallCounts,
 }
 
-/// Sums the last minute's calls of one kind.
+/// A sliding window over the last minute's reads or writes.
 #[derive(Default)]
 pub struct CallWindow(VecDeque<(Duration, CallCounts)>);
 
 impl CallWindow {
-    /// Adds the calls since the last sample, at a monotonic time, and returns the sum.
+    /// Adds the calls since the previous sample, and returns the window's sum. `now` is a monotonic
+    /// time.
     pub fn advance(&mut self, now: Duration, sample: CallCounts) -> CallCounts {
         self.0.push_back((now, sample));
         self.0.retain(|(time, _)| now < *time + WINDOW);
+
         let latest = self.sum(now, RECOVERY);
         let has_recovered = latest.failed == 0 && latest.succeeded >= FAILURES_MIN;
         if has_recovered {
             self.0.retain(|(_, counts)| counts.failed == 0);
         }
+
         self.sum(now, WINDOW)
     }
 
@@ -69,6 +74,8 @@ impl CallWindow {
 mod tests {
     use super::*;
 
+    /// Whether too many calls fail after these samples, each of which is
+    /// `(second, succeeded, failed)`.
     fn fails(samples: &[(u64, u64, u64)]) -> bool {
         let (mut window, mut sum) = (CallWindow::default(), CallCounts::default());
         for &(time, succeeded, failed) in samples {

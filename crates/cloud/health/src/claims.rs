@@ -1,4 +1,5 @@
-//! Answers a claim from the findings that deny it, and from the age of its evidence.
+//! Answers each claim, such as "keys are safe". The answer is the worst of what follows from the
+//! installation's design, from the findings that deny the claim, and from the age of its evidence.
 
 use serde::Serialize;
 
@@ -12,7 +13,7 @@ use crate::{evidence, redundancy, secrets, zones};
 pub struct Verdict {
     /// Whether the claim holds.
     pub answer: Answer,
-    /// Absent if the answer is yes.
+    /// Why the answer is not yes. It is absent if the answer is yes.
     pub(crate) reason: Option<String>,
 }
 
@@ -24,7 +25,8 @@ impl std::fmt::Display for Verdict {
     }
 }
 
-/// What follows from the way the installation was set up, and so is no finding.
+/// Returns the answer and its reason if the way in which the installation is set up limits the
+/// claim, for example because it has a single machine. That is not a fault, so it has no finding.
 fn by_design(seen: &Observation, claim: Claim) -> Option<(Answer, String)> {
     match claim {
         Claim::Safe if seen.is_copy => Some((Answer::No, "a staging copy has no backup".into())),
@@ -42,20 +44,26 @@ fn by_design(seen: &Observation, claim: Claim) -> Option<(Answer, String)> {
 pub(crate) fn verdict(seen: &Observation, findings: &[Finding], claim: Claim) -> Verdict {
     let denials = findings.iter().flat_map(|it| &it.denies).filter(|it| it.0 == claim.basis());
     let denials = denials.map(|(_, answer, reason)| (*answer, reason.clone()));
-    // These two only prove that writes work.
+
+    // These two probes only prove that writes work. If a finding already says that writes fail,
+    // their absence must not turn "yes, but writes fail" into "unknown".
     let is_read_only = denials.clone().any(|(answer, _)| answer == Answer::ReadOnly);
     let already_reported: &[_] =
         if is_read_only { &[evidence::COMMIT, evidence::MEMBERS] } else { &[] };
-    let doubt = evidence::lacking(seen, claim.basis(), already_reported)
+    let unproven = evidence::lacking(seen, claim.basis(), already_reported)
         .map(|what| (Answer::Unknown, format!("there is no recent {what}")));
-    let limitations = by_design(seen, claim).into_iter().chain(denials).chain(doubt);
+
+    let limitations = by_design(seen, claim).into_iter().chain(denials).chain(unproven);
     let Some((mut answer, reason)) = limitations.min_by_key(|(answer, _)| *answer) else {
         return Verdict { answer: Answer::Yes, reason: None };
     };
+
+    // If this front end is not serving, clients may still be served by the others.
     let has_others = seen.front_ends.keys().any(|name| *name != seen.front_end);
     if (claim, answer) == (Claim::Served, Answer::No) && has_others && seen.phase != Phase::Serving
     {
         answer = Answer::NotHere;
     }
+
     Verdict { answer, reason: Some(reason) }
 }

@@ -1,17 +1,20 @@
-//! What each claim needs. Evidence that is missing or too old makes its claim unknown, so a fault
-//! that no row foresees still removes the "yes".
+//! The evidence that each claim needs.
+//!
+//! A piece of evidence is the success of a probe that the front end repeats. If it is missing or
+//! too old, its claims are answered with "unknown". So even a fault for which the table has no
+//! finding keeps a claim from being answered with "yes".
 
 use crate::observation::Observation;
 use crate::row::Claim::{self, Safe, Served, Survives, SurvivesTheft};
 
-/// The result of a probe that a front end repeats.
+/// A probe that must have succeeded recently for some claims to hold.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Evidence {
-    /// Its key in [`Observation::evidence`].
+    /// The probe's key in [`Observation::evidence`].
     pub id: &'static str,
     pub(crate) claims: &'static [Claim],
     pub(crate) age_seconds_max: u64,
-    /// It completes the words "there is no recent".
+    /// The probe in words, which complete the sentence "there is no recent ...".
     pub(crate) what: &'static str,
 }
 
@@ -50,7 +53,8 @@ impl Evidence {
     }
 }
 
-/// Names evidence that a claim lacks. `already_reported` is what a finding has already reported.
+/// Describes the first piece of evidence that `claim` lacks, if there is one. Evidence in
+/// `already_reported` is skipped, because a finding already explains why it is missing.
 pub(crate) fn lacking(
     seen: &Observation,
     claim: Claim,
@@ -61,6 +65,7 @@ pub(crate) fn lacking(
     if let Some(stale) = needed.find(|it| !it.is_recent(seen)) {
         return Some(stale.what);
     }
+
     let is_shipped = |name| seen.backup.iter().any(|it| it.streams.contains_key(name));
     match claim {
         Safe if !seen.service_clusters.keys().all(is_shipped) => {

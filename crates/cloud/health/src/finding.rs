@@ -1,4 +1,5 @@
-//! One occurrence of a row of the table.
+//! A finding: one fault that was observed. It starts as a copy of a row of the table, and the rule
+//! that raises it then adds the details.
 
 use std::fmt::Display;
 use std::net::Ipv4Addr;
@@ -8,7 +9,8 @@ use serde::Serialize;
 
 use crate::row::{Answer, Claim, Row, Severity};
 
-/// What a finding is about, where that limits the findings that it explains.
+/// The part of the installation that a finding is about. A finding with a subject explains only
+/// those other findings that concern the same part.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Cluster(String),
@@ -20,7 +22,8 @@ pub(crate) enum Subject {
     /// The relay of this zone.
     Relay(char),
     SpareHosts,
-    /// A binding of a machine key that no other fault accounts for.
+    /// A failing binding of a machine key, such as a TPM or a Tang server, that no other fault
+    /// explains.
     Binding,
     /// The certificates that the playbook issues.
     Playbook,
@@ -29,15 +32,19 @@ pub(crate) enum Subject {
 /// One fault: how bad it is, and what the operator should do.
 #[derive(Debug, Serialize)]
 pub struct Finding {
-    /// Its row's.
+    /// The stable id of the finding's row.
     pub id: &'static str,
-    /// Its row's.
+    /// The severity of the finding's row.
     pub severity: Severity,
-    /// If the severity is `Unavailable` or `Degraded`, anyone can read this.
+    /// The fault in one sentence. If the severity is `Unavailable` or `Degraded`, unauthenticated
+    /// clients can read this text.
     pub summary: String,
     pub(crate) cause: Option<String>,
+    /// What the operator should do, in words.
     pub(crate) action: String,
+    /// The steps of the repair that a program can follow.
     pub(crate) remedy: Vec<Remedy>,
+    /// Alternative commands, among which a person must choose.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) choices: Vec<Remedy>,
     /// The summary of the finding whose repair also ends this one.
@@ -49,7 +56,8 @@ pub struct Finding {
     pub(crate) denies: Vec<(Claim, Answer, String)>,
     #[serde(skip)]
     pub(crate) subject: Option<Subject>,
-    /// Whether the action offers a command that gives up data, and so is not in the remedy.
+    /// Whether the action's text offers a command that gives up data. Such a command is not part of
+    /// the remedy, which a program may run.
     #[serde(skip)]
     pub(crate) offers_command: bool,
 }
@@ -66,6 +74,7 @@ impl Finding {
         self
     }
 
+    /// Appends a step to the remedy.
     pub(crate) fn then(&mut self, step: impl Into<Remedy>) -> &mut Self {
         self.remedy.push(step.into());
         self
@@ -80,7 +89,8 @@ impl Finding {
         self.about(Subject::Cluster(id.into()))
     }
 
-    /// Narrows the row's denial of [`Claim::Served`] to some of the keys.
+    /// Weakens the finding's denial of [`Claim::Served`] to "not all", because only some keys are
+    /// affected.
     pub(crate) fn stops_only(&mut self, reason: &str) -> &mut Self {
         for denial in self.denies.iter_mut().filter(|it| it.0 == Claim::Served) {
             *denial = (Claim::Served, Answer::NotAll, reason.into());
@@ -97,7 +107,8 @@ impl Finding {
     }
 }
 
-/// Replaces the phrases in braces with `values`, as far as those go.
+/// Replaces the phrases in braces with `values`, in order. A phrase without a value stays, without
+/// its braces.
 pub(crate) fn fill(template: &str, values: &[&dyn Display]) -> String {
     let part = |(index, text): (usize, &str)| {
         let value = values.get(index / 2).filter(|_| index % 2 == 1);
@@ -110,7 +121,7 @@ pub(crate) fn fill(template: &str, values: &[&dyn Display]) -> String {
 pub(crate) struct Findings(pub(crate) Vec<Finding>);
 
 impl Findings {
-    /// `values` are for the phrases in the row's summary.
+    /// Adds a finding of `row`. `values` replace the phrases in braces in the row's summary.
     pub(crate) fn add(&mut self, row: &'static Row, values: &[&dyn Display]) -> &mut Finding {
         debug_assert_eq!(row.summary.matches('{').count(), values.len(), "{}", row.id);
         let index = self.0.len();

@@ -1,4 +1,8 @@
-//! Attributes each finding to the one that explains it, so that one cause is shown once.
+//! Attributes each finding to the finding that causes it, so that `status` shows one fault with its
+//! effects instead of many faults.
+//!
+//! A row's `explains` lists the kinds of findings that it can cause. The functions here also check
+//! that the cause and the effect concern the same machine, host or cluster.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -9,11 +13,14 @@ use crate::finding::{Finding, Subject};
 use crate::machines::{Machine, is_fenced};
 use crate::observation::{Observation, is_customers, is_down};
 
+/// Whether the host at `address` is down and thereby causes `effect`.
 fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> bool {
     let find = |address| seen.hosts_down().find(|it| it.address == address);
-    // A command can end the effect sooner than the host's repair.
+    // An effect that has its own command stays separate, because the command can end it sooner than
+    // the host's repair.
     let Some(host) = find(address).filter(|_| !effect.has_command()) else { return false };
     let mut daemons = seen.stranded.iter().filter(|it| it.address == address);
+
     match &effect.subject {
         None
         | Some(
@@ -23,7 +30,8 @@ fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> boo
             | Subject::Binding
             | Subject::Playbook,
         ) => false,
-        // The hosts of one machine fail together, and the first stands for all.
+        // The hosts of one machine fail together, so the host with the lowest address represents
+        // them.
         Some(Subject::Host(other)) => find(*other).is_some_and(|it| {
             address < *other && it.machine.is_some() && it.machine == host.machine
         }),
@@ -36,6 +44,7 @@ fn host_explains(seen: &Observation, address: Ipv4Addr, effect: &Finding) -> boo
     }
 }
 
+/// Whether a fault of the disk of `machine` causes `effect`.
 fn disk_explains(seen: &Observation, machine: &str, effect: &Finding) -> bool {
     let mut hosts = seen.hosts.iter().flatten().filter(|it| it.machine.as_deref() == Some(machine));
     match &effect.subject {
@@ -55,12 +64,14 @@ fn has_failed_voter(seen: &Observation, cluster: &str, host: &HostReport) -> boo
     voters.any(|it| !it.is_healthy && it.address == host.address)
 }
 
-/// A third machine sees the effects too, because the reconciler may run at one of the `ends`.
+/// Whether the broken link between the machines `ends` causes `effect`. Even a third machine can
+/// observe such effects, because the reconciler that reports them may run on one of the two ends.
 fn link_explains(seen: &Observation, ends: &[String; 2], effect: &Finding) -> bool {
     // A finding with a command has evidence that does not depend on the network.
     let Some(all) = seen.database_machines.as_ref().filter(|_| !effect.has_command()) else {
         return false;
     };
+
     let is_end = |name: Option<&String>| name.is_some_and(|it| ends.contains(it));
     let is_own_link = is_end(all.observer.as_ref());
     let mut machines = all.machines.iter().filter(|it| ends.contains(&it.name));
@@ -84,7 +95,8 @@ fn link_explains(seen: &Observation, ends: &[String; 2], effect: &Finding) -> bo
             host.daemon.as_ref() == Some(name) || stranded.any(|it| it.daemon == *name)
         }),
         Some(Subject::Cluster(id)) if effect.remedy.is_empty() => {
-            // Only the reconciler sees which member a tenant's cluster lacks.
+            // Only the reconciler knows which member a tenant's cluster lacks, so the link is
+            // assumed to be the cause.
             let is_unseen = effect.id == "zone_exposed" && is_customers(id);
             is_unseen
                 || is_own_link && effect.id == "hsm_down"
@@ -107,7 +119,8 @@ fn failing_relay(seen: &Observation, zone: char) -> Option<IpAddr> {
     relay.address.filter(|_| relay.fault.is_some()).map(IpAddr::from)
 }
 
-/// Whether the zone's relay is on this machine, and nothing there answers.
+/// Whether the zone's relay fails, and runs on `machine`, whose etcd and Patroni do not answer
+/// either.
 fn is_down_with(seen: &Observation, machine: &str, zone: char) -> bool {
     let mut machines = seen.database_machines.iter().flat_map(|it| &it.machines);
     failing_relay(seen, zone).is_some_and(|address| {
@@ -136,7 +149,8 @@ fn explains(seen: &Observation, cause: &Finding, effect: &Finding) -> bool {
     }
 }
 
-/// Sets `follows_from` to the first cause in each finding's chain of explanations.
+/// Sets each finding's `follows_from` to its root cause. If A explains B and B explains C, both B
+/// and C follow from A.
 pub(crate) fn fold(seen: &Observation, findings: &mut [Finding]) {
     let causes = findings.iter().enumerate().filter(|(_, it)| !it.row.explains.is_empty());
     let causes = Vec::from_iter(causes);
@@ -144,9 +158,11 @@ pub(crate) fn fold(seen: &Observation, findings: &mut [Finding]) {
         let candidates = causes.iter().filter(|(_, cause)| {
             cause.row.effects().any(|id| id == effect.id) && explains(seen, cause, effect)
         });
-        // A finding about the same cluster has the more exact repair.
+        // A cause with the same subject as the effect is preferred, because its repair is more
+        // exact.
         candidates.min_by_key(|(_, it)| it.subject != effect.subject).map(|(index, _)| *index)
     }));
+
     for (index, parent) in parents.iter().enumerate() {
         let root = std::iter::successors(*parent, |it| parents[*it]).take(parents.len()).last();
         findings[index].follows_from = root.map(|it| findings[it].summary.clone());

@@ -40,8 +40,9 @@ A claim is unknown once any of its evidence is older than this. Whatever this pa
 | --- | --- | --- | --- |
 ";
 
-/// The conditions from which the alerts of release 0.6 had labels such as `cluster` and `owner`.
-/// Operators' routes and silences match those labels.
+/// The alerts of release 0.6 had labels such as `cluster` and `owner`, on which operators' routes
+/// and silences match. Each entry has the ids of some findings, and the condition that supplies
+/// those labels to their alerts.
 const RELEASED_LABELS: &[(&[&str], &str)] = &[
     (&["no_majority"], "casemate_cloud_service_cluster_majority == 0"),
     (
@@ -85,7 +86,7 @@ fn check(path: &str, content: &str) {
     assert!(std::fs::read_to_string(&path).unwrap() == content, "run this test with UPDATE=1");
 }
 
-/// Its name, its route and its delay.
+/// Returns the name, the route (`page` or `ticket`) and the delay of a row's alert.
 const fn alert(row: &Row) -> [&'static str; 3] {
     match row.alert {
         Alert::Down => ["Down", "page", "1m"],
@@ -99,10 +100,12 @@ fn rule(row: &Row) -> String {
     let ([name, route, delay], Row { id, action, alert_suffix, .. }) = (alert(row), row);
     let mut condition = format!("casemate_cloud_finding{{id=\"{id}\"}} > 0 {alert_suffix}");
     if let Some((_, labelled)) = RELEASED_LABELS.iter().find(|(ids, _)| ids.contains(id)) {
-        // The finding alone decides whether the alert is active.
+        // The old condition only contributes labels. The finding alone decides whether the alert
+        // fires.
         let (on, found) = ("on (job, instance)", condition.trim_end());
         condition = format!("{labelled} and {on} ({found}) or {on} ({found})");
     }
+
     let summary = json!(fill(row.summary, &[]));
     let description = json!(format!("{action} `casemate-cloud status` has the details."));
     format!(
@@ -140,6 +143,7 @@ fn the_reference_page_is_current() {
         let claims = Vec::from_iter(it.claims.iter().map(|it| it.name())).join(", ");
         page += &format!("| `{}` | {} | {claims} | {} s |\n", it.id, it.what, it.age_seconds_max);
     }
+
     for section in SECTIONS {
         page += &format!("\n## {}\n\n", section.title);
         page += "| id | severity | finding and action | claims | alert |\n| --- | --- | --- | --- | --- |\n";

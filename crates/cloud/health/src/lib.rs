@@ -1,12 +1,19 @@
-//! Judges the health of a cloud. It has no I/O, clock or threads.
+//! Decides what `casemate-cloud status`, the health endpoints and the alerts say about a cloud.
+//! This crate has no I/O, clock or threads.
 //!
 //! ```text
 //! observation ─▶ table ─▶ findings ─▶ claims ─▶ text, JSON, gauges
 //!                  └────▶ alert rules, reference page
 //! ```
 //!
-//! A new finding is a row and its rule in one section of `table/`. If it needs a new fact, that is
-//! a member in `observation.rs`, and a probe in `casemate-monitor`.
+//! - An *observation* is the state of the installation as one front end sees it.
+//! - A *finding* is one fault, with its severity, its cause and its *remedy*: the steps that repair
+//!   it. Each kind of finding is a *row* of the *table*.
+//! - A *claim* is a statement such as "keys are served". It holds only if no finding denies it, and
+//!   if its *evidence* is recent: the probes that support it must have just succeeded.
+//!
+//! To add a finding, add a row and the rule that raises it to one section of `table/`. If the rule
+//! needs a new fact, add a field in `observation.rs` and a probe in `casemate-monitor`.
 #![forbid(unsafe_code)]
 
 mod acknowledgements;

@@ -1,10 +1,11 @@
-//! The machines that run the database under Patroni and etcd.
+//! The state of the machines on which the Ansible playbook runs PostgreSQL under Patroni and etcd.
 //!
-//! A front end has no certificate for either, so the playbook's `casemate-database` service asks
-//! them, and writes these types as JSON.
+//! A front end has no client certificate for Patroni or etcd. So the playbook's `casemate-database`
+//! service queries them, and writes these types to a JSON file.
 //!
-//! Silence proves nothing about a machine, because a broken link looks the same. So the service
-//! also compares its view with those of its peers, and reports the result as [`Contact`] and [`Link`].
+//! A machine that does not answer may be healthy, because a broken network link looks the same. So
+//! the service also compares its view with the views of its peers, and reports the result as
+//! [`Contact`] and [`Link`].
 
 use std::net::IpAddr;
 
@@ -12,25 +13,27 @@ use casemate_aws_wire::UnixSeconds;
 use casemate_control_plane::driver::HostReport;
 use serde::{Deserialize, Serialize};
 
-/// What one machine sees of all.
+/// The state of all database machines, as one of them (the observer) sees it.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct DatabaseMachines {
-    /// When they were asked.
+    /// When the machines were queried.
     pub time: UnixSeconds,
     /// Whether an operator has turned Patroni's failover off.
     pub(crate) is_paused: bool,
-    /// Whether this machine should offer the clients' address, and a service for that is not running.
+    /// Whether this machine should be able to take over the clients' address, but a service that it
+    /// needs for that is not running.
     #[serde(default)]
     pub(crate) lacks_address_service: bool,
     pub(crate) machines: Vec<Machine>,
-    /// The name of the machine that has asked.
+    /// The name of the machine that made the queries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) observer: Option<String>,
     #[serde(default)]
     pub(crate) broken_links: Vec<Link>,
 }
 
-/// Two running machines, one of which gets no answer from a service of the other that answers elsewhere.
+/// A broken link between two running machines: one end gets no answer from a service on the other
+/// end, although that service answers elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Link {
     pub(crate) ends: [String; 2],
@@ -40,30 +43,32 @@ pub(crate) struct Link {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Machine {
-    /// As in the inventory and in `pool.hosts`.
+    /// The machine's name in the Ansible inventory and in `pool.hosts`.
     pub(crate) name: String,
-    /// Where its peers reach it, also its Tang server.
+    /// The address at which the other machines reach this machine and its Tang server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<IpAddr>,
-    /// Why its disk takes no writes.
+    /// Why the machine's disk accepts no writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) disk_fault: Option<String>,
     pub(crate) etcd: Etcd,
     pub(crate) server: Server,
-    /// The timeline and the position in the WAL.
+    /// PostgreSQL's timeline and position in the WAL.
     pub(crate) position: Option<(u64, u64)>,
-    /// Whether it is the last primary or its synchronous standby. Patroni promotes no other.
+    /// Whether the machine is the last primary or that primary's synchronous standby. Patroni
+    /// promotes no other server.
     pub(crate) is_candidate: bool,
-    /// Whether it may not lead, because it has not shown since its start that its data is current.
+    /// Whether the machine is barred from becoming primary, because it has not shown since its
+    /// start that its data is current.
     pub(crate) is_held: bool,
-    /// Whether it has the leader's lease, or etcd could not tell who has.
+    /// Whether the machine holds Patroni's leader lease, or etcd could not tell which machine does.
     #[serde(default)]
     pub(crate) may_have_lease: bool,
     #[serde(default)]
     pub(crate) contact: Contact,
 }
 
-/// What the network shows of a machine.
+/// Whether the observer reaches a machine over the network.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Contact {
@@ -89,7 +94,8 @@ pub(crate) enum Etcd {
 pub(crate) enum Server {
     Primary,
     Replicating,
-    /// Patroni answers, but its PostgreSQL is stopped, starts, or lacks the primary's recent writes.
+    /// Patroni answers, but its PostgreSQL is stopped, is starting, or lacks the primary's recent
+    /// writes.
     Detached,
     Silent,
 }
@@ -99,7 +105,7 @@ impl Machine {
         (self.etcd, self.server) == (Etcd::Silent, Server::Silent)
     }
 
-    /// Whether it is the primary, as far as the observer can tell.
+    /// Whether the machine is the primary, or does not answer and may still be the primary.
     pub(crate) fn may_be_primary(&self) -> bool {
         self.server == Server::Primary || self.server == Server::Silent && self.may_have_lease
     }
@@ -114,13 +120,14 @@ impl DatabaseMachines {
         self.machines.len() / 2 + 1
     }
 
-    /// Without that, the other machines may have a majority that the observer does not see.
+    /// Whether the observer reaches a majority of the machines. If not, the other machines may form
+    /// a majority that the observer cannot see.
     pub(crate) fn reaches_majority(&self) -> bool {
         let reached = self.machines.iter().filter(|it| it.contact != Contact::Unreachable);
         reached.count() >= self.majority()
     }
 
-    /// Only the primary knows which standbys replicate.
+    /// Whether the primary answers the observer. Only the primary knows which standbys replicate.
     pub(crate) fn hears_primary(&self) -> bool {
         self.machines.iter().any(|it| it.server == Server::Primary)
     }
@@ -135,8 +142,8 @@ impl DatabaseMachines {
     }
 }
 
-/// Whether the peers of a host's daemon refuse it, as they do after a rollback of its disk.
-/// A daemon that its cluster has removed does not count, because a broken link can lead to that.
+/// Whether the daemon on `host` is refused by its peers, as happens after a rollback of its disk. A
+/// daemon that was removed from its cluster does not count, because a broken link can cause that.
 pub(crate) fn is_fenced(host: &HostReport) -> bool {
     host.fault
         .as_ref()

@@ -1,4 +1,5 @@
-//! What `status` says on each of three machines, for every set of broken links and stopped machines.
+//! Tests what `status` says on each of three machines, for every combination of broken links and
+//! stopped machines.
 
 use serde_json::{Value, json};
 
@@ -8,23 +9,25 @@ use crate::{Answer, Claim, Finding, Report};
 
 const MACHINES: [usize; 3] = [0, 1, 2];
 const LINKS: [[usize; 2]; 3] = [[0, 1], [0, 2], [1, 2]];
-/// What a finding must not say or offer without evidence of a fault.
-const ACCUSATIONS: [&str; 5] =
+/// Phrases that blame a machine. A finding must not use them without evidence of a fault.
+const BLAMING_PHRASES: [&str; 5] =
     ["has a fault.", "not running", "are down.", "rebuild", "Restart it"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Running,
     Off,
-    /// It is up, but its services are not.
+    /// The machine is up, but its services are not running.
     Locked,
 }
 
+/// One combination of machine states and broken links.
 #[derive(Clone, Debug)]
-struct Network {
+struct Scenario {
     states: [State; 3],
     broken: Vec<[usize; 2]>,
-    /// Whether the faults have lasted until `casemate-database` trusts its comparison of the views.
+    /// Whether the faults have lasted long enough for `casemate-database` to trust its comparison
+    /// of the machines' views.
     has_settled: bool,
 }
 
@@ -36,21 +39,21 @@ fn address(machine: usize) -> String {
     format!("10.0.0.{machine}")
 }
 
-fn sites() -> Vec<Network> {
+fn scenarios() -> Vec<Scenario> {
     let state = |digit: usize| [State::Running, State::Off, State::Locked][digit % 3];
-    let mut sites = Vec::new();
+    let mut scenarios = Vec::new();
     for number in 0..27 {
         for mask in 0..8_usize {
             let states = [number, number / 3, number / 9].map(state);
             let broken = (0..3).filter(|it| (mask >> it) & 1 == 1).map(|it| LINKS[it]);
-            let network = Network { states, broken: broken.collect(), has_settled: true };
-            sites.extend([Network { has_settled: false, ..network.clone() }, network]);
+            let scenario = Scenario { states, broken: broken.collect(), has_settled: true };
+            scenarios.extend([Scenario { has_settled: false, ..scenario.clone() }, scenario]);
         }
     }
-    sites
+    scenarios
 }
 
-impl Network {
+impl Scenario {
     fn running(&self) -> impl Iterator<Item = usize> {
         MACHINES.into_iter().filter(|it| self.states[*it] == State::Running)
     }
@@ -67,7 +70,8 @@ impl Network {
         self.running().any(|it| it != machine && self.hears(machine, it))
     }
 
-    /// The leader of the database, of etcd and of the HSMs alike.
+    /// The machine that leads the database, etcd and the HSMs. In this model they have the same
+    /// leader.
     fn leader(&self) -> Option<usize> {
         self.running().find(|it| self.has_peer(*it))
     }
@@ -76,7 +80,8 @@ impl Network {
         self.leader().is_some_and(|leader| self.hears(leader, machine))
     }
 
-    /// The broken link whose ends both run and are reached by the third machine, and that machine.
+    /// If exactly one link is broken and a third machine can detect that, returns the link's ends
+    /// and the third machine.
     fn visible_link(&self) -> Option<([usize; 2], usize)> {
         let [[one, other]] = self.broken[..] else { return None };
         let is_visible = self.has_settled && self.running().count() == 3;
@@ -92,6 +97,7 @@ impl Network {
             _ if hears_leader && self.follows(machine) => (etcd, "replicating"),
             _ => (etcd, "detached"),
         };
+
         let contact = match self.states[machine] {
             _ if !self.reaches(observer, machine) => "unreachable",
             State::Locked if self.has_settled => "service_down",
@@ -112,7 +118,8 @@ impl Network {
             "version": answers.then_some("1"), "fault": (!answers).then_some("timed out") })
     }
 
-    /// What the probes of the database, its standbys and the other front ends find.
+    /// Returns the part of an observation that the probes of the database, its standbys and the
+    /// other front ends would produce.
     fn database(&self, observer: usize) -> Value {
         if !self.follows(observer) {
             return json!({ "database": { "failure": "timed out" } });
@@ -147,33 +154,34 @@ fn obstacle(cluster: &str, reason: &str, remedy: &Value) -> Value {
     json!({ "cluster": cluster, "reason": reason, "message": "", "action": "", "remedy": remedy })
 }
 
-fn accuses(finding: &Finding) -> bool {
+fn blames_machine(finding: &Finding) -> bool {
     let text = format!("{} {:?} {}", finding.summary, finding.cause, finding.action);
-    ACCUSATIONS.iter().any(|it| text.contains(it))
+    BLAMING_PHRASES.iter().any(|it| text.contains(it))
 }
 
 #[test]
 fn each_machine_reports_only_what_it_can_know_and_names_a_link_that_a_third_machine_sees() {
-    for network in sites() {
-        for observer in network.running() {
-            let report = Report::of(&network.observation(observer));
-            let context = format!("on {}, {network:?}: {:#?}", name(observer), causes(&report));
+    for scenario in scenarios() {
+        for observer in scenario.running() {
+            let report = Report::of(&scenario.observation(observer));
+            let context = format!("on {}, {scenario:?}: {:#?}", name(observer), causes(&report));
 
-            // A machine is accused if and only if it is reached, and known to be locked.
-            let accusations = report.findings.iter().filter(|it| accuses(it));
-            let accusations = Vec::from_iter(accusations.map(|it| it.summary.clone()));
-            let is_judged = network.has_settled && network.has_peer(observer);
-            let locked = MACHINES.into_iter().filter(|it| network.states[*it] == State::Locked);
-            let proven = locked.filter(|it| is_judged && network.reaches(observer, *it));
+            // A machine is blamed if and only if the observer reaches it and knows that it is
+            // locked.
+            let blamed = report.findings.iter().filter(|it| blames_machine(it));
+            let blamed = Vec::from_iter(blamed.map(|it| it.summary.clone()));
+            let is_judged = scenario.has_settled && scenario.has_peer(observer);
+            let locked = MACHINES.into_iter().filter(|it| scenario.states[*it] == State::Locked);
+            let proven = locked.filter(|it| is_judged && scenario.reaches(observer, *it));
             let proven = proven.map(|it| format!("The machine {} has a fault.", name(it)));
-            assert_eq!(accusations, Vec::from_iter(proven), "{context}");
+            assert_eq!(blamed, Vec::from_iter(proven), "{context}");
 
-            if network.leader().is_some() {
+            if scenario.leader().is_some() {
                 let denials = report.count("no_primary") + report.count("etcd_no_majority");
                 assert_eq!(denials, 0, "{context}");
             }
 
-            if let Some(([one, other], _)) = network.visible_link() {
+            if let Some(([one, other], _)) = scenario.visible_link() {
                 let link = report.findings.iter().find(|it| it.id == "link_broken").unwrap();
                 assert!(link.summary.contains(&format!("m{one} and m{other}")), "{context}");
                 assert_eq!(causes(&report), ["link_broken"], "{context}");

@@ -1,6 +1,8 @@
-//! The state of an installation as one front end sees it.
+//! The state of an installation as one front end sees it. `casemate-monitor` collects it, and the
+//! rest of this crate interprets it.
 //!
-//! This is the `state` of `status --json`, so a released member keeps its name and its meaning.
+//! These types are the `state` member of `status --json`, so a released field must keep its name
+//! and its meaning.
 #![expect(missing_docs, reason = "a member has a comment where its name is not enough")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,14 +31,16 @@ const CERTIFICATE_NOTICE_SECONDS_MAX: i64 = 30 * 86_400;
 pub struct Observation {
     pub time: UnixSeconds,
     pub version: String,
-    /// Its host and listen address.
+    /// This front end's name, which consists of its host and its listen address.
     pub front_end: String,
-    /// All that run, by that name.
+    /// All running front ends, by name.
     pub front_ends: BTreeMap<String, Announcement>,
-    /// For how many seconds each has been silent that neither stopped cleanly nor was replaced.
+    /// The front ends that have gone silent without stopping cleanly or being replaced, each with
+    /// the seconds since it was last heard from.
     pub missing_front_ends: BTreeMap<String, i64>,
     /// The configured names that the API's certificate lacks.
     pub missing_names: Vec<String>,
+    /// Whether the installation is a staging copy of another one.
     pub is_copy: bool,
     /// Whether `dev` has created the installation.
     pub is_dev: bool,
@@ -46,11 +50,12 @@ pub struct Observation {
     pub started: UnixSeconds,
     pub isolation: String,
     pub database: Database,
-    /// Whether a service cluster's majority was out of reach too, since the database last worked.
+    /// Whether this front end may be partitioned: since the database last worked, it has also lost
+    /// the majority of a service cluster.
     pub is_cut_off: bool,
-    /// What is loaded ahead of use, by cache.
+    /// The state of each preloaded cache, by name.
     pub caches: BTreeMap<String, CacheState>,
-    /// Set if the database is empty although the backup store is not.
+    /// The restore to run if the database is empty although the backup store is not.
     pub needed_restore: Option<Remedy>,
     pub hand_over: Option<casemate_control_plane::HandOverStage>,
     pub records: Records,
@@ -58,10 +63,10 @@ pub struct Observation {
     pub service_clusters: BTreeMap<String, ServiceCluster>,
     /// The last failure of each XKS proxy that fails, by its endpoint and address.
     pub failing_proxies: BTreeMap<String, String>,
-    /// This front end's periodic work whose last attempt has failed.
+    /// This front end's periodic tasks whose last attempt has failed.
     pub failing_tasks: BTreeMap<String, casemate_events::tasks::FailingTask>,
     pub reconciler: Option<Reconciler>,
-    /// Absent unless the driver is `pool`.
+    /// The pool's hosts. It is absent unless the driver is `pool`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hosts: Option<Vec<HostReport>>,
     /// The daemons on the hosts that do not answer.
@@ -69,78 +74,90 @@ pub struct Observation {
     pub stranded: Vec<Placement>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<NetworkReport>,
-    /// By this front end's driver and configuration.
+    /// Whether security groups are enforced, according to this front end's driver and
+    /// configuration.
     pub security_groups_enforced: Option<bool>,
     /// Whether the operator has set `pool.security_groups = false`.
     pub groups_switched_off: bool,
-    /// Absent without `[backup]`.
+    /// The state of the backup. It is absent if `[backup]` is not configured.
     pub backup: Option<Backup>,
     /// Each cluster's last recovery.
     pub recoveries: Vec<Recovered>,
     /// Whether `rotate credentials` has begun and not finished.
     pub rotating_credentials: bool,
-    /// Whether `rotate ca` or `rotate recovery-key` has changed the file since this front end started.
+    /// Whether `rotate ca` or `rotate recovery-key` has changed the credentials file since this
+    /// front end started.
     pub credentials_need_restart: bool,
-    /// Whether one file system holds both the HSMs' data and the credentials that open it.
+    /// Whether one file system holds both the HSMs' data and the credentials that decrypt that
+    /// data.
     pub credentials_beside_hsms: bool,
-    /// Absent on Kubernetes.
+    /// Whether the credentials file is sealed to this host. It is absent on Kubernetes.
     pub credentials_sealing: Option<casemate_secrets::Sealing>,
-    /// Absent until this front end has examined its disk.
+    /// How this machine stores its secrets. It is absent until this front end has examined its
+    /// disk.
     pub secrets: Option<Secrets>,
     pub store_beside_hsms: bool,
-    /// What the `backup` or `trail` store does wrong with `If-None-Match`.
+    /// The stores (`backup` or `trail`) that do not honor `If-None-Match`, each with what it does
+    /// wrong.
     pub unsupported_stores: BTreeMap<String, String>,
     pub events: Option<Events>,
-    /// `state`, `events`, and the fullest HSM of each service cluster.
+    /// The space on the disks, by name: `state`, `events`, and the fullest HSM of each service
+    /// cluster.
     pub disks: BTreeMap<String, DiskSpace>,
-    /// When they expire: `api`, and the first of each service cluster's.
+    /// When certificates expire: the API's under `api`, and the earliest of each service cluster
+    /// under the cluster's name.
     pub certificates: BTreeMap<String, UnixSeconds>,
-    /// The number of customers' clusters and HSMs in each state.
+    /// The number of customers' clusters in each state.
     pub clusters: BTreeMap<String, u32>,
+    /// The number of customers' HSMs in each state.
     pub hsms: BTreeMap<String, u32>,
-    /// By the id of each [`crate::evidence::Evidence`].
+    /// How recently each probe has succeeded, by the id of its [`crate::evidence::Evidence`].
     pub evidence: BTreeMap<String, Freshness>,
     pub open_failure: Option<OpenFailure>,
     /// Why a running front end cannot read its credentials file.
     pub credentials_failure: Option<String>,
     pub listener_failure: Option<String>,
-    /// Why `clients_address` has served no keys for longer than it takes to move.
+    /// Why no keys are served at `clients_address`. It is set only once that has lasted longer than
+    /// the address takes to move to another machine.
     pub clients_address_failure: Option<String>,
     pub api_certificate_start: UnixSeconds,
-    /// Those of CAs and of other servers, by a name that reveals no tenant.
+    /// The validity of the certificates of CAs and of other servers, under names that reveal no
+    /// tenant.
     pub other_certificates: BTreeMap<String, Validity>,
     pub calls: RecentCalls,
     /// The custom key stores that have keys, unless their owners have disconnected them.
     pub key_stores: Vec<StoreHealth>,
     pub keys_at_risk: casemate_kms::KeysAtRisk,
     pub layout: Option<Layout>,
-    /// Absent for SQLite.
+    /// PostgreSQL's standbys. It is absent for SQLite.
     pub standbys: Option<Standbys>,
-    /// Absent without `database_machines_file`.
+    /// The state of Patroni and etcd. It is absent unless `database_machines_file` is configured.
     pub database_machines: Option<DatabaseMachines>,
     /// The files of the default SQLite database.
     pub database_files: Vec<String>,
     pub restorable: Restorable,
-    /// What waits in the database. [`Self::queue_ages`] adds what waits on this disk.
+    /// The age of the items that wait in the database. [`Self::queue_ages`] adds the items that
+    /// wait on this front end's disk.
     pub queues: Queues,
     pub open_trusts: OpenTrusts,
     pub usage: Usage,
 }
 
-/// The stored trust statements that admit nobody, because they do not name a shared issuer's customer.
+/// The stored trust policy statements for a shared OIDC issuer that do not name which of the
+/// issuer's customers they trust. Such statements admit nobody.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct OpenTrusts {
     pub count: usize,
-    /// The ARNs of the first few roles that have one.
+    /// The ARNs of the first few roles that have such a statement.
     pub roles: BTreeSet<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Freshness {
-    /// Since the start of the last probe that succeeded, by the monotonic clock.
+    /// The time since the last successful probe started, by the monotonic clock.
     pub age_seconds: Option<u64>,
-    /// Why a later probe failed.
+    /// Why a probe has failed since the last success.
     pub failure: Option<String>,
 }
 
@@ -183,7 +200,8 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Whether a fifth of the lifetime is left at most. Automatic renewal usually begins at a third.
+    /// Whether the certificate needs a warning: at most a fifth of its lifetime, and at most 30
+    /// days, are left. Automatic renewal usually begins earlier, when a third is left.
     pub fn is_due(self, now: UnixSeconds) -> bool {
         let lifetime = self.end.seconds_since(self.start);
         self.end.seconds_since(now) <= (lifetime / 5).clamp(0, CERTIFICATE_NOTICE_SECONDS_MAX)
@@ -194,24 +212,26 @@ impl Validity {
 #[serde(default)]
 pub struct Standbys {
     pub streaming: Vec<String>,
-    /// The most that have streamed together. Only their number counts, because a failover renames them.
+    /// The largest set of standbys that has streamed at the same time. Only its size is compared,
+    /// because a failover changes the names.
     pub expected: Vec<String>,
-    /// For how many of them a commit waits.
+    /// The number of standbys for which a commit waits.
     pub synchronous: usize,
-    /// Those for which no commit can wait.
+    /// The standbys that are not eligible to confirm a commit.
     pub asynchronous: Vec<String>,
     /// Whether `synchronous_commit` is `local`.
     pub commits_locally: bool,
-    /// Whether the database's role can see only that they are connected.
+    /// Whether the database role can see only that the standbys are connected, and not their state.
     pub is_progress_hidden: bool,
 }
 
-/// How far back the backup store goes.
+/// The period to which the backup store can restore the installation.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Restorable {
     pub oldest: Option<UnixMillis>,
-    /// A period that the store has lost before its expiry, until the operator acknowledges that.
+    /// A period whose backups vanished from the store before they expired. It is reported until the
+    /// operator acknowledges the loss.
     pub erased: Option<(UnixMillis, UnixMillis)>,
 }
 
@@ -244,18 +264,19 @@ impl Queues {
     }
 }
 
-/// What a front end tells the others. It is empty if its release announces nothing.
+/// What a front end publishes about itself for the other front ends. It is empty if the front end's
+/// release does not publish anything.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Announcement {
     pub version: Option<String>,
-    /// The CA of its API certificate.
+    /// The CA of the front end's API certificate.
     pub authority: Option<String>,
     /// A digest of each setting that all front ends must share.
     pub settings: BTreeMap<String, String>,
-    /// On how many service clusters it can use keys for its clients.
+    /// The number of service clusters whose keys the front end can serve to its clients.
     pub served_clusters: usize,
-    /// Absent unless its machine runs a host of the pool.
+    /// The front end's zone. It is known only if its machine also runs a host of the pool.
     pub zone: Option<char>,
     pub secrets: Option<Secrets>,
 }
@@ -300,23 +321,24 @@ impl Database {
     }
 }
 
-/// The times here and in [`Backup::read_back`] are the database's.
+/// The results of the key check and of drills. The times here and in [`Backup::read_back`] come
+/// from the database's clock.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Checks {
-    /// When they were read.
+    /// When these results were read.
     pub time: UnixMillis,
     pub keys: KeyCheck,
-    /// When a drill last passed, with any key.
+    /// When a drill last passed, with any recovery key.
     pub last_drill: Option<UnixMillis>,
-    /// Why a later one failed.
+    /// Why a drill has failed since then.
     pub drill_failure: Option<String>,
     /// Whether the current recovery key has passed neither a drill nor a restore.
     pub is_key_untested: bool,
 }
 
 impl Checks {
-    /// In seconds.
+    /// Returns the seconds from `time` until these results were read.
     pub fn age(&self, time: Option<UnixMillis>) -> Option<i64> {
         time.map(|time| self.time.millis_since(time).max(0) / 1000)
     }
@@ -326,23 +348,25 @@ impl Checks {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Records {
-    /// Whether the installation still takes records without verifying them.
+    /// Whether the installation still accepts records without verifying their MAC.
     pub unverified: bool,
-    /// Those that this process has refused, and that have not been repaired.
+    /// The records that this process has refused, and that have not been repaired.
     pub refused: Vec<String>,
-    /// Refusals since the start.
+    /// How often this process has refused a record since it started.
     pub refusals: u64,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceCluster {
-    /// Whether this front end's calls succeed. Absent until KMS uses the cluster.
+    /// Whether this front end's calls to the cluster succeed. It is absent until KMS uses the
+    /// cluster.
     pub serving: Option<bool>,
-    /// Absent until the HSMs have been asked.
+    /// The state of the cluster's HSMs. It is absent until they have been queried.
     pub members: Option<Members>,
     pub objects: u64,
-    /// Up to which KMS fills it. Zero until it is set up and has answered.
+    /// The number of objects up to which KMS fills the cluster. It is zero until the cluster is set
+    /// up and has answered.
     pub objects_max: u64,
 }
 
@@ -362,29 +386,36 @@ pub struct Members {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reconciler {
-    /// The front end that holds the lease.
+    /// The front end that holds the reconciler's lease.
     pub holder: Option<String>,
-    /// Only the holder knows its jobs.
+    /// The reconciler's jobs. Only the front end that holds the lease knows them.
     pub jobs: Vec<Job>,
     pub clock_alarm: Option<String>,
     /// Whether the alarm is about a jump of all clocks, and not about a difference between them.
     pub clocks_agree: bool,
     pub deletions_suspended: Option<String>,
     pub lost_writes: Option<String>,
-    /// Whether a copy of the database must have made them.
+    /// Whether the lost writes must have been made by a copy of the database that ran at the same
+    /// time.
     pub were_concurrent: bool,
+    /// The backup chains that the current state does not continue, and that so may hold lost
+    /// writes.
     pub abandoned: Vec<AbandonedChain>,
-    /// The number of a merge's undecided conflicts, and the accounts of the first ones.
+    /// The number of conflicts that a merge has left undecided.
     pub conflicts: usize,
+    /// The accounts of the first few conflicts.
     pub conflict_accounts: Vec<AccountId>,
     pub unexplained_generations: Vec<u64>,
     /// The directories on this machine that killed merges have left.
     pub merge_leftovers: Vec<String>,
     pub unknown_daemons: Vec<String>,
-    /// What adopts them, or gives them up.
+    /// The steps that adopt the unknown daemons, or give them up.
     pub unknown_remedy: Vec<Remedy>,
+    /// The clusters whose maintenance cannot continue without help.
     pub blocked: Vec<Obstacle>,
+    /// The clusters that would not survive the loss of a zone.
     pub exposed: Vec<Obstacle>,
+    /// The tenants' clusters that have no backup, because their owners have named no recovery key.
     pub without_recipient: Vec<String>,
     /// The ids of tenants' backups that cannot be restored, by account.
     pub damaged_backups: BTreeMap<AccountId, Vec<String>>,
@@ -406,7 +437,7 @@ pub struct Backup {
     pub streams: BTreeMap<String, Stream>,
     pub second_writer: Option<String>,
     pub other_stores: casemate_backup::OtherStores,
-    /// Whether the store has later credentials than the front end that ships.
+    /// Whether the store has newer credentials than the front end that ships the backup.
     pub is_retired: bool,
     pub read_back: ReadBack,
     pub failure: Option<String>,
@@ -414,15 +445,17 @@ pub struct Backup {
     pub retention_failure: Option<String>,
 }
 
+/// The backup of one source of data, such as the database or a cluster.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stream {
-    /// The store holds every older write. Absent until a shipment is confirmed.
+    /// How far the backup lags: the store has every write that is older than this. It is absent
+    /// until a shipment is confirmed.
     pub lag_seconds: Option<f64>,
-    /// Whether the current recovery key does not open its newest backup.
+    /// Whether the current recovery key cannot decrypt the stream's newest backup.
     pub needs_other_key: bool,
     pub failure: Option<String>,
-    /// Why its full backup is older than it may be.
+    /// Why the stream's last full backup is older than allowed.
     pub overdue: Option<String>,
 }
 
@@ -436,9 +469,9 @@ pub struct Events {
     pub segment_seconds: i64,
     pub refuses_when_full: bool,
     pub history_dropped: u64,
-    /// Why the events of changes stay in the database.
+    /// Why the relay cannot copy the events of changes from the database to the log.
     pub relay_failure: Option<String>,
-    /// Absent without `[trail]`.
+    /// The state of the trail. It is absent if `[trail]` is not configured.
     pub trail: Option<casemate_trail::TrailState>,
 }
 
@@ -462,5 +495,5 @@ pub fn is_down(host: &HostReport) -> bool {
     host.needs_repair() && host.version.is_none()
 }
 
-/// The names of the front ends, by a value that they have announced.
+/// The names of the front ends, grouped by the value that they have announced for something.
 pub type Groups<'a> = BTreeMap<&'a str, Vec<&'a str>>;

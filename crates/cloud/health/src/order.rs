@@ -1,11 +1,13 @@
-//! Lists each remedy after those that it depends on.
+//! Orders findings so that the operator can follow their remedies from top to bottom: each remedy
+//! comes after the remedies that it depends on.
 
 use casemate_control_plane::Remedy;
 
 use crate::acknowledgements::runs_one_of;
 use crate::finding::Finding;
 
-/// What a remedy brings about, where other remedies need that, or the remedy needs others.
+/// What a remedy restores. Only results that are a prerequisite of another remedy, or that have
+/// prerequisites themselves, are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Repair {
     /// The current credentials and a database, which every command reads.
@@ -28,7 +30,7 @@ impl Repair {
     fn of(finding: &Finding) -> Option<Self> {
         let runs = |commands| finding.remedy.iter().any(|step| runs_one_of(commands, step));
         Some(match finding.id {
-            // Its merge fetches the credentials before it needs a cluster.
+            // This finding's merge fetches the credentials before it needs a cluster.
             "credentials_outdated" => Self::Installation,
             _ if runs(&["restore all", "restore database"]) => Self::Installation,
             "service_blocked" | "hsms_failed" => Self::ServiceCluster,
@@ -41,8 +43,9 @@ impl Repair {
         })
     }
 
-    /// Only earlier variants, so that no two remedies wait for each other. A recovery that needs
-    /// hosts has their configuration among its own steps.
+    /// The repairs that must be done before this one. A variant may list only earlier variants, so
+    /// that no two remedies wait for each other. A cluster's recovery need not list
+    /// `HostConfiguration`, because it configures the hosts that it needs in its own steps.
     const fn needs(self) -> &'static [Self] {
         use Repair::{
             Adoption, HostConfiguration, Installation, LostWrites, Rotation, ServiceCluster,
@@ -57,7 +60,8 @@ impl Repair {
     }
 }
 
-/// Moves what a remedy depends on to just before that remedy, and otherwise keeps the order.
+/// Moves the prerequisites of each remedy to just before that remedy, and otherwise keeps the
+/// order.
 pub(crate) fn after_prerequisites<T>(items: Vec<T>, finding: impl Fn(&T) -> &Finding) -> Vec<T> {
     let mut left = Vec::from_iter(items.into_iter().map(|it| (Repair::of(finding(&it)), it)));
     let mut ordered = Vec::with_capacity(left.len());
@@ -83,7 +87,8 @@ mod tests {
     use crate::Report;
     use crate::tests::{Sudo, examples, observation};
 
-    /// Words of a step, and of a step that fails or is in vain before it.
+    /// Pairs of steps, each given by some of its words. The second step fails or is useless unless
+    /// the first was done before it.
     const DEPENDENCIES: [(&str, &str); 9] = [
         ("restore database", "cluster recover"),
         ("cluster recover", "restore merge"),
@@ -102,7 +107,8 @@ mod tests {
             "fault": "it trusts a former CA", "needs_config": true })
     }
 
-    /// The table's examples that have a remedy, and the faults whose remedy comes from the reconciler.
+    /// Returns the table's examples that have a remedy, and faults whose remedy comes from the
+    /// reconciler.
     fn faults() -> Vec<Value> {
         let recover = Remedy::run(&["cluster", "recover"]).with_recovery_key();
         let lost = json!({ "cluster": "service-1", "reason": "majority_lost", "message": "",
@@ -121,7 +127,7 @@ mod tests {
         all
     }
 
-    /// Returns the dependencies that the steps have.
+    /// Asserts that `steps` respect all dependencies, and returns the dependencies that occurred.
     fn assert_ordered(steps: &[String]) -> Vec<(&'static str, &'static str)> {
         let has_words = |step: &String, words| format!("{step} ").contains(&format!("{words} "));
         let mut found = Vec::new();
@@ -148,7 +154,7 @@ mod tests {
         for ((one, other), is_rotating) in pairs.flat_map(|pair| [(pair, false), (pair, true)]) {
             let seen = observation(&[one, other, &json!({ "rotating_credentials": is_rotating })]);
             let report = Report::of(&seen);
-            // Such a merge only fetches the credentials, so it precedes a recovery.
+            // This finding's merge only fetches the credentials, so it rightly precedes a recovery.
             if report.count("credentials_outdated") > 0 {
                 continue;
             }

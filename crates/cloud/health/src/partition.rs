@@ -1,14 +1,16 @@
-//! Whether a front end may be on the minority side of a network partition.
+//! Detects that a front end may be on the minority side of a network partition.
 //!
-//! Without the database and its HSMs' majority, either the other zones go on without it, or no
-//! zone has a majority. Only a balancer can tell which, by comparing the front ends.
+//! If a front end reaches neither the database nor a majority of its HSMs, then either the other
+//! zones continue without it, or no zone has a majority. Only a load balancer can tell these cases
+//! apart, by comparing all front ends.
 
 use std::time::Duration;
 
-/// An election of the HSMs ends sooner.
+/// How long the HSMs' majority must be missing. An ordinary leader election takes less time.
 const MINORITY_MIN: Duration = Duration::from_secs(2);
 
-/// Follows one outage of the database. Each outage begins with the default.
+/// Tracks the HSMs' majority during one outage of the database. Each outage starts with a new,
+/// default value.
 #[derive(Default)]
 pub struct PartitionWatch {
     minority_since: Option<Duration>,
@@ -16,8 +18,9 @@ pub struct PartitionWatch {
 }
 
 impl PartitionWatch {
-    /// Takes the HSMs' answer at the time `now`, and returns [`crate::observation::Observation::is_cut_off`].
-    /// A majority that returns does not end that, because the caches are still outdated.
+    /// Records whether the HSMs have a majority at the time `now`, and returns the value for
+    /// [`crate::observation::Observation::is_cut_off`]. The result stays `true` even if the
+    /// majority returns, because the caches are outdated until the database is back.
     pub fn advance(&mut self, now: Duration, has_majority: bool) -> bool {
         self.minority_since = (!has_majority).then(|| self.minority_since.unwrap_or(now));
         self.is_cut_off |= self.minority_since.is_some_and(|since| now >= since + MINORITY_MIN);
@@ -29,7 +32,8 @@ impl PartitionWatch {
 mod tests {
     use super::{Duration, PartitionWatch};
 
-    /// Each character is one second: `+` with a majority, and `-` without.
+    /// Returns the second from which the front end counts as partitioned. Each character of
+    /// `answers` is one second: `+` with a majority, and `-` without.
     fn cut_off_from(answers: &str) -> Option<usize> {
         let mut watch = PartitionWatch::default();
         let seconds = (0..).map(Duration::from_secs).zip(answers.chars());

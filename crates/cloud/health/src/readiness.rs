@@ -1,10 +1,12 @@
-//! Whether a load balancer should send calls to this front end.
+//! Decides whether a load balancer should send calls to this front end, for the three variants of
+//! `/readyz`.
 
 use crate::evidence;
 use crate::observation::{Observation, Phase};
 use crate::report::Report;
 
-/// How long `/readyz` waits for a service cluster, so that a rolling restart loses no calls.
+/// For this long after its start, a front end is ready only if it is healthy. That gives it time to
+/// reach the service clusters, so that a rolling restart loses no calls.
 const GRACE_SECONDS: i64 = 30;
 
 impl Observation {
@@ -14,7 +16,8 @@ impl Observation {
         self.database.open && !self.database.too_stale && !refusing
     }
 
-    /// What this front end announces as [`crate::observation::Announcement::served_clusters`].
+    /// The number of service clusters that this front end can serve, which it announces as
+    /// [`crate::observation::Announcement::served_clusters`].
     #[must_use]
     pub fn served_clusters(&self) -> usize {
         let is_usable =
@@ -22,8 +25,11 @@ impl Observation {
         self.service_clusters.values().filter(|it| is_usable && it.serving == Some(true)).count()
     }
 
-    /// Its own announcement counts too, because that is as old as the others'. So when a cluster
-    /// fails for all front ends, they do not each take the others for healthier.
+    /// Whether another front end serves more clusters than this one.
+    ///
+    /// This front end's own last announcement counts too, because it is as old as the others'
+    /// announcements. Otherwise, when a cluster fails for all front ends, each would compare its
+    /// new count with the others' old counts, and all would report themselves not ready.
     fn has_healthier_peer(&self) -> bool {
         let announced = self.front_ends.get(&self.front_end).map_or(0, |it| it.served_clusters);
         let own = self.served_clusters().max(announced);
@@ -33,25 +39,31 @@ impl Observation {
 }
 
 impl Report {
-    /// Whether `/readyz` passes. A fault that all front ends share is no reason to hide one.
+    /// Whether `/readyz` passes. An unhealthy front end stays ready if it still accepts calls and
+    /// no other front end is healthier, because a balancer would gain nothing by avoiding it.
     #[must_use]
     pub fn is_ready(&self, seen: &Observation) -> bool {
         let has_waited = seen.age(seen.started) >= GRACE_SECONDS;
         self.is_healthy() || seen.admits_calls() && has_waited && !seen.has_healthier_peer()
     }
 
-    /// Whether `/readyz?strict` passes. Released balancers reset connections when it fails, so a
-    /// commit that is only late does not count as the loss of the database.
+    /// Whether `/readyz?strict` passes. The balancer configurations of earlier releases reset
+    /// connections when this check fails. So a partitioned front end fails it only once its
+    /// database has actually failed, and not if a commit is merely late.
     #[must_use]
     pub fn is_strictly_ready(&self, seen: &Observation) -> bool {
         self.is_ready(seen) && !(seen.is_cut_off && seen.database.failure.is_some())
     }
 
-    /// Whether `/readyz?current` passes. No front end can tell a failover from its own broken link,
-    /// so this fails for both. The balancer can tell, because in a failover it fails on all at once.
+    /// Whether `/readyz?current` passes, which requires a current view of the database.
     ///
-    /// A primary whose zone is cut off answers polls until Patroni demotes it. Its front end would
-    /// be the only one to pass, and would go on passing after the other zones have a new primary.
+    /// A front end cannot tell a database failover from a break of its own link, so the check fails
+    /// in both cases. The balancer can tell them apart, because a failover affects all front ends
+    /// at once.
+    ///
+    /// A partitioned front end fails too. A primary in its zone keeps answering polls until Patroni
+    /// demotes it, so this front end would otherwise be the only one to pass, even after the other
+    /// zones have elected a new primary.
     #[must_use]
     pub fn is_current(&self, seen: &Observation) -> bool {
         self.is_ready(seen) && seen.database.is_current && !seen.is_cut_off

@@ -1,4 +1,5 @@
-//! What the rules and the text read from an observation as a whole.
+//! Facts that are derived from several fields of an observation, for the table's rules and for the
+//! text of `status`.
 #![expect(missing_docs, reason = "a method has a comment where its name is not enough")]
 
 use std::collections::BTreeSet;
@@ -13,11 +14,12 @@ const START_SECONDS: i64 = 120;
 const READ_BACK_AGE_SECONDS: i64 = 90 * 60;
 
 impl Observation {
-    /// In seconds.
+    /// Returns the seconds from `time` until this observation.
     pub fn age(&self, time: UnixSeconds) -> i64 {
         self.time.seconds_since(time).max(0)
     }
 
+    /// Whether the front end has been serving long enough for every check to have run once.
     pub(crate) fn has_settled(&self) -> bool {
         self.phase == Phase::Serving && self.age(self.started) > START_SECONDS
     }

@@ -1,4 +1,5 @@
-//! Whether each part of the installation can do without any one machine.
+//! Checks whether each part of the installation would survive the loss of any one machine: the
+//! service clusters, the database, its failover and the front ends.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -10,8 +11,10 @@ use crate::machines::{Etcd, Machine, Server};
 use crate::observation::{Layout, Observation};
 use crate::row::Answer;
 
+/// An answer that is worse than yes, with its reason, or `None` if nothing limits the claim.
 pub(crate) type Limitation = Option<(Answer, String)>;
-/// A part is judged only while its evidence is recent.
+/// The check of one part of the installation, and the evidence that it relies on. The check is
+/// skipped unless that evidence is recent.
 pub(crate) type Part = (Evidence, fn(&Observation) -> Limitation);
 
 const PARTS: &[Part] = &[
@@ -32,25 +35,29 @@ pub(crate) fn limitation(seen: &Observation) -> Limitation {
     layout.into_iter().chain(first_limitation(seen, PARTS)).min_by_key(|(answer, _)| *answer)
 }
 
-/// The first of the strongest.
+/// Runs the checks whose evidence is recent, and returns the worst answer. Of equally bad answers,
+/// the first is returned.
 pub(crate) fn first_limitation(seen: &Observation, parts: &[Part]) -> Limitation {
     let judged = parts.iter().filter(|(evidence, _)| evidence.is_recent(seen));
     judged.filter_map(|(_, part)| part(seen)).min_by_key(|(answer, _)| *answer)
 }
 
-/// A host that names no machine is one of its own.
+/// Returns the name of the machine that runs the host at `address`. A host that names no machine
+/// counts as a machine of its own.
 fn machine(seen: &Observation, address: Ipv4Addr) -> String {
     let host = seen.hosts.iter().flatten().find(|it| it.address == address);
     host.and_then(|it| it.machine.clone()).unwrap_or_else(|| address.to_string())
 }
 
-/// Why the loss of one machine would leave no majority of these voters.
-fn weakness(seen: &Observation, voters: &[Voter]) -> Option<String> {
+/// Explains why these voters have no majority, or would lose it with one machine. Returns `None` if
+/// they would survive that.
+fn majority_risk(seen: &Observation, voters: &[Voter]) -> Option<String> {
     let healthy = voters.iter().filter(|it| it.is_healthy);
     let machines = Vec::from_iter(healthy.map(|it| machine(seen, it.address)));
     if machines.len() <= voters.len() / 2 {
         return Some("has no majority within reach".into());
     }
+
     let is_vital =
         |lost: &&String| machines.iter().filter(|it| it != lost).count() <= voters.len() / 2;
     machines.iter().find(is_vital).map(|it| format!("would have no majority without {it}"))
@@ -58,7 +65,9 @@ fn weakness(seen: &Observation, voters: &[Voter]) -> Option<String> {
 
 fn service_clusters(seen: &Observation) -> Limitation {
     seen.service_clusters.iter().find_map(|(name, cluster)| match &cluster.members {
-        Some(members) => Some((Answer::No, format!("{name} {}", weakness(seen, &members.voters)?))),
+        Some(members) => {
+            Some((Answer::No, format!("{name} {}", majority_risk(seen, &members.voters)?)))
+        }
         None => Some((Answer::Unknown, format!("{name} has not been surveyed"))),
     })
 }
@@ -67,7 +76,8 @@ fn database(seen: &Observation) -> Limitation {
     let Some(standbys) = &seen.standbys else {
         return Some((Answer::No, "the database is a file on this machine".into()));
     };
-    // Patroni names other synchronous standbys when one fails, and fewer if it must.
+    // When a synchronous standby fails, Patroni chooses another, or lowers their number if it must.
+    // So commits never need more than one.
     let has_patroni = seen.database_machines.is_some();
     let needed = if has_patroni { standbys.synchronous.min(1) } else { standbys.synchronous };
     let named = standbys.streaming.len().saturating_sub(standbys.asynchronous.len());

@@ -1,4 +1,5 @@
-//! The one judgement from which every output follows.
+//! The report on an observation, from which the text of `status`, its JSON, the gauges and the
+//! health endpoints are all derived.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +11,30 @@ use crate::observation::Observation;
 use crate::row::{Claim, Severity};
 use crate::{acknowledgements, folding, order, table};
 
-/// What an observation means.
+/// The findings and the answers to the claims for one observation.
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// It has every claim.
+    /// The answer to each of the five claims.
     pub claims: BTreeMap<Claim, Verdict>,
-    /// A failed disk comes first, and then the most severe. No remedy precedes one that it depends on.
+    /// The findings, with a failed disk first and then by severity, except that no remedy comes
+    /// before a remedy that it depends on.
     pub findings: Vec<Finding>,
 }
 
 impl Report {
-    /// Judges an observation.
+    /// Applies the table's rules to an observation, orders the findings and answers the claims.
     #[must_use]
     pub fn of(seen: &Observation) -> Self {
         let mut findings = table::findings(seen);
         if let Some(id) = findings.iter().find(|it| it.row.is_exclusive).map(|it| it.id) {
             findings.retain(|it| it.id == id || it.row.is_first);
         }
+
         findings.sort_by_key(|finding| (!finding.row.is_first, finding.severity));
         acknowledgements::withhold_until_repaired(&mut findings);
         let mut findings = order::after_prerequisites(findings, |it| it);
         folding::fold(seen, &mut findings);
+
         let claims = [
             Claim::Served,
             Claim::Safe,
@@ -44,7 +48,7 @@ impl Report {
         }
     }
 
-    /// The number of findings of one row.
+    /// Counts the findings whose row has this id.
     #[must_use]
     pub fn count(&self, id: &str) -> usize {
         debug_assert!(table::rows().any(|row| row.id == id), "{id}");
@@ -57,7 +61,8 @@ impl Report {
         self.findings.iter().all(|finding| finding.severity != Severity::Unavailable)
     }
 
-    /// Whether a finding accounts for failed calls, which then should not outlast it as findings.
+    /// Whether some finding explains why calls fail. The monitor then discards its counts of failed
+    /// calls, so that they are not reported as a separate fault after that finding has ended.
     #[must_use]
     pub fn explains_failed_calls(&self) -> bool {
         self.findings.iter().flat_map(|it| it.row.effects()).any(|id| id == "writes_fail")

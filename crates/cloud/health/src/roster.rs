@@ -1,8 +1,9 @@
-//! Which front ends are missing. Times are the database's.
+//! Decides which front ends are missing. All times come from the database's clock.
 //!
-//! A front end that stops cleanly gives up its lease, so an expired lease belongs to one that hangs,
-//! was killed or cannot reach the database. Its successor may have another name, as a pod does, so
-//! each name that is new since then takes the place of one such front end.
+//! A front end that stops cleanly releases its lease. So an expired lease belongs to a front end
+//! that hangs, was killed or cannot reach the database. Its replacement may have another name, as a
+//! Kubernetes pod does. So each name that first appears after the lease's last renewal is taken to
+//! replace one missing front end.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +12,14 @@ use serde::{Deserialize, Serialize};
 
 const NAMES_MAX: usize = 256;
 
-/// When each front end was first seen running. One that has stopped stays, so that it is not new
-/// when it starts again.
+/// When each front end was first seen running. A stopped front end stays in the roster, so that it
+/// does not count as a replacement when it starts again.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster(BTreeMap<String, UnixMillis>);
 
 impl Roster {
-    /// Adds the new names. Those that begin a roster take nobody's place.
+    /// Returns the roster with the `running` front ends added. The first names of an empty roster
+    /// are dated to the epoch, so that they count as nobody's replacement.
     #[must_use]
     pub fn with(&self, running: &[&String], now: UnixMillis) -> Self {
         let (mut names, since) =
@@ -25,6 +27,8 @@ impl Roster {
         for &name in running {
             names.entry(name.clone()).or_insert(since);
         }
+
+        // A full roster forgets the oldest front ends that are not running.
         let mut others = Vec::from_iter(self.0.iter().filter(|(name, _)| !running.contains(name)));
         others.sort_by_key(|(_, since)| **since);
         for (name, _) in others.into_iter().take(names.len().saturating_sub(NAMES_MAX)) {
@@ -33,11 +37,13 @@ impl Roster {
         Self(names)
     }
 
-    /// Those of the `expired` leases, each with its last renewal, whose place nobody has taken.
+    /// Returns the front ends in `expired` that no newer front end has replaced. Each entry has the
+    /// name and the time of its lease's last renewal.
     #[must_use]
     pub fn missing(&self, mut expired: Vec<(String, UnixMillis)>) -> Vec<(String, UnixMillis)> {
         expired.retain(|(name, _)| self.0.contains_key(name));
         expired.sort_by_key(|(_, renewed)| *renewed);
+
         let mut arrivals = Vec::from_iter(&self.0);
         arrivals.sort_by_key(|(_, since)| **since);
         expired.retain(|(name, renewed)| {
@@ -54,7 +60,8 @@ mod tests {
 
     use super::{NAMES_MAX, Roster};
 
-    /// Each letter is a front end. The groups ran at the times 10, 20 and so on.
+    /// Returns the missing front ends. Each letter is a front end, and the space-separated `groups`
+    /// list the front ends that ran at the times 10, 20 and so on.
     fn missing(groups: &str, expired: &[(&str, i64)]) -> String {
         let mut roster = Roster::default();
         for (step, group) in (1..).zip(groups.split(' ')) {

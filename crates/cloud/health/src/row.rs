@@ -1,4 +1,4 @@
-//! What the table says about one kind of finding.
+//! A row of the table of findings, which defines one kind of finding, and the types that rows use.
 
 use casemate_control_plane::Remedy;
 use serde::{Serialize, Serializer};
@@ -10,7 +10,7 @@ macro_rules! named {
         pub enum $type { $($(#[$doc])* $variant,)* }
 
         impl $type {
-            /// Its name in JSON and in labels.
+            /// The value's name in JSON and in metric labels.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
@@ -26,7 +26,8 @@ macro_rules! named {
 }
 
 named! {
-    /// Decides the exit code and `/healthz`. The worst comes first.
+    /// How bad a finding is, from the worst to the mildest. It decides the exit code of `status`
+    /// and the result of `/healthz`.
     Severity {
         /// This front end cannot serve KMS, or the keys of one service cluster.
         Unavailable = "unavailable",
@@ -34,7 +35,7 @@ named! {
         Degraded = "degraded",
         /// Data, repairs or some calls are at risk.
         Critical = "critical",
-        /// It needs attention within days.
+        /// The finding needs attention within days.
         Warning = "warning",
     }
 }
@@ -48,21 +49,21 @@ named! {
         Safe = "safe",
         /// Key use and writes would continue after the loss of any one machine.
         Survives = "survives",
-        /// They would also continue after the loss of any one zone.
+        /// Key use and writes would continue after the loss of any one zone.
         SurvivesZone = "survives_zone",
-        /// No front end's disk gives its thief a key or another secret.
+        /// Stealing any front end's disk would reveal no key or other secret.
         SurvivesTheft = "survives_theft",
     }
 }
 
 named! {
-    /// Of several answers to one claim, the first in this order counts.
+    /// The answer to a claim, from the worst to the best. If several apply, the worst is reported.
     Answer {
         /// The claim is false.
         No = "no",
-        /// This front end does not serve, but others run.
+        /// This front end does not serve keys, but other front ends are running.
         NotHere = "not_here",
-        /// It is false for some keys or calls.
+        /// The claim is false for some keys or calls.
         NotAll = "not_all",
         /// Evidence is missing or too old.
         Unknown = "unknown",
@@ -74,8 +75,8 @@ named! {
 }
 
 impl Claim {
-    /// The claim whose findings and evidence count for this one. The loss of a zone includes that
-    /// of a machine.
+    /// The claim whose findings and evidence also apply to this claim. Losing a zone includes
+    /// losing a machine, so whatever denies `Survives` denies `SurvivesZone` too.
     pub(crate) const fn basis(self) -> Self {
         match self {
             Self::SurvivesZone => Self::Survives,
@@ -95,7 +96,7 @@ impl Answer {
     }
 }
 
-/// A step of a repair that is the same for every finding of a row.
+/// A step of a remedy that is the same for every finding of a row.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     /// Stop every front end.
@@ -104,7 +105,7 @@ pub enum Step {
     Start,
     /// Run `casemate-cloud` with these arguments.
     Run(&'static str),
-    /// The same, for a command that needs the recovery key.
+    /// Like `Run`, for a command that needs the recovery key.
     RunWithKey(&'static str),
 }
 
@@ -126,40 +127,45 @@ impl From<Step> for Remedy {
 /// How Prometheus reports a finding.
 #[derive(Clone, Copy, Debug)]
 pub enum Alert {
-    /// No front end exports the finding, so the alert for a failed scrape covers it.
+    /// No front end exports the finding as a metric, so the alert for a failed scrape covers it.
     Down,
-    /// The alert for a failing `/healthz` covers it.
+    /// The alert for a failing `/healthz` covers the finding.
     Unhealthy,
-    /// An alert that needs action now: its name after `CasemateCloud`, and its delay.
+    /// An alert that needs action now. The fields are its name without the prefix `CasemateCloud`,
+    /// and how long the finding must last before the alert fires.
     Page(&'static str, &'static str),
-    /// The same for one that can wait for days.
+    /// Like `Page`, for an alert that can wait for days.
     Ticket(&'static str, &'static str),
 }
 
 /// One kind of finding.
 #[derive(Debug)]
 pub struct Row {
-    /// It never changes after a release.
+    /// The finding's id in JSON and in metric labels. It must not change once it is released.
     pub id: &'static str,
-    /// How bad it is.
+    /// How bad the finding is.
     pub severity: Severity,
-    /// A finding replaces each phrase in braces with a value. Alerts keep the phrases.
+    /// The fault in one sentence. A finding replaces each phrase in braces with a value, and an
+    /// alert shows the phrase itself.
     pub summary: &'static str,
-    /// What to do. The first sentence goes into the headline.
+    /// What the operator should do. The first sentence also appears in the headline of `status`.
     pub action: &'static str,
-    /// The alert that it raises.
+    /// The alert that the finding raises.
     pub alert: Alert,
-    /// PromQL that follows the alert's condition, for what only a time series shows.
+    /// PromQL that is appended to the alert's condition, for conditions that only a time series can
+    /// show.
     pub alert_suffix: &'static str,
-    /// The best answer that each claim can have beside this finding, and the reason.
+    /// The claims that the finding denies, each with the best answer that remains possible and the
+    /// reason.
     pub denies: &'static [(Claim, Answer, &'static str)],
-    /// The ids of the findings that its repair also ends, in groups.
+    /// The ids of the findings that this fault can cause, and that its repair therefore ends too.
+    /// The lists are nested so that rows can share them.
     pub explains: &'static [&'static [&'static str]],
-    /// Whether all other findings are meaningless beside it.
+    /// Whether this finding makes all other findings meaningless, so that they are dropped.
     pub is_exclusive: bool,
-    /// Whether it comes before all other findings, even more severe and exclusive ones.
+    /// Whether the finding is listed before all others, even before more severe and exclusive ones.
     pub is_first: bool,
-    /// The repair that a person must make before the remedy, which only acknowledges it.
+    /// A repair that a person must make first, if the remedy only acknowledges the fault.
     pub by_hand: Option<&'static str>,
     /// The steps of `action` that a program can follow.
     pub remedy: &'static [Step],
@@ -197,8 +203,11 @@ impl Row {
     }
 }
 
-/// Defines a constant for each row, and the `SECTION` that lists them with the file's `judge`.
-/// An `example` is a JSON merge patch that gives a healthy observation this one fault.
+/// Defines a section of the table: a constant for each row, and a `SECTION` that lists the rows
+/// together with the file's `judge` function, which raises their findings.
+///
+/// Each row has an `example` for the tests: a JSON merge patch that gives a healthy observation
+/// exactly this fault.
 macro_rules! section {
     ($title:literal, $($name:ident($id:literal, $severity:ident, $alert:expr) {
         summary: $summary:expr,

@@ -37,8 +37,8 @@ fn voters(healthy: &[bool]) -> Value {
     (1..).zip(healthy).map(voter).collect()
 }
 
-/// Each machine as the states of its etcd and its server. The first two are Patroni's candidates,
-/// and a later one has more writes.
+/// Builds `database_machines`. Each string has the states of one machine's etcd and PostgreSQL
+/// server. The first two machines are Patroni's candidates, and a later machine has more writes.
 pub(crate) fn machines<const N: usize>(states: [&str; N]) -> Value {
     let machine = |(number, state): (u8, &str)| {
         let words = Vec::from_iter(state.split(' '));
@@ -51,7 +51,7 @@ pub(crate) fn machines<const N: usize>(states: [&str; N]) -> Value {
     json!({ "time": 0, "is_paused": false, "machines": Vec::from_iter((1..).zip(states).map(machine)) })
 }
 
-/// A healthy installation on three machines, with these changes.
+/// Returns the observation of a healthy installation on three machines, with the `patches` applied.
 pub(crate) fn observation(patches: &[&Value]) -> Observation {
     let fresh =
         BTreeMap::from_iter(evidence::ALL.iter().map(|it| (it.id, json!({ "age_seconds": 1 }))));
@@ -59,6 +59,7 @@ pub(crate) fn observation(patches: &[&Value]) -> Observation {
         "seal": { "provider": "tang", "had_plaintext": false, "failures": {} } });
     let announcement = json!({ "authority": "CA", "settings": { "kms": "1" }, "secrets": secrets });
     let (stream, voters) = (json!({ "lag_seconds": 2 }), voters(&[true; 3]));
+
     let mut json = json!({
         "time": 10_000, "phase": "serving", "layout": "pool", "evidence": fresh,
         "front_end": "a/1", "front_ends": { "a/1": announcement, "b/1": announcement, "d/1": { "secrets": secrets } },
@@ -78,6 +79,7 @@ pub(crate) fn observation(patches: &[&Value]) -> Observation {
     });
     json["database_machines"] =
         machines(["healthy primary", "healthy replicating", "healthy replicating"]);
+
     patches.iter().for_each(|patch| merge(&mut json, patch));
     serde_json::from_value(json).unwrap()
 }
@@ -168,6 +170,7 @@ fn old_or_missing_evidence_makes_exactly_its_claims_unknown() {
             assert!(report.is_healthy() && report.findings.len() == usize::from(is_stale));
         }
     }
+
     let nothing = Report::of(&Observation::default());
     assert!(nothing.claims.values().all(|it| it.answer != Answer::Yes));
 }
@@ -202,6 +205,7 @@ fn a_lack_of_redundancy_denies_the_third_claim_without_a_finding() {
     let host = |number| json!({ "address": format!("10.0.0.{number}"), "zone": "a", "machine": "m", "attested": false, "state": "free" });
     let cluster = |healthy: &[_]| json!({ "service_clusters": { "service-1": { "members": { "voters": voters(healthy) } } } });
     let standbys = |names: &[&str], synchronous| json!({ "standbys": { "streaming": names, "expected": names, "synchronous": synchronous } });
+
     for (patch, answer) in [
         (json!({ "layout": "one_machine" }), Answer::No),
         (json!({ "layout": "kubernetes" }), Answer::Unknown),
@@ -223,6 +227,7 @@ fn a_lack_of_redundancy_denies_the_third_claim_without_a_finding() {
             "{patch}"
         );
     }
+
     let one_host =
         [&json!({ "front_ends": null }), &json!({ "front_ends": { "a/1": {}, "a/2": {} } })];
     assert_eq!(Report::of(&observation(&one_host)).claims[&Claim::Survives].answer, Answer::No);
@@ -247,13 +252,15 @@ fn a_database_whose_commits_wait_for_no_standby_has_a_finding_that_names_the_set
     }
 }
 
-/// Each letter is the zone of one of the playbook's machines. Capitals have a voter of the service
-/// cluster, and each machine is bound to all others.
+/// Returns a patch with one of the playbook's machines for each letter, which names its zone. A
+/// machine with a capital letter has a voter of the service cluster. Each machine's key is bound to
+/// the Tang servers of all other machines.
 fn zoned(zones: &str) -> Value {
     let numbered = Vec::from_iter((1..).zip(zones.chars()));
     let address = |number: u8| format!("10.0.1.{number}");
     let (mut hosts, mut voters, mut servers) = (Vec::new(), Vec::new(), Vec::new());
     let mut front_ends = json!({ "a/1": { "zone": null }, "b/1": { "zone": null } });
+
     for &(number, letter) in &numbered {
         let zone = letter.to_ascii_lowercase();
         hosts.push(
@@ -274,6 +281,7 @@ fn zoned(zones: &str) -> Value {
         front_ends[["a/1", "b/1", "d/1", "e/1", "f/1"][usize::from(number) - 1]] =
             json!({ "zone": zone, "secrets": { "seal": seal } });
     }
+
     json!({ "hosts": hosts, "secrets": front_ends["a/1"]["secrets"], "front_ends": front_ends,
         "database_machines": { "machines": servers },
         "service_clusters": { "service-1": { "members": { "voters": voters } } } })
@@ -291,6 +299,7 @@ fn the_claim_on_zones_names_the_part_and_the_zone_that_it_needs() {
     lagging["machines"][2]["server"] = "detached".into();
     lagging["machines"][4]["server"] = "detached".into();
     let unchanged = || json!({});
+
     for (zones, patch, expected) in [
         ("ABC", unchanged(), "yes"),
         ("ABCab", unchanged(), "yes"),
@@ -366,6 +375,7 @@ fn the_playbooks_certificates_name_the_playbook_before_and_after_they_expire() {
     };
     let advised = |patch: &Value| text(patch).matches("Action: Run `ansible-playbook").count();
     assert_eq!([true, false].map(|it| advised(&ending(11_000, it))), [3, 0]);
+
     let mut own_database = ending(9_999, true);
     own_database["database_machines"] = Value::Null;
     assert_eq!(advised(&own_database), 1);
@@ -437,6 +447,7 @@ fn only_a_front_ends_own_faults_hide_it_for_long() {
     let down = json!({ "service_clusters": { "service-1": { "serving": false } } });
     let (new, stale) = (json!({ "started": 9_990 }), json!({ "database": { "too_stale": true } }));
     let full = json!({ "events": { "log": { "failure": "full" }, "refuses_when_full": true } });
+
     assert!(ready(&[&down]) && ready(&[&new]));
     assert!(!ready(&[&down, &new]) && !ready(&[&stale]) && !ready(&[&full]));
 }
@@ -450,6 +461,7 @@ fn a_front_end_without_hsms_is_ready_unless_a_peer_serves_more() {
         let seen = observation(&[&down, &announced, &other]);
         Report::of(&seen).is_ready(&seen)
     };
+
     assert!(!ready(0, 1, json!({})) && ready(0, 0, json!({})) && ready(1, 1, json!({})));
     assert!(ready(0, 1, json!({ "evidence": { "front_ends": { "age_seconds": 31 } } })));
     let second = || json!({ "service_clusters": { "service-2": { "serving": true } } });
@@ -465,6 +477,7 @@ fn no_acknowledgement_is_offered_beside_a_repair() {
     };
     let missing =
         json!({ "checks": { "keys": { "locations": [{ "is_service": true, "missing": 1 }] } } });
+
     let mut withheld = 0;
     for (row, example) in examples().filter(|(_, it)| remedies(it).iter().any(acknowledges)) {
         let findings = Report::of(&observation(&[&example, &missing])).findings;
@@ -474,6 +487,7 @@ fn no_acknowledgement_is_offered_beside_a_repair() {
         withheld += 1;
     }
     assert!(withheld >= 5, "{withheld}");
+
     let erased = text(&json!({ "restorable": { "erased": [0, 5_000] } }));
     assert!(erased.contains("Do: remove what deletes them\n  Run: "), "{erased}");
 }
@@ -491,6 +505,7 @@ fn a_lost_majority_is_one_fault_with_lines_to_paste() {
         "checks": { "keys": { "completed": 0 } },
         "backup": { "streams": { "metadata": { "lag_seconds": 400 }, "service-1": { "lag_seconds": 400 } } },
     });
+
     assert_eq!(causes(&report(&patch)), ["service_blocked"]);
     let text = text(&patch);
     assert!(text.lines().next().unwrap().ends_with("is blocked. Recover it."), "{text}");
@@ -512,6 +527,7 @@ fn a_dead_machine_is_one_finding_with_its_effects() {
         json!({ "cluster": cluster, "reason": "no_capacity", "message": "", "action": "Add a host.",
             "remedy": [{ "do": "add_host", "zone": zone }] })
     };
+
     let patch = json!({
         "hosts": [host(1, "a", Some("1")), host(2, "b", None), host(3, "b", None)],
         "stranded": [{ "cluster": "service-1", "daemon": "d", "zone": "b", "address": "10.0.0.3" }],
@@ -519,6 +535,7 @@ fn a_dead_machine_is_one_finding_with_its_effects() {
         "reconciler": { "blocked": [obstacle("service-1", "b")],
             "exposed": [obstacle("cluster-a", "b"), obstacle("cluster-b", "c")] },
     });
+
     assert_eq!(causes(&report(&patch)), ["zone_exposed", "host_fault"]);
     let text = text(&patch);
     assert_eq!(text.matches("  Effect: ").count(), 5, "{text}");
@@ -579,6 +596,7 @@ fn a_stolen_disk_is_judged_from_every_front_end() {
         "unencrypted_swap": ["sda2"], "seal": { "had_plaintext": true }, "is_disk_encrypted": true });
     let in_memory = |is_declared| json!({ "credentials": "elsewhere", "seal": null, "is_disk_encrypted": is_declared });
     let (primary, standby) = ("healthy primary", "healthy replicating");
+
     for (patch, answer, ids) in [
         (peer(plaintext.clone()), Answer::No, &["credentials_plaintext"][..]),
         (peer(json!({ "plaintext_files": ["api.key"] })), Answer::No, &["secrets_plaintext"]),
@@ -652,13 +670,16 @@ fn a_failing_binding_follows_only_from_a_peer_that_is_down() {
             &json!({ "database_machines": all, "front_ends": { "b/1": { "secrets": { "seal": seal } } } }),
         )
     };
+
     assert_eq!(causes(&judged(machines([primary, standby, "silent silent"]))), ["machine_fault"]);
     for all in [[primary, standby, "healthy silent"], [primary, "silent silent", standby]] {
         assert_eq!(causes(&judged(machines(all))), ["machine_fault", "binding_fails"]);
     }
+
     let survives = |report: Report| report.claims[&Claim::Survives].answer;
     assert_eq!(survives(judged(machines([primary, standby, standby]))), Answer::No);
     assert_eq!(survives(judged(machines([primary, standby, standby, standby]))), Answer::Yes);
+
     let unchecked = report(&json!({ "secrets": { "seal": { "report_failure": "it is old" } } }));
     assert_eq!(causes(&unchecked), ["binding_fails"]);
     assert_eq!(survives(unchecked), Answer::Unknown);
@@ -675,6 +696,7 @@ fn a_machine_without_a_front_end_reports_its_bindings_through_a_host() {
             { "address": "10.0.2.1", "zone": "a", "attested": false, "state": "free", "seal": seal },
         ] })
     };
+
     let has_finding = |patch: Value| causes(&report(&patch)).contains(&"binding_fails");
     let locked_out = || json!({ "the TPM": "it is locked out" });
     assert!(
@@ -682,8 +704,9 @@ fn a_machine_without_a_front_end_reports_its_bindings_through_a_host() {
     );
     assert!(has_finding(judged("e", (now - Duration::from_hours(1)).0, json!({}))));
     assert!(!has_finding(judged("e", now.0, json!({}))));
-    // Its front end reports for it.
+    // The machine `b` runs a front end, whose own report counts instead of the host's.
     assert!(!has_finding(judged("b", now.0, locked_out())));
+
     let unread = json!({ "hosts": [
         { "address": "10.0.2.1", "zone": "a", "attested": false, "state": "free", "seal_failure": "timed out" },
     ] });
@@ -704,6 +727,7 @@ fn a_failed_disk_comes_first_and_explains_only_its_own_machines_faults() {
         "hosts": [host(1, "a")],
         "network": { "relays": { "a": relay } },
     });
+
     assert_eq!(causes(&report(&patch)), ["disk_fault"]);
     patch["hosts"] = json!([host(1, "a"), host(2, "b")]);
     patch["network"]["relays"]["b"] = relay;

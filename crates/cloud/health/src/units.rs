@@ -1,4 +1,4 @@
-//! Durations and sizes in words.
+//! Formats durations and sizes for the text of `status`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Who uses most of what the tenants share.
+//! The accounts that use the most of each resource that tenants share.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use crate::units::size;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct User {
-    /// Its id.
+    /// The account's id.
     pub account: AccountId,
-    /// In objects or bytes.
+    /// The amount, in objects or in bytes.
     pub amount: u64,
 }
 
 impl User {
-    /// The account with the largest amount, unless that is zero.
+    /// Returns the account with the largest amount, or `None` if all amounts are zero.
     #[must_use]
     pub fn largest(amounts: &BTreeMap<AccountId, u64>) -> Option<Self> {
         let largest = amounts.iter().filter(|(_, it)| **it > 0).max_by_key(|(_, it)| **it);
@@ -30,24 +30,26 @@ impl User {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Usage {
-    /// Of objects in the service clusters.
+    /// The account with the most objects in the service clusters.
     pub objects: Option<User>,
-    /// Of this front end's caches.
+    /// The account that occupies the most memory in this front end's caches.
     pub memory: Option<User>,
-    /// Of events and records, in this month.
+    /// The account that has written the most bytes of events and records this month.
     pub recorded_bytes: Option<User>,
-    /// Of records in the database.
+    /// The account that stores the most bytes of records in the database.
     pub stored_bytes: Option<User>,
-    /// The memory of what this front end has cached on use.
+    /// The memory of the records that this front end has cached on demand instead of preloading
+    /// them.
     pub on_use_bytes: u64,
     /// For each quota that is not enforced, an account that exceeds it.
     pub unenforced: BTreeMap<String, AccountId>,
-    /// The owner of each table and scope whose records exceed `limits.on_use_mib`.
+    /// The groups of records that exceed `limits.on_use_mib`, by table and scope, each with the
+    /// account that owns them.
     pub oversized: BTreeMap<String, String>,
 }
 
 impl Usage {
-    /// For each resource that is used, a label and its largest user.
+    /// Returns a label and a description of the largest user for each resource that is in use.
     #[must_use]
     pub fn lines(&self) -> Vec<(&'static str, String)> {
         let line = |label, user: &Option<User>, amount: fn(u64) -> String| {

@@ -1,5 +1,5 @@
-//! Whether each part of the installation can do without any one zone. The pool's hosts say which
-//! addresses are in which zone.
+//! Checks whether each part of the installation would survive the loss of any one zone. The zone of
+//! an address is known only from the pool's list of hosts.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +19,8 @@ const PARTS: &[Part] = &[
     (evidence::FRONT_ENDS, seals),
 ];
 
-/// What a zone needs beyond the conditions for one machine. Those also answer for other drivers.
+/// Checks what the loss of a zone requires beyond the conditions for the loss of one machine.
+/// Without a pool there is nothing to add, because those conditions already give the answer.
 pub(crate) fn limitation(seen: &Observation) -> Limitation {
     seen.hosts.as_ref()?;
     redundancy::first_limitation(seen, PARTS)
@@ -34,8 +35,11 @@ fn zone_of_machine(seen: &Observation, machine: &Machine) -> Option<char> {
     zone_of(seen, machine.address?)
 }
 
-/// The one rule: without any zone, `needed` of the working `members` must remain. A member is
-/// given as its zone, and one whose zone is unknown may be in any.
+/// The rule that all parts share: after the loss of any zone, at least `needed` of the working
+/// `members` must remain.
+///
+/// Each member is given by its zone. A member whose zone is `None` could be in any zone, which can
+/// make the answer unknown. `loss` words the consequence, and `unseen` names the members.
 fn vital_zone(members: &[Option<char>], needed: usize, loss: &str, unseen: &str) -> Limitation {
     let zones = BTreeSet::from_iter(members.iter().flatten().copied());
     let inside = |zone: char| members.iter().filter(|it| **it == Some(zone)).count();
@@ -71,6 +75,7 @@ fn database(seen: &Observation) -> Limitation {
     let Some(all) = &seen.database_machines else {
         return Some((Unknown, format!("the zones of {SERVERS} are not visible")));
     };
+
     let running = all
         .machines
         .iter()
@@ -90,7 +95,8 @@ fn front_ends(seen: &Observation) -> Limitation {
     vital_zone(&zones, 1, "no front end would run", "the front ends")
 }
 
-/// A machine that boots while another zone is down must still get its key.
+/// Checks that a machine in the zone `own` can still get its machine key from a Tang server if it
+/// boots while another zone is down.
 fn seal(seen: &Observation, name: &str, own: Option<char>, seal: &Seal) -> Limitation {
     if seal.provider.as_deref() != Some("tang") {
         return None;
@@ -100,6 +106,7 @@ fn seal(seen: &Observation, name: &str, own: Option<char>, seal: &Seal) -> Limit
     if own.is_some() && zones.contains(&own) {
         return None;
     }
+
     let servers = format!("the Tang servers of {name}");
     vital_zone(&zones, 1, &format!("{name} would stay locked after a reboot"), &servers)
 }
@@ -122,7 +129,8 @@ mod tests {
 
     const ZONES: [char; 3] = ['a', 'b', 'c'];
 
-    /// The answer for each way of placing the members whose zone is unknown.
+    /// Returns whether enough members would remain, for each way of placing the members whose zone
+    /// is unknown.
     fn outcomes(members: &[Option<char>], needed: usize) -> Vec<bool> {
         let Some(open) = members.iter().position(Option::is_none) else {
             let remaining = |lost| members.iter().filter(|it| **it != Some(lost)).count();

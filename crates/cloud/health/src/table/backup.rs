@@ -1,4 +1,5 @@
-//! Whether the backup is current, apart from the HSMs, and proven to restore.
+//! Findings about the backup: whether it is current, stored apart from the HSMs, and proven to
+//! restore.
 
 use casemate_backup::{FILES, FormerStore, METADATA, OtherStores};
 use casemate_control_plane::Remedy;
@@ -169,10 +170,12 @@ fn judge(seen: &Observation, found: &mut Findings) {
             .advise(format!("Ask its owner to run `{NAME_RECIPIENTS}`."))
             .then(Remedy::AskCustomer { command });
     }
+
     for (account, ids) in seen.reconciler.iter().flat_map(|it| &it.damaged_backups) {
         let finding = found.add(&TENANT_BACKUPS_DAMAGED, &[&format!("the account {account}")]);
         finding.because(Some(ids.join(", ")));
     }
+
     if let Some(backup) = &seen.backup {
         other_stores(&backup.other_stores, found);
         shipping(backup, found);
@@ -180,6 +183,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
     } else if !seen.is_copy {
         found.add(&NO_BACKUP_STORE, &[]);
     }
+
     for (name, cause) in &seen.unsupported_stores {
         found.add(&STORE_UNSUPPORTED, &[name]).because(Some(cause));
     }
@@ -189,10 +193,12 @@ fn other_stores(others: &OtherStores, found: &mut Findings) {
     let moved = others.moved_to.as_ref().map(|url| format!("it names {url} as its successor"));
     found.add_failure(&STORE_MOVED, moved.as_ref());
     found.add_failure(&STORE_MOVE_UNVERIFIED, others.unverified_move.as_ref());
+
     if let Some(FormerStore { url, .. }) = others.former.iter().find(|it| it.is_replaced) {
         let cause = format!("{url} lacks the claims that this database had made there");
         found.add(&STORE_REPLACED, &[]).because(Some(cause));
     }
+
     for FormerStore { url, server, obstacle, .. } in
         others.former.iter().filter(|it| !it.is_replaced)
     {
@@ -209,13 +215,16 @@ fn shipping(backup: &Backup, found: &mut Findings) {
     } else if !backup.is_retired {
         found.add_failure(&BACKUP_FAILS, backup.failure.as_ref());
     }
-    // A store that fails altogether has that finding.
+
+    // If the whole store fails, that is reported above, and not again as a failure of retention.
     let retention = backup.retention_failure.as_ref().filter(|_| backup.failure.is_none());
     found.add_failure(&RETENTION_FAILS, retention);
+
     for (name, stream) in &backup.streams {
         if let Some(cause) = stream.overdue.as_ref().filter(|_| stream.is_current()) {
             found.add(&FULL_BACKUP_OVERDUE, &[name]).because(Some(cause));
         }
+
         let row = match is_customers(name) {
             true if !stream.is_current() => &CUSTOMER_BACKUP_LAGS,
             false if stream.lag() > LAG_SECONDS_MAX => &BACKUP_BEHIND,
@@ -230,6 +239,8 @@ fn shipping(backup: &Backup, found: &mut Findings) {
     }
 }
 
+/// Raises the findings about whether the backup can be restored: read-backs, drills, lost backups
+/// and the store's location.
 fn proofs(seen: &Observation, backup: &Backup, found: &mut Findings) {
     let failure = backup.read_back.failure.as_ref();
     if seen.has_settled() && seen.checks.is_some() && !seen.has_recent_read_back() {
@@ -237,20 +248,24 @@ fn proofs(seen: &Observation, backup: &Backup, found: &mut Findings) {
     } else {
         found.add_failure(&READ_BACK_FAILED, failure);
     }
+
     if let Some((from, until)) = seen.restorable.erased {
         let (from, until) = (format_time(from), format_time(until));
         let cause = format!("no time from {from} to {until} can be restored any more");
         found.add_failure(&BACKUPS_ERASED, Some(&cause));
     }
-    // A stream that lags has its own finding.
+
+    // A stream that lags already has a finding for that.
     let waiting = backup.streams.iter().filter(|(_, it)| it.needs_other_key && it.is_current());
     if let Some(names) = waiting.map(|it| it.0.clone()).reduce(|all, it| format!("{all}, {it}")) {
         let cause = format!("the current key does not open {names}");
         found.add(&RECOVERY_KEY_CHANGING, &[]).because(Some(cause));
     }
+
     if seen.store_beside_hsms {
         found.add(&STORE_BESIDE_HSMS, &[]);
     }
+
     let Some(checks) = &seen.checks else { return };
     found.add_failure(&DRILL_FAILED, checks.drill_failure.as_ref());
     if checks.is_key_untested && checks.drill_failure.is_none() {

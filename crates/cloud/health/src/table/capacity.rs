@@ -1,4 +1,5 @@
-//! The room for new keys in the service clusters, and the tenants who take too much.
+//! Findings about capacity: the room for new keys in the service clusters, and tenants who use too
+//! much.
 
 use crate::finding::Findings;
 use crate::observation::Observation;
@@ -42,6 +43,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
         let cause = format!("account {account} would be refused");
         found.add(&QUOTA_NOT_ENFORCED, &[&format!("`{quota}`")]).because(Some(cause));
     }
+
     let oversized = seen.usage.oversized.iter().take(NAMED_MAX);
     let oversized = oversized.map(|(records, owner)| format!("{records} of account {owner}"));
     found
@@ -52,11 +54,13 @@ fn judge_room(seen: &Observation, found: &mut Findings) {
     let clusters = || seen.service_clusters.values();
     let used: u64 = clusters().map(|it| it.objects.min(it.objects_max)).sum();
     let total: u64 = clusters().map(|it| it.objects_max).sum();
+
     let finding = match (100 * used).checked_div(total) {
         Some(100) => found.add(&CLUSTERS_FULL, &[]),
         Some(percent @ NOTICE_PERCENT..) => found.add(&CLUSTERS_FILLING, &[&percent]),
         _ => return,
     };
+
     let mut cause = format!("{} of {total} objects are free", total - used);
     cause.extend(
         seen.usage.objects.iter().map(|it| format!("; account {} has {}", it.account, it.amount)),

@@ -1,4 +1,5 @@
-//! The certificates that the installation presents, trusts or meets.
+//! Findings about the certificates that the installation presents, trusts or receives from other
+//! servers.
 
 use super::machines::NO_DATABASE;
 use crate::finding::{Findings, Subject};
@@ -9,7 +10,8 @@ use crate::row::Claim::Served;
 use crate::row::section;
 use crate::units::duration;
 
-/// An HSM's certificate lasts 30 days, and is renewed well before this.
+/// An HSM's certificate lasts 30 days and is renewed well before this much is left, so less means
+/// that the renewal fails.
 const HSM_NOTICE_SECONDS: i64 = 3 * 86_400;
 const REPLACE: &str = "Replace `tls.certificate`, and run `systemctl reload casemate-cloud`. For a \
     generated one, see \"Front ends\" in the manual.";
@@ -20,7 +22,8 @@ const OWN_IDENTITY: &str = "If you have set `casemate_api_identity`, renew that 
 
 section! {
     "Certificates",
-    // A machine's certificates for etcd and Patroni are issued with those for PostgreSQL.
+    // The playbook issues a machine's certificates for etcd and Patroni together with those for
+    // PostgreSQL, so they expire together.
     PLAYBOOK_EXPIRED("playbook_certificates_expired", Warning, Ticket("CertificateExpires", "1m")) {
         summary: "The certificates that the playbook issued have expired.",
         action: RUN_PLAYBOOK,
@@ -65,7 +68,8 @@ fn expiry(left: i64) -> String {
     if left > 0 { format!("expires in {}", duration(left)) } else { "has expired".into() }
 }
 
-/// With a database of the operator's own, the playbook issues only the API's certificate.
+/// Whether `name` is a database certificate that the playbook has issued. If the operator brings
+/// their own database, the playbook issues only the API's certificate.
 fn is_of_playbooks_database(seen: &Observation, name: &str) -> bool {
     let is_issued = name == "database.sslcert" || name.starts_with("database.host.");
     is_issued && seen.is_from_playbook && seen.database_machines.is_some()
@@ -82,6 +86,7 @@ fn judge_api(seen: &Observation, validity: Validity, found: &mut Findings) {
     } else {
         return;
     };
+
     if seen.is_from_playbook {
         finding.advise(format!("{RUN_PLAYBOOK} {OWN_IDENTITY}"));
     }
@@ -97,6 +102,7 @@ fn judge_others(seen: &Observation, found: &mut Findings) {
             has_expired |= validity.end <= seen.time;
         }
     }
+
     if has_expired {
         found.add(&PLAYBOOK_EXPIRED, &[]).about(Subject::Playbook);
     }
@@ -111,10 +117,12 @@ fn judge(seen: &Observation, found: &mut Findings) {
             found.add(if left <= 0 { &HSM_EXPIRED } else { &HSM_EXPIRES }, &[name, &expiry(left)]);
         }
     }
+
     judge_others(seen, found);
     if !seen.missing_names.is_empty() {
         found.add(&API_LACKS_NAME, &[&seen.missing_names.join(", ")]);
     }
+
     let authorities = seen.authorities();
     if authorities.len() > 1 {
         let each = authorities.iter().map(|(ca, names)| format!("{ca} on {}", names.join(", ")));

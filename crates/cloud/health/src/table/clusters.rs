@@ -1,4 +1,4 @@
-//! The service clusters.
+//! Findings about the service clusters, which are the HSM clusters that hold KMS's key material.
 
 use casemate_control_plane::Remedy;
 
@@ -58,6 +58,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
                 finding.then(Remedy::run(&["cluster", "restart-hsm", daemon]));
             }
         }
+
         let is_down = cluster.serving == Some(false);
         let finding = match members {
             _ if is_down && is_any_serving => found.add(&CLUSTER_DOWN, &[name]).stops_only(SILENT),

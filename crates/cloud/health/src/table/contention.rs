@@ -1,4 +1,4 @@
-//! A database that answers, but refuses connections or has a locked table.
+//! Findings about a database that answers, but refuses connections or has a locked table.
 
 use super::{FAILED_CALLS, STALLED_BACKUP, STALLED_WORK};
 use crate::finding::Findings;

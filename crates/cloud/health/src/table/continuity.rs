@@ -1,4 +1,5 @@
-//! State that has come back older, or twice.
+//! Findings about lost writes: the database, a cluster or the credentials were rolled back or
+//! restored to an older state, or a clone of the installation has run at the same time.
 
 use casemate_backup::FILES;
 use casemate_control_plane::copies::format_time;
@@ -76,7 +77,8 @@ section! {
     } example { "recoveries": [{ "cluster": "c", "time": 0, "source": "store", "losses": [], "needs_review": true, "chosen": 0 }] }
 }
 
-/// Whether a merge is due, which explains other differences.
+/// Whether the installation lacks writes that the backup store may have, so that a merge is due.
+/// Other rules then hold back findings and remedies that the merge may resolve.
 pub(super) fn has_diverged(seen: &Observation) -> bool {
     seen.reconciler.iter().any(|it| it.lost_writes.is_some() || !it.abandoned.is_empty())
         || seen.backup.iter().any(|it| it.is_retired)
@@ -84,17 +86,20 @@ pub(super) fn has_diverged(seen: &Observation) -> bool {
 
 fn judge(seen: &Observation, found: &mut Findings) {
     if let Some(backup) = seen.backup.as_ref().filter(|it| it.is_retired) {
-        // A database that these credentials authenticate is as old as they are.
+        // If these outdated credentials authenticate the database's records, the database is as old
+        // as they are, and must catch up too.
         let option = seen.records.refused.is_empty().then_some("--catch-up");
         let finding = found.add(&CREDENTIALS_OUTDATED, &[]).because(backup.failure.as_ref());
         finding.action += " Add --catch-up if the database was rolled back with them. If a clone \
             has rotated them, choose another `backup.url`.";
         finding.then(Stop).then(Remedy::from(MERGE).with(option)).then(Start);
     }
+
     if let Some(state) = &seen.reconciler {
         histories(seen, state, found);
         merges(state, found);
     }
+
     for recovered in seen.recoveries.iter().filter(|it| it.needs_review) {
         let losses = Some(recovered.losses.join("; ")).filter(|it| !it.is_empty());
         let row = if losses.is_some() { &RESTORED_WITH_LOSSES } else { &RESTORED };
@@ -127,10 +132,12 @@ fn merges(state: &Reconciler, found: &mut Findings) {
         let cause = format!("their accounts include {}", state.conflict_accounts.join(", "));
         found.add(&MERGE_CONFLICTS, &[&state.conflicts]).because(Some(cause));
     }
+
     for directory in &state.merge_leftovers {
         let removal = Remedy::from(Run("backup remove-drill")).with([directory.as_str()]);
         found.add(&MERGE_LEFTOVER, &[]).because(Some(directory)).then(removal);
     }
+
     for generation in state.unexplained_generations.iter().map(u64::to_string) {
         let choices = [Run("restore accept-loss --generation"), Run("restore reopen")];
         found.add(&HISTORY_UNEXPLAINED, &[&generation]).choices =
@@ -145,6 +152,7 @@ fn describe_loss(seen: &Observation, state: &Reconciler, cause: &str, finding: &
         finding.because(Some(cause)).advise(action).then(ACCEPT_LOSS).choices.clear();
         return;
     };
+
     let own = &seen.front_end;
     let started = format_time(seen.started.to_millis());
     let mut cause = format!("{cause}; this front end is {own}, and started at {started}");
@@ -152,7 +160,9 @@ fn describe_loss(seen: &Observation, state: &Reconciler, cause: &str, finding: &
     if is_clone {
         cause += "; two copies of the installation seem to have run at the same time";
     }
-    // No program should apply a clone's writes without a person's decision.
+
+    // A clone's writes must not be merged without a person's decision, so the remedy is only a dry
+    // run.
     finding
         .because(Some(cause))
         .then(Remedy::from(MERGE).with(is_clone.then_some("--dry-run")));

@@ -1,4 +1,4 @@
-//! The database, its standbys, and the authentication of its records.
+//! Findings about the database, its standbys, and the authentication of its records.
 
 use super::{FAILED_CALLS, STALLED_BACKUP, STALLED_WORK};
 use crate::evidence;
@@ -78,12 +78,14 @@ fn judge(seen: &Observation, found: &mut Findings) {
     } else {
         found.add_failure(&DATABASE_READ_ONLY, failure);
     }
+
     if let Some(standbys) = seen.standbys.as_ref().filter(|_| evidence::STANDBYS.is_recent(seen)) {
         judge_standbys(seen, standbys, found);
     }
     for warning in &database.warnings {
         found.add_failure(&DATABASE_UNVERIFIED, Some(warning));
     }
+
     if !records.refused.is_empty() {
         let count = records.refused.len();
         let more = if count > RECORDS_NAMED { "; and others" } else { "" };
@@ -103,7 +105,8 @@ fn judge_standbys(seen: &Observation, standbys: &Standbys, found: &mut Findings)
         found.add(&STANDBY_MISSING, &[&now.len(), &before.len()]).because(Some(cause));
     }
 
-    // Patroni names only standbys that have failed until it has chosen others.
+    // Under Patroni this is no fault: the setting can name only failed standbys for a moment, until
+    // Patroni has chosen others.
     let is_none_named =
         standbys.asynchronous.len() >= now.len() && seen.database_machines.is_none();
     let cause = if now.is_empty() {

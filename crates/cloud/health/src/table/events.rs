@@ -1,4 +1,4 @@
-//! The event log, the trail, and the other queues.
+//! Findings about the event log, the trail, and the queues of scheduled work on keys.
 
 use super::FAILED_CALLS;
 use super::continuity::has_diverged;
@@ -10,7 +10,7 @@ use crate::row::Claim::Served;
 use crate::row::section;
 use crate::units::{duration, size};
 
-/// How long an item may wait. The trail's limit begins after its delivery interval.
+/// How long an event may wait in a queue. For the trail, its delivery interval is added to this.
 const EVENT_WAIT_SECONDS: i64 = 300;
 const OTHER_WAIT_SECONDS: i64 = 3600;
 const FREE: &str = "Free or enlarge the disk of the events directory. To have old events pruned, \
@@ -70,6 +70,8 @@ fn judge(seen: &Observation, found: &mut Findings) {
     if let Some(events) = &seen.events {
         judge_events(seen, events, found);
     }
+
+    // While deletions are paused, the queues of work on keys are expected to fall behind.
     let is_paused = seen.reconciler.iter().any(|it| {
         it.deletions_suspended.is_some() || it.clock_alarm.is_some() || has_diverged(seen)
     });
@@ -91,8 +93,10 @@ fn judge_events(seen: &Observation, events: &Events, found: &mut Findings) {
     if events.log.dropped > 0 {
         found.add(&EVENTS_DROPPED, &[&events.log.dropped]);
     }
+
     let wait = overdue(queues.event_relay, EVENT_WAIT_SECONDS);
     found.add_failure(&EVENT_RELAY_FAILS, events.relay_failure.as_ref().or(wait.as_ref()));
+
     if let Some(trail) = &events.trail {
         let wait = overdue(queues.trail, events.segment_seconds + EVENT_WAIT_SECONDS)
             .or_else(|| overdue(queues.trail_digests, OTHER_WAIT_SECONDS));
@@ -101,6 +105,7 @@ fn judge_events(seen: &Observation, events: &Events, found: &mut Findings) {
             found.add(&TRAIL_INCOMPLETE, &[&trail.delivery.dropped]);
         }
     }
+
     let wait = overdue(queues.event_archive, OTHER_WAIT_SECONDS);
     found.add_failure(&EVENTS_NOT_ARCHIVED, archive.failure.as_ref().or(wait.as_ref()));
     if archive.bytes > events.max_bytes {

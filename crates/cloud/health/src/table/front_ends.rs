@@ -1,4 +1,4 @@
-//! This front end, and whether all front ends form one installation.
+//! Findings about this front end, and about front ends that are missing or configured differently.
 
 use casemate_secrets::Sealing;
 
@@ -13,7 +13,8 @@ use crate::row::Step::{Run, Start};
 use crate::row::section;
 use crate::units::{duration, size};
 
-/// Kubernetes restarts or replaces a pod well within this time, unless it no longer wants one.
+/// Kubernetes restarts or replaces a pod well within this time. A pod that is absent for longer is
+/// assumed to be no longer wanted, and is not reported.
 const POD_ABSENCE_SECONDS_MAX: i64 = 15 * 60;
 const SEARCH_LOG: &str =
     "Search the front end's log for the error, with `journalctl -u casemate-cloud`.";
@@ -112,15 +113,18 @@ fn judge(seen: &Observation, found: &mut Findings) {
             found.add(row, &[]);
         }
     }
+
     found.add_failure(&LISTENER_FAILS, seen.listener_failure.as_ref());
     found.add_failure(&CALLS_FAIL, seen.calls.reads.excess().as_ref());
     found.add_failure(&WRITES_FAIL, seen.calls.writes.excess().as_ref());
+
     judge_peers(seen, found);
     for (key, groups) in seen.differing_settings() {
         let groups = Vec::from_iter(groups.values().map(|names| names.join(", ")));
         let cause = format!("one value on {}", groups.join("; another on "));
         found.add(&SETTINGS_DIFFER, &[&format!("`{key}`")]).because(Some(cause));
     }
+
     for (name, cache) in seen.caches.iter().filter(|(_, cache)| cache.overflows) {
         let mut cause = format!("{} are loaded", cache.entries);
         cause.extend(
@@ -128,16 +132,19 @@ fn judge(seen: &Observation, found: &mut Findings) {
         );
         found.add(&CACHE_OVERFLOWS, &[&name.replace('_', " ")]).because(Some(cause));
     }
+
     for (name, disk) in seen.disks.iter().filter(|(_, disk)| disk.free < disk.size / 10) {
         found.add(&DISK_LOW, &[name, &size(disk.free)]);
     }
 }
 
 fn judge_peers(seen: &Observation, found: &mut Findings) {
-    // If this front end cannot renew its own lease, the fault may be the database's.
+    // If this front end cannot renew its own lease either, the database may be at fault, and the
+    // other front ends' expired leases prove nothing.
     if !evidence::FRONT_ENDS.is_recent(seen) || !seen.front_ends.contains_key(&seen.front_end) {
         return;
     }
+
     for (name, &seconds) in &seen.missing_front_ends {
         let is_gone = seen.has_pods() && seconds > POD_ABSENCE_SECONDS_MAX;
         if !is_gone && !seen.front_ends.contains_key(name) {

@@ -1,4 +1,4 @@
-//! Whether every key has and keeps its material, and every custom key store answers.
+//! Findings about keys whose material is missing or at risk, and about custom key stores that fail.
 
 use casemate_kms::{KeyCheck, KeysAtRisk, LocationCheck, StoreHealth};
 
@@ -105,6 +105,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
     for (proxy, cause) in &seen.failing_proxies {
         found.add(&XKS_PROXY_FAILS, &[proxy]).because(Some(cause));
     }
+
     let KeysAtRisk { called, expiring } = seen.keys_at_risk;
     for (row, count) in [(&PENDING_DELETION_CALLED, called), (&MATERIAL_EXPIRES, expiring)] {
         if count > 0 {
@@ -117,12 +118,15 @@ fn key_check(seen: &Observation, keys: &KeyCheck, found: &mut Findings) {
     if seen.has_settled() && !seen.has_recent_key_check() {
         found.add(&KEY_CHECK_OVERDUE, &[]).because(keys.failure.as_ref());
     }
-    // An acknowledgement covers all differences, so it is offered only when no merge can help.
+
+    // An acknowledgement covers all differences at once, so it is offered only when a merge can
+    // resolve none of them.
     let is_unsearched = |it: &LocationCheck| it.is_service && it.missing > it.not_found;
     let may_list = !has_diverged(seen) && !keys.locations.iter().any(is_unsearched);
     let may_have_record =
         |it: &LocationCheck| seen.backup.is_some() && it.unknown > it.unknown_searched;
     let next = if keys.locations.iter().any(may_have_record) { MERGE } else { ACKNOWLEDGE };
+
     for check in &keys.locations {
         let LocationCheck { location, missing, unknown, .. } = check;
         let example = check.example.as_ref().map(|arn| format!("one of them belongs to {arn}"));
@@ -145,6 +149,7 @@ fn key_check(seen: &Observation, keys: &KeyCheck, found: &mut Findings) {
             }
             finding.then(next);
         }
+
         if let Some(cause) = check.failure.as_ref().filter(|_| check.failed_before) {
             let store = seen.key_stores.iter().find(|it| it.id == *location);
             let cluster = store.and_then(|it| it.cluster.as_ref()).unwrap_or(location);
@@ -160,6 +165,7 @@ fn key_store(seen: &Observation, store: &StoreHealth, found: &mut Findings) {
     let validity = store.certificate.map(|(start, end)| Validity { start, end });
     let is_providers = seen.stranded.iter().any(|it| it.cluster == *cluster)
         || seen.reconciler.iter().flat_map(|it| &it.blocked).any(|it| it.cluster == *cluster);
+
     let row = match validity {
         Some(it) if it.end <= seen.time => &KEY_STORE_EXPIRED,
         _ if failure.is_some() && store.is_connected && is_providers => &KEY_STORE_DOWN,
@@ -173,6 +179,7 @@ fn key_store(seen: &Observation, store: &StoreHealth, found: &mut Findings) {
         }
         _ => return,
     };
+
     let reason = format!("a custom key store of account {account} fails");
     found
         .add(row, &[&name])

@@ -1,7 +1,8 @@
-//! Patroni and etcd on the playbook's machines, and the links between those machines.
+//! Findings about Patroni and etcd on the playbook's machines, and about the links between those
+//! machines.
 //!
-//! A machine is said to have a fault, and its rebuild is offered, only for a symptom that no fault
-//! of the network can cause. All other findings say what this machine sees, and no more.
+//! A finding blames a machine, and offers to rebuild it, only for a symptom that a network fault
+//! cannot cause. All other findings report only what this machine can see.
 
 use casemate_control_plane::quoted;
 
@@ -102,9 +103,10 @@ fn judge(seen: &Observation, found: &mut Findings) {
         add_link(all, link, found);
     }
 
-    // A primary can outlive its Patroni.
+    // PostgreSQL can keep running as the primary after its Patroni has stopped.
     let has_primary = seen.database.works() || all.hears_primary();
-    // A member is healthy only as part of a majority, even if this machine cannot reach the rest.
+    // An etcd member is healthy only as part of a majority. So one healthy member proves a
+    // majority, even if this machine cannot reach the other members.
     if all.healthy_etcd_members() == 0 {
         let silent = all.names(|it| it.etcd == Etcd::Silent);
         let cause = silent.map(|it| format!("no answer comes from etcd on {it}"));
@@ -136,12 +138,15 @@ fn add_link(all: &DatabaseMachines, link: &Link, found: &mut Findings) {
     let finding = found.add(&LINK_BROKEN, &[one, other]).because(Some(cause));
     finding.about(Subject::Link(link.ends.clone()));
 
-    // Of three machines, the two ends would be left alone. More machines may have other paths.
+    // With three machines, losing the third would leave the two ends without a majority. With more
+    // machines, other paths may remain.
     if all.machines.len() > 3 {
         finding.denies.iter_mut().for_each(|denial| denial.1 = Unknown);
     }
 }
 
+/// Reports that the database has no primary, with what Patroni is waiting for and how to end the
+/// wait.
 fn explain_wait(all: &DatabaseMachines, found: &mut Findings) {
     let missing = all.names(|it| it.position.is_none());
     let cause = match (missing, all.names(|it| it.is_candidate)) {
@@ -149,6 +154,7 @@ fn explain_wait(all: &DatabaseMachines, found: &mut Findings) {
         (None, names) => names.map(|it| format!("only {it} may lead, and only with every write")),
     };
     let finding = found.add(&NO_PRIMARY, &[]).because(cause);
+
     let running = all.machines.iter().filter(|it| it.position.is_some());
     if let Some(Machine { name, .. }) = running.max_by_key(|it| it.position) {
         finding.action += &format!(

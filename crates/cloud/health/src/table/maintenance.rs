@@ -1,4 +1,5 @@
-//! The reconciler, what it cannot repair alone, and scheduled work.
+//! Findings about the reconciler: whether it runs, what it cannot repair without help, and whether
+//! deletions are paused.
 
 use casemate_control_plane::{Obstacle, Remedy};
 
@@ -11,7 +12,8 @@ use crate::row::Step::{Run, Start};
 use crate::row::{Row, section};
 
 const PASS_AGE_SECONDS: i64 = 900;
-/// A front end that has just started is about to take the reconciler's lease.
+/// For this long after its start, a front end does not report a missing reconciler, because it is
+/// about to take the reconciler's lease itself.
 const LEASE_GRACE_SECONDS: i64 = 10;
 const BY_CAUSE: &str = "The repair depends on the cause.";
 
@@ -72,6 +74,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
     if state.holder.is_none() && seen.database.failure.is_none() && !is_new {
         found.add(&NO_RECONCILER, &[]);
     }
+
     for job in &state.jobs {
         if job.failure.is_some() && !job.blocked {
             let finding = found.add(&MAINTENANCE_FAILS, &[&job.name]);
@@ -80,12 +83,15 @@ fn judge(seen: &Observation, found: &mut Findings) {
             found.add(&MAINTENANCE_STUCK, &[&job.name]);
         }
     }
+
     let clock = if state.clocks_agree { &TIME_JUMPED } else { &CLOCKS_DIFFER };
     found.add_failure(clock, state.clock_alarm.as_ref());
     let suspension = state.deletions_suspended.as_ref().filter(|_| !has_diverged(seen));
     found.add_failure(&DELETIONS_SUSPENDED, suspension);
+
     for obstacle in &state.blocked {
-        // A service cluster that is short of a host still serves, and other findings say how well.
+        // A service cluster that only lacks a host still serves, and other findings report how
+        // well.
         let is_mild = is_customers(&obstacle.cluster) || obstacle.reason == "no_capacity";
         let row = if is_mild { &MAINTENANCE_BLOCKED } else { &SERVICE_BLOCKED };
         add_obstacle(seen, row, obstacle, found);
@@ -109,6 +115,7 @@ fn unknown_daemons(state: &Reconciler, found: &mut Findings) {
     if state.unknown_daemons.is_empty() {
         return;
     }
+
     let finding = found.add(&UNKNOWN_HSMS, &[]).because(Some(state.unknown_daemons.join(", ")));
     finding.remedy.clone_from(&state.unknown_remedy);
     let commands = state.unknown_remedy.iter().map(|step| format!("`{step}`"));

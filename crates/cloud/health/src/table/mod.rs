@@ -1,4 +1,7 @@
-//! The table of findings. Each section has its rows, and the rule that raises them.
+//! The table of findings.
+//!
+//! Each module is one section of the table. It declares its rows with the `section!` macro, and has
+//! a `judge` function that examines an observation and raises the findings of those rows.
 
 mod backup;
 mod capacity;
@@ -31,7 +34,8 @@ pub(crate) struct Section {
     pub(crate) examples: &'static [fn() -> serde_json::Value],
 }
 
-/// Findings of one severity are shown in this order, which is that of their repair.
+/// All sections. Findings of the same severity are shown in this order, which is the order in which
+/// they should be repaired.
 pub(crate) const SECTIONS: &[Section] = &[
     opening::SECTION,
     front_ends::SECTION,
@@ -55,7 +59,7 @@ pub(crate) const SECTIONS: &[Section] = &[
 const FAILED_CALLS: &[&str] = &["calls_fail", "writes_fail"];
 const STALLED_BACKUP: &[&str] =
     &["backup_behind", "backup_lags", "customer_backup_lags", "read_back_overdue", "drill_missing"];
-/// The background work that needs the database and a service cluster.
+/// The findings about background work that needs both the database and a service cluster.
 const STALLED_WORK: &[&str] =
     &["maintenance_fails", "key_check_overdue", "trail_behind", "queue_behind"];
 

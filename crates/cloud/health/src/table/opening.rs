@@ -1,4 +1,5 @@
-//! What keeps `status` or a front end from opening the installation.
+//! Findings about faults that keep `status` or a front end from opening the installation, such as
+//! lost credentials or a corrupt database.
 
 use casemate_control_plane::{HandOverStage, Remedy};
 
@@ -114,6 +115,7 @@ fn replace(seen: &Observation, finding: &mut Finding, damaged: &[String], restor
         finding.advise("Put back a copy of your own, because there is no backup store.");
         return;
     }
+
     finding.then(Stop);
     for file in damaged {
         finding.then(Remedy::SetAside { file: file.clone() });
@@ -121,7 +123,8 @@ fn replace(seen: &Observation, finding: &mut Finding, damaged: &[String], restor
     finding.then(restore).then(Start);
 }
 
-/// The database does not say which restore has begun, so the operator chooses the command.
+/// Advises on an unfinished restore. The database does not record which kind of restore was begun,
+/// so the operator must choose the command.
 fn continue_restore(failure: &OpenFailure, finding: &mut Finding) {
     finding.advise("Unless the restore is running, repeat it with the same options.");
     finding.choices =
@@ -143,6 +146,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
             OpenFault::InstallationLost => &INSTALLATION_LOST,
             OpenFault::CredentialsLost => &CREDENTIALS_LOST,
         };
+
         let finding = found.add(row, &[]).because(failure.cause.as_ref());
         if failure.fault == OpenFault::CredentialsLost {
             replace(seen, finding, failure.damaged_file.as_slice(), RunWithKey("restore merge"));
@@ -152,6 +156,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
             continue_restore(failure, finding);
         }
     }
+
     found.add_failure(&CREDENTIALS_UNREADABLE, seen.credentials_failure.as_ref());
     if let Some(cause) = &seen.database.corruption {
         let row =
@@ -159,10 +164,12 @@ fn judge(seen: &Observation, found: &mut Findings) {
         let finding = found.add(row, &[]).because(Some(cause));
         replace(seen, finding, &seen.database_files, RunWithKey("restore database"));
     }
+
     if let Some(stage) = seen.hand_over {
         let is_done = stage == HandOverStage::Verified;
         found.add(if is_done { &HANDED_OVER } else { &HAND_OVER_UNFINISHED }, &[]);
     }
+
     if let Some(restore) = &seen.needed_restore {
         let action =
             format!("Put the database back, or run `{restore}` once the backup store answers.");

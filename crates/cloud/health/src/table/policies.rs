@@ -1,4 +1,4 @@
-//! Tenants' stored policies that do not do what they say.
+//! Findings about tenants' stored policies that do not work as written.
 
 use crate::finding::Findings;
 use crate::observation::Observation;

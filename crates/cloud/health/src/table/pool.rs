@@ -1,4 +1,4 @@
-//! A pool's hosts, security groups and relays.
+//! Findings about a pool's hosts, security groups and relays.
 
 use casemate_control_plane::Remedy;
 use casemate_control_plane::driver::{HostReport, HostState, NetworkReport, RelayReport};
@@ -42,12 +42,14 @@ section! {
     } example { "network": { "relays": { "a": { "links": { "eth1": "down" } } } } }
 }
 
-/// Names the command that frees a host from a daemon that was set aside, optionally in one zone.
+/// Adds to the finding's action the command that frees a host by destroying a daemon that was set
+/// aside there. With `zone`, only hosts in that zone are considered.
 pub(super) fn offer_release(seen: &Observation, zone: Option<char>, finding: &mut Finding) {
     let is_releasable =
         |it: &&HostReport| it.set_aside && !it.drained && zone.is_none_or(|zone| it.zone == zone);
     let host = seen.hosts.iter().flatten().find(is_releasable);
     let Some(HostReport { address, daemon: Some(daemon), .. }) = host else { return };
+
     let release = Remedy::run(&["pool", "release", &address.to_string(), "--daemon", daemon]);
     finding.action += &format!(
         " Or, if its cluster has all its keys, destroy a daemon that was set aside: `{release}`."
@@ -55,7 +57,7 @@ pub(super) fn offer_release(seen: &Observation, zone: Option<char>, finding: &mu
     finding.offers_command = true;
 }
 
-/// For a host that trusts a former installation CA.
+/// Advises giving a new configuration to a host that still trusts a former installation CA.
 fn advise_configuration(host: &HostReport, finding: &mut Finding) {
     let address = host.address;
     finding.then(Remedy::configure_host(address)).advise(format!(
@@ -118,10 +120,12 @@ fn judge_network(seen: &Observation, network: &NetworkReport, found: &mut Findin
     if !network.enforced && !seen.groups_switched_off {
         found.add(&GROUPS_NOT_ENFORCED, &[]);
     }
+
     for (daemon, cause) in &network.unconfirmed {
         let finding = found.add(&RULES_UNCONFIRMED, &[daemon]);
         finding.because(Some(cause)).about(Subject::Daemon(daemon.clone()));
     }
+
     for (zone, RelayReport { address, interfaces, fault, links, .. }) in &network.relays {
         let row = if *interfaces > 0 { &RELAY_FAULT } else { &IDLE_RELAY_FAULT };
         let machine = address.map_or_else(|| "a machine in that zone".into(), |it| it.to_string());
@@ -136,6 +140,7 @@ fn judge_network(seen: &Observation, network: &NetworkReport, found: &mut Findin
                 .advise(action)
                 .about(Subject::Relay(*zone));
         }
+
         for (link, cause) in links {
             let action = format!("Make sure that {link} is up on {machine}, and has no address.");
             let name = format!("The link {link} in zone {zone}");

@@ -1,4 +1,5 @@
-//! Probes and periodic tasks that fail or hang for a reason that no other row knows. This section is judged last.
+//! Findings about probes and periodic tasks that fail or hang for a reason that no other finding
+//! explains. This section's rule runs last, so that it can see the other findings.
 
 use crate::evidence;
 use crate::finding::Findings;
@@ -8,12 +9,14 @@ use crate::row::Answer::No;
 use crate::row::Claim::Served;
 use crate::row::{Severity, section};
 
-/// Longer than a failover or an update takes.
+/// A task is reported once it has failed for this long, which is longer than a failover or an
+/// update takes.
 const TASK_FAILURE_SECONDS_MAX: u64 = 900;
 
 section! {
     "Probes",
-    // It must not change `/healthz`, by which the address chooses its holder.
+    // The severity must not make `/healthz` fail, because that endpoint decides which machine holds
+    // the address.
     CLIENTS_ADDRESS_FAILS("clients_address_fails", Critical, Page("ClientsAddressFails", "1m")) {
         summary: "No keys are served at the clients' address.",
         action: "Check the balancer, or the machine that holds the address. If that machine does \
@@ -31,10 +34,12 @@ section! {
 }
 
 fn judge(seen: &Observation, found: &mut Findings) {
-    // A front end that cannot serve has the more exact finding, and its view may be at fault.
+    // If this front end cannot serve, it already has a more exact finding, and the failure may lie
+    // in its own view of the address.
     if found.0.iter().all(|it| it.severity != Severity::Unavailable) {
         found.add_failure(&CLIENTS_ADDRESS_FAILS, seen.clients_address_failure.as_ref());
     }
+
     let is_explained = found.0.iter().any(|it| it.severity < Severity::Warning);
     if is_explained {
         return;

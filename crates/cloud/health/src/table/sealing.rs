@@ -1,4 +1,5 @@
-//! Secrets in plaintext on any front end's disk, and seals that would not open after a boot.
+//! Findings about plaintext secrets on any front end's disk, and about machines that could not
+//! unseal their secrets after a reboot.
 
 use std::collections::BTreeSet;
 
@@ -95,12 +96,15 @@ fn judge_plaintext(seen: &Observation, found: &mut Findings) {
                 "Set `casemate_seal: peers` in the inventory, and run {INSTALL}. {OR_DECLARE}"
             ));
         }
-        // The commands seal only this machine.
+        // The suggested commands would seal only this machine, so they are offered only where that
+        // is the repair.
         if seen.is_copy || seen.is_from_playbook || !seen.secrets.iter().any(is_plaintext) {
             finding.choices.clear();
         }
     }
-    // Sealing the credentials seals these files too.
+
+    // A front end with plaintext credentials is skipped, because sealing its credentials seals
+    // these files too.
     let others =
         exposed(seen).filter(|(_, it)| !is_plaintext(it) && !it.plaintext_files.is_empty());
     for (name, Secrets { plaintext_files, seal, .. }) in others {
@@ -118,16 +122,20 @@ fn judge_plaintext(seen: &Observation, found: &mut Findings) {
     }
 }
 
+/// Reports the places where secrets can remain outside any file: unencrypted swap, and the free
+/// blocks of a disk that once held plaintext.
 fn judge_remnants(seen: &Observation, found: &mut Findings) {
     for (name, secrets) in exposed(seen) {
         if let Some(areas) = secrets.unencrypted_swap.as_ref().filter(|it| !it.is_empty()) {
             found.add(&SWAP_UNENCRYPTED, &[&name]).because(Some(areas.join(", ")));
         }
     }
+
     let held = |_: &str, it: &Secrets| it.seal.iter().any(|it| it.had_plaintext == Some(true));
     let Some(left) = names(seen, held) else { return };
     let seals = exposed(seen).filter_map(|(_, it)| it.seal.as_ref());
     let causes = BTreeSet::from_iter(seals.flat_map(|it| &it.exposed).cloned());
+
     let finding = found.add(&DISK_HELD_PLAINTEXT, &[&left]);
     finding.because(causes.into_iter().reduce(|all, next| format!("{all}; {next}")));
     if seen.is_from_playbook {
@@ -158,7 +166,8 @@ fn has_own_finding(seen: &Observation, peer: &Machine) -> bool {
     peer.is_silent() || peer.disk_fault.is_some() || has_broken_link
 }
 
-/// Whether two peers still release the key, so that one of them does after the loss of a machine.
+/// Whether at least two peers still release the machine key, so that one would remain after the
+/// loss of a machine.
 fn has_spare_peer(seen: &Observation, seal: &Seal) -> bool {
     let peers = seen.database_machines.as_ref().map_or(0, |it| it.machines.len().saturating_sub(1));
     seal.failures.keys().all(|it| peer(seen, it).is_some()) && peers >= seal.failures.len() + 2
@@ -173,6 +182,7 @@ fn judge_bindings(seen: &Observation, name: &str, seal: &Seal, found: &mut Findi
         finding.denies = vec![(Survives, Unknown, "a machine's bindings are unchecked".into())];
         return;
     }
+
     for (binding, cause) in &seal.failures {
         let finding = found.add(&BINDING_FAILS, &[&name, &format!("is not released by {binding}")]);
         let down = peer(seen, binding).filter(|it| has_own_finding(seen, it));

@@ -1,4 +1,4 @@
-//! A report as text for a person.
+//! Formats a report as the text that `status` prints.
 
 mod parts;
 
@@ -10,17 +10,18 @@ use crate::order;
 use crate::report::Report;
 use crate::row::{Answer, Claim, Severity};
 
-/// How the operator must type commands.
+/// Adapts the commands in the text to the way in which the operator must run them.
 pub trait Prompt {
     /// Adds what one command needs to run, such as `sudo`.
     fn command(&self, command: &str) -> String;
-    /// Does so for each command that a message has in backticks.
+    /// Applies [`Self::command`] to each command that `message` has in backticks.
     fn complete(&self, message: &str) -> String;
     /// Whether the front end is the packaged systemd service.
     fn has_unit(&self) -> bool;
 }
 
-/// The lines that carry out one step. The action has the steps that are no commands.
+/// Returns the lines that tell the operator how to carry out one step. A step that is not a command
+/// gets no line, because the finding's action already describes it.
 fn step_lines(step: &Remedy, seen: &Observation, shell: &dyn Prompt) -> Vec<String> {
     let run = |command: &str| format!("Run: {}", shell.command(command));
     let verb = match step {
@@ -37,6 +38,7 @@ fn step_lines(step: &Remedy, seen: &Observation, shell: &dyn Prompt) -> Vec<Stri
         Remedy::StartFrontEnds => "start",
         _ => return Vec::new(),
     };
+
     if !shell.has_unit() {
         return vec![format!("Do: {step}")];
     }
@@ -47,7 +49,7 @@ fn step_lines(step: &Remedy, seen: &Observation, shell: &dyn Prompt) -> Vec<Stri
     lines
 }
 
-/// A finding, with those that follow from it.
+/// A root cause, together with the findings that follow from it.
 struct Fault<'a> {
     finding: &'a Finding,
     effects: Vec<&'a Finding>,
@@ -65,6 +67,7 @@ impl Fault<'_> {
         lines.extend(cause.iter().map(|cause| format!("Cause: {}", shell.complete(cause))));
         lines.extend(self.effects.iter().map(|it| format!("Effect: {}", it.summary)));
         lines.push(format!("Action: {}", shell.complete(action)));
+
         let by_hand = self.finding.row.by_hand.filter(|_| !remedy.is_empty());
         lines.extend(by_hand.map(|repair| format!("Do: {repair}")));
         lines.extend(remedy.iter().flat_map(|step| step_lines(step, seen, shell)));
@@ -74,15 +77,18 @@ impl Fault<'_> {
     }
 }
 
-/// After a failed disk come the most severe, and among those first the ones with effects.
-/// No remedy precedes one that it depends on.
+/// Groups the findings into faults, and orders them. A failed disk comes first. The rest are sorted
+/// by severity, and within a severity the faults with effects come first. No remedy comes before a
+/// remedy that it depends on.
 fn faults(findings: &[Finding]) -> Vec<Fault<'_>> {
     let own = findings.iter().filter(|it| it.follows_from.is_none());
     let mut faults = Vec::from_iter(own.map(|finding| {
         let follows = |it: &&Finding| it.follows_from.as_ref() == Some(&finding.summary);
         Fault { finding, effects: findings.iter().filter(follows).collect() }
     }));
-    // What stops calls stays in the order in which it must be repaired.
+
+    // Faults that make the service unavailable keep the table's order, in which they must be
+    // repaired.
     faults.sort_by_key(|it| {
         let severity = it.severity();
         (
@@ -98,6 +104,7 @@ fn headline(report: &Report, first: Option<&Finding>) -> String {
     let [served, safe, survives, zone, theft] =
         [Claim::Served, Claim::Safe, Claim::Survives, Claim::SurvivesZone, Claim::SurvivesTheft]
             .map(|claim| &report.claims[&claim]);
+
     let advice = match first {
         Some(Finding { summary, action, .. }) => {
             let sentence = action.split_inclusive(". ").next().unwrap_or_default();
@@ -108,6 +115,7 @@ fn headline(report: &Report, first: Option<&Finding>) -> String {
         }
         None => "Nothing to do.".into(),
     };
+
     format!(
         "Keys served: {served}. Keys safe: {safe}. {advice}\n\
          Survives the loss of any one machine: {survives}.\n\

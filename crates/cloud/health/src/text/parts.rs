@@ -1,4 +1,4 @@
-//! The table of an installation's parts.
+//! The overview table in the text of `status`, with one line for each part of the installation.
 
 use casemate_control_plane::copies::format_time;
 use casemate_control_plane::driver::HostState;
@@ -17,6 +17,7 @@ fn caches(seen: &Observation) -> Option<String> {
     } else {
         "complete"
     };
+
     let (keys, credentials) =
         (seen.caches.get("keys")?.entries, seen.caches.get("credentials")?.entries);
     let bytes = size(caches().map(|it| it.bytes as u64).sum());
@@ -63,6 +64,7 @@ fn check_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
         "keys checked",
         format!("{}; {materials} materials{}", ago(completed), known.unwrap_or_default()),
     );
+
     let Some(Backup { read_back, .. }) = &seen.backup else { return };
     row("backup read back", ago(read_back.completed));
     if let Some((time, damage)) = &read_back.damage {
@@ -98,6 +100,7 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
         row("installation", "not opened".into());
         return rows;
     }
+
     let running = format!("version {}, up for {}", seen.version, duration(seen.age(seen.started)));
     row(
         "front end",
@@ -113,10 +116,12 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
             format!("{name}, version {}", other.version.as_deref().unwrap_or("unknown")),
         );
     }
+
     database_rows(seen, &mut row);
     if let Some(text) = caches(seen) {
         row("caches", text);
     }
+
     for (name, cluster) in &seen.service_clusters {
         if let Some(members) = &cluster.members {
             let mut text = format!("{} of {} HSMs healthy", members.healthy, members.wanted);
@@ -126,6 +131,7 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
             row(name, text);
         }
     }
+
     if let Some(reconciler) = &seen.reconciler {
         let holder = reconciler.holder.as_ref();
         row("reconciler", holder.map_or_else(|| "not running".into(), |it| format!("on {it}")));
@@ -133,6 +139,7 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
         let counts = counts.reduce(|all, next| format!("{all}, {next}"));
         row("tenants' clusters", counts.unwrap_or_else(|| "none".into()));
     }
+
     if let Some(hosts) = &seen.hosts {
         let counts = HostState::ALL.into_iter().filter_map(|state| {
             let count = hosts.iter().filter(|host| host.state == state).count();
@@ -140,6 +147,7 @@ pub(super) fn rows(seen: &Observation) -> Vec<(String, String)> {
         });
         row("pool", counts.collect::<Vec<_>>().join(", "));
     }
+
     network_rows(seen, &mut row);
     let lag = |backup: &Backup| backup.streams.values().map(Stream::lag).fold(0.0, f64::max);
     row("backup", seen.backup.as_ref().map(lag).map_or_else(|| "not configured".into(), behind));
@@ -165,10 +173,12 @@ fn resource_rows(seen: &Observation, row: &mut impl FnMut(&str, String)) {
         let waiting = waiting.reduce(|all, next| format!("{all}, {next}"));
         row("oldest queued items", waiting.unwrap_or_else(|| "none".into()));
     }
+
     seen.usage.lines().into_iter().for_each(|(name, text)| row(name, text));
     for (name, disk) in &seen.disks {
         row(&format!("{name} disk"), format!("{} free of {}", size(disk.free), size(disk.size)));
     }
+
     credentials(seen).inspect(|text| row("credentials", (*text).into()));
     for (name, expires) in &seen.certificates {
         let left = expires.seconds_since(seen.time).max(0);
