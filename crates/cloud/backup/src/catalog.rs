@@ -1,4 +1,8 @@
-//! Reads what the store holds: generations, streams, chains and verified headers. It blocks.
+//! Lists what the store holds (generations, streams and chains), and verifies objects' headers.
+//!
+//! Nothing here needs the recovery key, because headers are signed but not encrypted. All methods
+//! block. Many return a nested result: the outer error means that the store did not answer, and the
+//! inner `Fault` means that one object is unusable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -14,33 +18,37 @@ use crate::object::{self, Fault, Signer, Verified};
 use crate::store::Listed;
 use crate::{Result, Store};
 
-/// Covers most headers in one request.
+/// How much of an object is read at first. Most headers fit, and so need only one request.
 const FIRST_READ_BYTES: u64 = 8 << 10;
 pub(crate) const PARALLEL_REQUESTS: usize = 16;
-/// After this many unreadable objects, the rest of a chain counts as unreadable: each costs several
-/// requests, and a whole generation can be archived.
+/// After this many unreadable objects, the rest of a chain counts as unreadable. Each such object
+/// costs several requests, and a whole generation may have been moved to archive storage.
 pub(crate) const UNREADABLE_MAX: usize = 4;
 
+/// A verified header, or the reason why the object is unusable.
 pub(crate) type Checked = std::result::Result<Verified, Fault>;
 
 /// The objects of a chain, by sequence number.
 pub(crate) type Listing = BTreeMap<u64, Listed>;
 
+/// A read-only view of a store that trusts one signer, and the objects that this signer endorses.
 #[derive(Clone)]
 pub(crate) struct Catalog {
     pub(crate) store: Store,
     pub(crate) runtime: Handle,
     pub(crate) signer: Signer,
-    /// Read on first use.
+    /// What `signer` accepts from retired signers. It is read from the store on first use.
     endorsement: Arc<OnceLock<Endorsement>>,
 }
 
+/// The content of the store's `claims` folder, by the objects' names only.
 #[derive(Default)]
 pub(crate) struct Claims {
     pub(crate) claimed: BTreeSet<u64>,
-    /// Maps a generation to an older one whose writer still ran after it was claimed.
+    /// Maps a generation to an older generation whose writer was still running after the newer one
+    /// was claimed.
     pub(crate) contested: BTreeMap<u64, u64>,
-    /// The number of the newest mark of a move, or zero.
+    /// The number of the newest move mark, or zero if there is none.
     pub(crate) last_move: u64,
 }
 
@@ -48,11 +56,12 @@ pub(crate) const fn is_unreadable(checked: &Checked) -> bool {
     matches!(checked, Err(Fault::Unreadable(_)))
 }
 
+/// Whether an object is missing at the start or in the middle of a chain.
 pub(crate) fn has_gap(listing: &Listing) -> bool {
     !listing.keys().copied().eq(0..listing.len() as u64)
 }
 
-/// The end of the header, if that is beyond `start`.
+/// If `start` holds only a part of the object's header, returns the offset at which it ends.
 fn longer_header(start: &Bytes) -> Option<u64> {
     object::header_end(start).filter(|end| *end > start.len()).map(|end| end as u64)
 }
@@ -62,12 +71,14 @@ impl Catalog {
         Self { store, runtime, signer, endorsement: Arc::default() }
     }
 
-    /// What the signer's claims accept from its predecessors.
+    /// The objects of retired signers that the current signer accepts, as its newest claim lists
+    /// them.
     pub(crate) fn endorsement(&self) -> Result<&Endorsement> {
         self.endorsement_or(|| Ok(Endorsement::default()))
     }
 
-    /// `first` is asked if the signer has no claim yet. The answer is kept.
+    /// Like `endorsement`, but calls `first` to create the endorsement if the signer has no claim
+    /// yet. The result is cached either way.
     pub(crate) fn endorsement_or(
         &self,
         first: impl FnOnce() -> Result<Endorsement>,
@@ -75,6 +86,7 @@ impl Catalog {
         if let Some(known) = self.endorsement.get() {
             return Ok(known);
         }
+
         let found = match self.newest_own_claim()? {
             Some(claim) => claim.header.endorsement.unwrap_or_default(),
             None => first()?,
@@ -82,6 +94,7 @@ impl Catalog {
         Ok(self.endorsement.get_or_init(|| found))
     }
 
+    /// The newest claim that the current signer has signed.
     pub(crate) fn newest_own_claim(&self) -> Result<Option<Verified>> {
         for generation in self.claims()?.claimed.into_iter().rev() {
             let name = layout::claim(generation);
@@ -94,7 +107,10 @@ impl Catalog {
         Ok(None)
     }
 
-    /// Who has signed this claim, if the store has it. The digest vouches for any signer.
+    /// Returns who signed `claim`, or `None` if the store does not have exactly this claim.
+    ///
+    /// Any signer is accepted, because the digest that the caller knows already identifies the
+    /// object.
     pub(crate) fn signer_of(&self, claim: &Claim) -> Result<Option<Signer>> {
         let name = layout::claim(claim.generation);
         let found = self.get(&name)?.and_then(|it| match object::verify(&name, &it, self.signer) {
@@ -109,7 +125,8 @@ impl Catalog {
         Ok(self.claims()?.claimed.pop_last().max(self.generations()?.pop_last()).unwrap_or(0))
     }
 
-    /// An object by a retired signer still has to pass [`Endorsement::limit`].
+    /// Verifies a header by the current signer or by a retired one. The caller must still pass an
+    /// object by a retired signer to [`Endorsement::limit`].
     fn verify(&self, name: &str, start: &[u8], endorsement: &Endorsement) -> Checked {
         match object::verify(name, start, self.signer) {
             Err(Fault::Foreign(signer)) if endorsement.names(signer) => {
@@ -144,7 +161,8 @@ impl Catalog {
         self.numbered_folders(BACKUPS)
     }
 
-    /// Without the contents, which have no restore points of their own.
+    /// The names of a generation's streams. The `contents` stream is left out, because it has no
+    /// restore points of its own.
     pub(crate) fn streams(&self, generation: u64) -> Result<Vec<String>> {
         let folder = layout::generation_folder(generation);
         let mut names = self.runtime.block_on(self.store.folders(&folder))?;
@@ -171,7 +189,10 @@ impl Catalog {
         Ok(start.and_then(|it| self.verify(&object.name, &it, endorsement)))
     }
 
-    /// Of a retired signer's chain, only the last object can be checked alone.
+    /// Reads and verifies one object's header.
+    ///
+    /// In a retired signer's chain, this accepts only the last object. The earlier ones are
+    /// endorsed through their links, so they must be read with `headers`.
     pub(crate) fn header(&self, object: &Listed) -> Result<Checked> {
         let endorsement = self.endorsement()?;
         let mut checked = self.runtime.block_on(self.read_header(object, endorsement))?;
@@ -195,10 +216,12 @@ impl Catalog {
         Ok(None)
     }
 
+    /// Reads and verifies the headers of a whole chain, in order.
     pub(crate) fn headers(&self, listing: &Listing) -> Result<Vec<Checked>> {
         let endorsement = self.endorsement()?;
         let reads = stream::iter(listing.values()).map(|it| self.read_header(it, endorsement));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
+
         let (mut chain, mut unreadable) = (Vec::new(), 0);
         while let Some(checked) = self.runtime.block_on(reads.next()).transpose()? {
             unreadable += usize::from(is_unreadable(&checked));
@@ -208,6 +231,7 @@ impl Catalog {
             }
             chain.push(checked);
         }
+
         endorsement.limit(&mut chain);
         Ok(chain)
     }
@@ -221,7 +245,7 @@ impl Catalog {
         Ok(self.runtime.block_on(self.store.fetch_named(name, 0))?.is_ok())
     }
 
-    /// Reads an object that is small and may be absent.
+    /// Reads and verifies a small object that may be absent, such as a claim or a mark.
     pub(crate) fn find(&self, name: &str) -> Result<Checked> {
         let (endorsement, bytes) = (self.endorsement()?, self.get(name)?);
         let mut checked = bytes.and_then(|it| self.verify(name, &it, endorsement));
@@ -229,7 +253,8 @@ impl Catalog {
         Ok(checked)
     }
 
-    /// The same for one of any size. It reads only the header.
+    /// Like `find`, for an object of any size. It reads only the header, and accepts only the
+    /// current signer.
     pub(crate) fn find_header(&self, name: &str) -> Result<Checked> {
         let fetch = |limit| self.runtime.block_on(self.store.fetch_named(name, limit));
         let mut start = fetch(FIRST_READ_BYTES)?;
@@ -239,7 +264,8 @@ impl Catalog {
         Ok(start.and_then(|it| object::verify(name, &it, self.signer)))
     }
 
-    /// Whether a generation was claimed with retired credentials after their rotation.
+    /// Whether a generation was claimed with credentials that a rotation had already retired. A
+    /// thief may have made such a claim, so restores ignore the generation.
     pub(crate) fn is_disowned(&self, generation: u64) -> Result<bool> {
         Ok(!self.endorsement()?.is_empty()
             && matches!(self.find(&layout::claim(generation))?, Err(Fault::Retired)))

@@ -1,16 +1,18 @@
 //! How a chain of the database refers to the blobs that its full backup leaves out.
 //!
-//! A busy database starts a new chain every few hours, but its blobs, the contents of customers'
-//! backups, rarely change. So they have a stream of their own, to which each full backup adds only
-//! the difference. That stream has no restore points: a reader takes it up to the object that the
-//! database's chain names, and continues with that chain.
+//! The blobs are the contents of customers' backups. They rarely change, while a busy database
+//! starts a new chain every few hours. So the blobs have a stream of their own, `contents`, to
+//! which each full backup adds only the difference. That stream has no restore points. A restore
+//! reads it up to the object that the database's chain names, and then continues with the
+//! database's chain.
 
 use serde::{Deserialize, Serialize};
 
 use crate::layout::Place;
 use crate::object::Header;
 
-/// The object of the contents' stream up to which that has exactly the blobs of a full backup.
+/// Names an object of the `contents` stream. Reading that object's chain up to and including the
+/// object yields exactly the blobs of one full backup of the database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reference {
     pub(crate) place: Place,
@@ -18,6 +20,7 @@ pub(crate) struct Reference {
 }
 
 impl Reference {
+    /// Reads the reference from a cursor of the database's stream, if the cursor has one.
     pub(crate) fn in_cursor(cursor: &str) -> Option<Self> {
         #[derive(Deserialize)]
         struct Cursor {
@@ -26,7 +29,8 @@ impl Reference {
         serde_json::from_str::<Cursor>(cursor).ok().map(|it| it.contents)
     }
 
-    /// Only a chain's first restore point is certain to have it.
+    /// Reads the reference from a header's cursor. Only the first restore point of a chain is
+    /// certain to have the reference.
     pub(crate) fn in_header(header: &Header) -> Option<Self> {
         Self::in_cursor(header.cursor.as_ref()?)
     }

@@ -12,7 +12,7 @@ pub enum Error {
     /// The store holds a history that this installation did not write.
     #[error("{0}")]
     Diverged(String),
-    /// The store's newest signer has replaced this one.
+    /// The credentials were rotated, and this front end still has the retired signing key.
     #[error("the backup store has a later rotation of the credentials than this front end")]
     Retired,
     /// The metadata database failed.

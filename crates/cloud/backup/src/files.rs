@@ -1,4 +1,4 @@
-//! The content of the `files` stream.
+//! The content of the `files` stream, which backs up the credentials and certificates.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::{Error, Result};
 pub struct Files(pub BTreeMap<String, Zeroizing<Vec<u8>>>);
 
 impl Files {
-    /// One line per file: its name, a space, and its content in hexadecimal.
+    /// Encodes each file as one line: its name, a space, and its content in hexadecimal.
     pub(crate) fn encode(&self) -> Zeroizing<Vec<u8>> {
         let size = self.0.iter().map(|(name, content)| name.len() + 2 * content.len() + 2).sum();
         let mut text = Zeroizing::new(Vec::with_capacity(size));

@@ -1,4 +1,5 @@
-//! The names of objects. They are counters, so no clock decides their order.
+//! The names of the objects in the store. Names consist of counters, so that the order of objects
+//! does not depend on any clock.
 //!
 //! ```text
 //! claims/GENERATION                            who writes this generation
@@ -41,7 +42,8 @@ impl Stream {
         Self { generation, name: name.into() }
     }
 
-    /// Whether it is a customer's cluster, which a front end may have to restore by itself.
+    /// Whether the stream backs up a customer's cluster. A front end may have to restore such a
+    /// cluster on its own, without the recovery key.
     pub(crate) fn is_customers(&self) -> bool {
         self.name.starts_with("cluster-")
     }
@@ -71,7 +73,8 @@ pub(crate) fn marks(number: u64) -> String {
     format!("{MARKS}/{number:0DIGITS$}")
 }
 
-/// It is among the claims, which are listed anyway and which a bucket's policy allows.
+/// The name of a move mark. It is in the `claims` folder, because front ends list that folder
+/// anyway, and a bucket's policy already allows writes there.
 pub(crate) fn move_mark(number: u64) -> String {
     format!("{CLAIMS}/move-{number:0DIGITS$}")
 }
@@ -80,11 +83,14 @@ pub(crate) fn parse_move_mark(name: &str) -> Option<u64> {
     number(name.strip_prefix(CLAIMS)?.strip_prefix("/move-")?)
 }
 
+/// The name of the object that says that the writer of the older generation `by` was still running
+/// after `generation` was claimed.
 pub(crate) fn contest(generation: u64, by: u64) -> String {
     format!("{}.contested-by-{by:0DIGITS$}", claim(generation))
 }
 
-/// The generation of a claim or contest, and the generation that contests it.
+/// Parses the name of a claim or of a contest. Returns the claimed generation and, for a contest,
+/// the older generation that contests it.
 pub(crate) fn parse_claim(name: &str) -> Option<(u64, Option<u64>)> {
     let name = name.strip_prefix(CLAIMS)?.strip_prefix('/')?;
     match name.split_once(".contested-by-") {
@@ -98,7 +104,8 @@ pub(crate) fn number(name: &str) -> Option<u64> {
         .then(|| name.parse().ok())?
 }
 
-/// Whether a folder's name can be a stream's, and so a local file's.
+/// Whether `name` is a valid name of a stream. A restore uses the name for a local file, so it must
+/// not contain a path.
 pub(crate) fn is_stream(name: &str) -> bool {
     (1..=64).contains(&name.len())
         && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')

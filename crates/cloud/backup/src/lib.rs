@@ -1,9 +1,31 @@
-//! Continuous backup of a cloud installation to an object store, and reading it back.
+//! Continuous backup of a cloud installation to an object store, and reading the backup back.
 //!
-//! The installation's files, its database and each cluster are *streams*. A stream is a series of
-//! *chains*: a full backup followed by increments, cut into signed and encrypted objects. The end
-//! of each backup is a *restore point*. All streams of one history of the installation form a
-//! *generation*; a restored or copied installation claims a new one, so it overwrites nothing.
+//! In `docs/internals/backup-and-restore.md`, this crate is "The path of a write", and the part of
+//! "The path of a restore" and "The path of a merge" that reads the store. `casemate-restore-rules`
+//! decides about histories and former stores, and `casemate-restore` rebuilds an installation from
+//! what this crate has downloaded.
+//!
+//! # Terms
+//!
+//! - A *stream* is the series of backups of one part of the installation: its files (credentials
+//!   and certificates), its database (called `metadata`), or one cluster.
+//! - A *chain* is a full backup of a stream, followed by increments. Each backup is cut into signed
+//!   and encrypted objects, and each object has the digest of the one before it.
+//! - A *restore point* is an object at which a stream can be restored. Its *cursor* says where the
+//!   source stood, so that the next increment can continue from there.
+//! - A *generation* holds the streams of one history of the installation. A writer reserves a
+//!   generation with a *claim*. A restored or copied installation claims a new generation, so it
+//!   overwrites nothing.
+//! - To *ship* is to copy new writes to the store. One front end ships at a time.
+//!
+//! # Modules
+//!
+//! - `store` accesses the bucket or directory. `layout` names the objects, `object` has their
+//!   format, and `catalog` lists and verifies them.
+//! - `ship` writes the streams, verifies them, and deletes expired chains.
+//! - `restore` chooses and downloads a restore point, or the lost writes for a merge.
+//! - `histories` finds the writes that the store has and the database lacks.
+//! - `stores` handles a move from one store to another.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 

@@ -1,4 +1,5 @@
-//! The format of every object but events. It does no I/O.
+//! The format of the store's signed and encrypted objects. This module does no I/O. Batches of
+//! events and the audit trail do not use this format.
 //!
 //! ```text
 //! object    = "CSMTOBJ1" ‖ signer's public key ‖ signature ‖ header length (u32) ‖ header ‖ body
@@ -7,8 +8,10 @@
 //! body      = DEFLATE(content), sealed for the recovery key with the name as the context
 //! ```
 //!
-//! The HSMs have already encrypted a customer's cluster, and front ends must read it without the
-//! recovery key. If the header names a `reader`:
+//! Front ends must be able to read a customer's cluster without the recovery key, and the HSMs have
+//! already encrypted that backup. So the body of such an object can also be opened with the *reader
+//! key*, which is derived from the installation's credentials. The header then names a `reader`,
+//! and the body has this form:
 //!
 //! ```text
 //! body       = length (u16) ‖ object key, sealed as above ‖ AES-256-GCM(object key, DEFLATE(content))
@@ -39,66 +42,76 @@ const DOMAIN: &[u8] = b"casemate/backup-object/v1";
 const READER_DOMAIN: &[u8] = b"casemate/backup-reader/v1";
 const PREFIX_BYTES: usize = MAGIC.len() + KEY_BYTES + SIGNATURE_BYTES + 4;
 const HEADER_BYTES_MAX: usize = 4 << 20;
-/// A longer backup is cut into several objects, which bounds memory on both sides.
+/// The most content in one object. A longer backup is cut into several objects, which limits the
+/// memory that the writer and the reader need.
 pub(crate) const CONTENT_BYTES_MAX: usize = 2 << 20;
 pub(crate) const OBJECT_BYTES_MAX: u64 = (HEADER_BYTES_MAX + 2 * CONTENT_BYTES_MAX) as u64;
 
-/// The restore points of other streams that were in the store when an object was written.
+/// For each other stream, the newest restore point that the store had when an object was written. A
+/// restore of the object needs those points too, and so notices if they are missing.
 pub(crate) type Needs = BTreeMap<String, Place>;
 
-/// The signed, readable part of an object. Times are the database's.
+/// The part of an object that is signed but not encrypted. Times are from the database's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) name: String,
     pub(crate) time: UnixMillis,
     /// The digest of the chain's previous object.
     pub(crate) previous: Option<String>,
-    /// Whether a backup begins here. It supersedes an unfinished one.
+    /// Whether this is the first object of a backup. If the previous backup in the chain is
+    /// unfinished, a restore skips that one.
     pub(crate) first: bool,
     pub(crate) end: End,
-    /// Where the source continues after the chain's newest restore point.
+    /// The source's position at the chain's newest restore point. The next increment starts there.
     pub(crate) cursor: Option<String>,
     /// The chain's first restore point, once it has one.
     pub(crate) base: Option<Base>,
-    /// Only the entries that differ from the chain's earlier ones.
+    /// What this restore point needs of other streams. Entries that an earlier header of the chain
+    /// already has are left out.
     pub(crate) needs: Needs,
-    /// SHA-256 of the recovery public key.
+    /// SHA-256 of the public recovery key for which the body is encrypted.
     pub(crate) recipient: String,
     /// SHA-256 of the body.
     pub(crate) body: String,
-    /// SHA-256 of the reader key, if that opens the body too.
+    /// SHA-256 of the reader key, if that key can also decrypt the body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reader: Option<String>,
-    /// In a chain's first restore point: the incarnations from which the cluster was restored, the
-    /// version of the credentials, or the stored position from which the database descends.
+    /// Where the backed-up state comes from. Only a chain's first restore point has this.
+    ///
+    /// For a cluster, it lists the incarnations from which the cluster was restored. For the files,
+    /// it is the version of the credentials. For the database, it is the stored position from which
+    /// the database descends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lineage: Option<String>,
-    /// The host and the listen address of the front end.
+    /// The host and the listen address of the front end that wrote the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) writer: Option<String>,
     /// In a claim: the public recovery key, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery_key: Option<String>,
-    /// In a claim, once the credentials have been rotated.
+    /// In a claim after a rotation of the credentials: the retired signers' objects that stay
+    /// trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) endorsement: Option<Endorsement>,
 }
 
-/// What an object completes.
+/// What ends with an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum End {
-    /// Nothing: the backup continues in the next object.
+    /// Nothing ends: the backup continues in the next object.
     #[default]
     Nothing,
-    /// A full backup that may be behind the previous chain.
+    /// A backup ends that is not a restore point, such as a full backup that has yet to catch up
+    /// with the previous chain.
     Backup,
-    /// A backup that makes a restore point.
+    /// A backup ends, and the stream can be restored to this object.
     Point,
-    /// The stream: its cluster has no HSMs any more.
+    /// The stream ends, because its cluster no longer has HSMs.
     Stream,
 }
 
+/// The time and sequence number of a chain's first restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Base {
     pub(crate) time: UnixMillis,
@@ -145,7 +158,7 @@ pub(crate) enum Fault {
     Unlinked,
 }
 
-/// Opens the objects of customers' clusters, and no others.
+/// The key with which front ends decrypt the objects of customers' clusters. It opens no others.
 #[derive(Clone)]
 pub(crate) struct ReaderKey(Zeroizing<[u8; 32]>);
 
@@ -159,18 +172,22 @@ impl ReaderKey {
     }
 }
 
-/// The keys with which an installation writes. They decrypt neither its files, its database nor
-/// its service clusters.
+/// The keys with which an installation signs and encrypts its backups.
+///
+/// These keys cannot decrypt the backups of the files, the database or the service clusters. Only
+/// the private recovery key can.
 pub struct Identity {
     reader: ReaderKey,
     signing_key: ed25519::PrivateKey,
     recovery_key: Vec<u8>,
     /// The signers and reader keys that rotations have replaced, the newest first.
     pub(crate) retired: Vec<(Signer, ReaderKey)>,
-    /// Whether it may still vouch for what they wrote.
+    /// Whether a rotation is under way, in which this identity may endorse the retired signers'
+    /// objects.
     pub(crate) is_succeeding: bool,
 }
 
+/// A complete object, and the digest of its header.
 pub(crate) struct Sealed {
     pub(crate) bytes: Vec<u8>,
     pub(crate) digest: String,
@@ -181,7 +198,7 @@ pub(crate) fn fingerprint(bytes: &[u8]) -> String {
 }
 
 impl Identity {
-    /// Derives the signing key from `secret`. `recovery_key` is the public half.
+    /// Derives the signing key and the reader key from `secret`. `recovery_key` is the public key.
     #[must_use]
     pub fn new(secret: &[u8], recovery_key: Vec<u8>) -> Self {
         let seed = Zeroizing::new(sha256(&[DOMAIN, secret]));
@@ -190,8 +207,11 @@ impl Identity {
         Self { reader, signing_key, recovery_key, retired: Vec::new(), is_succeeding: false }
     }
 
-    /// Adds the secrets that rotations have replaced, the newest first. Only while `is_succeeding`
-    /// does it vouch for their objects, so that a deleted claim cannot make it adopt later ones.
+    /// Adds the secrets that rotations have replaced, the newest first.
+    ///
+    /// The identity creates an endorsement of their objects only while `is_succeeding` is set.
+    /// Otherwise an attacker could delete its claims, and make it endorse objects that were forged
+    /// after the rotation.
     #[must_use]
     pub fn replacing(self, secrets: &[Secret], is_succeeding: bool) -> Self {
         let retired = secrets.iter().map(|secret| Self::new(secret.expose(), Vec::new()));
@@ -199,7 +219,7 @@ impl Identity {
         Self { retired, is_succeeding, ..self }
     }
 
-    /// What a restore must be told to trust.
+    /// The fingerprint of the signing key. A restore must be told to trust this signer.
     #[must_use]
     pub fn signer(&self) -> Signer {
         Signer(sha256(&[self.signing_key.public_key()]))
@@ -223,6 +243,7 @@ impl Identity {
         if header.reader.is_none() {
             return seal(plaintext);
         }
+
         let key = self.reader.object_key(&header.name);
         let sealed = seal(key.expose())?;
         let length = u16::try_from(sealed.len()).map_err(Error::other)?;
@@ -231,17 +252,19 @@ impl Identity {
         Ok(body)
     }
 
-    /// Fills in the header's `recipient` and `body`.
+    /// Compresses, encrypts and signs an object. Fills in the header's `recipient` and `body`.
     pub(crate) fn seal(&self, header: Header, content: &[u8], compress: bool) -> Result<Sealed> {
         let level = if compress { Compression::fast() } else { Compression::none() };
         let mut encoder = DeflateEncoder::new(Vec::with_capacity(content.len() + 1024), level);
         encoder.write_all(content)?;
         let deflated = Zeroizing::new(encoder.finish()?);
+
         let body = self.encrypt(&header, &deflated)?;
         let header = Header { recipient: self.recipient(), body: fingerprint(&body), ..header };
         let header = serde_json::to_vec(&header)?;
         let length = u32::try_from(header.len()).ok().filter(|_| header.len() <= HEADER_BYTES_MAX);
         let length = length.ok_or_else(|| Error::other("an object's header is too long"))?;
+
         let signature = self
             .signing_key
             .sign(Scheme::Pure, &[DOMAIN, &header].concat())
@@ -261,14 +284,16 @@ pub(crate) struct Verified {
     body_offset: usize,
 }
 
-/// How many of an object's bytes `verify` needs, judging by its first ones.
+/// Given an object's first bytes, returns the offset at which its header ends. `verify` needs the
+/// bytes up to that offset.
 pub(crate) fn header_end(start: &[u8]) -> Option<usize> {
     let length = start.get(..PREFIX_BYTES)?.last_chunk()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
     (length <= HEADER_BYTES_MAX).then(|| PREFIX_BYTES + length)
 }
 
-/// Checks the object that is stored as `name`. Nothing is parsed before the signature holds.
+/// Verifies the header of the object that is stored as `name`. `start` must include the whole
+/// header. The JSON is parsed only after the signature has been verified.
 pub(crate) fn verify(
     name: &str,
     start: &[u8],
@@ -281,10 +306,12 @@ pub(crate) fn verify(
         ed25519::verify(key, Scheme::Pure, &[DOMAIN, header].concat(), signature).ok()?;
         Some((Signer(sha256(&[key])), header, end))
     };
+
     let (found, bytes, body_offset) = split().ok_or(Fault::Changed)?;
     if found != signer {
         return Err(Fault::Foreign(found));
     }
+
     let header: Header = serde_json::from_slice(bytes).or(Err(Fault::Changed))?;
     if header.name != name {
         return Err(Fault::Misplaced(header.name));
@@ -293,7 +320,8 @@ pub(crate) fn verify(
 }
 
 impl Verified {
-    /// Checks and decrypts the body of the whole object.
+    /// Checks the body's digest, and decrypts the body with the recovery key. `object` is the whole
+    /// object, including its header.
     pub(crate) fn open(
         &self,
         object: &[u8],
@@ -307,7 +335,7 @@ impl Verified {
         deflated.as_ref().and_then(inflate).ok_or(Fault::Changed)
     }
 
-    /// Like [`Self::open`], for an object that names this reader.
+    /// Like [`Self::open`], but with the reader key that the object's header names.
     pub(crate) fn open_as(
         &self,
         object: &[u8],
@@ -317,12 +345,13 @@ impl Verified {
         deflated.as_ref().and_then(inflate).ok_or(Fault::Changed)
     }
 
-    /// `None` unless it has the digest in the header.
+    /// The encrypted body, or `None` if its digest differs from the one in the header.
     pub(crate) fn body<'a>(&self, object: &'a [u8]) -> Option<&'a [u8]> {
         object.get(self.body_offset..).filter(|it| fingerprint(it) == self.header.body)
     }
 
-    /// `object_key` is given the sealed key.
+    /// Decrypts a body that both the recovery key and the reader key can open. `object_key`
+    /// receives the sealed object key, and returns the plain one.
     fn decrypt_shared(
         &self,
         object: &[u8],
@@ -406,6 +435,7 @@ mod tests {
             let open = |bytes: &[u8]| verify("a", bytes, signer)?.open(bytes, &key);
             let opened = open(&object).unwrap();
             prop_assert_eq!(opened.expose(), &content);
+
             let at = at.index(if in_prefix { PREFIX_BYTES } else { object.len() + 1 });
             let mut changed = object.clone();
             changed.splice(at..at.saturating_add(removed).min(object.len()), inserted);

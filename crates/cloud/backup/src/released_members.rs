@@ -1,4 +1,5 @@
-//! The members of the record types that front ends of two releases rewrite.
+//! Checks that this crate's record types keep every member that a release has stored. During an
+//! upgrade, front ends of two releases rewrite the same records.
 
 use casemate_database::Members;
 

@@ -1,4 +1,7 @@
-//! The ends of the store's chains, with which a source is compared before it supersedes them.
+//! Finds the *tip* of each chain: its newest restore point.
+//!
+//! Before a new chain supersedes the previous one, the shipper compares the source with that
+//! chain's tip, to find out whether the source has lost writes.
 
 use casemate_aws_wire::UnixMillis;
 
@@ -6,21 +9,22 @@ use crate::Result;
 use crate::catalog::{Catalog, is_unreadable};
 use crate::layout::Stream;
 
-/// The newest restore point of a chain whose header is intact.
+/// A chain's newest restore point, according to the chain's last intact header.
 #[derive(Clone, Debug)]
 pub struct Tip {
-    /// The name of its stream.
+    /// The name of the chain's stream.
     pub stream: String,
-    /// The generation that holds it.
+    /// The generation that holds the chain.
     pub generation: u64,
     pub(crate) chain: u64,
-    /// Where the source stood. It is empty if the stream has ended.
+    /// The source's position at the restore point. It is empty if the stream has ended.
     pub cursor: String,
-    /// When it was written, by its database's clock.
+    /// When the header was written, by the database's clock.
     pub time: UnixMillis,
-    /// The front end that wrote it. Releases before 0.6.0 recorded none.
+    /// The front end that wrote the header. Releases before 0.6.0 recorded none.
     pub writer: Option<String>,
-    /// For the files: what [`Host::credentials_version`](crate::Host::credentials_version) returned.
+    /// In the `files` stream: what [`Host::credentials_version`](crate::Host::credentials_version)
+    /// returned.
     pub lineage: Option<String>,
 }
 
@@ -48,14 +52,16 @@ impl Catalog {
         }))
     }
 
-    /// Whether the store cannot return a stream's last object, so that its tip may be a later one.
+    /// Whether the store lists the stream's last object but cannot return it. The real tip may then
+    /// be later than the one that `tip` finds.
     pub(crate) fn has_unreadable_end(&self, stream: &Stream) -> Result<bool> {
         let Some(chain) = self.chains(stream)?.pop_last() else { return Ok(false) };
         let Some((_, last)) = self.listing(stream, chain)?.pop_last() else { return Ok(false) };
         Ok(is_unreadable(&self.header(&last)?))
     }
 
-    /// Up to `count` tips of a stream, the newest first, in `newest` and the generations before it.
+    /// Returns up to `count` tips of the stream `name`, the newest first. It searches the
+    /// generation `newest` and the older ones.
     pub(crate) fn tips(&self, name: &str, newest: u64, count: usize) -> Result<Vec<Tip>> {
         let mut tips = Vec::new();
         for &generation in self.generations()?.range(..=newest).rev() {

@@ -1,13 +1,17 @@
-//! Which of two copies of an installation's credentials is the later one.
+//! The version of an installation's credentials, which tells whether one copy of the credentials
+//! lacks a rotation that another copy has.
 
 use std::fmt;
 
-/// How often each part has been rotated. Two copies that were rotated apart have no order.
+/// One counter for each part of the credentials that is rotated separately.
+///
+/// Versions are only partially ordered: if different parts were rotated in two copies, each copy
+/// lacks a rotation of the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CredentialsVersion(pub [usize; 3]);
 
 impl CredentialsVersion {
-    /// Reads what `Display` wrote.
+    /// Parses the `Display` form, such as `2.1.1`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let counts: Option<Vec<_>> = text.split('.').map(|it| it.parse().ok()).collect();

@@ -1,29 +1,35 @@
-//! One line of a procedure's output. Scripts read those that begin with a word in lower case.
+//! The facts that a restore, drill, merge or rotation reports, and the text of each.
+//!
+//! Scripts parse the lines that begin with a lowercase word, such as `copy`, `loss` or `missing`.
 
 use std::fmt;
 use std::net::Ipv4Addr;
 
 use crate::Shortfall;
 
-/// What a procedure has done or found.
+/// Something that a procedure has done or found, which becomes a line of its output.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "each field is a word of the variant's line")]
 pub enum Fact<'a> {
-    /// Progress, which does not affect the outcome.
+    /// A progress message. It does not affect the outcome.
     Note(&'a str),
-    /// What the operator must still know after the end. It does not affect the outcome either.
+    /// A message that the operator still needs after the command has ended. It does not affect the
+    /// outcome.
     Advice(&'a str),
-    /// The copy that is used, which has every write before `time`.
+    /// Names the copy of a stream that the procedure uses. The copy has every write before `time`.
     Copy { stream: &'a str, time: &'a str, source: &'a str },
     /// Writes that are known to be missing.
     Loss { stream: &'a str, what: &'a str },
     /// An unusable object of the backup store.
     Damage(&'a str),
-    /// A record that names something absent, or that differs from the running installation's.
+    /// A record that refers to something that does not exist, or that differs from the same record
+    /// in the running installation.
     Gap { table: &'a str, id: &'a str, what: &'a str },
-    /// A change of a lost history, which a merge has applied or has left.
+    /// A change from a lost history. The merge has applied the change, or has left it out if
+    /// `is_left` is set.
     Change { is_left: bool, table: &'a str, id: &'a str, what: &'a str },
-    /// What a merge leaves to the operator, with the kept and the lost value if there are two.
+    /// A change that the operator must decide. `values` holds the value that the database has kept
+    /// and the lost value, if the conflict is between two values.
     Conflict {
         table: &'a str,
         id: &'a str,
@@ -32,55 +38,59 @@ pub enum Fact<'a> {
         account: &'a str,
         values: Option<[&'a str; 2]>,
     },
-    /// One key material.
+    /// The state of one key material, after a cluster was compared with the database.
     Material { difference: Difference, location: &'a str, id: &'a str, arn: &'a str },
     /// Keys whose cluster was not examined.
     Unchecked { location: &'a str, keys: usize, reason: UncheckedReason<'a> },
-    /// A cluster that has not come back. One that was never activated had no keys to lose.
+    /// A cluster that could not be restored. `had_keys` is false if the cluster was never
+    /// activated.
     NotRestored { cluster: &'a str, cause: &'a str, had_keys: bool },
-    /// A state that a customer's cluster has lost, and that is now one of its backups.
+    /// A merge has added a lost state of a customer's cluster to that cluster's backups.
     Offered { cluster: &'a str, backup: &'a str },
     /// A customer's HSM that has come back at another address.
     Moved { cluster: &'a str, hsm: &'a str, address: Ipv4Addr },
-    /// Secrets that a rotation has retired are in use.
+    /// Secrets that a rotation has retired are still in use.
     Retired(&'a str),
-    /// What keeps a rotation from finishing. A pool's host or relay may only need a new configuration.
+    /// Something that keeps a rotation from finishing. `needs_config` is set for a pool host or a
+    /// relay that only needs a new configuration.
     Leftover { name: &'a str, what: &'a str, needs_config: bool },
-    /// What a rotation finishes without.
+    /// A secret that the rotation has not replaced, and that does not keep it from finishing.
     NotReplaced { name: &'a str, what: &'a str },
 }
 
-/// How a cluster and the database differ about a key material.
+/// How a cluster and the database differ about one key material.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Difference {
-    /// Only the cluster has it, which loses no key of the database.
+    /// The cluster has the material, but the database has no record of it. No known key is lost.
     Unknown,
-    /// Only the database names it.
+    /// The database refers to the material, but the cluster lacks it.
     Missing,
-    /// The same, but the operator has acknowledged that, or its owner had deleted it.
+    /// The material is missing, but the operator has acknowledged the loss or the owner had deleted
+    /// the key.
     GivenUp,
     /// The cluster did not answer.
     Unreachable,
-    /// A merge would look for it in the cluster's copies.
+    /// In a dry run: a real merge would search the cluster's backups for the material.
     Wanted,
-    /// A merge has brought it back.
+    /// The material was copied back into the cluster from a backup.
     Recovered,
 }
 
 /// Why keys were not examined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UncheckedReason<'a> {
-    /// Only the customer can open their cluster.
+    /// The cluster waits for its customer, because only the customer can decrypt its backup.
     Waiting,
-    /// Their owner has disconnected the store.
+    /// The owner has disconnected the custom key store.
     Disconnected,
-    /// Their cluster does not answer, but the procedure does not depend on it.
+    /// The cluster does not answer, but the procedure does not depend on that cluster.
     Unrelated(&'a str),
-    /// Their cluster should have answered.
+    /// The cluster does not answer, although the procedure needs it.
     Failed(&'a str),
 }
 
 impl Fact<'_> {
+    /// The kind of failure that this fact shows, if any.
     pub(crate) fn shortfall(self) -> Option<Shortfall> {
         match self {
             Self::Material { difference: Difference::Missing, .. }
@@ -168,7 +178,8 @@ impl fmt::Display for Fact<'_> {
     }
 }
 
-/// A thief may have chosen the name.
+/// Escapes line breaks and other control characters. An attacker may have chosen the name, and
+/// could otherwise forge further lines of output.
 fn one_line(name: &str) -> String {
     name.escape_debug().to_string().replace("\\'", "'")
 }

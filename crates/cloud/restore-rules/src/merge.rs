@@ -1,49 +1,56 @@
-//! Which copies of a cluster a merge opens.
+//! Decides which copies of a cluster a merge must open.
+//!
+//! A *copy* is a backup of the cluster: a chain in the backup store, or a local file. The decision
+//! combines what is recorded about the copy with what the running cluster says about it.
 
-/// What is on record about a copy.
+/// What the database and the store have recorded about a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// A front end has found that the cluster lacks its writes.
+    /// A front end has found that the cluster lacks writes of this copy.
     Abandoned,
-    /// It ends a stream of a history that the database has lost.
+    /// The copy is the cluster's last one in a generation whose writes the database has lost.
     EndsLostHistory {
-        /// Whether it is the stream's newest in the own store, with which a front end compares the cluster.
+        /// Whether it is also the cluster's newest copy in the installation's own store. Front ends
+        /// compare the cluster with that copy.
         is_newest: bool,
     },
-    /// No front end may have compared it with the cluster, or the record of that may be lost.
+    /// It is possible that no front end has compared the copy with the cluster, or that the record
+    /// of the comparison was lost.
     Unexamined,
-    /// Nothing, or that it was merged or given up.
+    /// Nothing suggests lost writes, or the copy was already merged or given up.
     Other,
 }
 
 /// What the running cluster says about a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuity {
-    /// It has every write of the copy.
+    /// The cluster has every write of the copy.
     Continues,
-    /// A recorded restore has left the copy's last writes out.
+    /// The cluster lacks the copy's last writes, because a recorded restore left them out.
     Left,
-    /// The copy has writes that it lacks, and nobody has decided so.
+    /// The cluster lacks writes of the copy, and no operator has chosen that.
     Diverged,
-    /// It cannot tell.
+    /// The cluster cannot tell, or does not answer.
     Unknown,
 }
 
 /// What a merge does with a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Treatment {
-    /// Nothing.
+    /// Leave the copy alone.
     Skip,
-    /// It closes the record, because the cluster has the writes again.
+    /// Close the record of the abandoned copy, because the cluster has its writes again.
     Settle,
-    /// It looks for missing material, and goes on if the copy is unusable.
+    /// Search the copy for missing key material. An unusable copy does not stop the merge.
     Search,
-    /// It must bring back what the copy has.
+    /// Bring back what the copy has. An unusable copy keeps the merge from completing.
     Merge,
 }
 
-/// `continuity` is asked only if it matters. Material that a cluster lacks although it continues a copy
-/// was destroyed on purpose.
+/// Decides what a merge does with one copy. `continuity` is called only if its answer matters.
+///
+/// A copy that the cluster continues is never searched: if the cluster lacks material from such a
+/// copy, the material was destroyed on purpose.
 pub fn treatment(
     standing: Standing,
     lacks_material: bool,
@@ -52,6 +59,7 @@ pub fn treatment(
     if standing == Standing::Other && !lacks_material {
         return Treatment::Skip;
     }
+
     match (standing, continuity()) {
         (Standing::Abandoned, Continuity::Continues) => Treatment::Settle,
         (_, Continuity::Continues) => Treatment::Skip,

@@ -1,4 +1,4 @@
-//! The sum of a procedure's facts.
+//! Adds up the facts that a procedure has reported, to decide its summary and its exit code.
 
 use crate::{Difference, Fact};
 
@@ -17,15 +17,15 @@ pub enum Operation {
     Plan,
     /// `cluster recover`.
     Recover,
-    /// `rotate credentials`, to its end.
+    /// A complete run of `rotate credentials`.
     Rotate,
-    /// One part of that.
+    /// A command that carries out only a part of a rotation.
     RotatePart,
     /// `installation hand-over`.
     HandOver,
 }
 
-/// What is not as it should be, the worst last.
+/// The kinds of failure that a fact can show, from the least to the most serious.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shortfall {
     /// Retired secrets are in use.
@@ -36,20 +36,22 @@ pub enum Shortfall {
     Keys,
 }
 
-/// What a program that has run a command does next. Exit code 1 does not tell these apart.
+/// How a command has ended, for a program that must decide what to do next. The exit code is not
+/// enough, because 1 covers several of these cases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Ending {
-    /// It has succeeded.
+    /// The command has succeeded.
     Complete,
-    /// It has run to its end, so repeating it does not help, but something is lost or left.
+    /// The command has run to its end, but something is lost or left over. Repeating it does not
+    /// help.
     Incomplete,
-    /// It had nothing to do.
+    /// The command had nothing to do.
     Unneeded,
-    /// It has failed before it changed anything.
+    /// The command failed before it changed anything.
     #[default]
     Refused,
-    /// It has failed before its end, and may have changed something.
+    /// The command failed partway, and may have changed something.
     Stopped,
 }
 
@@ -64,13 +66,13 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Before the first fact.
+    /// The outcome of `operation` before any fact is reported.
     #[must_use]
     pub const fn new(operation: Operation) -> Self {
         Self { operation, shortfall: None, merged: 0, left: 0, missing: 0 }
     }
 
-    /// After a further one.
+    /// Returns the outcome with `fact` taken into account.
     #[must_use]
     pub fn with(mut self, fact: Fact<'_>) -> Self {
         match fact {

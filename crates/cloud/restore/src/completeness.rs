@@ -1,4 +1,5 @@
-//! Whether a restored database is whole: by its own references, and beside the running installation.
+//! Checks that a restored database is complete: by following the references between its records,
+//! and by comparing it with the running installation's database.
 
 use casemate_database::{Database, Gap, Position};
 use casemate_installation::Backend;
@@ -13,7 +14,8 @@ fn show(gaps: &[Gap], report: &Report) {
     gaps.iter().for_each(|Gap { table, id, what }| report.add(Fact::Gap { table, id, what }));
 }
 
-/// Follows the records to what they name. No front end may use the database yet.
+/// Reports each record that refers to something that does not exist. No front end may be using the
+/// database yet.
 pub(crate) fn check_references(backend: &Backend, report: &Report) -> Result<()> {
     let Backend { database, installation, runtime, .. } = backend;
     report.note("Checking that everything exists which the records name.");
@@ -23,8 +25,10 @@ pub(crate) fn check_references(backend: &Backend, report: &Report) -> Result<()>
     Ok(())
 }
 
-/// `restored` has the backup up to `position`, and nothing else. A drill must also work while the
-/// installation's database is down.
+/// Reports the differences between a drill's restored database and the production database.
+///
+/// `restored` must hold exactly the backup up to `position`. A failure to compare is only reported,
+/// because a drill must also work while the production database is down.
 pub(crate) fn compare(
     production: &Config,
     (restored, position): (&Database, &Position),

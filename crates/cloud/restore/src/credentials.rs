@@ -1,4 +1,7 @@
-//! Keeps the current recovery key and secrets in use when the restore point is older than their rotation.
+//! Keeps a restore to an earlier point from undoing a rotation of the credentials.
+//!
+//! The restore point has the credentials of its own time, which may have leaked since. So the newer
+//! recovery key and secrets are taken from the later generations in the store.
 
 use casemate_backup::{Archive, Plan};
 use casemate_control_plane::ActiveCredentials;
@@ -17,22 +20,25 @@ const RETIRED_SECRETS: &str = "the credentials were rotated after this point, so
     in use: restore again and also pass the newest recovery key, or else choose another \
     `backup.url` and run `casemate-cloud rotate credentials --new-key /dev/shm/recovery-new.key`";
 
-/// How the restore point relates to the credentials that the plan has now.
+/// The result of bringing a restore point's credentials up to date.
 #[derive(Clone, Copy)]
 pub(crate) struct CaughtUp {
-    /// What is wrong, if the store has seen keys that it does not reveal.
+    /// A warning if the store shows a later rotation whose keys could not be read.
     pub(crate) warning: Option<&'static str>,
-    /// If the point has retired secrets: their version, and whether its records have MACs.
+    /// Set if the restore point uses secrets that are now retired. Holds the oldest version of the
+    /// secrets that it uses, and whether its records have MACs.
     retired: Option<(usize, bool)>,
 }
 
 impl CaughtUp {
-    /// Lets this process use the restored database and service clusters.
+    /// Lets this process accept the retired secrets that the restored database and service clusters
+    /// may still use.
     pub(crate) fn accept(self, credentials: &ActiveCredentials) -> Result<()> {
         if let Some((oldest, has_macs)) = self.retired {
             credentials.accept_retired_records(oldest, has_macs);
         }
-        // The best copy of a cluster can be older than the point.
+        // Retired logins are always accepted, because the best copy of a cluster can be older than
+        // the restore point.
         Ok(credentials.accept_retired_logins()?)
     }
 
@@ -41,7 +47,7 @@ impl CaughtUp {
     }
 }
 
-/// Applies later rotations to the plan's credentials.
+/// Applies the rotations after the restore point to the credentials in `plan`.
 pub(crate) fn catch_up(
     plan: &mut Plan,
     archive: &mut Archive,
@@ -59,7 +65,8 @@ pub(crate) fn catch_up(
         if let Some(key) = &generation.recovery_key {
             credentials.use_recovery_key(key)?;
         }
-        // The restore may be meant to undo a broken file.
+        // Credentials that do not parse are skipped: the restore may be meant to undo a broken
+        // file.
         if let Some(Ok(newer)) = generation.files.as_ref().map(credentials_in) {
             credentials.catch_up(newer)?;
         }

@@ -1,4 +1,4 @@
-//! Brings back one deleted key, while the service runs.
+//! `restore key`: brings back one deleted KMS key from the backup store, while the service runs.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -22,15 +22,15 @@ const NOT_FOUND: &str = "the backup store has no record of that key: check the A
 
 /// What `restore key` was asked to do.
 pub struct Request<'a> {
-    /// The configuration's file.
+    /// The path of `cloud.toml`.
     pub config: &'a Path,
     /// The store that has the key.
     pub source: &'a Source,
-    /// The key.
+    /// The ARN of the deleted key.
     pub arn: &'a str,
-    /// The operator vouches for records from before a rotation of the credentials.
+    /// Whether the operator has chosen to trust records from before a rotation of the credentials.
     pub is_behind: bool,
-    /// Receives what happens.
+    /// Receives the progress and the findings.
     pub report: &'a Report,
 }
 
@@ -38,7 +38,7 @@ fn refused(error: casemate_aws_wire::Error) -> Error {
     format!("the key is not restored: {}", error.message).into()
 }
 
-/// Writes the cluster's last intact state within `selection`.
+/// Writes the cluster's last intact copy within `selection` to `path`.
 fn download(archive: &mut Archive, cluster: &str, selection: Selection, path: &Path) -> Result<()> {
     loop {
         let copy = archive.copies(cluster, selection)?.copies.into_iter().next();
@@ -46,6 +46,7 @@ fn download(archive: &mut Archive, cluster: &str, selection: Selection, path: &P
         if copy.is_locked {
             return Err("its copy needs an earlier recovery key: add it with --recovery-key".into());
         }
+        // After a corrupt object, the next round gets a copy that ends before that object.
         if archive.write_copy(&copy, &mut File::create(path)?)? {
             return Ok(());
         }
@@ -78,7 +79,8 @@ impl Request<'_> {
         let key = name.with_record(database, entry).map_err(refused)?;
         report.note(format!("Generation {generation} has the key up to {}.", format_time(time)));
 
-        // The material returns before the record, so that no key exists without it.
+        // The material returns before the record, so that the key never exists without its
+        // material.
         runtime.block_on(Box::pin(key.hold_material(database))).map_err(refused)?;
         let selection = Selection { at: Some(time), generation: Some(generation), partial: false };
         Scratch::beside(config, |scratch| {
@@ -99,6 +101,8 @@ impl Request<'_> {
         Ok(())
     }
 
+    /// Restores the backup at `path` into a scratch HSM, and copies the `wanted` material from
+    /// there into the cluster `location`.
     fn copy(
         &self,
         backend: &Backend,

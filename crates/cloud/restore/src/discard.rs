@@ -1,4 +1,5 @@
-//! Gives up lost writes, and undoes that.
+//! Gives up lost writes instead of merging them (`restore accept-loss`), and undoes that decision
+//! (`restore reopen`).
 
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 
@@ -14,11 +15,12 @@ use casemate_restore_rules::histories::Verdict;
 use casemate_installation::keys;
 use casemate_installation::report::Report;
 
-/// `None` without a terminal.
+/// Asks the operator whether to give up the writes. Returns `None` if there is no terminal.
 fn ask(report: &Report) -> Result<Option<bool>> {
     if !stdin().is_terminal() {
         return Ok(None);
     }
+
     let mut answer = String::new();
     let mut read = Ok(0);
     report.progress.above(|| {
@@ -46,9 +48,11 @@ fn discard(backend: &Backend, chosen: &[StoredHistory], report: &Report) -> Resu
 
 /// The writes that the operator gives up.
 struct Loss {
+    /// The database's histories in the store.
     histories: Vec<StoredHistory>,
-    /// What the database itself has noted as lost.
+    /// The losses in the database's own ledger.
     noted: Option<LostWrites>,
+    /// The chains with writes that a cluster or the credentials lack.
     chains: Vec<AbandonedChain>,
 }
 
@@ -105,8 +109,10 @@ impl Loss {
     }
 }
 
-/// Gives up one generation's history. Without a generation, it gives up everything that is open,
-/// with the key material that the HSMs lack, and resumes scheduled deletions.
+/// Gives up the history of `generation`.
+///
+/// Without a generation, it gives up all lost writes and any key material that the HSMs lack, and
+/// resumes scheduled deletions.
 pub fn accept_loss(
     backend: &Backend,
     generation: Option<u64>,
@@ -139,13 +145,15 @@ pub fn accept_loss(
     Ok(())
 }
 
-/// `name` is the number of a generation, or the folder of a chain.
+/// Undoes a discard, so that the writes can be merged, and suspends scheduled deletions. `name` is
+/// the number of a generation, or the folder of a chain.
 pub fn reopen(backend: &Backend, name: &str) -> Result<()> {
     let installation = &backend.installation;
     let is_named = |it: &StoredHistory| {
         name.parse() == Ok(it.history.line.generation) && it.verdict != Verdict::Contained
     };
     let is_given_up = |it: &AbandonedChain| it.folder == name && it.given_up.is_some();
+
     if let Some(chain) = installation.chains.all()?.into_iter().find(is_given_up) {
         installation
             .chains
@@ -155,11 +163,15 @@ pub fn reopen(backend: &Backend, name: &str) -> Result<()> {
         let found = found.ok_or("the store has no discarded history of that name: see `casemate-cloud restore histories`")?;
         histories::record(backend, Some(Decision::Reopen(&found.history.line)))?;
     }
+
     Ok(installation.deletions.suspend("a history was reopened")?)
 }
 
-/// Lists what a restore has left out, and discards it if the operator meant that. Without a
-/// terminal, `--at` and `--partial` stand for that answer, for what follows the restored point.
+/// Lists the histories that a restore has left out, and discards them if the operator meant to.
+///
+/// If the operator selected a point, a terminal asks about all of them. Without a terminal, `--at`
+/// and `--partial` discard the histories that continue the restored point, and the others stay
+/// open.
 pub(crate) fn after_restore(
     backend: &Backend,
     plan: &Plan,

@@ -1,4 +1,5 @@
-//! Writes a part of a restore point into a new directory.
+//! `backup extract-credentials` and `backup extract-clusters`: write a part of a restore point into
+//! a new directory, without restoring anything.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -26,7 +27,7 @@ pub enum Part {
     Clusters,
 }
 
-/// Creates `directory`, and removes it again after a failure.
+/// Creates `directory`, and writes `part` into it. After a failure, the directory is removed again.
 pub fn run(
     config: &Path,
     source: &Source,
@@ -42,7 +43,7 @@ pub fn run(
     let runtime = Runtime::new()?;
 
     let write = |found: Downloaded| {
-        // Damage counts only where it affects the part.
+        // Damage is only noted here. It fails the command only if it affects the extracted part.
         for damage in &found.plan.damage {
             report.note(Fact::Damage(&damage.to_string()).to_string());
         }

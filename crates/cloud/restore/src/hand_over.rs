@@ -1,4 +1,5 @@
-//! Ends an installation's writes, and proves that the backup store has all of them.
+//! `installation hand-over`: ends an installation's writes, and proves that the backup store has
+//! all of them. The installation can then be restored on other machines without a loss.
 
 use std::time::{Duration, Instant};
 
@@ -38,7 +39,8 @@ pub fn run(backend: &Backend, timeout: Duration, report: &Report) -> Result<()> 
     Ok(())
 }
 
-/// Lets the installation serve again. Unless `is_forced`, it refuses if a successor may exist.
+/// Cancels the hand-over, so that the installation can serve again. Unless `is_forced`, it refuses
+/// if the installation may already have been restored elsewhere.
 pub fn cancel(backend: &Backend, is_forced: bool, report: &Report) -> Result<()> {
     let hand_over =
         backend.installation.hand_overs.current()?.ok_or("there is no hand-over to cancel")?;
@@ -53,7 +55,8 @@ pub fn cancel(backend: &Backend, is_forced: bool, report: &Report) -> Result<()>
     Ok(())
 }
 
-/// Says whether a restored database ends with a hand-over, and lets it serve.
+/// If a restored database ends with a hand-over, reports that, and ends the hand-over so that the
+/// installation can serve.
 pub(crate) fn accept(backend: &Backend, report: &Report) -> Result<()> {
     let Some(hand_over) = backend.installation.hand_overs.current()? else { return Ok(()) };
     let time = format_time(hand_over.time);
@@ -79,7 +82,7 @@ fn check_ready(backend: &Backend) -> Result<()> {
     check_no_front_ends(backend)
 }
 
-/// Also fails if the store does not answer.
+/// Fails if another installation has claimed a later generation, or if the store does not answer.
 fn check_no_successor(Backend { config, database, runtime, .. }: &Backend) -> Result<()> {
     let store = Store::open(config.backup.as_ref().ok_or("there is no `[backup]` table")?)?;
     let signer = recovery_key::identity(&config.hsms)?.signer();
@@ -92,7 +95,8 @@ fn check_no_successor(Backend { config, database, runtime, .. }: &Backend) -> Re
     }
 }
 
-/// Waits out the lease of one that was killed.
+/// Fails if a front end is running. It waits for one lease term first, because a front end that was
+/// killed counts as running until its lease expires.
 fn check_no_front_ends(backend: &Backend) -> Result<()> {
     let began = Instant::now();
     while let Some((name, _)) = front_ends::running(backend)?.first() {
@@ -104,10 +108,12 @@ fn check_no_front_ends(backend: &Backend) -> Result<()> {
     Ok(())
 }
 
+/// Pauses the clusters' writes, ships everything, and reads the backup back.
 fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Result<()> {
     let installation = &backend.installation;
     let mut streams =
         [vec![FILES.into(), METADATA.into()], installation.clusters.service_clusters()?].concat();
+
     for cluster in installation.hand_overs.set_stage(HandOverStage::Begun)?.paused {
         installation
             .hand_overs
@@ -125,7 +131,7 @@ fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Res
     report.step("Writes have ended. Shipping the last ones");
     ship(backend, &streams, timeout, false)?;
 
-    // One may have started just before the hand-over was recorded.
+    // A front end may have started just before the hand-over was recorded.
     check_no_front_ends(backend)?;
     installation.hand_overs.set_stage(HandOverStage::Shipped)?;
     ship(backend, &streams, timeout, false)?;
@@ -135,7 +141,10 @@ fn ship_everything(backend: &Backend, timeout: Duration, report: &Report) -> Res
     Ok(installation.hand_overs.set_stage(HandOverStage::Verified).map(drop)?)
 }
 
-/// A new shipper reads back what the store had at its start.
+/// Runs a shipper until the store has every write to `streams` up to now.
+///
+/// With `reads_back`, it also waits for a read-back pass. Each call starts a new shipper, because a
+/// shipper's first pass covers what the store had when the shipper started.
 fn ship(backend: &Backend, streams: &[String], timeout: Duration, reads_back: bool) -> Result<()> {
     let Backend { database, runtime, .. } = backend;
     let since = runtime.block_on(database.now())?;

@@ -1,4 +1,5 @@
-//! Rebuilds the clusters that have lost their majority, from their most advanced copies.
+//! `cluster recover`: rebuilds the clusters that have lost their majority, each from the copy of
+//! its state that has the most writes.
 
 use std::path::Path;
 
@@ -19,9 +20,9 @@ const WITHOUT_STORE: &str = "repair that, or pass --without-store to give the st
 
 /// What `cluster recover` was asked to do.
 pub struct Request<'a> {
-    /// The configuration's file.
+    /// The path of `cloud.toml`.
     pub config: &'a Path,
-    /// A further copy to consider, which also selects the cluster.
+    /// A backup file to consider as a further copy. It also selects the cluster to recover.
     pub backup: Option<&'a Path>,
     /// Whether to restore that backup even if there is a more advanced copy.
     pub exact: bool,
@@ -29,7 +30,7 @@ pub struct Request<'a> {
     pub without_store: bool,
     /// The recovery keys.
     pub keys: &'a KeyFiles,
-    /// Receives what happens.
+    /// Receives the progress and the findings.
     pub report: &'a Report,
 }
 
@@ -77,6 +78,7 @@ impl Request<'_> {
         check_keys(&backend, &recovered, report)
     }
 
+    /// Opens the backup store, if there is one. With `exact`, a failure to open it is ignored.
     fn store(&self, backend: &Backend, keys: &[RecoveryKey]) -> Result<Option<StoredCopies>> {
         let Backend { config, database, runtime, .. } = backend;
         let Some(store) = config.backup.as_ref().filter(|_| !self.without_store) else {
@@ -92,6 +94,7 @@ impl Request<'_> {
     }
 }
 
+/// Compares the recovered service clusters with the database, and reports missing key material.
 fn check_keys(backend: &Backend, recovered: &[String], report: &Report) -> Result<()> {
     let is_recovered = |name: &str| recovered.iter().any(|it| it == name);
     for inventory in keys::inventories(backend, &report.progress, is_recovered)? {

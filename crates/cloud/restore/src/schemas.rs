@@ -1,4 +1,4 @@
-//! The tables of records of all components.
+//! Lists the database schemas of all crates, so that a backup or a restore covers every table.
 
 use casemate_database::{Database, Schema};
 
@@ -19,8 +19,12 @@ pub fn all() -> Vec<&'static Schema> {
     lists.concat()
 }
 
-/// Must precede the backup, so that it knows every table. The last front end to be upgraded also
-/// replaces the chain to which earlier releases have added.
+/// Creates or upgrades every table. This must run before the backup starts, so that the backup
+/// knows all tables.
+///
+/// If earlier releases could not see some tables, their backups lack those, so this also requests a
+/// full backup. Each front end does so when it is upgraded, and the last one thereby replaces the
+/// chain to which the earlier releases have added.
 pub async fn prepare_for_backup(database: &Database) -> Result<()> {
     database.migrate_all(&all()).await?;
     let hidden = database.tables_hidden_from_earlier_releases().await?;

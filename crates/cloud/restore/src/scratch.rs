@@ -1,4 +1,7 @@
-//! A scratch installation on the loopback network, which ends with its command.
+//! A *scratch installation*: a temporary installation on the loopback network, which is removed
+//! when its command ends.
+//!
+//! A drill restores into one. A merge uses one to open a cluster's backup and copy keys out of it.
 
 use std::fs::{self, DirBuilder, File};
 use std::net::Ipv4Addr;
@@ -21,13 +24,13 @@ use nix::sys::signal::{SigSet, Signal};
 const LOG_TARGET: &str = "casemate_cloud::recovery::scratch";
 
 pub(crate) struct Settings<'a> {
-    /// The path of the directory, without its random end.
+    /// The path of the scratch directory, to which a random suffix is added.
     pub(crate) prefix: &'a Path,
-    /// The installation's place in that directory. [`Scratch::use_once`] deletes it.
+    /// The subdirectory for the installation's state. [`Scratch::use_once`] empties it.
     pub(crate) state: &'a str,
     pub(crate) network: Ipv4Net,
     pub(crate) program: Option<&'a Path>,
-    /// Without them, the installation has yet to get its own.
+    /// The credentials file to use. If it is `None`, the caller must provide credentials later.
     pub(crate) credentials: Option<&'a Path>,
 }
 
@@ -35,7 +38,8 @@ pub(crate) struct Scratch {
     pub(crate) directory: PathBuf,
 }
 
-/// Random, so that two merges on one machine do not meet, and outside `hsms.network`.
+/// Chooses a loopback network outside `production`. It is random, so that two merges on one machine
+/// do not use the same addresses.
 fn scratch_network(production: Ipv4Net) -> Result<Ipv4Net> {
     let mut random = [0; 2];
     casemate_crypto::random::fill(&mut random);
@@ -57,7 +61,8 @@ impl Scratch {
         Self::with(&settings, work)
     }
 
-    /// Removes the installation after `work`, and on one of the [`signals`].
+    /// Creates a scratch installation, and runs `work`. The installation is removed afterwards, or
+    /// when one of the [`signals`] arrives.
     pub(crate) fn with<T>(
         settings: &Settings<'_>,
         work: impl FnOnce(&Self) -> Result<T>,
@@ -76,7 +81,7 @@ impl Scratch {
             DirBuilder::new().mode(0o700).create(&directory).context(directory.display())
         })?;
 
-        // It shows that the command still runs.
+        // The lock tells other processes that the directory's command is still running.
         let lock = File::open(&directory)?;
         lock.lock()?;
 
@@ -112,12 +117,14 @@ pub(crate) fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
         .in_scope(|| Activity::unrecorded(work))
 }
 
-/// They must be blocked before the process has threads.
+/// The signals that remove a scratch installation. The process must block them before it starts any
+/// thread, so that only the thread that waits for them receives them.
 pub fn signals() -> SigSet {
     SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP])
 }
 
-/// Replaces this process, so that no thread starts another daemon during the removal.
+/// Starts a thread that waits for a signal, and then replaces this process with the command that
+/// removes `directory`. That ends all other threads, so none can start a daemon during the removal.
 fn remove_on_signal(directory: &Path) -> Result<()> {
     let mut removal = Command::new(std::env::current_exe()?);
     removal.args(["backup", "remove-drill", "--interrupted"]).arg(directory);

@@ -1,4 +1,5 @@
-//! The choice of a restore point, and downloading it.
+//! Opens the backup store that the operator has named, and downloads the selected restore point. It
+//! also adds advice for the operator to each error.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -22,7 +23,7 @@ pub struct Source {
     pub from: Option<String>,
     /// The recovery keys.
     pub keys: KeyFiles,
-    /// The installation that wrote the backup, instead of the one that the keys name.
+    /// The signer to trust, instead of the one that the recovery key's files name.
     pub signer: Option<Signer>,
     /// Use what the store held at this time, in Unix milliseconds.
     pub at: Option<UnixMillis>,
@@ -54,7 +55,8 @@ impl Source {
         )?
     }
 
-    /// `configured` gives the endpoint and credentials, also for another URL.
+    /// Opens the store. With `--from`, the endpoint and the credentials still come from
+    /// `configured`.
     fn store(&self, configured: Option<&StoreConfig>) -> Result<Store> {
         let config = match (self.from.clone(), configured.cloned()) {
             (Some(url), Some(configured)) => StoreConfig { url, ..configured },
@@ -74,7 +76,7 @@ impl Source {
         self.from.as_ref().is_some_and(|from| Some(from.trim_end_matches('/')) != own)
     }
 
-    /// Whether it selects the newest backup in that store.
+    /// Whether this selects the newest backup in the `configured` store.
     pub(crate) fn is_newest_of(&self, configured: Option<&StoreConfig>) -> bool {
         !self.differs_from(configured) && self.at.is_none() && self.generation.is_none()
     }
@@ -125,7 +127,8 @@ impl Source {
         Ok(Downloaded { plan, archive, caught_up })
     }
 
-    /// Goes back to the last generation with clusters, because release 0.5.0 backed up an empty database.
+    /// Downloads the selected point. If that has no clusters, it goes back to the last generation
+    /// that has some, because release 0.5.0 could back up an empty database.
     fn download_with_keys(
         &self,
         archive: &mut Archive,
@@ -168,6 +171,7 @@ impl Source {
         Ok(())
     }
 
+    /// Adds to `error` what the operator can do about it.
     fn explain(&self, error: RestoreError) -> Error {
         let advice = match &error {
             RestoreError::Empty if self.at.is_some() => " from that time".into(),

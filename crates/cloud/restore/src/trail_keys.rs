@@ -1,4 +1,7 @@
-//! A restore does not take the trail back, so the database must know the keys of its later digests.
+//! Keeps the audit trail verifiable after a restore to an earlier point.
+//!
+//! The trail is not rolled back with the database, so its later digests may be signed with keys
+//! that the restored database does not know. Those keys are copied from the newest backups.
 
 use casemate_backup::{Archive, Plan};
 use casemate_installation::Backend;
@@ -16,7 +19,8 @@ fn add_later_keys(backend: &Backend, archive: &Archive, plan: &Plan) -> Result<(
     }
 }
 
-/// A failure must not keep the installation from starting, so it is only reported.
+/// Adds the trail's later keys to the restored database. A failure is only reported, because it
+/// must not keep the installation from starting.
 pub(crate) fn after_earlier_restore(
     backend: &Backend,
     archive: &Archive,

@@ -1,7 +1,8 @@
 //! Moves a database or a service cluster from before a rotation to the current credentials.
 //!
-//! That trusts records which a thief of the retired credentials could have written. So it happens
-//! only for a copy that the backup store vouches for, or when the operator asks for it.
+//! Catching up means trusting records that a thief of the retired credentials could have written.
+//! So it happens only for a copy that was verified in the backup store, or when the operator asks
+//! for it.
 
 use std::time::Duration;
 
@@ -13,21 +14,23 @@ use crate::steps::Steps;
 use crate::store;
 use casemate_installation::report::Report;
 
-/// The HSMs have just been restored, so a step that keeps failing needs the operator.
+/// The timeout of each step after a restore. It is short, because the HSMs have just been restored,
+/// so a step that keeps failing needs the operator.
 const TIMEOUT_AFTER_RESTORE: Duration = Duration::from_secs(30);
 
-/// Lets this process use the records and logins of every version.
+/// Lets this process accept the records and the HSM passwords of every version of the credentials.
 pub fn accept_retired(backend: &Backend) -> Result<()> {
     backend.installation.credentials.accept_retired_records(0, true);
     backend.installation.credentials.accept_retired_logins()?;
     Ok(backend.installation.rotation.record_current_authority()?)
 }
 
-/// `rotate credentials --catch-up`.
+/// Runs `rotate credentials --catch-up`. It refuses if a merge must come first.
 pub fn run(steps: &Steps<'_>) -> Result<()> {
     let backend = steps.backend;
     let is_behind = has_retired_records(backend)?;
     accept_retired(backend)?;
+
     if is_behind && store::has_lost_writes(backend)? {
         return Err("the backup store has writes that this database lacks: run `casemate-cloud \
             restore merge --catch-up` instead"
@@ -43,6 +46,7 @@ pub fn has_retired_records(backend: &Backend) -> Result<bool> {
     if installation.credentials.backup_keys()?.retired_seeds.is_empty() {
         return Ok(false);
     }
+
     let refused = count_refused()?;
     if refused == 0 {
         return Ok(false);
@@ -50,7 +54,8 @@ pub fn has_retired_records(backend: &Backend) -> Result<bool> {
     Ok(with_retired_records(backend, count_refused)? < refused)
 }
 
-/// Accepts the records of every version during `read`, and only the current ones afterwards.
+/// Runs `read` while records under every version of the credentials are accepted. Afterwards, only
+/// records under the current credentials are.
 pub fn with_retired_records<T>(backend: &Backend, read: impl FnOnce() -> T) -> T {
     backend.installation.credentials.accept_retired_records(0, true);
     let result = read();
@@ -67,7 +72,8 @@ pub fn has_retired_logins(backend: &Backend) -> Result<bool> {
     Ok(is_behind)
 }
 
-/// A failure does not undo the restore, so it is only reported.
+/// Replaces the retired secrets in a restored copy. A failure is only reported, because the restore
+/// itself has succeeded.
 pub fn after_restore(backend: &Backend, report: &Report) {
     report.note("The copy is from before a rotation of the credentials. Replacing its secrets.");
     if let Err(error) = Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE, report).catch_up() {

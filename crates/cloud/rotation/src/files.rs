@@ -1,7 +1,8 @@
 //! Writes the next stage of the credentials file, and the new recovery key.
 //!
-//! The key gets its name only once the credentials use it, so a kill neither loses a key that is in
-//! use nor leaves one that looks as if it were.
+//! The new key is first written under a temporary name, `NAME.pending.key`, and is renamed once the
+//! credentials use it. So a killed command neither loses a key that is in use, nor leaves an unused
+//! key under the final name.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -21,9 +22,9 @@ use casemate_installation::report::Report;
 /// What the command line says of the new recovery key.
 #[derive(Clone, Copy)]
 pub struct NextKey<'a> {
-    /// Where to write it, or where it is by now.
+    /// Where to write the key. When a rotation is resumed, this is where the key is now.
     pub file: Option<&'a Path>,
-    /// How it is held.
+    /// Whether the key is split into shares, encrypted, or made elsewhere.
     pub options: &'a KeyOptions,
 }
 
@@ -33,7 +34,8 @@ pub(crate) fn can_advance(hsms: &HostingConfig) -> Result<bool> {
     Ok(access(&file.with_file_name(""), AccessFlags::W_OK).is_ok())
 }
 
-/// Begins a rotation or enters its next stage, if the file has the fingerprint `from`.
+/// Begins a rotation in the credentials file, or enters its next stage. Fails unless the file has
+/// the fingerprint `from`.
 pub(crate) fn advance(
     hsms: &HostingConfig,
     from: &str,
@@ -58,6 +60,7 @@ pub(crate) fn advance(
     name_key(hsms, report)
 }
 
+/// Reads the credentials file, and fails unless its fingerprint is `state`.
 fn read_in_state(hsms: &HostingConfig, state: &str) -> Result<CredentialsFile> {
     let credentials = CredentialsFile::read(hsms)?;
     let found = credentials.fingerprint();
@@ -72,7 +75,9 @@ fn read_in_state(hsms: &HostingConfig, state: &str) -> Result<CredentialsFile> {
     Ok(credentials)
 }
 
-/// Every new backup needs this key. One that was made elsewhere has never been here.
+/// Fails unless the new recovery key, or enough of its shares, can still be found, because every
+/// new backup needs that key. A key that was made elsewhere was never on this machine, and is not
+/// checked.
 fn check_key_exists(
     credentials: &CredentialsFile,
     written: &Path,
@@ -88,7 +93,8 @@ fn check_key_exists(
         places.flat_map(|it| recovery_key::shares_at(it, &keys.recovery_public_key)),
     );
     if !encrypted {
-        // The operator may have moved the key onto the host's disk.
+        // Record where the plaintext key is now, because the operator may have moved it onto the
+        // host's disk.
         found.iter().try_for_each(|(file, share)| recovery_key::note(file, *share))?;
     }
 
@@ -113,11 +119,14 @@ fn pending(file: &Path) -> PathBuf {
     file.with_extension("pending.key")
 }
 
+/// Generates or reads the new recovery key, and checks that its files' names are free. It writes
+/// nothing.
 fn prepare(credentials: &CredentialsFile, new_key: NextKey<'_>, report: &Report) -> Result<NewKey> {
     let in_use = credentials.backup_keys()?;
     let default = PathBuf::from(format!("recovery-{}.key", in_use.retired_seeds.len() + 2));
     let file = std::path::absolute(new_key.file.unwrap_or(&default))?;
     let key = report.progress.above(|| new_key.options.prepare(&file, Some(&in_use)))?;
+
     let advice =
         if new_key.options.is_generated() { "choose another --new-key" } else { "move it away" };
     match key.obstacle() {
@@ -126,6 +135,8 @@ fn prepare(credentials: &CredentialsFile, new_key: NextKey<'_>, report: &Report)
     }
 }
 
+/// Begins the rotation in `credentials`, in memory only, and writes the key under its temporary
+/// name.
 fn begin(credentials: &mut CredentialsFile, key: &NewKey) -> Result<()> {
     let file = std::path::absolute(&key.file)?;
     let pending = pending(&file);
@@ -135,24 +146,29 @@ fn begin(credentials: &mut CredentialsFile, key: &NewKey) -> Result<()> {
             format!("{} is the current recovery key: move it away", pending.display()).into()
         );
     }
+
     for unused in possible_files(&pending).iter().filter(|it| it.exists()) {
         with_roots_files(|| fs::remove_file(unused).context(unused.display()))?;
     }
+
     credentials.begin_rotation(&key.public_key, key.form, &file)?;
     key.write_as(&pending, &credentials.backup_keys()?)
 }
 
-/// The service's user can change the path in the credentials, so its directory is resolved only once.
+/// Renames a file within the directory of `to`. The directory is resolved only once, because its
+/// path comes from the credentials, and the service's user could change where that path leads.
 fn rename_within_directory(from: &Path, to: &Path) -> Result<()> {
     let directory = File::open(to.with_file_name(""))?;
     let [from, to] = [from, to].map(|it| it.file_name().unwrap_or_default());
     Ok(renameat(&directory, from, &directory, to)?)
 }
 
-/// Gives the key of the rotation that is under way its name, unless an earlier run has.
+/// Renames the new recovery key's files from their temporary names to their final ones. It does
+/// nothing if no rotation is under way, or if an earlier run has renamed them.
 pub(crate) fn name_key(hsms: &HostingConfig, report: &Report) -> Result<()> {
     let credentials = CredentialsFile::read(hsms)?;
     let Some(file) = credentials.new_key_file() else { return Ok(()) };
+
     let mut moves =
         Vec::from_iter(possible_files(&pending(file)).into_iter().zip(possible_files(file)));
     moves.retain(|(from, _)| from.exists());

@@ -1,4 +1,13 @@
-//! Carries out a rotation of the credentials, in the order of [`order`].
+//! Rotates an installation's credentials, its recovery key and its secrets key.
+//!
+//! In `docs/internals/backup-and-restore.md`, this crate stands beside the three paths. A rotation
+//! changes the keys with which "The path of a write" signs and encrypts, and so starts a new
+//! generation. "The path of a restore" and "The path of a merge" call [`catch_up`] when they bring
+//! back a state from before a rotation.
+//!
+//! A rotation of the credentials passes through stages, so that the front ends keep serving while
+//! it runs. [`order`] lists the steps of each stage, [`Steps`] carries them out, and `files` writes
+//! the next stage to the credentials file.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
@@ -21,7 +30,8 @@ pub use self::files::NextKey;
 pub use self::steps::{Steps, replace_secrets_key};
 use casemate_installation::report::Report;
 
-/// It begins no rotation if one is under way, or with `resume`.
+/// Runs `rotate credentials` to its end. If a rotation is under way, or if `resume` is set, it
+/// continues that rotation instead of beginning a new one.
 pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> {
     let Backend { config, installation, .. } = steps.backend;
     let report = steps.report;
@@ -39,14 +49,17 @@ pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> 
         report.note("Added new secrets to the credentials.");
     }
 
-    roll(steps, new_key).context(
+    run_stages(steps, new_key).context(
         "the rotation is not complete; continue it with `casemate-cloud rotate credentials --resume`",
     )?;
     steps.list_not_replaced()
 }
 
-/// A caller that resumed a rotation which has not begun would finish the one before it instead.
-/// So the credentials file decides whether a failure has changed anything.
+/// Begins a rotation.
+///
+/// After a failure, the credentials file decides whether the command reports that nothing has
+/// changed. That matters, because a caller that resumed a rotation which never began would finish
+/// the previous one instead.
 fn begin(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     let Backend { config, installation, .. } = steps.backend;
     let before = installation.credentials.fingerprint();
@@ -65,7 +78,8 @@ fn check_ready(steps: &Steps<'_>) -> Result<()> {
     Ok(steps.backend.installation.rotation.check_versions()?)
 }
 
-fn roll(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
+/// Runs the steps of each remaining stage, once every front end has reached that stage.
+fn run_stages(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     let mut previous = None;
     while previous != Some(Stage::Finished) {
         steps.await_front_ends()?;
@@ -91,7 +105,8 @@ fn roll(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Writes the next stage, or asks the operator to do that where the original is.
+/// Writes the next stage to the credentials file. If that file is a read-only copy, it fails, and
+/// tells the operator to advance the original.
 fn advance(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     let Backend { config, installation, .. } = steps.backend;
     let state = installation.credentials.fingerprint();
@@ -110,7 +125,7 @@ fn advance(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
     Ok(installation.credentials.reload()?)
 }
 
-/// `rotate credentials --advance`.
+/// Runs `rotate credentials --advance`, which writes only the next stage of the credentials file.
 pub fn advance_file(
     hsms: &HostingConfig,
     state: &str,
@@ -125,15 +140,15 @@ pub fn advance_file(
     Ok(())
 }
 
-/// `rotate recovery-key`.
+/// Runs `rotate recovery-key`, which replaces only the recovery key.
 pub fn replace_recovery_key(
     hsms: &HostingConfig,
     options: &KeyOptions,
     file: &Path,
     report: &Report,
 ) -> Result<()> {
-    // A killed rotation may have left its key without a name. Backups need that key, and the
-    // credentials are about to forget its file.
+    // A killed rotation may have left its key under the temporary name. Backups need that key, and
+    // the credentials are about to forget where it is, so it is renamed first.
     files::name_key(hsms, report)?;
 
     let key = report.progress.above(|| options.rotate(hsms, file))?;

@@ -1,16 +1,18 @@
-//! The order of a rotation of the credentials.
+//! The stages of a rotation of the credentials, and the steps of each stage.
 //!
-//! The stage is in the credentials file, and a run repeats the whole of it. It takes no step for done
-//! on the word of the database, to which a thief may have written.
+//! The credentials file records the stage, and a resumed run repeats all steps of that stage. The
+//! database is never trusted to say that a step is done, because a thief may have written to it.
 
-/// What the credentials file says.
+/// The stage of a rotation, as the credentials file records it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// There is a new recovery key and backup signer. Front ends accept the other new secrets.
     Announced,
-    /// Front ends use them. The records, the service clusters and their keys follow.
+    /// Front ends use the new secrets. The records, the service clusters and their keys are moved
+    /// to those secrets.
     Moving,
-    /// Nothing accepts the old ones. Daemons, hosts and key stores follow.
+    /// Front ends no longer accept the old secrets. Daemons, hosts and custom key stores are
+    /// updated.
     Retired,
     /// No rotation is under way.
     Finished,
@@ -19,13 +21,13 @@ pub enum Stage {
 /// A step that can be repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Tell the operator.
+    /// Print this message for the operator.
     Say(&'static str),
     /// Replace the passwords and keys in the service clusters.
     MoveSecrets,
     /// Wait until the store has the files, the database and the service clusters.
     AwaitShipped,
-    /// Fail if a merge is due, which needs the old secrets.
+    /// Fail if lost writes have yet to be merged, because a merge needs the old secrets.
     CheckNoLostWrites,
     /// Give every record a MAC under the new key.
     AuthenticateRecords,
@@ -35,7 +37,8 @@ pub enum Step {
     Advance,
 }
 
-/// The steps of a stage that every front end has reached. `previous` is the last stage of this run.
+/// The steps to take once every front end has reached `stage`. `previous` is the stage that this
+/// run has just completed, if any.
 #[must_use]
 pub const fn steps(stage: Stage, previous: Option<Stage>) -> &'static [Step] {
     use Step::{
@@ -44,7 +47,8 @@ pub const fn steps(stage: Stage, previous: Option<Stage>) -> &'static [Step] {
     };
     match (stage, previous) {
         (Stage::Announced, _) => &[Say("Every front end accepts the new secrets."), Advance],
-        // A backup with the next stage must not have records or logins of this one.
+        // The secrets are moved and shipped before the stage advances. A backup with the next
+        // stage's credentials must not have records or logins that need the old secrets.
         (Stage::Moving, _) => &[
             Say("Every front end uses the new secrets."),
             MoveSecrets,
@@ -57,7 +61,7 @@ pub const fn steps(stage: Stage, previous: Option<Stage>) -> &'static [Step] {
             &[Say("No front end accepts the old secrets."), AwaitTheRest, Advance]
         }
         (Stage::Finished, Some(Stage::Retired)) => &[AwaitShipped],
-        // This run has yet to learn what was left out.
+        // This run was resumed after the last stage, and has yet to find out what is left over.
         (Stage::Finished, _) => &[AwaitTheRest],
     }
 }

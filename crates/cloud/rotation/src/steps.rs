@@ -1,4 +1,8 @@
-//! The steps of a rotation. Each can be repeated.
+//! Carries out the steps of a rotation. Each step can safely be repeated.
+//!
+//! A *leftover* is something that still uses an old secret, such as a daemon that has not
+//! restarted. The rotation waits for each leftover, unless the operator has named it with
+//! `--ignore`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,7 +24,8 @@ use casemate_installation::report::Report;
 
 const LOG_TARGET: &str = "casemate_cloud::recovery::rotation::steps";
 const PAUSE: Duration = Duration::from_millis(500);
-/// A step that failed may have ended logins or generated a key.
+/// The pause before a failed step is repeated. It is longer than `PAUSE`, because each attempt may
+/// end logins or generate a key.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// One run of a rotation.
@@ -29,7 +34,8 @@ pub struct Steps<'a> {
     pub(crate) report: &'a Report,
     ignored: &'a [String],
     timeout: Duration,
-    /// What the rotation finishes without, by name.
+    /// The things that keep an old secret, by name, each with its description. They are listed at
+    /// the end.
     kept: RefCell<BTreeMap<String, String>>,
 }
 
@@ -44,7 +50,8 @@ impl<'a> Steps<'a> {
         Self { backend, report, ignored, timeout, kept: RefCell::new(BTreeMap::new()) }
     }
 
-    /// HSMs restart during a rotation, so most failures pass.
+    /// Repeats `step` until it succeeds or the timeout has passed. HSMs restart during a rotation,
+    /// so most failures are temporary.
     pub(crate) fn retry<T>(&self, mut step: impl FnMut() -> Result<T>) -> Result<T> {
         let start = Instant::now();
         loop {
@@ -59,15 +66,17 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// A service cluster that needs `cluster recover` does not return by itself. Waiting for it
-    /// would only keep the operator from that command.
+    /// Fails if a service cluster needs `cluster recover`. Such a cluster does not return by
+    /// itself, so waiting for it would only delay the operator.
     fn check_no_recovery_due(&self) -> Result<()> {
         let installation = &self.backend.installation;
-        // The step's own retries cover a database that does not answer.
+        // Errors are ignored here. If the database does not answer, the step itself fails and is
+        // retried.
         let blocked = installation.maintenance.obstacles().unwrap_or_default().blocked;
         let services = installation.clusters.service_clusters().unwrap_or_default();
 
-        // An obstacle outlasts the recovery until a front end runs again.
+        // The recorded obstacle remains after a recovery until a front end runs again, so the
+        // majority is checked as well.
         let is_lost = |it: &&Obstacle| {
             services.contains(&it.cluster)
                 && ["majority_lost", "recovery_interrupted"].contains(&it.reason.as_str())
@@ -79,7 +88,11 @@ impl<'a> Steps<'a> {
         Err(format!("{cluster} must be recovered first. {action}").into())
     }
 
-    /// Polls until only the operator can help, or nothing has changed for the timeout.
+    /// Calls `poll` until no leftover is worth waiting for, or until nothing has changed for the
+    /// timeout. Returns the remaining leftovers.
+    ///
+    /// It does not wait for leftovers that need the operator, nor for ignored ones if `may_ignore`
+    /// is set.
     pub(crate) fn wait_for(
         &self,
         may_ignore: bool,
@@ -93,7 +106,8 @@ impl<'a> Steps<'a> {
                 !(it.needs_operator || may_ignore && self.ignored.contains(&it.name))
             };
 
-            // A daemon that keeps failing alternates between states, which is no progress.
+            // Only a state that was never seen counts as progress, because a daemon that keeps
+            // failing alternates between the same states.
             for new in left.iter().filter(is_awaited) {
                 if !seen.contains(new) {
                     seen.push(new.clone());
@@ -117,11 +131,12 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Prints what is left and fails, unless the operator has chosen to ignore all of it.
+    /// Reports the leftovers and fails, unless the operator has chosen to ignore all of them.
     fn stop_for(&self, left: Vec<Leftover>) -> Result<()> {
         let (ignored, left): (Vec<_>, Vec<_>) =
             left.into_iter().partition(|it| self.ignored.contains(&it.name));
         self.kept.borrow_mut().extend(ignored.into_iter().map(|it| (it.name, it.what)));
+
         for Leftover { name, what, needs_config, .. } in &left {
             self.report.add(Fact::Leftover { name, what, needs_config: *needs_config });
         }
@@ -131,6 +146,7 @@ impl<'a> Steps<'a> {
         Err("resolve what is left above, or pass --ignore with its name".into())
     }
 
+    /// Waits until at least one front end runs, and all that run have the current credentials.
     pub(crate) fn await_front_ends(&self) -> Result<()> {
         self.report.progress.step("Waiting for every front end to read the credentials");
         let wanted = self.backend.installation.credentials.fingerprint();
@@ -143,7 +159,8 @@ impl<'a> Steps<'a> {
                 return Ok(());
             }
 
-            // By then, one that shares the file has read it, and a dead one's lease has expired.
+            // After this time, a front end that shares the credentials file has read it, and the
+            // lease of a dead front end has expired.
             if start.elapsed() > (front_ends::LEASE_TERM + RETRY_PAUSE).min(self.timeout) {
                 let file = self.backend.config.hsms.credentials_file();
                 for (name, _) in &behind {
@@ -164,7 +181,7 @@ impl<'a> Steps<'a> {
 
     pub(crate) fn check_no_lost_writes(&self) -> Result<()> {
         let backend = self.backend;
-        // A store that does not answer stops the rotation at a later step.
+        // An error of the store is ignored here. If the store does not answer, a later step fails.
         let is_open = backend.runtime.block_on(backend.database.lost_writes())?.is_some()
             || store::has_lost_writes(backend).unwrap_or(false);
         if is_open && !self.ignored.iter().any(|it| it == "lost-writes") {
@@ -175,6 +192,7 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
+    /// Gives every authentic record a MAC under the new key. Fails if any record is not authentic.
     pub(crate) fn authenticate_records(&self) -> Result<()> {
         self.report.progress.step("Authenticating the records");
         let Backend { database, runtime, .. } = self.backend;
@@ -193,7 +211,9 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
-    /// Shuts a thief out of the service clusters before it generates keys there.
+    /// Replaces the secrets in the service clusters, and the records' MACs. The passwords are
+    /// replaced first, so that a thief is locked out before new keys are generated in those
+    /// clusters.
     pub(crate) fn move_secrets(&self) -> Result<()> {
         let Backend { config, installation, .. } = self.backend;
         let services = installation.clusters.service_clusters()?;
@@ -210,7 +230,7 @@ impl<'a> Steps<'a> {
 
         self.retry(|| replace_secrets_key(self.backend, self.report)).context("the secrets key")?;
 
-        // Last, so that the backups have the new passwords and keys.
+        // The backups come last, so that they have the new passwords and keys.
         let backups = config.hsms.directory.join("backups");
         for name in &services {
             self.retry(|| Ok(installation.backups.back_up(name, &backups)?)).context(name)?;
@@ -218,7 +238,8 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
-    /// Replaces the service clusters' passwords and certificates, and stops for what is unknown there.
+    /// Replaces the service clusters' passwords and certificates. Fails if a cluster has something
+    /// that the installation did not create, unless the operator ignores it.
     fn secure(&self, services: &[String]) -> Result<()> {
         let installation = &self.backend.installation;
         let mut unknown = Vec::new();
@@ -234,7 +255,8 @@ impl<'a> Steps<'a> {
         self.stop_for(unknown)
     }
 
-    /// Returns the connected stores that it could not reach.
+    /// Replaces the passwords of the custom key stores. Returns the connected stores for which that
+    /// failed.
     fn replace_store_passwords(&self) -> Result<Vec<Leftover>> {
         let Backend { database, runtime, .. } = self.backend;
         let secrets = self.backend.secrets();
@@ -245,9 +267,10 @@ impl<'a> Steps<'a> {
         let mut failed: Option<Vec<_>> = None;
         let left = self.wait_for(true, || {
             let is_wanted =
-                |id: &str| failed.as_ref().is_none_or(|it| it.iter().any(|it| it == id));
+                |id: &str| failed.as_ref().is_none_or(|ids| ids.iter().any(|it| it == id));
             let replace =
                 casemate_kms::replace_store_passwords(database, &secrets, &clusters, is_wanted);
+
             let mut left = Vec::new();
             for KeptPassword { store, account, failure } in runtime.block_on(replace)? {
                 let remedy = format!("account {account} must change the password of `kmsuser`");
@@ -261,22 +284,27 @@ impl<'a> Steps<'a> {
                 let needs_operator = matches!(code, "INVALID_CREDENTIALS" | "USER_LOCKED_OUT");
                 left.push(Leftover { needs_operator, ..Leftover::pending(store, what) });
             }
+
             let pending = left.iter().filter(|it| !it.needs_operator).count();
             failed = Some(left.iter().map(|it| it.name.clone()).collect::<Vec<String>>());
             sleep(if pending > 0 { RETRY_PAUSE } else { Duration::ZERO });
             Ok(left)
         });
+
         own.close();
         left
     }
 
-    /// Everything that depends on customers' clusters, or on the operator.
+    /// Waits for everything that depends on customers' clusters or on the operator: the daemons'
+    /// restarts, the custom key stores' passwords, and the backups of those changes.
     pub(crate) fn await_the_rest(&self) -> Result<()> {
         self.report.step("Waiting for every daemon to restart with its new CA and passphrase");
         let mut left =
             self.wait_for(true, || Ok(self.backend.installation.rotation.leftovers()?))?;
+
         self.report.step("Replacing the passwords of custom key stores");
         left.extend(self.replace_store_passwords()?);
+
         store::await_shipped(self, Streams::Own)?;
         if left.iter().all(|it| self.ignored.contains(&it.name)) {
             left.extend(store::lagging(self, Streams::Customers)?);
@@ -284,16 +312,20 @@ impl<'a> Steps<'a> {
         self.stop_for(left)
     }
 
-    /// Moves restored state to the current credentials. It needs no front end. The installation must
-    /// accept the retired logins and records.
+    /// Moves a restored database and its service clusters to the current credentials.
+    ///
+    /// This needs no running front end. The caller must have made the installation accept the
+    /// retired logins and records.
     pub(crate) fn catch_up(&self) -> Result<()> {
         let installation = &self.backend.installation;
         installation.rotation.record_current_authority()?;
         self.authenticate_records()?;
         installation.credentials.publish_roots()?;
+
         self.move_secrets()?;
         let left = self.replace_store_passwords()?;
         self.stop_for(left)?;
+
         self.list_kept();
         self.report.note("The database and the service clusters have the current secrets.");
         Ok(())
@@ -305,6 +337,7 @@ impl<'a> Steps<'a> {
         }
     }
 
+    /// Tells the operator which secrets the rotation has not replaced.
     pub(crate) fn list_not_replaced(&self) -> Result<()> {
         let Backend { config, installation, .. } = self.backend;
         let list = |name: &str, what: &str| self.report.add(Fact::NotReplaced { name, what });

@@ -15,14 +15,17 @@ use crate::Steps;
 pub(crate) enum Streams {
     /// The files, the database and the service clusters.
     Own,
+    /// The customers' clusters.
     Customers,
 }
 
-/// Whether the store has writes that the database lacks. No front end need have noticed.
+/// Whether the store has writes that the database lacks. This reads the store, so it works even if
+/// no front end has noticed the loss.
 pub(crate) fn has_lost_writes(backend: &Backend) -> Result<bool> {
     Ok(histories::list(backend)?.iter().any(|it| it.verdict.is_open()))
 }
 
+/// Waits until the store has every write to `streams` up to now, and fails after the timeout.
 pub(crate) fn await_shipped(steps: &Steps<'_>, streams: Streams) -> Result<()> {
     match lagging(steps, streams)?.first() {
         Some(Leftover { name, what, .. }) => {
@@ -32,7 +35,8 @@ pub(crate) fn await_shipped(steps: &Steps<'_>, streams: Streams) -> Result<()> {
     }
 }
 
-/// The streams that have not caught up with the present moment in time.
+/// Waits for a claim by the new signer, and then until the store has every write to `streams` up to
+/// now. Returns the streams that are still behind after the timeout.
 pub(crate) fn lagging(steps: &Steps<'_>, streams: Streams) -> Result<Vec<Leftover>> {
     let Backend { config, database, installation, runtime, .. } = steps.backend;
     let Some(store) = &config.backup else { return Ok(Vec::new()) };

@@ -1,7 +1,9 @@
-//! Derives the ledger's open branches from the tree, which alone decides about a history.
+//! Derives the open branches in the database's ledger from the verdicts on the store's histories.
 //!
-//! The ledger has this summary for code that cannot read the store, and for front ends of 0.7.0,
-//! which know no other record of a loss. It also remembers a history that the store has lost.
+//! The *ledger* is the database's record of lost writes, and a *branch* is its summary of one open
+//! history. The verdicts alone decide whether a history is open. The summary exists for code that
+//! cannot read the store, and for front ends of release 0.7.0, which know no other record of a
+//! loss. It also remembers an open history that has disappeared from the store.
 
 use casemate_aws_wire::UnixMillis;
 use casemate_database::{Branch, Position};
@@ -15,9 +17,12 @@ pub(super) fn line(branch: &Branch) -> Line {
     line_of(branch.generation, &branch.head)
 }
 
-/// The branches after a comparison. One whose end the store has lost stays as it is, until a merge
-/// reports that. `stored` has the database's positions, and `was_in_use` tells whether it has been
-/// in uninterrupted use since a time.
+/// Computes the ledger's new list of open branches from the `known` ones and the `listed`
+/// histories.
+///
+/// If the store has lost the end of a branch, the branch stays unchanged until a merge reports that
+/// loss. `stored` holds the positions that the database last shipped or was restored from.
+/// `was_in_use` tells whether the database has been in uninterrupted use since a given time.
 pub(super) fn after_comparison(
     known: &[Branch],
     is_lost: impl Fn(&Branch) -> bool,
@@ -30,21 +35,25 @@ pub(super) fn after_comparison(
         matches!(it.verdict, Verdict::Open(_))
             && gone.iter().all(|gone| line(gone) != it.history.line)
     };
-    let open = listed.iter().filter(is_open).map(|it| {
-        let known = known.iter().find(|known| line(known) == it.history.line);
-        let base = stored.iter().find(|base| base.precedes(&it.head));
+
+    let open = listed.iter().filter(is_open).map(|entry| {
+        let known = known.iter().find(|known| line(known) == entry.history.line);
+        let base = stored.iter().find(|base| base.precedes(&entry.head));
         Branch {
             base: known.map_or(base, |known| known.base.as_ref()).cloned(),
-            generation: it.history.line.generation,
-            head: it.head.clone(),
-            writer: it.writer.clone(),
-            is_concurrent: was_in_use(it.head.time) || known.is_some_and(|it| it.is_concurrent),
+            generation: entry.history.line.generation,
+            head: entry.head.clone(),
+            writer: entry.writer.clone(),
+            is_concurrent: was_in_use(entry.head.time)
+                || known.is_some_and(|known| known.is_concurrent),
         }
     });
+
     gone.iter().copied().cloned().chain(open).collect()
 }
 
-/// Whether the next comparison would find the branch open, by what the database remembers.
+/// Whether the next comparison with the store would find the branch open. This uses only what the
+/// database remembers, and does not read the store.
 pub(super) fn is_open(branch: &Branch, memory: &Memory) -> bool {
     Verdict::of(&line(branch), branch.head.number, &memory.marks, &memory.ancestry).is_open()
 }
@@ -62,7 +71,7 @@ mod tests {
         ancestry
     }
 
-    /// The line ends at revision 30. The database has 10, and a merge brings it to `merged`.
+    /// The line ends at revision 30, and a merge brings the database to the revision `merged`.
     #[test]
     fn a_merge_closes_a_branch_exactly_if_a_comparison_would() {
         let head = json!({ "incarnation": "", "number": 30, "time": 0, "bound": 30, "digest": "" });
@@ -80,6 +89,7 @@ mod tests {
             if let Some(revision) = discarded_after {
                 tree.discard(&line(&branch), 30, &up_to(revision), UnixMillis::EPOCH);
             }
+
             let (ancestry, marks) = (up_to(merged), tree.marks().to_vec());
             assert_eq!(tree.judge(&ancestry)[0].1.is_open(), stays_open);
             let memory = Memory { ancestry, marks, unexplained: Vec::new() };

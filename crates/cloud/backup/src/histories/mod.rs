@@ -1,5 +1,9 @@
-//! Compares a database with the store's histories, and records the result in both. The verdicts
-//! come from [`casemate_restore_rules::histories`].
+//! Finds the writes that the store has and the database lacks, and records the result in both.
+//!
+//! `survey` reads the store's histories, and finds out which of their writes the database has. The
+//! verdicts come from [`casemate_restore_rules::histories`], which also explains the terms. The
+//! database keeps the result in two records, described in `memory` and `branches`. The store keeps
+//! the operator's decisions as marks.
 
 mod branches;
 pub(crate) mod memory;
@@ -24,13 +28,13 @@ use crate::{Error, Identity, Result, Store, layout, own_generation};
 /// A history of the database in the store.
 #[derive(Clone, Debug)]
 pub struct StoredHistory {
-    /// Its line and ancestry.
+    /// The history's line and ancestry.
     pub history: DatabaseHistory,
-    /// What has become of it.
+    /// Whether the database contains the history, lacks it, or has given it up.
     pub verdict: Verdict,
-    /// Its newest backup.
+    /// The database position of the history's newest backup.
     pub head: Position,
-    /// The front end that wrote that.
+    /// The front end that wrote the newest backup.
     pub writer: Option<String>,
 }
 
@@ -43,9 +47,9 @@ impl fmt::Display for StoredHistory {
     }
 }
 
-/// An operator's decision.
+/// An operator's decision about stored histories.
 pub enum Decision<'a> {
-    /// Gives up these histories, as far as they had been written when they were listed.
+    /// Gives up these histories, up to the ends that they had when they were listed.
     Discard(&'a [StoredHistory]),
     /// Undoes a discard, or opens an unexplained history.
     Reopen(&'a Line),
@@ -56,11 +60,14 @@ pub(crate) struct Review<'a> {
     catalog: &'a Catalog,
     database: &'a Database,
     pub(crate) survey: Survey,
+    /// The positions that the database last shipped and was restored from.
     stored: Vec<Position>,
+    /// The writes that the database has according to its journal and `stored`, without merges.
     located: Ancestry,
     now: UnixMillis,
 }
 
+/// Describes each history of `tree`, with its verdict for a database with the ancestry `current`.
 pub(crate) fn list(survey: &Survey, tree: &Tree, current: &Ancestry) -> Vec<StoredHistory> {
     let describe =
         |((history, verdict), head): ((&DatabaseHistory, Verdict), &Head)| StoredHistory {
@@ -81,21 +88,26 @@ impl<'a> Review<'a> {
         Ok(Self { catalog, database, survey, stored, located, now })
     }
 
-    /// The tree with every decision, and the database's ancestry.
+    /// Combines the survey with the database's records. Returns the tree with all decisions, and
+    /// the database's complete ancestry.
     pub(crate) fn combine(&self, memory: &Memory, ledger: &Ledger) -> (Tree, Ancestry) {
         let mut current = self.located.clone();
         current.join(&memory.ancestry);
         (memory.complete(&self.survey, ledger, &current, self.now), current)
     }
 
+    /// Like `combine`, but reads the two records from the database.
     pub(crate) fn read(&self) -> Result<(Tree, Ancestry)> {
         let (runtime, database) = (&self.catalog.runtime, self.database);
         let memory = runtime.block_on(database.get(Memory::ID))?.unwrap_or_default();
         Ok(self.combine(&memory, &runtime.block_on(database.get(Ledger::ID))?.unwrap_or_default()))
     }
 
-    /// Whether the database may add to a generation. It must descend from the generation's end, also
-    /// if that has left the store, or two histories would use the same revisions of one line.
+    /// Whether the database may add backups to `generation`.
+    ///
+    /// The database must descend from the generation's last revision, even if the store has lost
+    /// that backup and only another history's ancestry mentions it. Otherwise two histories would
+    /// use the same revisions of one line for different writes.
     pub(crate) fn continues(&self, generation: u64) -> bool {
         let mut all = self.survey.tree.histories.iter();
         match self.survey.history(generation) {
@@ -112,9 +124,11 @@ impl<'a> Review<'a> {
         self.database.continuous_for().is_some_and(|it| it.as_millis() > age)
     }
 
-    /// Records the verdicts in the database, which goes on shipping to the generation `continued`.
-    /// It must precede each term of shipping, because the next shipment replaces the database's
-    /// record of the last one.
+    /// Records the verdicts and the operator's `decision` in the database, and returns the new
+    /// tree. `continued` is the generation to which the database goes on shipping.
+    ///
+    /// This must run before each term of shipping. The comparison relies on the database's record
+    /// of its last shipment, and the next shipment replaces that record.
     pub(crate) fn record(
         &self,
         continued: Option<u64>,
@@ -122,6 +136,7 @@ impl<'a> Review<'a> {
     ) -> Result<Tree> {
         let (runtime, database) = (&self.catalog.runtime, self.database);
         let _context = runtime.enter();
+
         let incarnation = runtime.block_on(database.incarnation())?;
         for shipped in self.stored.iter().filter(|it| it.incarnation == incarnation) {
             if runtime.block_on(database.lacks(shipped))? {
@@ -130,14 +145,16 @@ impl<'a> Review<'a> {
                 ));
             }
         }
+
         let mut tx = runtime.block_on(database.begin_named(Ledger::TABLE))?;
         let before: Memory = runtime.block_on(tx.get(Memory::ID))?.unwrap_or_default();
         let mut ledger: Ledger = runtime.block_on(tx.get(Ledger::ID))?.unwrap_or_default();
         let (mut tree, mut ancestry) = self.combine(&before, &ledger);
+
         match decision {
             Some(Decision::Discard(histories)) => {
                 for StoredHistory { history, .. } in histories {
-                    // The store may have lost the end that was reported.
+                    // The ledger may know a later end than the store, if the store lost objects.
                     let known =
                         ledger.open.branches.iter().filter(|it| branches::line(it) == history.line);
                     let end = known.map(|it| it.head.number).fold(history.end(), u64::max);
@@ -147,6 +164,8 @@ impl<'a> Review<'a> {
             Some(Decision::Reopen(line)) => tree.reopen(line),
             None => {}
         }
+
+        // Bring the ledger's summary of the open histories up to date.
         let listed = list(&self.survey, &tree, &ancestry);
         let known = &ledger.open.branches;
         let is_lost = |it: &Branch| tree.has_lost(&branches::line(it), it.head.number, &ancestry);
@@ -156,28 +175,34 @@ impl<'a> Review<'a> {
             ledger.open.branches = open;
             runtime.block_on(tx.put(&ledger))?;
         }
+
+        // The stored ancestry leaves out the current line, which advances with every write.
         if let Some(generation) = continued.filter(|it| self.continues(*it)) {
             ancestry = ancestry.without(&Line { generation, incarnation: incarnation.clone() });
         }
-        // Every backup names its own incarnation, and an empty database must stay empty.
+        // The database's own id is left out too. Every backup names it anyway, and storing it would
+        // add a record to an empty database, which must stay empty for a restore.
         ancestry = ancestry.without(&Line { generation: 0, incarnation });
         ancestry.join(&before.ancestry);
         ancestry.trim(|line| listed.iter().any(|it| it.history.line == *line));
+
         let unexplained = listed.iter().filter(|it| it.verdict == Verdict::Unexplained);
         let unexplained = unexplained.map(|it| it.history.line.generation).collect();
         let memory = Memory { ancestry, marks: tree.marks().to_vec(), unexplained };
         if memory != before {
             runtime.block_on(tx.put(&memory))?;
         }
+
         runtime.block_on(tx.commit())?;
         Ok(tree)
     }
 
-    /// Writes the marks to the store, unless it has them.
+    /// Writes the tree's marks to the store as a new object, unless the store already has them.
     pub(crate) fn publish(&self, writer: &Writer, tree: &Tree) -> Result<()> {
         if tree.marks() == self.survey.tree.marks() {
             return Ok(());
         }
+
         let name = layout::marks(self.survey.last_marks + 1);
         let cursor = Some(serde_json::to_string(tree.marks())?);
         let header = Header { name: name.clone(), time: self.now, cursor, ..Header::default() };
@@ -185,14 +210,14 @@ impl<'a> Review<'a> {
     }
 }
 
-/// The histories in an installation's own store, for a command. The methods block.
+/// Gives a command access to the histories in the installation's own store. The methods block.
 pub struct Histories {
     pub(crate) writer: Writer,
     pub(crate) database: Database,
 }
 
 impl Histories {
-    /// Fails if the store has later credentials than `identity`.
+    /// Opens the store for writing as `identity`. Fails if a rotation has retired that identity.
     pub fn open(
         store: Store,
         identity: Identity,
@@ -206,14 +231,15 @@ impl Histories {
         Ok(Self { writer, database: database.clone() })
     }
 
-    /// The oldest first. It writes nothing.
+    /// Lists the histories with their verdicts, oldest first. It writes nothing.
     pub fn list(&self) -> Result<Vec<StoredHistory>> {
         let review = Review::new(&self.writer.catalog, &self.database)?;
         let (tree, current) = review.read()?;
         Ok(list(&review.survey, &tree, &current))
     }
 
-    /// Brings the database's ledger and the store's marks up to date.
+    /// Records `decision`, if any, and brings the database's ledger and the store's marks up to
+    /// date.
     pub fn record(&self, decision: Option<Decision<'_>>) -> Result<()> {
         let Self { writer, database } = self;
         let attempt = |decision| {
@@ -221,16 +247,18 @@ impl Histories {
             let review = Review::new(&writer.catalog, database)?;
             review.publish(writer, &review.record(own, decision)?)
         };
+
         match attempt(decision) {
-            // A front end has published at the same moment.
+            // A front end has published marks at the same moment. The database already has the
+            // decision, so the second attempt only needs to publish it.
             Err(Error::Diverged(_)) => attempt(None),
             result => result,
         }
     }
 }
 
-/// Records that the database has the writes of `merged` now, and closes them in the ledger. The
-/// next backup tells the store.
+/// Records that the database now contains the writes of `merged`, and closes them in the ledger.
+/// The store learns of the merge from the ancestry in the next backup.
 pub async fn record_merge(
     database: &Database,
     merged: &Ancestry,
@@ -239,16 +267,20 @@ pub async fn record_merge(
     let mut tx = database.begin_named(Ledger::TABLE).await?;
     let mut memory: Memory = tx.get(Memory::ID).await?.unwrap_or_default();
     let mut ledger: Ledger = tx.get(Ledger::ID).await?.unwrap_or_default();
+
     memory.ancestry.join(merged);
     ledger.settle(handled);
     ledger.open.branches.retain(|it| branches::is_open(it, &memory));
+
     tx.put(&memory).await?;
     tx.put(&ledger).await?;
     Ok(tx.commit().await?)
 }
 
-/// Records which writes a restored database has. The store in use cannot show that if it is a copy
-/// that ends before the restore point.
+/// Records which writes a restored database contains.
+///
+/// A later comparison could not always derive this from the store, because the store in use may be
+/// a copy that ends before the restore point.
 pub async fn record_restore(database: &Database, restored: &Ancestry) -> Result<()> {
     let mut tx = database.begin_named(Ledger::TABLE).await?;
     let mut memory: Memory = tx.get(Memory::ID).await?.unwrap_or_default();
@@ -257,7 +289,8 @@ pub async fn record_restore(database: &Database, restored: &Ancestry) -> Result<
     Ok(tx.commit().await?)
 }
 
-/// The generations that an earlier release may have merged or discarded, by the last comparison.
+/// The generations that an earlier release may have merged or discarded, as of the database's last
+/// comparison with the store.
 pub async fn unexplained_generations(database: &Database) -> Result<Vec<u64>> {
     Ok(database.get::<Memory>(Memory::ID).await?.unwrap_or_default().unexplained)
 }

@@ -1,4 +1,5 @@
-//! Reads the store's tree of histories, and finds a database in it.
+//! Reads the database's histories from the store, and finds out which of their writes a given
+//! database has.
 
 use casemate_database::{Database, Position};
 use casemate_restore_rules::histories::{Ancestry, DatabaseHistory, Line, Mark, Tree};
@@ -10,7 +11,9 @@ use crate::layout::{self, MARKS, METADATA, Stream};
 use crate::object::Header;
 use crate::{Result, own_generation};
 
-/// The cursor of the database's stream. Releases before 0.7.0 read and write only the position.
+/// The cursor of the database's stream, which the header of each restore point carries.
+///
+/// Releases before 0.7.0 read and write only the position.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Cursor {
     #[serde(flatten)]
@@ -26,12 +29,13 @@ pub(crate) struct Head {
     pub(crate) writer: Option<String>,
 }
 
+/// The histories and marks that the store held when it was read.
 #[derive(Default)]
 pub(crate) struct Survey {
     pub(crate) tree: Tree,
-    /// In the order of the tree's histories.
+    /// The newest backup of each history, in the order of `tree.histories`.
     pub(crate) heads: Vec<Head>,
-    /// The number of the newest object with marks. It repeats those before it.
+    /// The number of the newest object with marks. That object repeats all earlier marks.
     pub(crate) last_marks: u64,
 }
 
@@ -44,6 +48,7 @@ fn cursor_in(header: &Header) -> Option<Cursor> {
 }
 
 impl Catalog {
+    /// The number of the newest object in the `marks` folder, or zero if there is none.
     pub(crate) fn last_marks(&self) -> Result<u64> {
         let objects = self.runtime.block_on(self.store.list(MARKS))?;
         let numbers = objects.iter().filter_map(|it| layout::number(it.name.rsplit('/').next()?));
@@ -56,13 +61,14 @@ impl Catalog {
         Ok(headers.into_iter().flatten().map(|it| it.header).collect())
     }
 
-    /// The position from which a generation's oldest chain descends.
+    /// The database position from which a generation descends, as its oldest chain records it.
     fn parent(&self, stream: &Stream) -> Result<Option<Position>> {
         for chain in self.chains(stream)? {
             let listing = self.listing(stream, chain)?;
             let Some(last) = listing.values().next_back() else { continue };
             let base = self.header(last)?.ok().and_then(|it| it.header.base);
             let Some(first) = base.and_then(|it| listing.get(&it.sequence)) else { continue };
+
             let lineage = match self.header(first)? {
                 Ok(first) => first.header.lineage,
                 // A retired signer's object verifies only with the rest of its chain.
@@ -73,6 +79,7 @@ impl Catalog {
         Ok(None)
     }
 
+    /// Finds the cursor of the backup in `generation` that has exactly this position.
     fn find_cursor(&self, generation: u64, position: &Position) -> Result<Option<Cursor>> {
         let stream = Stream::new(generation, METADATA);
         for chain in self.chains(&stream)? {
@@ -80,6 +87,7 @@ impl Catalog {
             if serde_json::from_str::<Position>(&tip.cursor)?.number < position.number {
                 continue;
             }
+
             for cursor in self.intact_headers(&stream, chain)?.iter().filter_map(cursor_in) {
                 if cursor.position == *position || cursor.position.number > position.number {
                     return Ok(Some(cursor).filter(|it| it.position == *position));
@@ -91,22 +99,27 @@ impl Catalog {
 }
 
 impl Survey {
+    /// Reads the newest backup of the database in each generation, and the newest marks.
     pub(crate) fn take(catalog: &Catalog) -> Result<Self> {
         let mut survey = Self { last_marks: catalog.last_marks()?, ..Self::default() };
         for generation in catalog.generations()? {
             let tip = catalog.tips(METADATA, generation, 1)?.pop();
             let Some(tip) = tip.filter(|it| it.generation == generation) else { continue };
+
             let Cursor { position, ancestry, .. } = serde_json::from_str(&tip.cursor)?;
             let (line, is_legacy) = (line_of(generation, &position), ancestry.is_none());
             let mut ancestry = ancestry.unwrap_or_default();
+            // Backups from before 0.7.0 have no ancestry, so it is derived from their parent.
             if is_legacy && let Some(parent) = catalog.parent(&Stream::new(generation, METADATA))? {
                 ancestry = survey.ancestry_at(catalog, &parent)?;
             }
+
             ancestry.add(&line, position.number);
             survey.tree.histories.push(DatabaseHistory { line, ancestry, is_legacy });
             survey.heads.push(Head { position, writer: tip.writer });
         }
-        // Marks that cannot be verified leave their histories open.
+
+        // Marks that cannot be verified are ignored, which leaves their histories open.
         if survey.last_marks > 0
             && let Ok(marks) = catalog.find(&layout::marks(survey.last_marks))?
         {
@@ -124,11 +137,13 @@ impl Survey {
         self.tree.histories.iter().find(|it| it.line.generation == generation)
     }
 
-    /// The ancestry of the backup with this position, as far as the store still shows it.
+    /// The ancestry of the backup with this position. If the store no longer has that backup, the
+    /// result records only which database wrote it.
     fn ancestry_at(&self, catalog: &Catalog, position: &Position) -> Result<Ancestry> {
         if let Some((history, _)) = self.iter().find(|(_, head)| head.position == *position) {
             return Ok(history.ancestry.clone());
         }
+
         for history in &self.tree.histories {
             if history.line.incarnation == position.incarnation
                 && history.end() >= position.number
@@ -137,13 +152,16 @@ impl Survey {
                 return Ok(cursor.ancestry_in(history));
             }
         }
+
         let mut ancestry = Ancestry::default();
         ancestry.add_relative(&position.incarnation);
         Ok(ancestry)
     }
 
-    /// What the database has by the evidence of its journal and of `stored`, the positions that it
-    /// has shipped or was restored from.
+    /// Finds out which of the stored writes `database` contains.
+    ///
+    /// The evidence is the database's journal, and `stored`: the positions that the database last
+    /// shipped or was restored from.
     pub(crate) fn locate(
         &self,
         catalog: &Catalog,
@@ -152,11 +170,13 @@ impl Survey {
     ) -> Result<Ancestry> {
         let (runtime, mut found) = (&catalog.runtime, Ancestry::default());
         found.add_relative(&runtime.block_on(database.incarnation())?);
+
         let own = runtime.block_on(own_generation(database))?;
         let mut unplaced = stored.to_vec();
         for (history, Head { position, .. }) in self.iter() {
             let is_own = own == Some(history.line.generation);
-            // A store that has rolled back can end before the journal begins.
+            // If the store was rolled back, its newest backup can be older than anything in the
+            // journal. The database's own later shipment then shows that it has those writes.
             let was_shipped = is_own
                 && stored.iter().any(|it| position.precedes(it))
                 && !runtime.block_on(database.lacks(position))?;
@@ -165,6 +185,7 @@ impl Survey {
                 unplaced.retain(|_| !is_own || history.is_legacy);
             }
         }
+
         for position in &unplaced {
             found.join(&self.ancestry_at(catalog, position)?);
         }
@@ -173,7 +194,7 @@ impl Survey {
 }
 
 impl Cursor {
-    /// The ancestry of a backup in the line of `history`.
+    /// The ancestry of the backup with this cursor, which must be in the line of `history`.
     pub(crate) fn ancestry_in(&self, history: &DatabaseHistory) -> Ancestry {
         let inherited = || history.ancestry.clone().without(&history.line);
         let mut ancestry = self.ancestry.clone().unwrap_or_else(inherited);

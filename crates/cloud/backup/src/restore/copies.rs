@@ -1,4 +1,5 @@
-//! A cluster's newest copy in each generation, and the credentials that followed a restore point.
+//! Reads single streams from the store, apart from a restore of the whole installation: a cluster's
+//! newest copy in each generation, and the credentials that were backed up after a restore point.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,43 +19,45 @@ use crate::{Error, Files, Identity, Result, Signer, Tip};
 /// A cluster's full backup and increments up to one restore point.
 #[derive(Clone)]
 pub struct StoredCopy {
-    /// The generation that holds it.
+    /// The generation that holds the copy.
     pub generation: u64,
-    /// The header of its last link, in hexadecimal.
+    /// The header of the copy's last backup (a *link* of the cluster's backup file), in
+    /// hexadecimal.
     pub cursor: String,
     /// What [`Host::lineage`](crate::Host::lineage) returned. Release 0.4.0 recorded none.
     pub lineage: Option<String>,
-    /// Whether none of the archive's keys decrypts it.
+    /// Whether the archive lacks a key that is needed to decrypt the copy.
     pub is_locked: bool,
     /// Whether the cluster's last HSMs were deleted afterwards.
     pub has_ended: bool,
     objects: Vec<Object>,
-    /// Where [`Archive::download`] has put it.
+    /// The local file with the copy's content, if [`Archive::download`] has already fetched it.
     downloaded: Option<PathBuf>,
 }
 
 /// What the store holds of one cluster.
 #[derive(Default)]
 pub struct StoredCopies {
-    /// One for each generation that has any, the newest first.
+    /// The newest copy in each generation that has one, the newest generation first.
     pub copies: Vec<StoredCopy>,
-    /// The unusable objects that follow the first of them.
+    /// The unusable objects that are newer than the first copy, and so may hide later writes.
     pub damage: Vec<Damage>,
 }
 
-/// What a generation tells about the recovery key.
+/// The recovery key and the files that one generation uses.
 pub struct LaterKeys {
-    /// The public recovery key of its claim. Release 0.4.0 recorded only a fingerprint, so there
-    /// it is known only if the archive has the key.
+    /// The public recovery key in the generation's claim. Release 0.4.0 recorded only a
+    /// fingerprint, so for its claims the key is known only if the archive has it.
     pub recovery_key: Option<Vec<u8>>,
-    /// SHA-256 of that key, in hexadecimal.
+    /// SHA-256 of the public recovery key, in hexadecimal.
     pub fingerprint: String,
-    /// Its newest files, if the archive can decrypt them.
+    /// The generation's newest files, if the archive can decrypt them.
     pub files: Option<Files>,
 }
 
 impl Archive {
-    /// Also decrypts the objects that this installation wrote for its customers' clusters.
+    /// Adds the current and retired reader keys of `identity`, so that the archive can decrypt
+    /// customers' clusters without a recovery key.
     pub fn read_as(&mut self, identity: &Identity) {
         let retired = identity.retired.iter().map(|(_, reader)| reader);
         self.readers = [identity.reader()].into_iter().chain(retired).cloned().collect();
@@ -74,7 +77,8 @@ impl Archive {
         Ok(found)
     }
 
-    /// Who signed a generation's claim, by default the newest one that is intact and not disowned.
+    /// Returns who signed the claim of `generation`. Without a generation, it uses the newest claim
+    /// that is intact and was not made with retired credentials.
     pub fn claimant(&self, generation: Option<u64>) -> Result<Option<Signer>> {
         let claimed = self.catalog.claims()?.claimed.into_iter().rev();
         for generation in claimed.filter(|it| generation.is_none_or(|wanted| wanted == *it)) {
@@ -98,7 +102,8 @@ impl Archive {
         Ok(names)
     }
 
-    /// The copies up to the selection's time, in its generation and the older ones.
+    /// Finds the cluster's newest copy up to the selected time, in the selected generation and in
+    /// each older one.
     pub fn copies(&self, cluster: &str, selection: Selection) -> Result<StoredCopies> {
         let mut found = StoredCopies::default();
         let newest = selection.generation.unwrap_or(u64::MAX);
@@ -106,6 +111,7 @@ impl Archive {
             if self.catalog.is_disowned(generation)? {
                 continue;
             }
+
             let mut damage = Vec::new();
             let copy =
                 self.copy_in(&Stream::new(generation, cluster), selection.at, &mut damage)?;
@@ -124,6 +130,7 @@ impl Archive {
         damage: &mut Vec<Damage>,
     ) -> Result<Option<StoredCopy>> {
         let Stream { generation, name } = stream;
+        // Reuse the last download if it was of the same generation and time.
         let last = self.last.as_ref().filter(|it| (it.generation, it.at) == (*generation, at));
         let known = last.and_then(|it| Some((it, it.choice.streams.get(name)?)));
         let (mut objects, downloaded) = match known {
@@ -135,12 +142,15 @@ impl Archive {
             }
             None => (self.planner(*generation, at).choose_point(name, None, &[], damage)?, None),
         };
+
+        // If the stream has ended, the copy is the last restore point before the end.
         let has_ended = objects.last().is_some_and(|it| it.verified.header.end == End::Stream);
         if has_ended {
             let planner = Planner { skips_ends: true, ..self.planner(*generation, at) };
             damage.clear();
             objects = planner.choose_point(name, None, &[], damage)?;
         }
+
         let headers = || objects.iter().map(|it| &it.verified.header);
         let Some(cursor) = headers().next_back().and_then(|it| it.cursor.clone()) else {
             return Ok(None);
@@ -156,7 +166,10 @@ impl Archive {
         }))
     }
 
-    /// Returns `false` at a corrupt object. [`Self::copies`] then ends the copy before that object.
+    /// Writes the copy's content to `out`.
+    ///
+    /// Returns `false` if an object turns out to be corrupt. The archive remembers that, so the
+    /// next call of [`Self::copies`] returns a copy that ends before the object.
     pub fn write_copy(&mut self, copy: &StoredCopy, out: &mut dyn Write) -> Result<bool> {
         match &copy.downloaded {
             Some(path) => Ok(io::copy(&mut File::open(path)?, out).map(|_| true)?),
@@ -164,12 +177,13 @@ impl Archive {
         }
     }
 
-    /// The end of each of a stream's chains, the newest first, up to `count`.
+    /// Returns the tips of up to `count` of a stream's chains, the newest first.
     pub fn tips(&self, stream: &str, count: usize) -> Result<Vec<Tip>> {
         self.catalog.tips(stream, u64::MAX, count)
     }
 
-    /// The intact restore points of a chain, and what follows them if it is damaged.
+    /// Returns a chain's objects up to its last intact restore point, and a description of the
+    /// first damaged object, if there is one.
     fn chain(&self, tip: &Tip) -> Result<(Vec<Object>, Option<String>)> {
         let stream = Stream::new(tip.generation, &tip.stream);
         let mut walk = self.planner(tip.generation, None).walk(&stream, tip.chain, None)?;
@@ -181,7 +195,8 @@ impl Archive {
         ))
     }
 
-    /// Writes a cluster's chain as far as it is intact, which can leave the file empty. Returns the damage.
+    /// Writes a cluster's chain to `path` as far as the chain is intact, which can leave the file
+    /// empty. Returns a description of the damage, if there is any.
     pub fn write_chain(&mut self, tip: &Tip, path: &Path) -> Result<Option<String>> {
         loop {
             let (objects, damage) = self.chain(tip)?;
@@ -191,13 +206,16 @@ impl Archive {
                     "{error}: pass that one too with --recovery-key"
                 )));
             }
+
+            // After a corrupt body, the next round ends the chain before that object.
             if self.copy(&objects, &mut File::create(path)?, &mut |_| {})? {
                 return Ok(damage);
             }
         }
     }
 
-    /// The content of a chain of the files, if it is intact and the archive can decrypt it.
+    /// Reads a chain of the `files` stream. Returns `None` if the chain is damaged, or if the
+    /// archive cannot decrypt it.
     pub fn files(&mut self, tip: &Tip) -> Result<Option<Files>> {
         let (objects, _) = self.chain(tip)?;
         if objects.is_empty() { Ok(None) } else { self.read_files(&objects) }
@@ -210,7 +228,8 @@ impl Archive {
         is_read.then(|| Files::decode(&content)).transpose()
     }
 
-    /// Describes `first` and each later generation, the oldest first.
+    /// Returns the recovery key and files of the generation `first` and of each later one, oldest
+    /// first. Generations without a valid claim are skipped.
     pub fn later_keys(&mut self, first: u64) -> Result<Vec<LaterKeys>> {
         let mut later = Vec::new();
         for &generation in self.catalog.claims()?.claimed.range(first..) {
@@ -219,6 +238,7 @@ impl Archive {
             let recorded = claim.header.recovery_key.and_then(|key| hex::decode(key).ok());
             let held = || self.keys.get(&fingerprint).map(|key| key.public_key().to_vec());
             let recovery_key = recorded.or_else(held);
+
             let planner = self.planner(generation, None);
             let objects = planner.choose_point(FILES, None, &[], &mut Vec::new())?;
             let files = self.read_files(&objects)?;

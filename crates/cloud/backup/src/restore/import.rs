@@ -1,4 +1,4 @@
-//! Loads the downloaded metadata into an empty database.
+//! Loads the downloaded backup of the database, one JSON entry per line, into an empty database.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom};
@@ -11,8 +11,10 @@ use crate::Result;
 
 const BATCH_BYTES: u64 = 4 << 20;
 
-/// Continues after the import's checkpoint, which is an offset in the file. `progress` is told the
-/// bytes done and the total.
+/// Imports `file` in batches, and calls `progress` with the bytes done and the total.
+///
+/// Each batch stores its end offset as the import's checkpoint, so that an interrupted import
+/// continues from there.
 pub fn import_metadata(
     import: &mut Import,
     file: &Path,
@@ -23,6 +25,7 @@ pub fn import_metadata(
     let total = reader.get_ref().metadata()?.len();
     let mut done = import.checkpoint().and_then(|offset| offset.parse().ok()).unwrap_or(0);
     reader.seek(SeekFrom::Start(done))?;
+
     let mut line = Vec::new();
     while done < total {
         let (mut entries, end) = (Vec::new(), total.min(done + BATCH_BYTES));
@@ -31,6 +34,7 @@ pub fn import_metadata(
             done += reader.read_until(b'\n', &mut line)? as u64;
             entries.push(serde_json::from_slice(&line)?);
         }
+
         runtime.block_on(import.apply(&entries, &done.to_string()))?;
         progress(done, total);
     }

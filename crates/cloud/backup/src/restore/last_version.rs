@@ -1,4 +1,6 @@
-//! Finds the last versions of records among the backups from which a database descends.
+//! Finds the last stored version of records that the database no longer has, such as a deleted key.
+//!
+//! Only backups from which the database descends are searched, and not lost or discarded histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -15,19 +17,21 @@ use crate::{Error, Result};
 
 /// A record as the store last had it.
 pub struct LastVersion {
-    /// Nothing has verified its MAC.
+    /// The record. Its MAC has not been verified.
     pub entry: Entry,
-    /// The generation that holds it.
+    /// The generation that holds the record.
     pub generation: u64,
-    /// When the store received its deletion, or else when its chain ended.
-    /// Whatever the deletion has destroyed still existed then.
+    /// When the store received the record's deletion, or when the chain ended if it has no
+    /// deletion. Key material is destroyed only after the store has the deletion, so it still
+    /// existed then.
     pub time: UnixMillis,
 }
 
 /// Several records as the store last had them.
 #[derive(Default)]
 pub struct LastVersions {
-    /// By id, each with whether a later version may be missing. Nothing has verified their MACs.
+    /// The records by id, each with a flag that is set if a later version may be missing. Their
+    /// MACs have not been verified.
     pub records: BTreeMap<String, (Entry, bool)>,
     /// Why the search has left out some backups.
     pub obstacle: Option<String>,
@@ -37,7 +41,7 @@ pub struct LastVersions {
 struct Ancestor {
     generation: u64,
     objects: Vec<Object>,
-    /// Describes the unusable object before which they end.
+    /// Describes the unusable object that follows `objects`, if there is one.
     fault: Option<String>,
 }
 
@@ -65,6 +69,8 @@ fn truncate(objects: &mut Vec<Object>, until: u64) -> Result<()> {
 }
 
 impl Archive {
+    /// Reads `objects` in order, and returns the last version of one record and whether it was
+    /// deleted afterwards.
     fn replay(&self, objects: &[Object], name: Name<'_>) -> Result<Replay> {
         let (mut last, mut is_deleted) = (None, false);
         let damage = self.read_intact(objects, &mut |entry| {
@@ -80,7 +86,7 @@ impl Archive {
         Ok(Replay { last, is_deleted, damage })
     }
 
-    /// The time of the first backup that has the deletion which follows the record's last version.
+    /// The time of the first backup in which the record is deleted, after its last version.
     fn deletion_time(&self, objects: &[Object], name: Name<'_>) -> Result<Option<UnixMillis>> {
         let mut time = None;
         for backup in objects.split_inclusive(Object::is_point).rev() {
@@ -95,7 +101,8 @@ impl Archive {
         Ok(time)
     }
 
-    /// Visits the database's chains, the newest first. It leaves out the writes that `database` lacks.
+    /// Calls `visit` for each chain of the database's stream, the newest first, until it breaks.
+    /// Each chain is cut off before the first write that `database` lacks.
     fn search<T>(
         &self,
         database: &Database,
@@ -108,6 +115,7 @@ impl Archive {
             for chain in self.catalog.chains(&stream)?.into_iter().rev().filter(|_| until > 0) {
                 let mut walk = self.planner(generation, None).walk(&stream, chain, None)?;
                 truncate(&mut walk.objects, until)?;
+
                 let fault = walk.fault.map(|(place, it)| format!("{} {it}", stream.object(place)));
                 let ancestor = Ancestor { generation, objects: walk.objects, fault };
                 if let ControlFlow::Break(found) = visit(ancestor)? {
@@ -118,17 +126,21 @@ impl Archive {
         Ok(None)
     }
 
-    /// Reads until a chain has the record. It fails if damage may hide a later version.
+    /// Searches the chains, the newest first, for the last version of one record. Fails if damage
+    /// may hide a later version.
     pub fn last_version(&self, database: &Database, name: Name<'_>) -> Result<Option<LastVersion>> {
         let mut damage: Option<String> = None;
         let hidden = |it| Error::Other(format!("the backup store may hide it, because {it}"));
+
         let found = self.search(database, |Ancestor { generation, objects, fault }| {
             if !objects.iter().all(|it| self.can_open(it)) {
                 return Err(other_key(generation));
             }
+
             let replay = self.replay(&objects, name)?;
             damage = damage.take().or(replay.damage).or(fault);
             let Some(entry) = replay.last else { return Ok(ControlFlow::Continue(())) };
+
             let time = match damage.clone() {
                 _ if replay.is_deleted => self.deletion_time(&objects, name)?,
                 Some(damage) => return Err(hidden(damage)),
@@ -136,10 +148,12 @@ impl Archive {
             };
             Ok(ControlFlow::Break(time.map(|time| LastVersion { entry, generation, time })))
         })?;
+
         found.map_or_else(|| damage.map_or(Ok(None), |it| Err(hidden(it))), Ok)
     }
 
-    /// Reads until it has all these records of `table`, or reaches a chain that no key opens.
+    /// Searches the chains, the newest first, for the records of `table` with these ids. It stops
+    /// when it has found them all, or at a chain that the archive cannot decrypt.
     pub fn last_versions(
         &self,
         database: &Database,
@@ -159,7 +173,8 @@ impl Archive {
                     Entry::Record { table: own, id, .. } if own == table && wanted.contains(id) => {
                         records.insert(id.clone(), (entry, false));
                     }
-                    // A change is shipped as a deletion if its row has vanished meanwhile.
+                    // If a row vanishes before its last change is shipped, the backup has a
+                    // deletion in place of that change. The version before may thus be outdated.
                     Entry::Deleted { table: own, id } if own == table => {
                         records
                             .entry(id.clone())

@@ -1,4 +1,5 @@
-//! Reads one table at the end of the generations that a restore to an earlier point leaves out.
+//! Reads the newest state of one table. A restore to an earlier point uses this for records that
+//! must not go back in time, such as the keys of the audit trail.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,11 @@ use super::walk::Object;
 use crate::Result;
 use crate::layout::{METADATA, Stream};
 
-/// The records of a table from which nothing is ever deleted.
+/// The records of a table, from several generations. Deletions are ignored, so this suits only a
+/// table from which nothing is ever deleted.
 #[derive(Default)]
 pub struct LaterRecords {
-    /// The last version of each, by id. Nothing has verified their MACs.
+    /// The last version of each record, by id. The MACs have not been verified.
     pub entries: BTreeMap<String, Entry>,
     /// The generations that are damaged, or that need another recovery key.
     pub unread: Vec<u64>,
@@ -32,7 +34,8 @@ impl Archive {
         Ok(later)
     }
 
-    /// Returns whether it has read the generation to its end.
+    /// Adds the records of the table `wanted` from the generation's newest restorable chain to
+    /// `entries`. Returns `false` if damage or a missing key may have hidden some.
     fn read_newest(
         &self,
         generation: u64,
@@ -46,6 +49,7 @@ impl Archive {
             if !walk.objects.iter().any(Object::is_point) {
                 continue;
             }
+
             let damage = self.read_intact(&walk.objects, &mut |entry| {
                 if let Entry::Record { table, id, .. } = &entry
                     && table == wanted

@@ -1,4 +1,12 @@
-//! Reads a restore point from the store. It never writes to the store.
+//! Reads backups from the store. Nothing in this module writes to the store.
+//!
+//! [`Archive`] is the entry point. A download first chooses a restore point from the headers alone:
+//! `walk` finds the intact part of one chain, `plan` chooses a point in each stream of a
+//! generation, and this file chooses the generation. Then the bodies are fetched and decrypted. If
+//! a body turns out to be corrupt, the choice is made again without that object.
+//!
+//! The other submodules add further queries to `Archive`, for merges, for the recovery of one
+//! cluster, and for the restore of a deleted key.
 
 pub(crate) mod copies;
 pub(crate) mod history;
@@ -37,17 +45,17 @@ use crate::object::{Fault, OBJECT_BYTES_MAX, ReaderKey, fingerprint};
 use crate::stores::mark::Marked;
 use crate::{Error, Files, Signer, Store};
 
-/// How often the search for a consistent point steps back before it gives up.
+/// How often the search for an undamaged restore point moves to an earlier time before it gives up.
 const STEPS_BACK_MAX: usize = 16;
 
 /// Which restore point is wanted. The default is the newest.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Selection {
-    /// What the store held at this time.
+    /// Restore what the store held at this time.
     pub at: Option<UnixMillis>,
-    /// Only this generation.
+    /// Consider only this generation.
     pub generation: Option<u64>,
-    /// Takes each stream as far as it is intact.
+    /// Take each stream as far as it is intact, instead of failing on damage.
     pub partial: bool,
 }
 
@@ -68,16 +76,18 @@ pub enum RestoreError {
         /// The one that was claimed later.
         newer: u64,
     },
-    /// The newest generation does not descend from the database of this open history.
+    /// The store has an open history, described by the string, of a database that is unrelated to
+    /// the newest generation. The two cannot be merged, so the operator must choose one.
     #[error("the newest generation, {0}, is of another database than {1}")]
     Unrelated(u64, String),
-    /// The store names a successor. The number is that of the generation that would be restored.
+    /// The store has a move mark. The fields are the generation that would be restored, and the
+    /// store to which the backup has moved.
     #[error("the backup store has moved to {1}, which has the later writes")]
     Moved(u64, String),
-    /// The same, after its backups were deleted.
+    /// The store has a move mark, and its backups have been deleted.
     #[error("the backup store has moved to {0}, and holds no complete backup any more")]
     Vacated(String),
-    /// Like [`Self::Moved`], if the mark cannot be verified.
+    /// Like [`Self::Moved`], but the mark cannot be verified. The string says why.
     #[error("the backup store may have moved, because its mark {1}")]
     UnverifiedMove(u64, String),
     /// The store is a copy that no front end is known to have used, and its original cannot be read.
@@ -85,17 +95,17 @@ pub enum RestoreError {
         "the backup store is a copy of {from}, which may have later writes and cannot be read ({cause})"
     )]
     OnlyCopied {
-        /// The one that would be restored.
+        /// The generation that would be restored.
         generation: Option<u64>,
-        /// The original's URL.
+        /// The URL of the original store.
         from: String,
-        /// Why that cannot be read.
+        /// Why the original store cannot be read.
         cause: String,
     },
     /// Objects are missing, changed, unreadable or out of order.
     #[error("the backup is damaged")]
     Damaged {
-        /// The first unusable object of each chain concerned.
+        /// The first unusable object of each damaged chain.
         damage: Vec<Damage>,
         /// The newest point for which no damage is known, in any generation.
         consistent: Option<Selection>,
@@ -110,26 +120,28 @@ pub enum RestoreError {
 
 type Result<T> = std::result::Result<T, RestoreError>;
 
-/// The content of the files' stream, which stays in memory, and a file for each other stream.
+/// The result of a download: the content of the `files` stream, which is secret and stays in
+/// memory, and the path of a local file for each other stream.
 type Fetched = (Zeroizing<Vec<u8>>, BTreeMap<String, PathBuf>);
 
 /// A downloaded and verified restore point.
 pub struct Plan {
-    /// Its generation.
+    /// The generation that holds the restore point.
     pub generation: u64,
-    /// Newer generations without a restore point in time.
+    /// Newer generations that were passed over, because they have no complete restore point up to
+    /// the selected time.
     pub skipped: Vec<u64>,
-    /// When its newest object was written.
+    /// When the point's newest object was written.
     pub time: UnixMillis,
-    /// Identifies its metadata.
+    /// Identifies the content of the database's backup.
     pub id: String,
-    /// The position of its metadata.
+    /// The position in the database's journal at which the backup was taken.
     pub position: Position,
-    /// The writes that its metadata has.
+    /// The writes that the database's backup contains.
     pub ancestry: Ancestry,
     /// The credentials and certificates.
     pub files: Files,
-    /// The input of [`import_metadata`].
+    /// The file with the database's backup, which is the input of [`import_metadata`].
     pub metadata: PathBuf,
     /// For each cluster, its full backup and increments in one file.
     pub clusters: BTreeMap<String, PathBuf>,
@@ -145,8 +157,10 @@ struct Download {
     paths: BTreeMap<String, PathBuf>,
 }
 
-/// Identifies what a stream's objects contain. The last one determines the others, except that a
-/// partial restore can lack some of the contents.
+/// Returns an id for the content of a stream's objects.
+///
+/// The last object's digest determines all earlier objects through their links. But a partial
+/// restore can lack some objects of the `contents` stream, so their number is part of the id.
 fn identify(generation: u64, objects: &[Object]) -> String {
     let digest = objects.last().map_or("", |last| last.verified.digest.as_str());
     let folder = Stream::new(generation, CONTENTS).folder();
@@ -156,20 +170,23 @@ fn identify(generation: u64, objects: &[Object]) -> String {
     }
 }
 
-/// The backups of one installation. The methods block.
+/// Reads the backups of one installation. The methods block.
 pub struct Archive {
     catalog: Catalog,
-    /// By fingerprint.
+    /// The private recovery keys, by the fingerprint of their public keys.
     keys: BTreeMap<String, hybrid::PrivateKey>,
     readers: Vec<ReaderKey>,
+    /// The objects whose body has turned out to be unusable, by name.
     corrupt: BTreeMap<String, Fault>,
     last: Option<Download>,
-    /// A mark whose successor is known to have no later writes.
+    /// A move mark that does not stop a restore, because the next store is known to have no later
+    /// writes.
     unfinished_move: Option<Move>,
 }
 
 impl Archive {
-    /// Trusts only objects by `signer`, and those of its predecessors for which it vouches.
+    /// Creates an archive that decrypts with `keys`. It trusts only objects by `signer`, and the
+    /// objects of retired signers that `signer` endorses.
     pub fn new(
         store: Store,
         runtime: Handle,
@@ -182,6 +199,7 @@ impl Archive {
             key.map(|key| (fingerprint(key.public_key()), key)).map_err(Error::other)
         };
         let keys = keys.iter().map(convert).collect::<crate::Result<_>>()?;
+
         let catalog = Catalog::new(store, runtime, signer);
         Ok(Self {
             catalog,
@@ -193,8 +211,10 @@ impl Archive {
         })
     }
 
-    /// Downloads a restore point into `directory`, and keeps what an earlier call has finished.
-    /// `progress` is told the bytes done and the total.
+    /// Chooses a restore point, downloads it into `directory`, and verifies it.
+    ///
+    /// Files that an earlier call has completed are reused. `progress` is called with the bytes
+    /// done and the total.
     pub fn download(
         &mut self,
         selection: Selection,
@@ -205,14 +225,17 @@ impl Archive {
             let (generation, skipped, choice) = self.choose(selection)?;
             let known = self.corrupt.len();
             let fetched = self.fetch(generation, &choice, directory, progress)?;
+            // A corrupt body changes what can be restored, so the choice is made again.
             if self.corrupt.len() > known {
                 continue;
             }
+
             let (files, mut clusters) = fetched;
             let objects = choice.streams.get(METADATA).map(Vec::as_slice).unwrap_or_default();
             let (Some(last), Some(metadata)) = (objects.last(), clusters.remove(METADATA)) else {
                 return Err(RestoreError::Empty);
             };
+
             let cursor = last.verified.header.cursor.as_deref().unwrap_or_default();
             let Cursor { position, ancestry, .. } =
                 serde_json::from_str(cursor).map_err(Error::from)?;
@@ -257,26 +280,32 @@ impl Archive {
             || self.reader_of(object).is_some()
     }
 
-    /// The newest generation with a restore point in time, and the generations after it.
+    /// Chooses the newest generation that has a complete restore point up to the selected time.
+    /// Returns that generation, the newer ones that were skipped, and the chosen objects.
     fn choose(&self, selection: Selection) -> Result<(u64, Vec<u64>, Choice)> {
         let claims = self.catalog.claims()?;
         let mut generations = &claims.claimed | &self.catalog.generations()?;
         generations.retain(|it| selection.generation.is_none_or(|wanted| wanted == *it));
+
         let (mut skipped, mut passed_over) = (Vec::new(), Vec::new());
         for generation in generations.into_iter().rev() {
             if selection.generation.is_none() && self.catalog.is_disowned(generation)? {
                 continue;
             }
+
             let mut choice = self.planner(generation, selection.at).choose()?;
             let is_complete = [FILES, METADATA].iter().all(|it| choice.streams.contains_key(*it));
             if !is_complete && choice.damage.is_empty() {
                 skipped.push(generation);
                 continue;
             }
+
+            // If two installations have written at the same time, only the operator can choose.
             if let (None, Some(&older)) = (selection.generation, claims.contested.get(&generation))
             {
                 return Err(RestoreError::Contested { older, newer: generation });
             }
+
             if choice.damage.is_empty() || (selection.partial && is_complete) {
                 if selection.generation.is_none() {
                     self.check_not_moved(generation, selection.at)?;
@@ -285,16 +314,20 @@ impl Archive {
                 choice.damage.extend(passed_over);
                 return Ok((generation, skipped, choice));
             }
+
+            // The generation is damaged. If nothing verifies at all, the signer may be wrong.
             if let Some(Fault::Foreign(signer)) = choice.damage.first().map(|it| &it.fault)
                 && choice.streams.is_empty()
             {
                 return Err(RestoreError::Foreign(*signer));
             }
+
             if selection.partial {
                 skipped.push(generation);
                 passed_over.extend(choice.damage);
                 continue;
             }
+
             let consistent = self.offer(generation, selection, &choice.damage)?;
             return Err(RestoreError::Damaged { damage: choice.damage, consistent });
         }
@@ -308,7 +341,8 @@ impl Archive {
         }
     }
 
-    /// The newest point before `damage`, in its generation or else in an older one.
+    /// Finds a selection to suggest instead of a damaged one: the newest undamaged point in the
+    /// generation `damaged`, or else in an older generation.
     fn offer(
         &self,
         damaged: u64,
@@ -319,6 +353,7 @@ impl Archive {
         if let Some(time) = self.consistent_point(damaged, selection.at, damage)? {
             return Ok(point(selection.generation, Some(time)));
         }
+
         for &generation in self.catalog.generations()?.range(..damaged).rev() {
             let choice = self.planner(generation, selection.at).choose()?;
             if !choice.damage.is_empty() {
@@ -335,6 +370,8 @@ impl Archive {
         Ok(None)
     }
 
+    /// Fails if the store has an open history that could not be merged after a restore of
+    /// `generation`.
     fn check_hides_nothing(&self, generation: u64, at: Option<UnixMillis>) -> Result<()> {
         let mut survey = Survey::take(&self.catalog)?;
         survey.tree.histories.retain(|it| at.is_none() || it.line.generation <= generation);
@@ -345,6 +382,8 @@ impl Archive {
         hidden.map_or(Ok(()), |it| Err(RestoreError::Unrelated(generation, it.to_string())))
     }
 
+    /// Finds the latest time at which a restore of `generation` meets no damage. An earlier time
+    /// can need other damaged objects, so this may take several steps.
     fn consistent_point(
         &self,
         generation: u64,
@@ -356,6 +395,7 @@ impl Archive {
             let Some(time) = damage.iter().map(|it| it.harmless_until).min().flatten() else {
                 break;
             };
+
             at = Some(at.map_or(time, |at| time.min(at - Duration::from_millis(1))));
             let choice = self.planner(generation, at).choose()?;
             if choice.damage.is_empty() {
@@ -366,7 +406,8 @@ impl Archive {
         Ok(None)
     }
 
-    /// The result is incomplete if it has found a corrupt object.
+    /// Downloads and decrypts the chosen objects. If one is corrupt, it is added to `self.corrupt`,
+    /// and the result is incomplete.
     fn fetch(
         &mut self,
         generation: u64,
@@ -378,11 +419,13 @@ impl Archive {
         if all().any(|it| !self.can_open(it)) {
             return Err(RestoreError::OtherKey(generation));
         }
+
         let (total, mut done) = (all().map(|it| it.listed.size).sum(), 0);
         let mut advance = |object: &Object| {
             done += object.listed.size;
             progress(done, total);
         };
+
         let (mut files, mut paths) = (Zeroizing::new(Vec::new()), BTreeMap::new());
         for (name, objects) in &choice.streams {
             let path = directory.join(format!("{name}.{}", identify(generation, objects)));
@@ -390,6 +433,7 @@ impl Archive {
                 self.copy(objects, &mut *files, &mut advance)?;
                 continue;
             }
+
             if path.exists() {
                 objects.iter().for_each(&mut advance);
             } else {
@@ -403,6 +447,7 @@ impl Archive {
         Ok((files, paths))
     }
 
+    /// Writes the content of `objects` to `path`. The file appears only if every object is intact.
     fn save(
         &mut self,
         objects: &[Object],
@@ -416,7 +461,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Stops at a corrupt object, notes it, and returns `false`.
+    /// Decrypts `objects` in order, and writes their content to `out`. At the first corrupt object,
+    /// it adds the object to `self.corrupt` and returns `false`.
     fn copy(
         &mut self,
         objects: &[Object],
@@ -426,6 +472,7 @@ impl Archive {
         let Catalog { store, runtime, .. } = &self.catalog;
         let reads = stream::iter(objects).map(|it| store.fetch(&it.listed, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
+
         for object in objects {
             let bytes = runtime.block_on(reads.next()).unwrap_or(Ok(Err(Fault::Missing)))?;
             let key = self.keys.get(&object.verified.header.recipient).ok_or(Fault::Changed);
@@ -433,6 +480,7 @@ impl Archive {
                 Some(reader) => object.verified.open_as(&bytes, reader),
                 None => key.and_then(|key| object.verified.open(&bytes, key)),
             });
+
             match content {
                 Ok(content) => out.write_all(content.expose())?,
                 Err(fault) => {

@@ -1,7 +1,9 @@
-//! Which store has the later writes after a move.
+//! Decides which store a restore must read after `backup move`.
 //!
-//! Front ends write to a marked store until `backup.url` changes, and then withdraw the mark that
-//! was copied to its successor. While both stores have the mark, the copy is the older one.
+//! Front ends keep writing to a marked store until `backup.url` changes. If the operator has copied
+//! that store to the new location, the copy has the move mark too, and the first front end that
+//! uses the copy withdraws the mark there. So while both stores have the mark, the move is
+//! unfinished, and the original has the later writes.
 
 use casemate_aws_wire::UnixMillis;
 use casemate_restore_rules::histories::Move;
@@ -25,7 +27,8 @@ fn newest_generation(catalog: &Catalog) -> crate::Result<Option<u64>> {
 }
 
 impl Archive {
-    /// Turns to the former store if no front end has used its successor yet, and returns its URL.
+    /// Makes the archive read the former store if no front end has used the new one yet. Returns
+    /// the former store's URL in that case.
     pub fn follow_unfinished_move(&mut self, selection: Selection) -> Result<Option<String>> {
         let concerns = |mark: &Move| {
             selection.generation.is_none() && selection.at.is_none_or(|at| at > mark.time)
@@ -33,7 +36,8 @@ impl Archive {
         let Some(mark) = standing_mark(&self.catalog)?.filter(concerns) else { return Ok(None) };
 
         if !mark.to.may_be(self.catalog.store.address()) {
-            // Without this evidence, the mark refuses the restore.
+            // This is the former store. Unless the new one is provably unused, the mark stays in
+            // force and refuses the restore.
             if !self.is_only_copied(&mark).unwrap_or(false) {
                 return Ok(None);
             }
@@ -54,7 +58,7 @@ impl Archive {
         Ok(Catalog::new(other, runtime.clone(), *signer))
     }
 
-    /// Whether the successor is a copy of this store that no front end has used.
+    /// Whether the store that `mark` names is a copy of this store that no front end has used.
     fn is_only_copied(&self, mark: &Move) -> crate::Result<bool> {
         // A mark names the server only after a front end has used that store.
         if mark.to.server.is_some() {
@@ -66,9 +70,10 @@ impl Archive {
             && successor.newest_number()? <= self.catalog.newest_number()?)
     }
 
-    /// The store of which this one is a copy, unless this one has a later generation.
+    /// Opens the former store, of which this store is a copy. Returns `None` if this store has a
+    /// later generation, and so has been used.
     fn later_original(&self, mark: &Move) -> Result<Option<Catalog>> {
-        // A store under the same URL is marked only after its successor is in use.
+        // If both stores have the same URL, the mark was written after the new one came into use.
         if mark.from == self.catalog.store.url() {
             return Ok(None);
         }
@@ -88,6 +93,8 @@ impl Archive {
         })
     }
 
+    /// Fails if a move mark says that another store has later writes. A restore to a time before
+    /// the move is allowed.
     pub(super) fn check_not_moved(&self, generation: u64, at: Option<UnixMillis>) -> Result<()> {
         match self.catalog.mark(&self.catalog.claims()?)? {
             Marked::Moved(mark)

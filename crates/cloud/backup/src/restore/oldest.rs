@@ -1,4 +1,4 @@
-//! How far back the store can restore.
+//! Finds out whether a store has any backups, and the oldest time to which it can restore.
 
 use casemate_aws_wire::UnixMillis;
 
@@ -36,8 +36,8 @@ impl Store {
 }
 
 impl Archive {
-    /// The earliest time at which one generation has a full backup of each of these streams.
-    /// It verifies headers only.
+    /// The earliest time at which one generation has a full backup of each of `streams`. Only the
+    /// headers are verified.
     pub fn oldest_time(&self, streams: &[&str]) -> Result<Option<UnixMillis>> {
         for generation in self.catalog.generations()? {
             let first = |name: &&str| first_backup(&self.catalog, &Stream::new(generation, name));

@@ -1,4 +1,4 @@
-//! Reads a chain's headers in order, up to the first fault. It does no I/O.
+//! Follows the links between a chain's headers, up to the first fault. This module does no I/O.
 
 use casemate_aws_wire::UnixMillis;
 
@@ -28,7 +28,7 @@ impl Object {
 /// The intact start of a chain.
 #[derive(Default)]
 pub(super) struct Walk {
-    /// The objects of finished backups. Each restore point needs all before it.
+    /// The objects of the finished backups. A restore point needs all objects before it.
     pub(super) objects: Vec<Object>,
     /// The first object that is not intact.
     pub(super) fault: Option<(Place, Fault)>,
@@ -36,12 +36,17 @@ pub(super) struct Walk {
     pub(super) intact_until: Option<UnixMillis>,
 }
 
-/// `stored` is ordered by sequence number. The chain is known to have `length` objects at least.
+/// Finds the intact start of a chain. `stored` must be ordered by sequence number.
+///
+/// `length` is the number of objects that the chain is known to have at least, because another
+/// stream refers to them. A shorter chain has lost its end.
 pub(super) fn walk(chain: u64, stored: Vec<(u64, Listed, Checked)>, length: u64) -> Walk {
+    // A chain that never reached a restore point is ignored, including any damage in it.
     let is_abandoned = |last: &Checked| last.as_ref().is_ok_and(|it| it.header.base.is_none());
     if length == 0 && stored.last().is_some_and(|(_, _, last)| is_abandoned(last)) {
         return Walk::default();
     }
+
     let (mut walk, mut unfinished) = (Walk::default(), Vec::new());
     let (mut place, mut previous) = (Place { chain, sequence: 0 }, None);
     for (sequence, listed, checked) in stored {
@@ -54,8 +59,11 @@ pub(super) fn walk(chain: u64, stored: Vec<(u64, Listed, Checked)>, length: u64)
             Ok(verified) => verified,
             Err(fault) => return Walk { fault: Some((place, fault)), ..walk },
         };
+
         previous = Some(verified.digest.clone());
         walk.intact_until = Some(verified.header.time);
+
+        // A new backup replaces one that was broken off.
         if verified.header.first {
             unfinished.clear();
         }
@@ -66,5 +74,6 @@ pub(super) fn walk(chain: u64, stored: Vec<(u64, Listed, Checked)>, length: u64)
         }
         place.sequence += 1;
     }
+
     Walk { fault: (place.sequence < length).then_some((place, Fault::Missing)), ..walk }
 }

@@ -1,4 +1,7 @@
-//! What the shipper's threads know of each other's progress.
+//! The state that the shipper's threads share: each stream's progress, and the problems found.
+//!
+//! The threads use the board to wait for each other. The thread that holds the lease regularly
+//! copies it into the published status.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,7 +16,8 @@ use crate::layout::{METADATA, Place};
 use crate::object::Needs;
 use crate::status::{Published, ReadBack};
 
-/// After this time, a stream whose first attempt has not ended shows as having no backup.
+/// If a stream's first attempt takes longer than this, the status lists the stream as having no
+/// backup yet.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(5);
 const LOST: &str =
     "the backup store has lost or damaged objects, and a new chain is replacing them";
@@ -23,12 +27,13 @@ const LOST: &str =
 enum Integrity {
     #[default]
     Intact,
-    /// The stream must start a new chain.
+    /// The store has lost or damaged objects, so the stream must start a new chain.
     Lost,
-    /// The new chain has no restore point yet.
+    /// The stream has started the new chain, which has no restore point yet.
     Replacing,
 }
 
+/// The state of one stream.
 #[derive(Default)]
 struct Progress {
     thread: Option<Thread>,
@@ -38,18 +43,19 @@ struct Progress {
     place: Option<Place>,
     /// The store has every write before this moment.
     confirmed: Option<Instant>,
-    /// As [`crate::status::PublishedStream::recipient`].
+    /// See [`crate::status::PublishedStream::recipient`].
     recipient: Option<String>,
-    /// As [`crate::status::StreamStatus::overdue`].
+    /// See [`crate::status::StreamStatus::overdue`].
     overdue: Option<String>,
     error: Option<String>,
+    /// Whether the source has nothing to back up, such as a cluster that is not activated.
     inactive: bool,
 }
 
 #[derive(Default)]
 struct State {
     streams: BTreeMap<String, Progress>,
-    /// Whether `streams` names every stream.
+    /// Whether every stream has been started, so that `streams` lists them all.
     is_complete: bool,
     generation: u64,
     /// The stream that wrote last.
@@ -58,9 +64,9 @@ struct State {
     loss: Option<Instant>,
     second_writer: Option<String>,
     other_stores: Option<OtherStores>,
-    /// When an object was last found unreadable, and which.
+    /// When an object was last found unreadable, and a description of that object.
     unreadable: Option<(UnixMillis, String)>,
-    /// As of this term's passes.
+    /// The combined result of this term's read-back passes.
     read_back: Option<ReadBack>,
     /// The result of this term's last deletion of expired backups.
     retention: Option<Result<(), String>>,
@@ -89,7 +95,8 @@ impl Board {
         self.lock().generation = generation;
     }
 
-    /// Withdraws what was confirmed of a stream, until it has a new chain.
+    /// Records that the store has lost objects of a stream. The stream counts as not backed up
+    /// until it has a new chain.
     pub(super) fn lose(&self, stream: &str) {
         self.change(stream, |progress| {
             (progress.integrity, progress.confirmed) = (Integrity::Lost, None);
@@ -97,13 +104,14 @@ impl Board {
         });
     }
 
-    /// Makes every stream check its objects now.
+    /// Makes every stream check at once whether the store still has its newest objects.
     pub(super) fn announce_loss(&self) {
         self.lock().loss = Some(Instant::now());
         self.wake_all();
     }
 
-    /// Returns whether the stream must start a new chain, once for each loss.
+    /// Returns whether the stream must start a new chain. It returns `true` only once for each
+    /// loss.
     pub(super) fn begin_replacement(&self, stream: &str) -> bool {
         self.change(stream, |progress| {
             let is_lost = progress.integrity == Integrity::Lost;
@@ -128,7 +136,7 @@ impl Board {
         self.lock().streams.remove(stream);
     }
 
-    /// Ends the pause of a stream's thread.
+    /// Wakes a stream's thread, so that it ships now instead of after its pause.
     pub(super) fn wake(&self, stream: &str) {
         self.lock()
             .streams
@@ -164,11 +172,13 @@ impl Board {
         matches!(self.lock().retention, Some(Err(_)))
     }
 
-    /// Without a place, the source is inactive.
+    /// Records that the store has every write to `stream` from before `began`, at the restore point
+    /// `place`. `None` means that the source is inactive.
     pub(super) fn succeeded(&self, stream: &str, began: Instant, place: Option<Place>) {
         if place.is_some() && place != self.place(stream) {
             self.lock().last_writer = Some(stream.into());
         }
+
         let recovered = self.change(stream, |progress| {
             progress.place = place.or(progress.place);
             if progress.integrity == Integrity::Lost {
@@ -178,12 +188,13 @@ impl Board {
             (progress.confirmed, progress.inactive) = (Some(began), place.is_none());
             progress.error.take().is_some()
         });
+
         if recovered {
             tracing::info!(stream, "the backup has caught up");
         }
     }
 
-    /// Logs only the first of a series of failures.
+    /// Records a failed attempt. Only the first of a series of failures is logged.
     pub(super) fn failed(&self, stream: &str, error: &str) {
         let is_first = self.change(stream, |progress| {
             progress.inactive = false;
@@ -223,11 +234,13 @@ impl Board {
         self.lock().second_writer.is_some()
     }
 
+    /// Whether the store has every write to `stream` from before `since`.
     pub(super) fn is_confirmed(&self, stream: &str, since: Instant) -> bool {
         self.lock().streams.get(stream).is_some_and(|it| it.confirmed >= Some(since))
     }
 
-    /// Whether waiting for a stream is pointless: it has caught up, or it is failing.
+    /// Whether there is no reason to wait for a stream: it has a restore point, and has either
+    /// caught up with `since` or is failing.
     pub(super) fn has_settled(&self, stream: &str, since: Option<Instant>) -> bool {
         let settled = |it: &Progress| it.error.is_some() || it.confirmed >= since;
         self.lock().streams.get(stream).is_some_and(|it| it.place.is_some() && settled(it))
@@ -241,7 +254,7 @@ impl Board {
         self.lock().streams.get(stream)?.place
     }
 
-    /// `None` while the stream's chain is being replaced.
+    /// The stream's newest restore point, or `None` while its chain is being replaced.
     pub(super) fn intact_place(&self, stream: &str) -> Option<Place> {
         self.lock().streams.get(stream).filter(|it| it.integrity == Integrity::Intact)?.place
     }
@@ -252,7 +265,8 @@ impl Board {
         state.is_complete && state.streams.values().all(|it| it.place.is_some() || it.inactive)
     }
 
-    /// Whether the metadata has a restore point, which implies those of the files and service clusters.
+    /// Whether the database's stream has an intact restore point. The database ships only after the
+    /// files and the service clusters have, so those have restore points too.
     pub(super) fn is_restorable(&self) -> bool {
         self.intact_place(METADATA).is_some()
     }
@@ -268,6 +282,7 @@ impl Board {
             && state.streams.values().all(|it| it.integrity == Integrity::Intact)
     }
 
+    /// The newest restore point of each stream that has one.
     pub(super) fn places(&self) -> Needs {
         self.lock()
             .streams
@@ -276,14 +291,17 @@ impl Board {
             .collect()
     }
 
-    /// Updates the status. A stream that has not been confirmed keeps its earlier time, unless the
-    /// store has lost objects of it.
+    /// Copies the board into the status that is published.
+    ///
+    /// A stream that this term has not confirmed yet keeps the time that an earlier term published,
+    /// unless the store has lost some of its objects.
     pub(super) fn publish(&self, status: &mut Published, now: UnixMillis) {
         let state = self.lock();
         if state.is_complete {
             status.streams.retain(|name, _| state.streams.contains_key(name));
             status.second_writer.clone_from(&state.second_writer);
         }
+
         status.error.clone_from(&state.error);
         state.read_back.iter().for_each(|passes| status.read_back.update(passes.clone()));
         status.read_back.damage = status.read_back.damage.take().max(state.unreadable.clone());
@@ -291,6 +309,7 @@ impl Board {
         if let Some(result) = &state.retention {
             status.retention_failure = result.clone().err();
         }
+
         status.streams.entry(METADATA.into()).or_default();
         for (name, progress) in &state.streams {
             let is_overdue = progress.registered.is_some_and(|it| it.elapsed() > FIRST_ATTEMPT);

@@ -1,4 +1,6 @@
-//! Appends to one chain. The store is the only state: any front end can resume from it.
+//! Appends backups to one chain in the store.
+//!
+//! A chain keeps no state outside the store, so any front end can resume it from its objects.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,23 +19,26 @@ use crate::layout::{CONTENTS, METADATA, Place, Stream};
 use crate::object::{Base, CONTENT_BYTES_MAX, End, Fault, Header, Identity, Needs};
 use crate::{Error, Result};
 
-/// Below this size a new chain would save nothing worth the requests.
+/// A chain is not replaced for its size while its increments total less than this. A new chain
+/// would save too little to be worth the requests.
 const INCREMENT_BYTES_MIN: u64 = 4 << 20;
-/// Bounds the requests of a restore.
+/// A chain is replaced after this many further objects, which limits the requests of a restore.
 const INCREMENTS_MAX: u64 = 5_000;
-/// A command holds no lease. This leaves its operator time to answer a question.
+/// How long a command may write to the store. A command holds no lease, so the limit only needs to
+/// leave its operator time to answer a prompt.
 const COMMAND_PERMIT: Duration = Duration::from_secs(86_400);
 
-/// The right to write to the store.
+/// Everything that is needed to write to the store, including the permission to do so.
 pub(crate) struct Writer {
     pub(crate) catalog: Catalog,
     pub(crate) identity: Arc<Identity>,
-    /// Names this front end in what it writes.
+    /// The name of this front end, which goes into each header.
     pub(crate) name: String,
     /// Reads the database's clock.
     pub(crate) clock: Box<dyn Fn() -> Result<UnixMillis> + Send + Sync>,
     pub(crate) permit: Permit,
-    /// By which it recognizes its store, once it has one.
+    /// The writer's claim, once it has one. The writer looks for this claim to tell whether another
+    /// store has taken the place of its own.
     pub(crate) claim: Mutex<Option<Claim>>,
 }
 
@@ -50,8 +55,10 @@ impl Writer {
         }
     }
 
-    /// Ends the term if another store has taken this one's place, in which a write would supersede
-    /// a history that nothing has compared.
+    /// Fails, and ends the term, if the store no longer has the writer's claim.
+    ///
+    /// Another store has then taken its place. A write there could supersede a history that was
+    /// never compared with the database.
     fn check_store(&self) -> Result<()> {
         let claim = self.claim.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(claim) = claim
@@ -63,6 +70,7 @@ impl Writer {
         Ok(())
     }
 
+    /// Creates an object, unless the permit has ended.
     pub(crate) fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         if !self.permit.is_valid() {
             return Err(Error::other("this front end no longer ships"));
@@ -80,14 +88,17 @@ struct Unconfirmed {
     previous: Option<String>,
 }
 
+/// A chain that is open for appending.
 pub(crate) struct Chain {
     writer: Arc<Writer>,
     stream: Stream,
     /// The place of the next object.
     next: Place,
+    /// The total size of the chain's objects.
     bytes: u64,
+    /// The digest of the last object.
     previous: Option<String>,
-    /// The newest restore point, and where the source continues after it.
+    /// The place of the newest restore point, and the source's cursor at that point.
     point: Option<(Place, String)>,
     base: Option<Base>,
     /// The size of the objects up to the first restore point.
@@ -95,12 +106,12 @@ pub(crate) struct Chain {
     ended: bool,
     /// The fingerprint of the reader key, if that opens every object of the chain.
     reader: Option<String>,
-    /// The store has shown the objects before this sequence number, some time after their upload.
+    /// The objects before this sequence number were found in the store again after their upload.
     checked: u64,
-    /// What this process has recorded in the chain.
+    /// The `needs` that this process has written to the chain, which later headers leave out.
     needs: Needs,
-    /// The last object, until the store has confirmed it. It is the whole backlog: nothing more is
-    /// read from the source meanwhile.
+    /// The last object, until the store has confirmed it. No more than this one object is ever
+    /// queued, because nothing further is read from the source in the meantime.
     unconfirmed: Option<Unconfirmed>,
 }
 
@@ -123,12 +134,13 @@ impl Chain {
         }
     }
 
-    /// The newest chain with a restore point, or a new one if that is damaged or there is none.
-    /// Also returns the highest chain number in use.
+    /// Opens the stream's newest chain that has a restore point. If there is none, or if that chain
+    /// is damaged, it starts a new one. Also returns the highest chain number in use.
     pub(crate) fn resume(writer: &Arc<Writer>, stream: &Stream) -> Result<(Self, u64)> {
         let catalog = &writer.catalog;
         let numbers = catalog.chains(stream)?;
         let highest = numbers.last().copied().unwrap_or(0);
+
         for &number in numbers.iter().rev() {
             let listing = catalog.listing(stream, number)?;
             let Some(object) = listing.values().next_back() else { continue };
@@ -137,6 +149,7 @@ impl Chain {
                 Ok(last) if !has_gap(&listing) => last,
                 _ => break,
             };
+
             // An unfinished backup may follow the newest restore point.
             let mut point = None;
             for (&sequence, object) in listing.iter().rev() {
@@ -148,6 +161,7 @@ impl Chain {
                 break;
             }
             let Some(point) = point.zip(last.header.cursor) else { break };
+
             let full = listing.range(..=last.header.base.map_or(0, |base| base.sequence));
             let new = Self::new(writer, stream, number);
             let chain = Self {
@@ -164,9 +178,11 @@ impl Chain {
             };
             return Ok((chain, highest));
         }
+
         Ok((Self::new(writer, stream, highest + 1), highest + 1))
     }
 
+    /// The place of the newest restore point.
     pub(crate) fn place(&self) -> Option<Place> {
         self.point.as_ref().map(|(place, _)| *place)
     }
@@ -184,13 +200,15 @@ impl Chain {
         self.ended
     }
 
-    /// The time since its full backup.
+    /// The time since the chain's first restore point.
     pub(crate) fn age(&self, now: UnixMillis) -> Duration {
         self.base.map_or(Duration::ZERO, |base| now.since(base.time))
     }
 
-    /// Whether a new chain should replace this one. Even an unchanged one ages, because the store's
-    /// lock on its objects ends. A customer's chain that front ends cannot read is replaced at once.
+    /// Whether a new chain should replace this one, because it is too large, too long or too old.
+    ///
+    /// Even an unchanged chain must be replaced, because the store's Object Lock on its objects
+    /// expires. A customer's chain that the current reader key cannot open is replaced at once.
     pub(crate) fn is_outgrown(&self, now: UnixMillis, age_max: Duration) -> bool {
         self.base.is_some_and(|base| {
             let increments = self.bytes.saturating_sub(self.base_bytes);
@@ -219,7 +237,8 @@ impl Chain {
         self.checked < self.length()
     }
 
-    /// Whether the store still has the objects written since the previous call, and the one before.
+    /// Whether the store still has the objects that were written since the previous call, and the
+    /// last object before them.
     pub(crate) fn has_newest(&mut self) -> Result<bool> {
         let (catalog, length) = (&self.writer.catalog, self.length());
         for sequence in self.checked.min(length).saturating_sub(1)..length {
@@ -232,9 +251,10 @@ impl Chain {
         Ok(true)
     }
 
-    /// Fails unless the store has the last confirmed object, with this digest. A replica of
-    /// the store has the same claim, but may continue the chain with other writes, which an object
-    /// after them would hide.
+    /// Checks that the last confirmed object is still in the store, and has this digest.
+    ///
+    /// A replica may have taken the store's place. It has the same claim, but its chain may
+    /// continue with other writes, and appending an object there would hide those writes.
     fn check_last(&mut self, digest: &str) -> Result<()> {
         let sequence = self.length() - 1;
         let name = self.stream.object(Place { sequence, ..self.next });
@@ -242,56 +262,68 @@ impl Chain {
         if found.as_ref().is_ok_and(|it| it.digest == digest) {
             return Ok(());
         }
+
         self.writer.check_store()?;
         match found {
             Ok(_) => Err(Error::Diverged(format!("another writer has created {name}"))),
             Err(Fault::Missing) => {
-                // The next check of the newest objects replaces the chain.
+                // Makes the next call of `has_newest` find the loss, so that the chain is replaced.
                 self.checked = self.checked.min(sequence);
                 Err(Error::Store(format!("{name} {}", Fault::Missing)))
             }
-            // Reading back replaces a damaged chain, and until then it goes on.
+            // The object is damaged. The read-back will replace the chain, and shipping continues
+            // until then.
             Err(_) => Ok(()),
         }
     }
 
-    /// Uploads the last object if that has failed before.
+    /// Uploads the last object, unless the store has already confirmed it.
     pub(crate) fn confirm(&mut self) -> Result<()> {
         let Some(Unconfirmed { name, bytes, previous }) = self.unconfirmed.clone() else {
             return Ok(());
         };
+
         match previous {
             Some(digest) => self.check_last(&digest)?,
             None => self.writer.check_store()?,
         }
+
         self.writer.put(&name, bytes)?;
         self.unconfirmed = None;
         Ok(())
     }
 
-    /// Begins the next backup. It counts only once it is finished.
+    /// Begins the next backup. A restore ignores the backup unless it is finished.
     pub(crate) fn upload(&mut self) -> Upload<'_> {
         Upload { chain: self, content: Zeroizing::default(), first: true }
     }
 
-    /// `header` gives `first` and `end`, and for a restore point its `cursor`, `needs` and `lineage`.
+    /// Seals `content` as the chain's next object, and uploads it.
+    ///
+    /// The caller sets `first` and `end` in `header`, and for a restore point also `cursor`,
+    /// `needs` and `lineage`. This function fills in the rest.
     fn append(&mut self, mut header: Header, content: &[u8]) -> Result<()> {
         self.confirm()?;
+
         let (name, time) = (self.stream.object(self.next), (self.writer.clock)()?);
         let point = header.cursor.take().map(|cursor| (self.next, cursor));
         let point = point.or_else(|| self.point.clone());
         let sequence = self.next.sequence;
         let base = self.base.or_else(|| point.as_ref().map(|_| Base { time, sequence }));
+
         header.needs.retain(|stream, place| self.needs.get(stream) != Some(place));
         let (needs, end) = (header.needs.clone(), header.end);
         let cursor = point.as_ref().map(|(_, cursor)| cursor.clone());
         let (previous, reader) = (self.previous.clone(), self.reader.clone());
         header.writer = Some(self.writer.name.clone());
         let header = Header { name: name.clone(), time, previous, cursor, base, reader, ..header };
-        // The other streams are encrypted already, or small.
+
+        // Only the database is compressed. The other streams are already encrypted, or small.
         let is_text = [METADATA, CONTENTS].contains(&self.stream.name.as_str());
         let sealed = self.writer.identity.seal(header, content, is_text)?;
 
+        // The chain advances before the upload. If the upload fails, `confirm` later sends the same
+        // bytes again.
         self.bytes += sealed.bytes.len() as u64;
         if self.base.is_none() {
             self.base_bytes = self.bytes;
@@ -306,7 +338,7 @@ impl Chain {
     }
 }
 
-/// One backup on its way into a chain.
+/// One backup that is being written to a chain. Its content is cut into objects as it arrives.
 pub(crate) struct Upload<'a> {
     chain: &'a mut Chain,
     content: Zeroizing<Vec<u8>>,
@@ -314,6 +346,7 @@ pub(crate) struct Upload<'a> {
 }
 
 impl Upload<'_> {
+    /// Whether a part of this backup has already been stored.
     pub(crate) const fn has_stored(&self) -> bool {
         !self.first
     }
@@ -329,11 +362,12 @@ impl Upload<'_> {
         self.end(Header { end: End::Point, cursor, needs, lineage, ..Header::default() })
     }
 
-    /// Ends a backup that is no restore point by itself.
+    /// Ends a backup that is not a restore point by itself.
     pub(crate) fn finish_behind(self) -> Result<()> {
         self.end(Header { end: End::Backup, ..Header::default() })
     }
 
+    /// Writes the object that ends the stream, because its source is gone.
     pub(crate) fn finish_stream(self) -> Result<()> {
         self.end(Header { end: End::Stream, cursor: Some(String::new()), ..Header::default() })
     }
@@ -351,6 +385,7 @@ impl io::Write for Upload<'_> {
             self.content.clear();
             self.first = false;
         }
+
         let taken = bytes.len().min(CONTENT_BYTES_MAX - self.content.len());
         self.content.extend_from_slice(&bytes[..taken]);
         Ok(taken)

@@ -1,4 +1,5 @@
-//! Writes the stream that the database's full backups share for their blobs.
+//! Writes the `contents` stream, in which the database's full backups share their blobs. See
+//! `crate::contents` for the reason.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -14,15 +15,17 @@ use crate::contents::Reference;
 use crate::layout::{CONTENTS, Stream};
 use crate::{Error, Result};
 
-/// Blobs that total less stay in the full backup.
+/// If the blobs total less than this, they stay in the database's full backup.
 const SHARED_BYTES_MIN: u64 = 512 << 10;
-/// A partial restore can use each batch before the first damaged object.
+/// Blobs are written in batches, so that a partial restore can use every batch before the first
+/// damaged object.
 const BLOBS_PER_BATCH: usize = 50;
 
 /// The size of each blob, by name. A name is never used again for other bytes.
 pub(crate) type Blobs = BTreeMap<String, u64>;
 
-/// A chain that this term has written. A later term cannot decrypt it to learn its blobs.
+/// A chain that this term has written, and the blobs in it. A later term cannot extend the chain,
+/// because it cannot decrypt the chain to learn which blobs are there.
 struct Written {
     chain: Chain,
     number: u64,
@@ -32,9 +35,10 @@ struct Written {
 
 #[derive(Default)]
 struct State {
-    /// Absent while a full backup extends it, so that a concurrent one starts another chain.
+    /// The chain to extend. A full backup takes it out while it writes, so that a concurrent full
+    /// backup starts another chain.
     written: Option<Written>,
-    /// The highest chain number in use. No other chain may be extended.
+    /// The highest chain number in use. Only the chain with this number may be extended.
     highest: u64,
     failed: Option<Instant>,
 }
@@ -46,6 +50,7 @@ pub(crate) struct Contents {
     state: Mutex<State>,
 }
 
+/// The names of the blobs that were deleted or added.
 fn differing(before: &Blobs, after: &Blobs) -> Vec<String> {
     let deleted = before.keys().filter(|name| !after.contains_key(*name));
     let added = after.keys().filter(|name| before.get(*name) != after.get(*name));
@@ -61,8 +66,8 @@ impl Contents {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a full backup should put its blobs here. A failed attempt leaves objects behind, so
-    /// it is not repeated at once.
+    /// Whether a full backup should put its blobs into this stream. After a failure the answer is
+    /// no for a while, because each failed attempt leaves objects behind.
     pub(crate) fn accepts(&self, blobs: &Blobs) -> bool {
         blobs.values().sum::<u64>() >= SHARED_BYTES_MIN
             && self.lock().failed.is_none_or(|failed| failed.elapsed() > RETRY_MAX)
@@ -73,7 +78,8 @@ impl Contents {
         self.lock().highest += 1;
     }
 
-    /// Brings the stream to exactly `blobs`. `export` writes the named blobs, or their deletions.
+    /// Updates the stream so that it holds exactly `blobs`, and returns a reference to that state.
+    /// `export` must write the named blobs, or a deletion for each one that no longer exists.
     pub(crate) fn store(
         &self,
         generation: u64,
@@ -84,9 +90,12 @@ impl Contents {
         stored.inspect_err(|_| self.lock().failed = Some(Instant::now()))
     }
 
+    /// Returns this term's chain if it is recent and complete in the store, and otherwise a new
+    /// one.
     fn open(&self, generation: u64) -> Result<Written> {
         let (catalog, stream) = (&self.writer.catalog, Stream::new(generation, CONTENTS));
         let (now, stored) = ((self.writer.clock)()?, catalog.chains(&stream)?.pop_last());
+
         let written = self.lock().written.take();
         if let Some(written) =
             written.filter(|it| (it.began..it.began + self.age_max).contains(&now))
@@ -97,6 +106,7 @@ impl Contents {
                 return Ok(written);
             }
         }
+
         let mut state = self.lock();
         state.highest = state.highest.max(stored.unwrap_or(0)) + 1;
         let chain = Chain::new(&self.writer, &stream, state.highest);
@@ -111,7 +121,8 @@ impl Contents {
     ) -> Result<Reference> {
         let names = differing(&written.blobs, &blobs);
         if names.is_empty() {
-            // A recent object keeps retention away until the full backup refers to the chain.
+            // An empty object makes the chain recent, so that retention does not delete it before
+            // the full backup refers to it.
             written.chain.upload().finish_behind()?;
         }
         for batch in names.chunks(BLOBS_PER_BATCH) {
@@ -119,6 +130,7 @@ impl Contents {
             export(batch, &mut upload)?;
             upload.finish_behind()?;
         }
+
         let last = written.chain.last_object().ok_or_else(|| Error::other("the chain is empty"))?;
         let mut state = self.lock();
         if written.number == state.highest {

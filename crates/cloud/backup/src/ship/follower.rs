@@ -1,4 +1,8 @@
 //! Keeps one stream in the store up to date with its source.
+//!
+//! A `Follower` appends an increment to the current chain whenever the source has changed. When the
+//! chain has grown too large or too old, the follower *renews* it: it takes a full backup into a
+//! new chain in the background, and switches to that chain once it has caught up.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -13,18 +17,21 @@ use crate::layout::{Place, Stream};
 use crate::object::Needs;
 use crate::{Error, Result, Tip};
 
-/// A full backup that fails halfway leaves objects behind, so it is not repeated at once.
+/// The pause after a failed renewal. A full backup that fails halfway leaves objects behind, so it
+/// is not repeated at once.
 const RENEWAL_RETRY: Duration = Duration::from_secs(300);
-/// The same for a backup that is needed now. The pause doubles from a second up to this.
+/// The longest pause after any other backup has failed halfway. The pause starts at one second, and
+/// doubles with each failure.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(64);
-/// A full backup may take this long after it has become due.
+/// How long a renewal may take after it has become due, before it is reported as overdue.
 const RENEWAL_GRACE: Duration = Duration::from_hours(24);
-/// After a long stop, the streams take their full backups in turn.
+/// How long after resuming a stream a pending renewal is not reported. After a long stop all
+/// streams are due, and they take their full backups one at a time.
 const CATCH_UP: Duration = Duration::from_hours(1);
 
-/// What a stream backs up.
+/// The thing that a stream backs up: the files, the database or a cluster.
 pub(crate) trait Source: Send {
-    /// Writes what changed after `cursor`, or everything without one.
+    /// Writes the changes after `cursor` to `out`, or a full backup if there is no cursor.
     fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome>;
 
     /// Called when the store has everything up to `cursor`.
@@ -32,51 +39,55 @@ pub(crate) trait Source: Send {
         Ok(())
     }
 
-    /// Fails if a full backup must not supersede the chain that ends at `cursor`.
+    /// Fails if the source lacks writes of the chain that ends at `cursor`, so that a new chain
+    /// must not supersede it.
     fn check_history(&self, _cursor: &str) -> Result<()> {
         Ok(())
     }
 
-    /// Called before the state at `cursor` becomes the first restore point of a chain after `tip`.
+    /// Called before a new chain, whose first restore point is `cursor`, supersedes the chain that
+    /// ends at `tip`. The source can record that it lacks writes of the old chain, or refuse.
     fn supersede(&self, _tip: &Tip, _cursor: &str) -> Result<()> {
         Ok(())
     }
 
-    /// What a chain records about the origin of the state at `cursor`.
+    /// Describes where the state at `cursor` comes from, for the `lineage` in a chain's first
+    /// restore point.
     fn lineage(&self, _cursor: &str) -> Result<Option<String>> {
         Ok(None)
     }
 
-    /// The fingerprint of the recovery key for which the source itself has encrypted what it last
-    /// wrote, if that is not the writer's.
+    /// A cluster encrypts its own backups. If it has used another recovery key than the writer's,
+    /// this returns that key's fingerprint.
     fn other_recipient(&self) -> Option<String> {
         None
     }
 
-    /// Another reader of the same source.
+    /// Creates a second reader of the same source, for a renewal in the background.
     fn duplicate(&self) -> Box<dyn Source>;
 }
 
+/// The result of `Source::read`.
 pub(crate) enum Outcome {
     Written {
         cursor: String,
         needs: Needs,
     },
     Unchanged,
-    /// Only a full backup can follow the cursor.
+    /// The source cannot produce an increment after the cursor, so a full backup is needed.
     NewChain,
-    /// The source cannot be backed up yet, and that is no fault.
+    /// The source cannot be backed up yet, which is not a failure.
     Inactive,
 }
 
-/// A full backup that is taken while the current chain goes on.
+/// The result of a renewal: a new chain with a full backup, but without a restore point yet.
 struct Renewed {
     chain: Chain,
     cursor: String,
     needs: Needs,
 }
 
-/// Staggers the renewals of all streams: one runs at a time.
+/// The right to run a renewal. Only one stream has it at a time.
 struct Turn(Arc<AtomicBool>);
 
 impl Turn {
@@ -91,8 +102,10 @@ impl Drop for Turn {
     }
 }
 
-/// Shows the source the store's newest history of its stream. A restore takes the newest chain, so
-/// none may begin without this.
+/// Lets the source compare itself with the stream's newest chain in the store.
+///
+/// This must precede the first restore point of every chain. A restore takes the newest chain, so
+/// writes that only the previous chain has would otherwise be lost unnoticed.
 fn supersede(writer: &Writer, stream: &Stream, source: &dyn Source, cursor: &str) -> Result<()> {
     let tip = writer.catalog.tips(&stream.name, stream.generation, 1)?.pop();
     tip.filter(|it| !it.cursor.is_empty())
@@ -112,7 +125,7 @@ pub(crate) struct Follower {
     resumed: Instant,
     /// When a source last failed in the middle of a backup, and the pause after that.
     broken_off: Option<(Instant, Duration)>,
-    /// The restore point that the source has been told of.
+    /// The last restore point for which `Source::shipped` was called.
     reported: Option<Place>,
 }
 
@@ -141,7 +154,8 @@ impl Follower {
         self.chain.place()
     }
 
-    /// The fingerprint of a recovery key that the last shipment needs: the writer's only if that suffices.
+    /// The fingerprint of a recovery key that is needed to restore the last shipment. It is the
+    /// writer's key, unless the source has encrypted for another one.
     pub(crate) fn recipient(&self) -> String {
         self.source.other_recipient().unwrap_or_else(|| self.writer.identity.recipient())
     }
@@ -155,6 +169,8 @@ impl Follower {
     /// `None` if the source is inactive.
     pub(crate) fn ship(&mut self) -> Result<Option<Place>> {
         self.chain.confirm()?;
+
+        // Switch to the new chain if a renewal has finished its full backup.
         if let Some(renewal) = self.renewal.take_if(|thread| thread.is_finished()) {
             let renewed = renewal.join().unwrap_or_else(|_| Err(Error::other("it panicked")));
             match renewed.and_then(|renewed| self.switch_to(renewed)) {
@@ -167,12 +183,16 @@ impl Follower {
             }
             self.chain.confirm()?;
         }
+
         if self.chain.has_ended() {
             self.start_chain();
         }
+
         if self.broken_off.is_some_and(|(failed, pause)| failed.elapsed() < pause) {
             return Err(Error::other("the last backup broke off; it will be repeated"));
         }
+
+        // The loop runs a second time if the source asks for a new chain.
         loop {
             let cursor = self.chain.cursor().map(String::from);
             let mut upload = self.chain.upload();
@@ -183,12 +203,16 @@ impl Follower {
                 }
                 _ => Ok(outcome),
             });
+
+            // A backup that broke off after its first object has left objects behind, so the next
+            // attempt waits.
             if outcome.is_ok() {
                 self.broken_off = None;
             } else if upload.has_stored() {
                 let pause = self.broken_off.map_or(Duration::from_secs(1), |(_, last)| last * 2);
                 self.broken_off = Some((Instant::now(), pause.min(RETRY_MAX)));
             }
+
             match outcome? {
                 Outcome::Written { cursor: next, needs } => {
                     let lineage =
@@ -207,6 +231,7 @@ impl Follower {
         }
     }
 
+    /// Tells the source about a new restore point, and returns the newest one.
     fn report(&mut self) -> Result<Option<Place>> {
         if let Some(cursor) = self.chain.cursor().filter(|_| self.reported != self.chain.place()) {
             self.source.shipped(cursor)?;
@@ -220,13 +245,17 @@ impl Follower {
         Chain::new(&self.writer, &self.stream, self.highest)
     }
 
-    /// A renewal under way has a lower number, and is abandoned.
+    /// Continues in a new, empty chain. A renewal that is under way is abandoned, because its chain
+    /// has a lower number.
     fn start_chain(&mut self) {
         (self.chain, self.renewal) = (self.next_chain(), None);
     }
 
-    /// The new chain gets its first restore point only when it has caught up. A restore can
-    /// therefore always take the newest chain that has one.
+    /// Adds the changes since a renewal's full backup to the new chain, and continues in that
+    /// chain.
+    ///
+    /// The new chain gets its first restore point only here, once it has caught up with the old
+    /// one. A restore can therefore always take the newest chain that has a restore point.
     fn switch_to(&mut self, renewed: Renewed) -> Result<()> {
         let Renewed { mut chain, cursor, needs } = renewed;
         let (mut upload, lineage) = (chain.upload(), self.source.lineage(&cursor)?);
@@ -235,6 +264,7 @@ impl Follower {
             Outcome::Unchanged => (cursor, needs),
             _ => return Err(Error::other("the source changed too much during the full backup")),
         };
+
         supersede(&self.writer, &self.stream, &*self.source, &cursor)?;
         let finished = upload.finish(cursor, needs, lineage);
         // Even an upload that failed may have arrived, and then the old chain is superseded.
@@ -244,7 +274,8 @@ impl Follower {
         finished
     }
 
-    /// Starts a full backup in the background if the chain has outgrown its own.
+    /// Starts a renewal in the background if one is due and no other stream is renewing. `busy` is
+    /// the flag that all streams share for that.
     pub(crate) fn renew_if_due(
         &mut self,
         busy: &Arc<AtomicBool>,
@@ -255,6 +286,7 @@ impl Follower {
             self.renewal_failed.as_ref().is_none_or(|(failed, _)| failed.elapsed() > RENEWAL_RETRY);
         let due = self.renewal.is_none() && may_retry && self.chain.is_outgrown(now, age_max);
         let Some(turn) = due.then(|| Turn::take(busy)).flatten() else { return };
+
         let (mut chain, mut source) = (self.next_chain(), self.source.duplicate());
         let renew = move || {
             let _turn = turn;
@@ -268,7 +300,8 @@ impl Follower {
         self.renewal = std::thread::Builder::new().name("backup-full".into()).spawn(renew).ok();
     }
 
-    /// Says why the chain's full backup is older than `age_max` and the grace period, if it is.
+    /// If the chain is older than `age_max` plus the grace period, explains why it has not been
+    /// renewed.
     pub(crate) fn overdue(&self, now: UnixMillis, age_max: Duration) -> Option<String> {
         let age = Some(self.chain.age(now)).filter(|age| *age > age_max + RENEWAL_GRACE)?;
         let cause = match &self.renewal_failed {
@@ -289,17 +322,19 @@ impl Follower {
         self.chain.check_end()
     }
 
-    /// The current chain, to ask the store about it.
+    /// The chain to which the follower currently appends.
     pub(crate) const fn chain(&mut self) -> &mut Chain {
         &mut self.chain
     }
 
-    /// Numbers later chains above `chain`, which the store has lost.
+    /// Makes later chains get numbers above `chain`, so that the number of a chain that the store
+    /// has lost is not used again.
     pub(crate) fn skip_to(&mut self, chain: u64) {
         self.highest = self.highest.max(chain);
     }
 
-    /// Starts a new chain, and returns the newest restore point that the store has until then.
+    /// Starts a new chain after the store has lost objects. Returns the newest restore point that
+    /// is still usable in the store.
     pub(crate) fn replace_chain(&mut self) -> Result<Option<Place>> {
         self.chain.cursor().map(|cursor| self.source.check_history(cursor)).transpose()?;
         let stored = Chain::resume(&self.writer, &self.stream)?.0.place();

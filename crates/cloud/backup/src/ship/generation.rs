@@ -1,7 +1,8 @@
-//! Which generation this installation writes, and whether another installation writes too.
+//! Claims the generation to which this installation writes, and detects a second installation that
+//! writes to the same store.
 //!
-//! Neither writer stops, because either may be the one in use. Each keeps its own generation, both
-//! report the other, and a restore asks which one is meant.
+//! If there are two writers, neither stops, because either may be the one in production. Each keeps
+//! its own generation and reports the other, and a restore asks the operator to choose.
 
 use bytes::Bytes;
 use casemate_aws_wire::Timestamp;
@@ -16,7 +17,8 @@ use crate::layout;
 use crate::object::{Fault, Header};
 use crate::{Error, Result};
 
-/// Holds the generation and the digest of its claim. A restored database does not have it.
+/// The database note that holds the own generation and the digest of its claim. A restored database
+/// does not have this note, so it claims a new generation.
 const NOTE: &str = "backup/generation";
 
 /// Makes the shipper claim a new generation, with a full backup of every stream.
@@ -29,14 +31,17 @@ pub async fn own_generation(database: &Database) -> Result<Option<u64>> {
     Ok(own_claim(database).await?.map(|it| it.generation))
 }
 
+/// The claim that this database has made, according to its note.
 pub(crate) async fn own_claim(database: &Database) -> Result<Option<Claim>> {
     let note = database.note(NOTE).await?.unwrap_or_default();
     let (number, digest) = note.split_once(' ').unwrap_or((&note, ""));
     Ok(number.parse().ok().map(|generation| Claim { generation, digest: digest.into() }))
 }
 
-/// After a rotation of the credentials, vouches for what the previous signer has written so far. It
-/// must precede every other read of the store.
+/// After a rotation of the credentials, endorses what the previous signer has written so far.
+///
+/// This must precede every other read of the store, because the first read caches the endorsement,
+/// even an empty one.
 pub(crate) fn succeed(writer: &Writer) -> Result<()> {
     let (catalog, identity) = (&writer.catalog, &writer.identity);
     let endorse = || {
@@ -51,7 +56,7 @@ pub(crate) fn succeed(writer: &Writer) -> Result<()> {
     catalog.endorsement_or(endorse).map(drop)
 }
 
-/// Fails if the newest claim is by the successor of this signer.
+/// Fails if the store's newest claim is by a signer that has replaced the writer's.
 pub(crate) fn check_not_retired(writer: &Writer) -> Result<()> {
     let Catalog { store, runtime, signer, .. } = &writer.catalog;
     let newest = writer.catalog.claims()?.claimed.last().copied().map(layout::claim);
@@ -64,7 +69,8 @@ pub(crate) fn check_not_retired(writer: &Writer) -> Result<()> {
     Ok(())
 }
 
-/// The claim that the database names, if this store has it, with the current signer and recovery key.
+/// Returns the database's claim if shipping can continue under it: the store must have the claim,
+/// and the claim must use the current signer and recovery key.
 pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<Claim>> {
     let Some(own) = writer.catalog.runtime.block_on(own_claim(database))? else { return Ok(None) };
     let claim = writer.catalog.find(&layout::claim(own.generation))?;
@@ -76,12 +82,14 @@ pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<Cla
         .then_some(own))
 }
 
+/// Builds a claim or a contest with this name. Returns the object and its digest.
 pub(crate) fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
-    // Makes the claims of two copies of an installation differ.
+    // The random bytes make the claims of two copies of an installation differ.
     let cursor = Some(hex::encode(Secret::random(16).expose()));
     let (time, recovery_key) =
         ((writer.clock)()?, Some(hex::encode(writer.identity.recovery_key())));
     let endorsement = Some(writer.catalog.endorsement()?.clone()).filter(|it| !it.is_empty());
+
     let header =
         Header { name: name.into(), time, cursor, recovery_key, endorsement, ..Header::default() };
     let header = Header { writer: Some(writer.name.clone()), ..header };
@@ -89,7 +97,8 @@ pub(crate) fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
     Ok((sealed.bytes.into(), sealed.digest))
 }
 
-/// Claims `generation`, by default the next one.
+/// Claims a generation that is higher than any in the store, and at least `generation`. Fails if
+/// the newest claim belongs to another installation.
 pub(super) fn claim(
     writer: &Writer,
     database: &Database,
@@ -107,10 +116,12 @@ pub(super) fn claim(
              otherwise choose another `backup.url`"
         )));
     }
+
     let generation = generation.unwrap_or(0).max(catalog.newest_number()? + 1);
     let name = layout::claim(generation);
     let (bytes, digest) = marker(writer, &name)?;
     writer.put(&name, bytes)?;
+
     catalog
         .runtime
         .block_on(database.set_note(NOTE, Some(&format!("{generation} {digest}"))))?;
@@ -118,26 +129,33 @@ pub(super) fn claim(
     Ok(Claim { generation, digest })
 }
 
-/// A generation with its last writer, and the times of its claim and its last write.
+/// Describes a generation for the operator: its last writer, and the times of its claim and its
+/// last write.
 fn describe(Writer { catalog, .. }: &Writer, generation: u64) -> Result<String> {
     let Ok(claim) = catalog.find(&layout::claim(generation))?.map(|it| it.header) else {
         return Ok(format!("generation {generation}"));
     };
+
     let tip = catalog.tips(layout::METADATA, generation, 1)?.pop();
     let tip = tip.filter(|it| it.generation == generation);
     let (host, last) = tip.map_or((claim.writer, claim.time), |it| (it.writer, it.time));
+
     let [first, last] = [claim.time, last].map(|it| Timestamp(it).iso8601());
     let host = host.unwrap_or_else(|| "an earlier release".into());
     Ok(format!("generation {generation} (from {first} to {last}, last by {host})"))
 }
 
-/// Describes the second writer, if there is one, and tells it of this one.
+/// Describes the other installation that writes to the store, if there is one.
+///
+/// If the other one has the newer generation, this also writes a contest, from which that
+/// installation and a restore learn that this one is still running.
 pub(super) fn second_writer(
     writer: &Writer,
     generation: u64,
     claims: &Claims,
 ) -> Result<Option<String>> {
     const REMEDY: &str = "stop one of them, and run `casemate-cloud backup claim` on the other";
+
     let Some(&newer) = claims.claimed.last().filter(|newest| **newest > generation) else {
         let Some(&older) = claims.contested.get(&generation) else { return Ok(None) };
         let (own, other) = (describe(writer, generation)?, describe(writer, older)?);
@@ -145,11 +163,13 @@ pub(super) fn second_writer(
             "this installation writes {own}, and the one that writes {other} was still running: {REMEDY}"
         )));
     };
+
     if writer.catalog.is_disowned(newer)? {
         return Ok(Some(format!(
             "someone has claimed generation {newer} with retired credentials, and no restore uses it: replace the store's own credentials, and run `casemate-cloud backup claim`"
         )));
     }
+
     if !claims.contested.contains_key(&newer) {
         let name = layout::contest(newer, generation);
         writer.put(&name, marker(writer, &name)?.0)?;

@@ -1,7 +1,14 @@
-//! The shipper. The front end that holds its lease copies every stream to the store.
+//! The shipper, which copies every stream to the store.
 //!
-//! A front end whose lease has run out may still have an upload in flight. It cannot replace an
-//! object; if it takes a name first, its successor continues in a new generation.
+//! Every front end runs a shipper, but only the one that holds a lease in the database writes. Its
+//! uninterrupted time with the lease is a *term* (`term`). A term claims or continues a generation
+//! (`generation`), and runs one thread per stream, in which a `follower` reads from one of the
+//! `sources` and appends to a `chain`. Further threads verify the backup and delete expired chains
+//! (`upkeep`). The threads share their progress on the `board`.
+//!
+//! A front end whose lease has run out may still have an upload in flight. That upload cannot
+//! replace an object. If it takes a name before the next lease holder does, the next holder
+//! continues in a new generation.
 
 mod board;
 pub(crate) mod chain;
@@ -35,7 +42,7 @@ use crate::{Files, Identity, Result, Store, Tip};
 const LEASE: &str = "backup";
 const LEASE_TERM: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(500);
-/// Between two renewals of the lease and the status.
+/// How often the lease is renewed and the status is published.
 const RENEWAL: Duration = Duration::from_millis(1500);
 /// How long stopping waits for the last writes to ship.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(4);
@@ -43,37 +50,45 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(4);
 /// A cluster that has HSMs.
 #[derive(Clone, Debug)]
 pub struct HostedCluster {
-    /// Its API id, or a service cluster's name.
+    /// The cluster's id in the API, or the name of a service cluster.
     pub id: String,
-    /// Whether it holds KMS keys for every account.
+    /// Whether this is a service cluster, which holds the KMS keys of all accounts.
     pub is_service: bool,
 }
 
 /// What the shipper needs of the installation besides its database. The methods block.
 pub trait Host: Send + Sync {
-    /// Signs and encrypts. It is never older than the credentials that `files` has returned.
+    /// The keys that sign and encrypt backups. They must never be older than credentials that
+    /// `files` has already returned.
     fn identity(&self) -> Result<Identity>;
     /// The credentials and certificates.
     fn files(&self) -> Result<Files>;
     /// The clusters to back up.
     fn clusters(&self) -> Result<Vec<HostedCluster>>;
-    /// Connects to one of a cluster's HSMs. `None` if it is not active or has no backup recipient.
+    /// Connects to one of a cluster's HSMs. Returns `None` if the cluster is not active, or has no
+    /// recipient for its backups.
     fn connect(&self, cluster: &str) -> Result<Option<Connection>>;
     /// Describes the incarnations from which `incarnation` of a cluster was restored.
     fn lineage(&self, cluster: &str, incarnation: &str) -> Result<String>;
-    /// Whether no release before 0.7.0 can run any more. Those do not read the contents' stream.
+    /// Whether the database's blobs may go into the `contents` stream. That requires that no
+    /// release before 0.7.0 can run any more, because those do not read the stream.
     fn may_share_contents(&self) -> bool;
     /// Describes how far the credentials among `files` have been rotated.
     fn credentials_version(&self, files: &Files) -> Result<String>;
 
-    /// Records `tip` as abandoned, unless the state that is about to supersede it continues it. That
-    /// state is a cluster's cursor, or the version of the credentials.
+    /// Called before a new chain supersedes the chain that ends at `tip`. Records that chain as
+    /// abandoned if `state` lacks some of its writes.
+    ///
+    /// `state` describes the start of the new chain: a cluster's cursor, or the version of the
+    /// credentials.
     fn supersede(&self, tip: &Tip, state: &str) -> Result<()>;
 
-    /// The folders of the chains that retention must spare, if its period begins at `cutoff`.
+    /// The folders of the chains that retention must keep. `cutoff` is the start of the retention
+    /// period.
     fn kept_chains(&self, cutoff: UnixMillis) -> Result<Vec<String>>;
 
-    /// The time, if several clocks agree on it and deletions may run.
+    /// The current time for retention. `None` unless several clocks agree on it and deletions are
+    /// allowed to run.
     fn deletion_time(&self) -> Option<UnixMillis>;
     /// Records that retention has deleted this folder.
     fn chain_deleted(&self, folder: &str);
@@ -87,11 +102,12 @@ pub struct Settings {
     pub store: Store,
     /// How far back a restore can go. Zero keeps everything.
     pub retention_days: u16,
-    /// The files and clusters.
+    /// Provides the files and the clusters.
     pub host: Box<dyn Host>,
-    /// The metadata, and the lease.
+    /// The database to back up. It also holds the shipper's lease.
     pub database: Database,
-    /// Unique among the front ends, and the same after a restart.
+    /// This front end's name as the holder of the lease. It must be unique among the front ends,
+    /// and stay the same after a restart.
     pub holder: String,
     /// Runs the requests to the store and the database.
     pub runtime: Handle,
@@ -104,7 +120,7 @@ pub struct Shipper {
 }
 
 impl Shipper {
-    /// Returns at once, also if the store is unreachable.
+    /// Starts the shipper's thread. It returns at once, even if the store is unreachable.
     pub fn start(settings: Settings) -> Result<Self> {
         let stopping = Arc::new(AtomicBool::new(false));
         let (holder, stop) =
@@ -123,6 +139,7 @@ impl Shipper {
     }
 }
 
+/// The lease while this front end holds it. Dropping it ends the term.
 struct Held {
     term: Arc<Term>,
     renewed: Instant,
@@ -151,12 +168,15 @@ impl LeaseHolder {
             is_failing = result.is_err();
             std::thread::park_timeout(TICK);
         }
+
+        // The shipper is stopping. Give the streams a short time to ship their last writes.
         let Some(held) = self.held.take() else { return };
         let asked = Instant::now();
         held.term.board.wake_all();
         while !held.term.board.have_all_settled(asked) && asked.elapsed() < FLUSH_TIMEOUT {
             std::thread::sleep(Duration::from_millis(10));
         }
+
         drop(held);
         let Settings { runtime, database, holder, .. } = &*self.settings;
         if let Err(error) = runtime.block_on(database.release_lease(LEASE, holder)) {
@@ -164,19 +184,23 @@ impl LeaseHolder {
         }
     }
 
+    /// Acquires or renews the lease, starts a term if none runs, and publishes the status.
     fn tick(&mut self) -> Result<()> {
         let Settings { runtime, database, holder, .. } = &*self.settings;
         self.held.take_if(|held| held.term.has_ended() || held.term.is_outdated());
         if self.held.as_ref().is_some_and(|held| held.renewed.elapsed() < RENEWAL) {
             return Ok(());
         }
+
         let asked = Instant::now();
         let is_holder = runtime.block_on(database.acquire_lease(LEASE, holder, LEASE_TERM))?;
-        // Another front end may have shipped during a lapse, so a new term reads the store again.
+        // If the lease has lapsed, another front end may have shipped in the meantime. The term
+        // then ends, and the next one reads the store again.
         self.held.take_if(|held| !(is_holder && held.term.extend(asked + LEASE_TERM)));
         if !is_holder {
             return Ok(());
         }
+
         let held = match self.held.take() {
             Some(held) => held,
             None => {
@@ -189,6 +213,7 @@ impl LeaseHolder {
                 }
             }
         };
+
         let held = self.held.insert(held);
         held.renewed = asked;
         held.term.board.publish(&mut held.status, runtime.block_on(database.now())?);

@@ -1,4 +1,5 @@
-//! A term's account of the other stores: it reports them, and marks those that the database has left.
+//! The shipper's part in a move between stores. It reports other stores that may hold the
+//! database's writes, and writes a move mark into each store that the database has left.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,10 +18,11 @@ use crate::{Error, Result};
 /// The pause between two attempts to mark a former store doubles up to this.
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
+/// The state of the thread that marks former stores.
 #[derive(Default)]
 pub(super) struct Marking {
     is_running: AtomicBool,
-    /// Why the last attempt failed, by the name of the store.
+    /// Why the last attempt to mark a store failed, by the name of the store.
     obstacles: Mutex<BTreeMap<String, String>>,
 }
 
@@ -29,14 +31,17 @@ fn name(store: &KnownStore) -> String {
 }
 
 impl Term {
-    /// Remembers the store in the database, and reports where else the database's writes may be.
+    /// Records the current store in the database, and reports the other stores that may hold the
+    /// database's writes. Starts the thread that marks former stores, if there are any to mark.
     pub(super) fn account_for_stores(self: &Arc<Self>, own: &Claim, claims: &Claims) -> Result<()> {
         let (Settings { database, runtime, host, .. }, catalog) =
             (&*self.settings, &self.writer.catalog);
-        // A restore needs a database that is still empty.
+
+        // A database without a service cluster may be the target of a restore, and must stay empty.
         if host.clusters()?.iter().any(|it| it.is_service) {
             stores::remember(catalog, database, own)?;
         }
+
         let (known, address) = (runtime.block_on(stores::read(database))?, catalog.store.address());
         let mut others = OtherStores::default();
         match catalog.mark(claims)? {
@@ -45,12 +50,14 @@ impl Term {
             Marked::Moved(mark) if known.must_heed(&mark, address) => {
                 others.moved_to = Some(mark.to.to_string());
             }
-            // The mark stays until this store has the writes to which it points.
+            // The mark no longer applies. It is withdrawn only once this store has a backup of the
+            // database, and so has the writes to which the mark points.
             Marked::Moved(_) if self.board.is_restorable() => {
                 stores::withdraw_mark(&self.writer, database, claims)?;
             }
             Marked::Moved(_) => {}
         }
+
         let obstacles = self.marking.obstacles.lock().unwrap_or_else(PoisonError::into_inner);
         for former in known.unsettled() {
             let is_replaced = known.is_at(former, address);
@@ -63,6 +70,7 @@ impl Term {
             });
         }
         drop(obstacles);
+
         let has_work = others.former.iter().any(|it| !it.is_replaced);
         self.board.set_other_stores(others);
         if has_work && !self.marking.is_running.swap(true, Ordering::AcqRel) {
@@ -71,7 +79,8 @@ impl Term {
         Ok(())
     }
 
-    /// It has a thread of its own, because a former store may not answer.
+    /// Tries to mark the former stores until the term ends. This runs in a thread of its own,
+    /// because a former store may not answer.
     fn keep_marking(&self) {
         let (mut due, mut pause) = (Instant::now(), WATCH_INTERVAL);
         let Settings { database, runtime, .. } = &*self.settings;
@@ -80,6 +89,7 @@ impl Term {
             if Instant::now() < due || !self.board.is_restorable() {
                 continue;
             }
+
             let known = runtime.block_on(stores::read(database)).unwrap_or_default();
             let address = self.writer.catalog.store.address();
             for former in known.unsettled().filter(|it| !known.is_at(it, address)) {
@@ -99,12 +109,15 @@ impl Term {
             tracing::info!("the former `backup.endpoint` is another name of the same server");
             return Ok(());
         }
-        // A rehearsal must not mark the store of the installation that still runs.
+
+        // An installation that was restored as a rehearsal must not mark the store of the original,
+        // which still runs.
         if former.incarnation != runtime.block_on(database.incarnation())? {
             return Err(Error::other(
                 "this installation was restored from it or from a copy of it",
             ));
         }
+
         stores::leave_former(&self.writer, database, former)?;
         tracing::info!(url = former.url, "the former backup store names this one now");
         Ok(())

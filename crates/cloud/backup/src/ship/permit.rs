@@ -1,9 +1,11 @@
-//! The local view of the lease, so that a front end that was frozen writes nothing when it wakes.
+//! A local deadline that mirrors the shipper's lease. Every write to the store checks it, so that a
+//! front end that was frozen past its lease writes nothing when it wakes.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// Once it has expired or been revoked, it is never valid again.
+/// The permission to write until a deadline. Once a permit has expired or been revoked, it never
+/// becomes valid again.
 pub(crate) struct Permit(Mutex<Option<Instant>>);
 
 impl Permit {
@@ -21,7 +23,7 @@ impl Permit {
         self.end().is_some()
     }
 
-    /// Returns whether it was still valid.
+    /// Moves the deadline if the permit is still valid, and returns whether it was.
     pub(crate) fn extend(&self, until: Instant) -> bool {
         self.end().as_mut().map(|end| *end = until).is_some()
     }

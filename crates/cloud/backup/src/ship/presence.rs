@@ -1,16 +1,18 @@
-//! When a stream asks the store whether it still has the stream's newest objects.
+//! Decides when a stream checks that the store still has the stream's newest objects.
 //!
-//! A store that returns from a snapshot lacks, among others, the object that was written last. So
-//! that object and every new one are checked soon, and a loss makes all streams check at once. The
-//! other streams share a fixed rate of requests, however many clusters there are.
+//! If the store is rolled back to a snapshot, the object that was written last is certainly
+//! missing. So the stream that wrote last, and every stream with new objects, checks soon. A loss
+//! makes all streams check at once. The idle streams share a fixed rate of requests, however many
+//! clusters there are.
 
 use std::time::{Duration, Instant};
 
-/// Less than two of a stream's rounds.
+/// The shortest time between two checks. A stream ships every two seconds, so this means every
+/// second round.
 const INTERVAL: Duration = Duration::from_millis(3500);
 const IDLE_INTERVAL_PER_STREAM: Duration = Duration::from_millis(250);
 
-/// What the other streams have done.
+/// What the schedule needs to know about the other streams.
 #[derive(Clone, Copy)]
 pub(super) struct Surroundings {
     pub(super) streams: usize,
@@ -30,6 +32,7 @@ impl Schedule {
         Self { checked: now, wrote_last: true }
     }
 
+    /// Whether to check now. `has_new` says that the stream has objects that were never checked.
     pub(super) fn is_due(&self, now: Instant, has_new: bool, others: Surroundings) -> bool {
         let streams = u32::try_from(others.streams).unwrap_or(u32::MAX);
         let idle = INTERVAL.max(IDLE_INTERVAL_PER_STREAM * streams);

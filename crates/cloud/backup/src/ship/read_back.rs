@@ -1,5 +1,7 @@
-//! Reads a chain back from the store, and verifies its signatures, links and digests. That needs no
-//! recovery key, so only a drill shows that the operator has the right one.
+//! Reads a chain back from the store, and verifies its signatures, links and digests.
+//!
+//! This needs no recovery key, so it cannot show that the operator has the right key. Only a drill
+//! shows that.
 //!
 //! Each pass lists the whole chain, and reads the objects that are new or that the listing shows to
 //! have changed. The others are read again in turn, because a failing disk changes no listing.
@@ -18,10 +20,10 @@ use crate::object::{self, Fault, OBJECT_BYTES_MAX, Verified};
 use crate::store::Listed;
 
 const BYTES_PER_SECOND: f64 = 16e6;
-/// A smaller object counts as this much, which bounds the rate of requests.
+/// For pacing, a smaller object counts as this many bytes, which limits the rate of requests.
 const REQUEST_BYTES: u64 = 32_000;
 const PARALLEL_READS: usize = 4;
-/// Every object is read once in this many passes, which take a day.
+/// An unchanged object is read once in this many passes. Together they take a day.
 pub(crate) const PASSES_PER_ROUND: usize = 32;
 
 /// An object as it was when it was last verified.
@@ -36,16 +38,17 @@ struct Seen {
 pub(crate) struct Reader {
     chain: u64,
     passes: usize,
-    /// By sequence number.
+    /// The objects that have been verified, by sequence number.
     seen: Vec<Seen>,
-    /// What the chain needs of the contents' stream.
+    /// The object of the `contents` stream that the chain refers to, if any.
     pub(crate) contents: Option<Reference>,
-    /// What the last pass has read.
+    /// How many bytes the last pass has read.
     pub(crate) bytes: u64,
 }
 
 impl Reader {
-    /// Describes the first unusable object up to `last`. It gives up early unless `is_wanted`.
+    /// Runs one pass over the chain up to `last`, and describes the first unusable object. The pass
+    /// ends early once `is_wanted` returns `false`.
     pub(crate) fn first_damage(
         &mut self,
         catalog: &Catalog,
@@ -54,20 +57,24 @@ impl Reader {
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<String>> {
         if self.chain != last.chain {
-            // Spreads the streams that have few objects over the passes.
+            // Each stream starts at another pass. Otherwise all short chains would be read again in
+            // the same few passes.
             let passes = sha256(&[stream.name.as_bytes()])[0].into();
             *self = Self { chain: last.chain, passes, ..Self::default() };
         }
         self.bytes = 0;
+
         let listing = catalog.listing(stream, last.chain)?;
         if let Some(sequence) = (0..=last.sequence).find(|it| !listing.contains_key(it)) {
             let name = stream.object(Place { sequence, ..last });
             return Ok(Some(format!("{name} {}", Fault::Missing)));
         }
+
         let objects = listing.range(..=last.sequence).map(|(_, listed)| listed).enumerate();
         let due = Vec::from_iter(objects.filter(|(index, listed)| self.is_due(*index, listed)));
         let reads = stream::iter(&due).map(|(_, it)| catalog.store.fetch(it, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_READS));
+
         let (began, mut cost) = (Instant::now(), 0);
         for &(index, listed) in due.iter().take_while(|_| is_wanted()) {
             let bytes =
@@ -80,6 +87,7 @@ impl Reader {
             if let Err(fault) = accepted {
                 return Ok(Some(format!("{} {fault}", listed.name)));
             }
+
             cost += listed.size.max(REQUEST_BYTES);
             let paced = Duration::from_secs_f64(cost as f64 / BYTES_PER_SECOND);
             std::thread::sleep(paced.saturating_sub(began.elapsed()));
@@ -88,19 +96,22 @@ impl Reader {
         Ok(None)
     }
 
-    /// Whether it has found another object in the place that `reference` names.
+    /// Whether the object at the place that `reference` names has another digest than the
+    /// reference.
     pub(crate) fn contradicts(&self, reference: &Reference) -> bool {
         let seen = usize::try_from(reference.place.sequence).ok().and_then(|it| self.seen.get(it));
         seen.is_some_and(|it| it.digest != reference.digest)
     }
 
+    /// Whether this pass reads the object, because it is new, has changed, or has its turn.
     fn is_due(&self, index: usize, listed: &Listed) -> bool {
         let differs = |it: &Seen| (it.size, it.modified) != (listed.size, listed.modified);
         self.seen.get(index).is_none_or(differs)
             || index % PASSES_PER_ROUND == self.passes % PASSES_PER_ROUND
     }
 
-    /// All objects before `index` must have been accepted.
+    /// Checks an object's link and body, and remembers the object. All objects before `index` must
+    /// have been accepted already.
     fn accept(
         &mut self,
         index: usize,
@@ -113,6 +124,7 @@ impl Reader {
             return Err(Fault::Unlinked);
         }
         object.body(bytes).ok_or(Fault::Changed)?;
+
         let seen = Seen { size: listed.size, modified: listed.modified, digest: object.digest };
         match self.seen.get_mut(index) {
             Some(earlier) if earlier.digest != seen.digest => return Err(Fault::Changed),

@@ -17,10 +17,11 @@ use crate::layout::{FILES, METADATA};
 use crate::object::{Needs, fingerprint};
 use crate::{Error, Result, Tip};
 
-/// How long metadata waits for the material that it refers to. A revocation must ship even while
-/// a service cluster is down.
+/// How long a backup of the database waits for the service clusters to ship the key material that
+/// it refers to. The wait is limited, because a revocation must ship even while a cluster is down.
 const MATERIAL_WAIT: Duration = Duration::from_secs(3);
-/// Below feature level 3 a cluster has no increments.
+/// How often a cluster below feature level 3 is backed up. Such a cluster cannot produce
+/// increments.
 const FULL_BACKUP_INTERVAL: Duration = Duration::from_secs(900);
 
 fn service_clusters(term: &Term) -> Result<Vec<String>> {
@@ -28,7 +29,8 @@ fn service_clusters(term: &Term) -> Result<Vec<String>> {
     Ok(services.map(|cluster| cluster.id).collect())
 }
 
-/// Gives the files and these streams a short time to ship everything up to now.
+/// Waits up to `MATERIAL_WAIT` until `streams` have shipped everything up to now, and the files
+/// have a restore point.
 fn await_streams(term: &Term, streams: &[String]) {
     let (board, asked) = (&term.board, Instant::now());
     streams.iter().for_each(|stream| board.wake(stream));
@@ -40,9 +42,11 @@ fn await_streams(term: &Term, streams: &[String]) {
     }
 }
 
+/// The credentials and certificates. The cursor is their digest, and each change starts a new
+/// chain.
 pub(super) struct FilesSource {
     term: Arc<Term>,
-    /// Of the credentials that it has written last.
+    /// The version of the credentials that this source last wrote.
     version: String,
 }
 
@@ -56,16 +60,20 @@ impl Source for FilesSource {
     fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
         let files = self.term.settings.host.files()?;
         let content = files.encode();
-        // The retired recovery key must not open the new credentials.
+
+        // After a rotation, this term still encrypts for the retired recovery key, which must not
+        // open the new credentials.
         if self.term.is_outdated() {
             self.term.end();
             return Err(Error::other("the credentials were rotated"));
         }
+
         let digest = fingerprint(&content);
-        // A resumed chain needs the version too, for its successor.
+        // The version is also needed when a chain is resumed, for the chain that will replace it.
         if cursor.is_none() || self.version.is_empty() {
             self.version = self.term.settings.host.credentials_version(&files)?;
         }
+
         Ok(match cursor {
             Some(cursor) if cursor == digest => Outcome::Unchanged,
             Some(_) => Outcome::NewChain,
@@ -89,14 +97,15 @@ impl Source for FilesSource {
     }
 }
 
-/// The database's entries, one JSON document per line.
+/// The database. Its backups consist of exported entries, one JSON document per line.
 pub(super) struct MetadataSource {
     pub(super) term: Arc<Term>,
     pub(super) generation: u64,
 }
 
 impl MetadataSource {
-    /// Fails if the cursor is not in this database's history.
+    /// Asks the database for its changes since `cursor`. Fails if the cursor is not in this
+    /// database's history.
     fn since(&self, cursor: &str) -> Result<Since> {
         let (settings, position) = (&self.term.settings, serde_json::from_str(cursor)?);
         let since = settings.runtime.block_on(settings.database.export_since(&position))?;
@@ -108,8 +117,12 @@ impl MetadataSource {
         }
     }
 
-    /// Material is created before its record, so a service cluster that is read after the
-    /// database's snapshot has the material of every key in it. Customers' clusters are not awaited.
+    /// Waits for the service clusters to ship, and returns the restore points that the database's
+    /// backup needs.
+    ///
+    /// Key material is created before its record. So a backup of a service cluster that is taken
+    /// after the database's snapshot has the material of every key in that snapshot. This does not
+    /// wait for customers' clusters.
     fn await_material(&self) -> Result<Needs> {
         let services = service_clusters(&self.term)?;
         if services.is_empty() {
@@ -117,9 +130,11 @@ impl MetadataSource {
                 "the database has no service cluster, so it is not backed up",
             ));
         }
+
         await_streams(&self.term, &services);
         let mut needs = self.term.board.places();
         needs.remove(METADATA);
+
         let mut required = services.iter().map(String::as_str).chain([FILES]);
         match required.find(|stream| !needs.contains_key(*stream)) {
             Some(stream) => Err(Error::Other(format!("waiting for the first backup of {stream}"))),
@@ -127,7 +142,8 @@ impl MetadataSource {
         }
     }
 
-    /// `after` is the cursor that an increment follows.
+    /// Writes an export to `out`. `after` is the cursor that an increment follows, and `None` for a
+    /// full backup.
     fn write(
         &self,
         mut export: Export,
@@ -135,26 +151,31 @@ impl MetadataSource {
         out: &mut dyn Write,
     ) -> Result<Outcome> {
         let needs = self.await_material()?;
+
         let settings = &self.term.settings;
         let memory =
             settings.runtime.block_on(export.get::<Memory>(&settings.database, Memory::ID))?;
         let (position, ancestry) =
             (export.position().clone(), Some(memory.unwrap_or_default().ancestry));
+
         let contents = match after {
             Some(cursor) => self.drain(&mut export, out).map(|()| Reference::in_cursor(cursor))?,
             None => self.write_full(export, out)?,
         };
+
         let cursor = serde_json::to_string(&Cursor { position, ancestry, contents })?;
         Ok(Outcome::Written { cursor, needs })
     }
 
-    /// Returns where the blobs are, unless they are in `out`.
+    /// Writes a full backup. If the blobs go into the `contents` stream instead of `out`, it
+    /// returns the reference to them.
     fn write_full(&self, mut export: Export, out: &mut dyn Write) -> Result<Option<Reference>> {
         let Term { settings, contents, .. } = &*self.term;
         let blobs = settings.runtime.block_on(export.blob_sizes())?;
         if !(contents.accepts(&blobs) && settings.host.may_share_contents()) {
             return self.drain(&mut export, out).map(|()| None);
         }
+
         export.omit_blobs();
         self.drain(&mut export, out)?;
         let stored = contents.store(self.generation, blobs, |names, out| {
@@ -181,7 +202,7 @@ impl MetadataSource {
 impl Source for MetadataSource {
     fn read(&mut self, cursor: Option<&str>, out: &mut dyn Write) -> Result<Outcome> {
         let settings = &self.term.settings;
-        // An export returns its connection to the pool when it is dropped.
+        // Dropping an export returns its connection to the pool, which needs the runtime.
         let _context = settings.runtime.enter();
         let since = cursor.map(|cursor| self.since(cursor)).transpose()?;
         match since {
@@ -197,7 +218,8 @@ impl Source for MetadataSource {
         self.since(cursor).map(drop)
     }
 
-    /// Another generation's history stays open, but this one's would be hidden.
+    /// Refuses to supersede writes in the own generation that the database lacks, because the new
+    /// chain would hide them. Lost writes in an older generation stay visible as an open history.
     fn supersede(&self, tip: &Tip, _cursor: &str) -> Result<()> {
         if tip.generation == self.generation { self.check_history(&tip.cursor) } else { Ok(()) }
     }
@@ -228,7 +250,7 @@ pub(super) struct ClusterSource {
     id: String,
     connection: Option<Connection>,
     last_full: Option<Instant>,
-    /// As [`Source::other_recipient`].
+    /// See [`Source::other_recipient`].
     other_recipient: Option<String>,
 }
 
@@ -243,7 +265,8 @@ impl ClusterSource {
         }
     }
 
-    /// A service cluster gets a new recovery key only some time after the shipper has it.
+    /// Finds out whether a service cluster still encrypts its backups for another recovery key.
+    /// After a rotation, the cluster gets the new key some time after the shipper does.
     fn ask_for_recipient(&mut self, hsm: &mut Connection) -> Result<()> {
         if service_clusters(&self.term)?.contains(&self.id) {
             let key = hsm.health().map_err(Error::other)?.recipient_key;
@@ -270,11 +293,13 @@ impl ClusterSource {
             let services = service_clusters(&self.term)?;
             let download = hsm.start_backup(Replicas::Majority).map_err(Error::other)?;
             if !services.contains(&self.id) {
-                // It may be encrypted for an escrow key that a service cluster has just generated.
+                // A customer's backup may be encrypted for an escrow key that a service cluster has
+                // only just generated. That key must reach the store first.
                 await_streams(&self.term, &services);
             }
             return self.write(download, out).inspect(|_| self.last_full = Some(Instant::now()));
         };
+
         let link = parse_link(cursor)?;
         if !link.can_continue() {
             return self.without_increments(hsm, &link);
@@ -286,6 +311,7 @@ impl ClusterSource {
         }
     }
 
+    /// Decides whether a cluster whose last backup cannot have increments needs a new full backup.
     fn without_increments(&self, hsm: &mut Connection, link: &Link) -> Result<Outcome> {
         let health = hsm.health().map_err(Error::other)?;
         let status = health.status.filter(|_| health.has_majority);
@@ -293,6 +319,7 @@ impl ClusterSource {
         if status.index == link.index() && status.incarnation == link.incarnation().as_bytes() {
             return Ok(Outcome::Unchanged);
         }
+
         let due = self.last_full.is_none_or(|last| last.elapsed() > FULL_BACKUP_INTERVAL);
         if due || status.feature_level >= 3 {
             return Ok(Outcome::NewChain);
@@ -314,7 +341,8 @@ impl Source for ClusterSource {
         if must_ask {
             self.ask_for_recipient(&mut hsm)?;
         }
-        // After a failure, the next attempt chooses an HSM again.
+
+        // A failure drops the connection, so that the next attempt chooses an HSM again.
         let outcome = self.read_from(&mut hsm, cursor, out)?;
         self.connection = Some(hsm);
         Ok(outcome)

@@ -1,5 +1,8 @@
-//! One uninterrupted term of shipping to one generation, with a thread per stream, so that a
-//! stalled cluster delays no other.
+//! A *term*: the time for which one front end ships to one generation without interruption.
+//!
+//! A term first compares the database with the store, and chooses the generation. It then runs a
+//! thread for each stream, so that a stalled cluster delays no other stream. The term ends when the
+//! lease lapses, when the credentials are rotated, or when a new generation is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -25,16 +28,17 @@ use crate::status::Published;
 use crate::{Error, Result, claim_new_generation, stores};
 
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// Between two reads of a source.
+/// How often each stream reads its source.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Between two checks for a second writer.
+/// How often the term checks for a second writer.
 pub(super) const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 pub(super) const DAY: Duration = Duration::from_hours(24);
-/// A chain is replaced at this age, so that deleted keys leave the store, and a restore needs no
-/// object whose lock has ended.
+/// A chain is replaced at this age at the latest, so that deleted keys eventually leave the store,
+/// and a restore needs no object whose Object Lock has expired.
 const CHAIN_DAYS_MAX: u16 = 7;
-/// Staggers the first full backups of a large installation.
+/// How many stream threads start per tick. This spreads out the first full backups of a large
+/// installation.
 const THREADS_PER_TICK: usize = 64;
 
 pub(super) struct Term {
@@ -43,14 +47,16 @@ pub(super) struct Term {
     pub(super) writer: Arc<Writer>,
     pub(super) contents: Contents,
     pub(super) marking: Marking,
-    /// The clusters that have HSMs.
+    /// The streams that have a source: the files, the database, and the clusters that have HSMs.
     hosted: Mutex<BTreeSet<String>>,
+    /// Set while a stream renews its chain, so that only one does at a time.
     renewing: Arc<AtomicBool>,
-    /// The generation and place that earlier terms had reached, until the stream is resumed.
+    /// The newest restore point of each stream, as earlier terms have published it. Resuming a
+    /// stream removes its entry, and checks that the store still has that point.
     expected: Mutex<BTreeMap<String, (u64, Place)>>,
 }
 
-/// Is due at first, and then at an interval.
+/// Tracks a periodic task. It holds the time of the last run, and is due at once if there was none.
 pub(super) struct Timer(pub(super) Option<Instant>);
 
 impl Timer {
@@ -83,6 +89,7 @@ impl Term {
             permit: Permit::until(until),
             claim: Mutex::default(),
         });
+
         let expected =
             status.streams.iter().filter_map(|(name, it)| Some((name.clone(), it.stored?)));
         let term = Arc::new(Self {
@@ -95,6 +102,7 @@ impl Term {
             hosted: Mutex::default(),
             renewing: Arc::default(),
         });
+
         term.spawn("backup-streams", Self::run)?;
         Ok(term)
     }
@@ -108,7 +116,8 @@ impl Term {
         Ok(std::thread::Builder::new().name(name.into()).spawn(move || work(&term))?)
     }
 
-    /// Returns whether the term was still running.
+    /// Extends the term after a renewal of the lease. Returns `false` if the term has already
+    /// ended.
     pub(super) fn extend(&self, until: Instant) -> bool {
         self.writer.permit.extend(until)
     }
@@ -127,7 +136,7 @@ impl Term {
         !self.settings.host.identity().is_ok_and(|it| it.signer() == self.writer.catalog.signer)
     }
 
-    /// Ends the term so that the next one claims a generation of its own.
+    /// Ends the term, and makes the next term claim a new generation.
     fn diverge(&self, reason: &str) {
         if self.has_ended() {
             return;
@@ -150,11 +159,13 @@ impl Term {
         }
     }
 
-    /// Finds the generation. No stream may add to one whose history the database does not share.
+    /// Compares the database with the store, and continues the database's generation or claims a
+    /// new one. No stream may add to a generation that has writes that the database lacks.
     fn open(self: &Arc<Self>) -> Result<Claim> {
         let (catalog, database) = (&self.writer.catalog, &self.settings.database);
         generation::succeed(&self.writer)?;
         generation::check_not_retired(&self.writer)?;
+
         let distant = stores::arrive(catalog, database)?;
         let review = Review::new(catalog, database)?;
         let mut own = generation::current(&self.writer, database)?.filter(|_| distant.is_none());
@@ -162,28 +173,36 @@ impl Term {
             let reason = "the store holds writes that the database lacks";
             tracing::warn!(reason, "the backup continues in a new generation");
         }
-        // An archived end can become readable again, and must not have been superseded by then.
+
+        // If the last object is unreadable, for example because it was archived, it may hold writes
+        // that the database lacks. It can become readable again, so it must not be superseded.
         if let Some(Claim { generation, .. }) = own
             && catalog.has_unreadable_end(&Stream::new(generation, METADATA))?
         {
             own = None;
         }
+
         let tree = review.record(own.as_ref().map(|it| it.generation), None)?;
         let claim = own.map_or_else(|| generation::claim(&self.writer, database, distant), Ok)?;
         *self.writer.claim.lock().unwrap_or_else(PoisonError::into_inner) = Some(claim.clone());
         review.publish(&self.writer, &tree)?;
+
         self.account_for_stores(&claim, &catalog.claims()?)?;
         Ok(claim)
     }
 
-    /// Runs a thread for each stream until the term ends. It does not wait for the store.
+    /// Keeps a thread running for each stream until the term ends. The loop makes no requests to
+    /// the store, so a slow store does not delay it.
     fn supervise(self: &Arc<Self>, claim: Claim) -> Result<()> {
         let generation = claim.generation;
         self.board.set_generation(generation);
-        // A cluster may have gone while no front end shipped.
+
+        // Streams in the store get a thread even if their cluster is gone, because the cluster may
+        // have been deleted while no front end shipped. That thread ends the stream.
         let mut stored = self.writer.catalog.streams(generation)?;
         self.spawn("backup-watch", move |term| term.watch(&claim))?;
         self.spawn("backup-verify", move |term| term.keep_reading_back(generation))?;
+
         let mut threads = BTreeMap::<String, JoinHandle<()>>::new();
         while !self.has_ended() {
             threads.retain(|_, thread| !thread.is_finished());
@@ -208,6 +227,7 @@ impl Term {
             [FILES, METADATA].map(String::from).into_iter().chain(clusters).collect();
         *self.hosted.lock().unwrap_or_else(PoisonError::into_inner) =
             hosted.iter().cloned().collect();
+
         let mut started = 0;
         for name in hosted.iter().chain(&*stored) {
             if !threads.contains_key(name) && started < THREADS_PER_TICK {
@@ -217,6 +237,7 @@ impl Term {
                 started += 1;
             }
         }
+
         stored.retain(|name| !threads.contains_key(name));
         if started == 0 {
             self.board.mark_complete();
@@ -238,17 +259,22 @@ impl Term {
         self.hosted.lock().unwrap_or_else(PoisonError::into_inner).contains(stream)
     }
 
+    /// The loop of one stream's thread. It runs until the term ends or the stream's cluster is
+    /// gone.
     fn follow(self: &Arc<Self>, stream: &Stream) {
         let name = stream.name.as_str();
         self.board.register(name, std::thread::current());
         let (mut follower, mut gone) = (None, None);
         let mut timers = [(); 2].map(|()| Timer(Some(Instant::now())));
         let mut schedule = Schedule::new(Instant::now());
+
         while !self.has_ended() {
             let began = Instant::now();
+            // `gone` is when this thread first found that the cluster has no HSMs.
             gone = gone.or(Some(began)).filter(|_| !self.is_hosted(name));
             let result = self.resumed(&mut follower, stream).and_then(|follower| match gone {
-                // The database's record of the cluster's end, with its final backup, ships first.
+                // The stream ends only after the database has shipped its record of the cluster's
+                // end, which includes the cluster's final backup.
                 Some(gone) if self.board.is_confirmed(METADATA, gone) => {
                     follower.end().map(|()| true)
                 }
@@ -261,6 +287,7 @@ impl Term {
                     self.ship(follower, stream, &mut timers).map(|()| false)
                 }
             });
+
             match result {
                 Ok(true) => return self.board.remove(name),
                 Ok(false) => {}
@@ -284,10 +311,13 @@ impl Term {
         Ok(follower.insert(resumed))
     }
 
+    /// Opens the stream in the store, and reports a loss if the store ends before the restore point
+    /// that an earlier term has published.
     fn resume(self: &Arc<Self>, stream: &Stream) -> Result<Follower> {
         let name = &stream.name;
         let mut follower = Follower::resume(&self.writer, stream.clone(), self.source(stream))?;
         self.board.resumed(name, follower.place());
+
         let expected = self.expected.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
         if let Some((generation, place)) = expected
             && (generation, Some(place)) > (stream.generation, follower.place())
@@ -306,7 +336,9 @@ impl Term {
         self.settings.host.objects_lost(&stream.folder());
     }
 
-    /// Starts a new chain if the store has lost objects. It needs no answer from a cluster.
+    /// Checks that the store still has the stream's newest objects, and starts a new chain after
+    /// any loss. This does not contact the source cluster, so it also works while the cluster is
+    /// down.
     fn check_presence(
         &self,
         follower: &mut Follower,
@@ -321,13 +353,15 @@ impl Term {
             }
             schedule.note_check(now, others);
         }
+
         if self.board.begin_replacement(name) {
             let stored = follower.replace_chain().inspect_err(|_| self.board.lose(name))?;
             self.board.resumed(name, stored);
             if name == METADATA {
                 self.contents.abandon_chain();
             } else {
-                // Its chain names the lost objects, and a restore would insist on them.
+                // The database's chain refers to the lost objects, and a restore would insist on
+                // them. So that chain is replaced too.
                 self.board.lose(METADATA);
                 self.board.wake(METADATA);
             }
@@ -335,6 +369,8 @@ impl Term {
         Ok(())
     }
 
+    /// Ships what is new. From time to time, it also checks for another writer and renews the
+    /// chain.
     fn ship(
         &self,
         follower: &mut Follower,
@@ -345,13 +381,17 @@ impl Term {
         let place = follower.ship()?;
         self.board.note_recipient(name, follower.recipient());
         self.board.succeeded(name, began, place);
+
         if place.is_none() || !watch.is_due(WATCH_INTERVAL) {
             return Ok(());
         }
-        // A copy of the installation soon writes metadata, so the other streams need fewer checks.
+
+        // A copy of the installation would soon write to the database's stream, so that stream is
+        // checked every time, and the others only hourly.
         if audit.is_due(HOUR) || name == METADATA {
             follower.check_sole_writer()?;
         }
+
         let age_max = chain_age_max(self.settings.retention_days);
         let now = (self.writer.clock)()?;
         follower.renew_if_due(&self.renewing, now, age_max);

@@ -1,4 +1,5 @@
-//! Tests whether an S3 server refuses to replace an object, on which every writer relies.
+//! Tests whether an S3 server honours `If-None-Match`, and so refuses to replace an existing
+//! object. The backup relies on that to keep two writers from overwriting each other.
 
 use bytes::Bytes;
 use object_store::path::Path;
@@ -27,18 +28,22 @@ impl Store {
         self.request(create).await
     }
 
-    /// Says what the server does wrong with `If-None-Match`. An error means that this is unknown.
+    /// Describes what the server does wrong with `If-None-Match`, or returns `None` if it works. An
+    /// error means that the test could not tell.
     pub async fn conditional_write_fault(&self) -> Result<Option<String>> {
         if self.directory.is_some() {
             return Ok(None);
         }
+
         let mut created = self.create_test_object().await;
         if created.is_err() {
-            // In an outage, or with wrong credentials, this fails too.
+            // A plain upload tells a rejected header from an outage or wrong credentials, in which
+            // it fails too.
             let path = Path::from(UNCONDITIONAL);
             self.request(self.objects.put(&path, CONTENT.into())).await?;
             created = self.create_test_object().await;
         }
+
         Ok(match created {
             Err(crate::Error::Store(cause)) => {
                 Some(format!("it rejects uploads with that header: {cause}"))

@@ -44,7 +44,7 @@ pub(super) enum Location {
 }
 
 impl StoreConfig {
-    /// The default settings.
+    /// Creates the default settings for the store at `url`.
     #[must_use]
     pub fn new(url: impl Into<String>) -> Self {
         Self {
@@ -59,7 +59,7 @@ impl StoreConfig {
         }
     }
 
-    /// Makes the paths relative to `base`.
+    /// Resolves relative paths in the settings against the directory `base`.
     pub fn resolve_paths(&mut self, base: &Path) {
         for path in [&mut self.ca_file, &mut self.credentials_file].into_iter().flatten() {
             *path = base.join(&*path);
@@ -69,6 +69,7 @@ impl StoreConfig {
     /// Rejects malformed and contradictory settings. It reads no file.
     pub fn check(&self) -> Result<()> {
         self.location()?;
+
         let scheme = self.endpoint.as_ref().map(|url| url.split_once("://").unwrap_or_default().0);
         let fault = match scheme {
             Some("http") if !self.allow_http => {
@@ -91,7 +92,7 @@ impl StoreConfig {
         Err(Error::other(fault))
     }
 
-    /// The URL without final slashes, as it identifies a store.
+    /// The URL without final slashes. Stores are compared by this form.
     pub(crate) fn plain_url(&self) -> &str {
         self.url.trim_end_matches('/')
     }

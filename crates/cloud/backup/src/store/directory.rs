@@ -1,4 +1,7 @@
-//! Writes to a directory store without ever creating the store itself.
+//! Writes objects to a store that is a local directory.
+//!
+//! The store's own directory is never created. If it is missing, its file system is probably not
+//! mounted, and backups in a new directory would end up on the wrong disk.
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
@@ -20,8 +23,10 @@ pub(super) fn objects(directory: &std::path::Path) -> Result<PrefixStore<LocalFi
     Ok(PrefixStore::new(files, Path::from_absolute_path(directory)?))
 }
 
-/// A write creates every missing directory of its path. Through the descriptor, it cannot create a
-/// new, empty store in the place of one that was unmounted a moment ago.
+/// The store's directory, held open and addressed through `/proc/self/fd`.
+///
+/// A write creates every missing directory of its path. With the ordinary path, it could create a
+/// new, empty store in the place of one that was unmounted a moment ago. With this path it cannot.
 struct OpenDirectory {
     path: PathBuf,
     _descriptor: File,
@@ -46,10 +51,12 @@ impl OpenDirectory {
     }
 }
 
+/// Creates the object `name` in the store at `directory`. Fails if the name is taken.
 pub(super) async fn create(directory: PathBuf, name: Path, bytes: Bytes) -> Result<()> {
     let open = tokio::task::spawn_blocking(move || OpenDirectory::open(&directory));
     let directory = open.await.map_err(failed)??;
-    // The write goes on after a timeout, so a task of its own keeps the descriptor open until it ends.
+    // A write continues even after the caller's timeout. It runs in a task of its own, which keeps
+    // the descriptor open until the write ends.
     tokio::spawn(directory.create(name, bytes)).await.map_err(failed)?
 }
 

@@ -1,4 +1,5 @@
-//! Batches of events, as `events/NAME.jsonl.gz`. They are neither encrypted nor signed.
+//! Stores batches of the event log, as `events/NAME.jsonl.gz`. They are neither encrypted nor
+//! signed.
 
 use super::Store;
 use crate::Result;
@@ -11,7 +12,7 @@ fn path(name: &str) -> String {
 }
 
 impl Store {
-    /// Stores a compressed batch, unless one has this name. A name may contain `/`.
+    /// Stores a compressed batch, unless a batch with this name exists. The name may contain `/`.
     pub async fn put_events(&self, name: &str, gzip: Vec<u8>) -> Result<()> {
         self.create(&path(name), gzip.into()).await.map(drop)
     }

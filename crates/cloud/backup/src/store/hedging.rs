@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 pub(super) const SMALL_BYTES_MAX: u64 = 512 << 10;
 const SMALL_DELAYS: [Duration; 3] =
     [Duration::from_secs(2), Duration::from_secs(4), Duration::from_secs(8)];
-/// More attempts would only divide a slow link among themselves.
+/// A large request is repeated only once, because more attempts would just compete for a slow link.
 const LARGE_DELAYS: [Duration; 1] = [Duration::from_secs(10)];
 
 /// How long to wait before each further attempt at a request that transfers `bytes`.
@@ -19,7 +19,10 @@ pub(super) const fn delays(bytes: u64) -> &'static [Duration] {
     if bytes <= SMALL_BYTES_MAX { &SMALL_DELAYS } else { &LARGE_DELAYS }
 }
 
-/// Returns the first success. An error counts once no other attempt runs, or none may be started.
+/// Runs `attempt`, and starts another one whenever the next of `delays` passes without a result.
+///
+/// Returns the first success. An error is returned only if no other attempt is running, or if no
+/// further attempt may be started.
 pub(super) async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
     delays: &[Duration],
     attempt: impl Fn() -> F,
@@ -42,7 +45,8 @@ mod tests {
 
     use super::*;
 
-    /// `None` is an attempt that hangs. Also returns the number of attempts.
+    /// Hedges attempts that give these answers in turn, where `None` is an attempt that hangs.
+    /// Returns the result and the number of attempts.
     fn run(answers: &[Option<Result<u8, u8>>]) -> (Result<u8, u8>, usize) {
         let count = Cell::new(0);
         let attempt = || {

@@ -1,4 +1,8 @@
-//! The object store: an S3 bucket or a directory. An object is written once and never replaced.
+//! Access to the object store, which is an S3 bucket or a directory.
+//!
+//! An object is written once and never replaced: every upload fails if its name is taken. This
+//! module knows nothing of the objects' format. It adds timeouts, repeats slow requests
+//! (`hedging`), and tells a damaged object from an outage (`unreadable`).
 
 mod conditions;
 mod config;
@@ -28,7 +32,8 @@ use unreadable::Readability;
 
 use crate::{Error, Result};
 
-/// Also bounds a directory on a network file system that hangs.
+/// The limit for each request. It also applies to a directory, which may be on a network file
+/// system that hangs.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit of S3's `DeleteObjects`.
 const DELETE_BATCH: usize = 1000;
@@ -37,23 +42,26 @@ const DELETE_BATCH: usize = 1000;
 #[derive(Clone)]
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
-    /// Only a bucket has them.
+    /// The multipart upload API, which only a bucket has.
     uploads: Option<Arc<dyn MultipartStore>>,
-    /// It must exist: creating it could put the backups under an absent mount.
+    /// The path of a directory store. The directory must exist: if it were created here, backups
+    /// could end up below a mount point whose file system is absent.
     directory: Option<PathBuf>,
     config: Arc<StoreConfig>,
     readability: Arc<Readability>,
 }
 
+/// An object as a listing shows it.
 #[derive(Clone, Debug)]
 pub(crate) struct Listed {
     pub(crate) name: String,
     pub(crate) size: u64,
-    /// By the store's clock.
+    /// When the object was written, by the store's clock.
     pub(crate) modified: UnixMillis,
 }
 
-/// The client's own message omits the innermost cause, such as "connection refused".
+/// Converts an error of the store's client. It appends the innermost cause, such as "connection
+/// refused", which the client's own message omits.
 fn failed(error: impl std::error::Error) -> Error {
     let mut text = error.to_string();
     let innermost = std::iter::successors(error.source(), |cause| cause.source()).last();
@@ -67,6 +75,7 @@ impl Store {
     /// Checks the settings and credentials. It does not contact the store.
     pub fn open(config: &StoreConfig) -> Result<Self> {
         config.check()?;
+
         let (mut uploads, mut directory) = (None, None);
         let objects: Arc<dyn ObjectStore> = match config.location()? {
             Location::Bucket { name, prefix } => {
@@ -79,6 +88,7 @@ impl Store {
                 Arc::new(directory::objects(directory.insert(path)).map_err(failed)?)
             }
         };
+
         Ok(Self {
             objects,
             uploads,
@@ -96,8 +106,11 @@ impl Store {
         Address { url: self.url(), endpoint: self.config.endpoint.as_deref() }
     }
 
-    /// Opens a directory, a bucket of this store's own server, or this bucket under another server's
-    /// name. `None` for any other bucket, to which the credentials do not belong.
+    /// Opens another store with this store's settings and credentials.
+    ///
+    /// The other store can be a directory, another bucket on this store's server, or the same URL
+    /// at another endpoint. Returns `None` for any other bucket, because the credentials do not
+    /// belong there.
     pub(crate) fn beside(&self, url: &str, endpoint: Option<&str>) -> Result<Option<Self>> {
         let mut config = StoreConfig { url: url.into(), ..StoreConfig::clone(&self.config) };
         if config.directory().is_none() {
@@ -110,6 +123,8 @@ impl Store {
         Self::open(&config).map(Some)
     }
 
+    /// Runs one request with the timeout. For a directory store, it first checks that the directory
+    /// exists.
     async fn request<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> Result<T> {
         let checked = async {
             if let Some(directory) = self.directory.clone() {
@@ -122,11 +137,13 @@ impl Store {
             }
             Box::pin(work).await.map_err(failed)
         };
+
         let late = || Error::Store(format!("no answer within {} s", TIMEOUT.as_secs()));
         tokio::time::timeout(TIMEOUT, checked).await.unwrap_or_else(|_| Err(late()))
     }
 
-    /// A request that transfers about `bytes`, and that is repeated if a bucket answers slowly.
+    /// Runs a request that transfers about `bytes`, and repeats it in parallel if a bucket answers
+    /// slowly.
     async fn hedged<T, F>(&self, bytes: u64, attempt: impl Fn() -> F) -> Result<T>
     where
         F: Future<Output = object_store::Result<T>>,
@@ -135,7 +152,7 @@ impl Store {
         self.request(hedging::hedge(delays, attempt)).await
     }
 
-    /// Fails if the name is taken. A directory drops the attributes.
+    /// Uploads an object, and fails if the name is taken. A directory store ignores the attributes.
     async fn write_new(
         &self,
         path: &Path,
@@ -149,12 +166,14 @@ impl Store {
         self.objects.put_opts(path, bytes.into(), options).await.map(drop)
     }
 
-    /// Returns `false` if the name is taken, possibly by an earlier attempt of this call.
+    /// Creates an object. Returns `false` if the name is taken, possibly by an earlier attempt of
+    /// this same call.
     pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let path = Path::from(name);
         self.hedged(bytes.len() as u64, || async {
             match self.write_new(&path, bytes.clone(), Attributes::new()).await {
-                // S3 also reports a conflict with an upload that is under way and may yet fail.
+                // S3 also reports a conflict with an upload that is under way and may yet fail. So
+                // the name counts as taken only if the object exists.
                 Err(conflict @ object_store::Error::AlreadyExists { .. }) => {
                     self.objects.head(&path).await.map(|_| false).or(Err(conflict))
                 }
@@ -164,7 +183,8 @@ impl Store {
         .await
     }
 
-    /// Like `create`, but it can be repeated after a failure with an unknown outcome.
+    /// Creates an object, and also succeeds if the store already has exactly these bytes under the
+    /// name. The call can therefore be repeated after a failure with an unknown outcome.
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         let refusal = match self.create(name, bytes.clone()).await {
             Ok(true) => return Ok(()),
@@ -172,6 +192,7 @@ impl Store {
             // A write-once bucket may deny a repeated upload instead of reporting the conflict.
             Err(error) => error,
         };
+
         match self.get(name, bytes.len() as u64 + 1).await {
             Ok(Some(stored)) if stored == bytes => Ok(()),
             Ok(Some(_)) => Err(Error::Diverged(format!("another writer has created {name}"))),
@@ -185,7 +206,8 @@ impl Store {
             let path = name.into();
             let size = match self.objects.head(&path).await {
                 Err(object_store::Error::NotFound { .. }) => return Ok(None),
-                // S3 answers so for a missing object if a policy limits listings to a prefix.
+                // If a policy limits listings to a prefix, S3 answers "access denied" for a missing
+                // object.
                 Err(object_store::Error::PermissionDenied { .. })
                     if self.is_listed(name).await.is_ok_and(|it| !it) =>
                 {
@@ -198,7 +220,8 @@ impl Store {
         .await
     }
 
-    /// It lists only from the place of the name, because a folder can have thousands of objects.
+    /// Whether a listing shows the object `name`. The listing starts just before that name, because
+    /// a folder can have thousands of objects.
     async fn is_listed(&self, name: &str) -> object_store::Result<bool> {
         let folder = name.rsplit_once('/').map(|(folder, _)| Path::from(folder));
         let mut before = name.chars();
@@ -261,7 +284,8 @@ impl Store {
         Ok(())
     }
 
-    /// Removes what a directory store keeps of a folder whose objects were deleted.
+    /// In a directory store, removes the empty directory that remains after a folder's objects were
+    /// deleted.
     pub(crate) fn remove_empty_folder(&self, folder: &str) {
         if let Some(directory) = &self.directory {
             drop(std::fs::remove_dir(directory.join(folder)));

@@ -1,7 +1,8 @@
 //! The S3 client and its credentials.
 //!
-//! `object_store` asks the instance metadata service whenever it is given no credentials, so it
-//! always gets a provider unless the operator has set `instance_credentials`.
+//! If `object_store` is given no credentials, it asks the instance metadata service for some. To
+//! prevent that, the client always gets a credential provider, unless the operator has set
+//! `instance_credentials`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,7 +33,8 @@ const PLATFORM_VARIABLES: [(&str, AmazonS3ConfigKey); 7] = [
     ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
 ];
 
-/// For `SlowDown`, other server errors and broken connections. The client adds the jitter.
+/// The retries after `SlowDown`, other server errors and broken connections. The client adds
+/// jitter.
 const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),
@@ -53,6 +55,7 @@ pub(super) fn client(config: &StoreConfig, bucket: &str) -> Result<AmazonS3> {
         }
         options = roots.into_iter().fold(options, ClientOptions::with_root_certificate);
     }
+
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(config.region.as_deref().unwrap_or("us-east-1"))
@@ -63,6 +66,7 @@ pub(super) fn client(config: &StoreConfig, bucket: &str) -> Result<AmazonS3> {
     if let Some(endpoint) = &config.endpoint {
         builder = builder.with_endpoint(endpoint);
     }
+
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     if let Some(provider) = credentials(config, variable)? {
         builder = builder.with_credentials(provider);
@@ -73,10 +77,12 @@ pub(super) fn client(config: &StoreConfig, bucket: &str) -> Result<AmazonS3> {
             }
         }
     }
+
     builder.build().map_err(failed)
 }
 
-/// `None` leaves the choice to the platform.
+/// Chooses the source of credentials. Returns `None` if the client should get them from the
+/// platform, such as from instance metadata.
 fn credentials(
     config: &StoreConfig,
     variable: impl Fn(&str) -> Option<String>,
@@ -88,6 +94,7 @@ fn credentials(
         read_credentials(file)?;
         return Ok(Some(Arc::new(CredentialsFile(file.clone()))));
     }
+
     let Some((key_id, secret_key)) =
         variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"))
     else {
@@ -100,7 +107,7 @@ fn credentials(
     Ok(Some(Arc::new(StaticCredentialProvider::new(printable(credential).map_err(Error::Other)?))))
 }
 
-/// Read for every request, so that the key can be rotated without a restart.
+/// Reads the credentials file for every request, so that the key can be rotated without a restart.
 #[derive(Debug)]
 struct CredentialsFile(PathBuf);
 
@@ -139,6 +146,7 @@ fn parse_credentials(text: &str) -> std::result::Result<AwsCredential, String> {
             .filter(|value| !value.is_empty())
             .ok_or_else(|| format!("{name} is missing"))
     };
+
     printable(AwsCredential {
         key_id: required("aws_access_key_id")?,
         secret_key: required("aws_secret_access_key")?,
@@ -146,7 +154,7 @@ fn parse_credentials(text: &str) -> std::result::Result<AwsCredential, String> {
     })
 }
 
-/// The key id and the token become HTTP headers.
+/// Rejects a key id or token that is not printable ASCII, because both are sent in HTTP headers.
 fn printable(credential: AwsCredential) -> std::result::Result<AwsCredential, String> {
     let token = credential.token.as_deref().unwrap_or_default();
     if credential.key_id.chars().chain(token.chars()).all(|c| c.is_ascii_graphic()) {

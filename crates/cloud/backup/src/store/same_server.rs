@@ -1,7 +1,8 @@
-//! Tests whether two endpoints are one server.
+//! Tests whether two endpoints are names of the same S3 server.
 //!
-//! Equal objects do not prove that, because servers can replicate in both directions. They do not
-//! replicate a multipart upload before it is complete.
+//! Finding the same objects at both does not prove that, because two servers can replicate to each
+//! other. But servers do not replicate an incomplete multipart upload. So the test begins an upload
+//! at one endpoint, and tries to continue it at the other.
 
 use object_store::MultipartId;
 use object_store::path::Path;
@@ -36,7 +37,8 @@ impl Store {
     }
 }
 
-/// It differs in one character, because some servers check only the form of an id.
+/// Returns an upload id that does not exist. It differs from `id` in only one character, because
+/// some servers check only whether an id is well-formed.
 fn unknown_id(id: &str) -> MultipartId {
     let mut unknown = id.to_owned();
     let last = unknown.pop();

@@ -11,8 +11,8 @@ use crate::Result;
 const PAGE: usize = 1000;
 
 impl Store {
-    /// Returns `false` if the name is taken, possibly by an earlier attempt of this call. A directory
-    /// drops the metadata.
+    /// Creates an object with user-defined metadata, which a directory store ignores. Returns
+    /// `false` if the name is taken, possibly by an earlier attempt of this same call.
     pub async fn create_plain(
         &self,
         name: &str,
@@ -23,6 +23,7 @@ impl Store {
         for (key, value) in metadata {
             attributes.insert(Attribute::Metadata((*key).into()), value.to_string().into());
         }
+
         let (path, bytes) = (name.into(), bytes::Bytes::from(bytes));
         let put = || self.write_new(&path, bytes.clone(), attributes.clone());
         match self.hedged(bytes.len() as u64, put).await {
@@ -37,9 +38,10 @@ impl Store {
         Ok(self.get(name, limit).await?.map(Vec::from))
     }
 
-    /// The objects below a folder in order, or those after the name `after`, which must be in that
-    /// folder. Each comes with the time of its last modification. The empty objects without an
-    /// extension, with which S3's tools mark folders, are left out.
+    /// Lists the objects below `folder` with their modification times, sorted by name.
+    ///
+    /// With `after`, which must be a name in that folder, only later names are listed. Empty
+    /// objects without an extension are left out, because S3 tools use those to mark folders.
     pub async fn list_plain(
         &self,
         folder: &str,
@@ -50,6 +52,7 @@ impl Store {
             None => self.objects.list(Some(&folder.into())),
         };
         let mut objects = Vec::new();
+
         // The deadline applies to each page, because a trail can have any number of them.
         loop {
             let page: Vec<_> = self.request(listing.by_ref().take(PAGE).try_collect()).await?;
@@ -63,6 +66,7 @@ impl Store {
                 break;
             }
         }
+
         objects.sort();
         Ok(objects)
     }

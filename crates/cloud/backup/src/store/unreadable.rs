@@ -1,7 +1,8 @@
-//! Tells an object that the store cannot return from an outage of the store.
+//! Distinguishes a single object that the store cannot return from an outage of the whole store.
 //!
-//! Servers answer for a rotten or archived object with any status, or break its body off. So no
-//! error decides: an object is damaged if it is listed, and fails twice while another can be read.
+//! For a corrupt or archived object, servers answer with all kinds of status, or break the body
+//! off. So the error itself decides nothing. An object counts as damaged if the store lists it, and
+//! twice fails to return it while it returns another object, called the *control*.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,20 +17,22 @@ use crate::layout::CLAIMS;
 use crate::object::Fault;
 use crate::{Error, Result};
 
-/// A verdict can take two rounds of retries, so it stands for this long.
+/// How long an object is remembered as unreadable. The verdict is cached because reaching it can
+/// take two full rounds of retries.
 const VERDICT_TERM: Duration = Duration::from_secs(600);
-/// A store that takes longer to return another object has an outage.
+/// If the store takes longer than this to return a control, it has an outage.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many of a folder's last objects are tried as the other object.
+/// How many of a folder's last objects are tried as controls.
 const CONTROLS_PER_FOLDER: usize = 3;
 const CAUSE_CHARACTERS_MAX: usize = 400;
 
 /// The first bytes of an object, or why the store lacks or cannot return them.
 pub(crate) type Fetched = std::result::Result<Bytes, Fault>;
 
+/// The finding that an object is unreadable.
 struct Verdict {
     time: Instant,
-    /// A shorter read may still succeed.
+    /// The length of the read that failed. A shorter read may still succeed.
     limit: u64,
     fault: Fault,
 }
@@ -37,13 +40,13 @@ struct Verdict {
 #[derive(Default)]
 struct State {
     verdicts: BTreeMap<String, Verdict>,
-    /// The last object that was read.
+    /// The last object that was read successfully, which is a good control.
     readable: Option<String>,
-    /// Describes the last new verdict, until it is taken.
+    /// Describes the newest verdict, until `take_unreadable` collects it.
     unreported: Option<String>,
 }
 
-/// What the clones of a store know about its objects.
+/// What is known about unreadable objects. All clones of a store share it.
 #[derive(Default)]
 pub(super) struct Readability {
     state: Mutex<State>,
@@ -64,14 +67,16 @@ impl Readability {
 }
 
 impl Store {
-    /// The first `limit` bytes of a listed object. An error means an outage.
+    /// Reads the first `limit` bytes of a listed object. The outer error means an outage, and the
+    /// inner one that only this object is unreadable.
     pub(crate) async fn fetch(&self, object: &Listed, limit: u64) -> Result<Fetched> {
         let length = object.size.min(limit);
         self.judge(&object.name, length, || async { self.read(object, limit).await.map(Some) })
             .await
     }
 
-    /// The same for a small object that may be absent. With a `limit` of zero it reads no content.
+    /// Like `fetch`, for a small object that may be absent. With a `limit` of zero it reads no
+    /// content.
     pub(crate) async fn fetch_named(&self, name: &str, limit: u64) -> Result<Fetched> {
         self.judge(name, limit.min(SMALL_BYTES_MAX), || self.get(name, limit)).await
     }
@@ -81,11 +86,13 @@ impl Store {
         self.readability.lock().unreported.take()
     }
 
+    /// Remembers that an object is unreadable, and returns the fault.
     pub(crate) fn note_unreadable(&self, name: &str, limit: u64, cause: &str) -> Fault {
         let words = Vec::from_iter(cause.split_whitespace()).join(" ");
         let surplus = words.chars().count().saturating_sub(CAUSE_CHARACTERS_MAX);
-        // The server's own answer comes last.
+        // A long message loses its start, because the server's own answer is at the end.
         let fault = Fault::Unreadable(words.chars().skip(surplus).collect());
+
         let verdict = Verdict { time: Instant::now(), limit, fault: fault.clone() };
         let mut state = self.readability.lock();
         if state.verdicts.insert(name.into(), verdict).is_none() {
@@ -94,6 +101,8 @@ impl Store {
         fault
     }
 
+    /// Runs `attempt`, which reads `length` bytes of the object `name`, and decides whether a
+    /// failure is due to that object or to an outage.
     async fn judge<F>(&self, name: &str, length: u64, attempt: impl Fn() -> F) -> Result<Fetched>
     where
         F: Future<Output = Result<Option<Bytes>>>,
@@ -101,8 +110,10 @@ impl Store {
         if let Some(fault) = self.readability.verdict(name, length) {
             return Ok(Err(fault));
         }
+
         let mut result = attempt().await;
-        // An outage may have ended just before the other object was read.
+        // One failure is not enough, because an outage may have ended just before the control was
+        // read.
         if result.is_err() && self.serves_others(name).await {
             let turn = (length > SMALL_BYTES_MAX).then(|| self.readability.turn.lock());
             let _turn = futures_util::future::OptionFuture::from(turn).await;
@@ -113,6 +124,7 @@ impl Store {
                 return Ok(Err(self.note_unreadable(name, length, cause)));
             }
         }
+
         let bytes = result?.ok_or(Fault::Missing);
         if bytes.as_ref().is_ok_and(|it| !it.is_empty()) {
             self.readability.lock().readable = Some(name.into());
@@ -120,18 +132,20 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Whether the store lists this object, and returns another.
+    /// Whether the store lists the object `name`, and returns at least one other object.
     async fn serves_others(&self, name: &str) -> bool {
         let control = async {
             let siblings = self.list(name.rsplit_once('/')?.0).await.ok()?;
             siblings.iter().find(|it| it.name == name)?;
+
             let readable = self.readability.lock().readable.clone();
             let mut others = Vec::from_iter(readable.into_iter().chain([CONDITIONAL.into()]));
             for folder in [self.list(CLAIMS).await.ok()?, siblings] {
                 others.extend(folder.into_iter().rev().take(CONTROLS_PER_FOLDER).map(|it| it.name));
             }
             others.retain(|it| it != name && self.readability.verdict(it, u64::MAX).is_none());
-            // Side by side, because some may be damaged too.
+
+            // The controls are read in parallel, because some of them may be damaged too.
             let reads = others.iter().map(|other| {
                 Box::pin(async move {
                     let bytes = self.get(other, 1).await.ok().flatten();
@@ -141,6 +155,7 @@ impl Store {
             let reads = Some(Vec::from_iter(reads)).filter(|it| !it.is_empty())?;
             futures_util::future::select_ok(reads).await.ok().map(drop)
         };
+
         tokio::time::timeout(CONTROL_TIMEOUT, Box::pin(control))
             .await
             .is_ok_and(|it| it.is_some())
@@ -154,7 +169,7 @@ mod tests {
     use super::*;
     use crate::StoreConfig;
 
-    /// Reads `a/0`, which fails that often, in a store with these objects.
+    /// Reads `a/0` in a store that holds `objects`. The first `failures` attempts fail.
     async fn outcome(failures: usize, objects: &[&str]) -> String {
         let directory = tempfile::tempdir().unwrap();
         let config = StoreConfig::new(format!("file://{}", directory.path().display()));
@@ -162,12 +177,14 @@ mod tests {
         for name in objects {
             store.put(name, "content".into()).await.unwrap();
         }
+
         let attempt = || async {
             match left.replace(left.get().saturating_sub(1)) {
                 0 => Ok(Some(Bytes::new())),
                 _ => Err(Error::Store("rotten".into())),
             }
         };
+
         match store.judge("a/0", 1, attempt).await {
             Ok(Ok(_)) => "read".into(),
             Ok(Err(_)) => store.take_unreadable().unwrap(),

@@ -1,4 +1,5 @@
-//! Marks a store that the database leaves, or gives it up.
+//! Settles the stores that the database leaves: it writes a move mark into each, or gives them up.
+//! Both `backup move` and the shipper use this.
 
 use std::sync::Arc;
 
@@ -14,13 +15,15 @@ use crate::{Error, Histories, Result, Store, StoreConfig};
 
 /// What `backup move` has done with a store.
 pub enum Departure {
-    /// It names the store with this name now.
+    /// The store now has a move mark that names this successor.
     Marked(String),
-    /// It is the present store, under another name of the same server.
+    /// The store needs no mark, because it is the current store under another name of the same
+    /// server.
     SameStore,
 }
 
-/// Whether `store` is the database's present store under another name, which it then records.
+/// Checks whether `store` is the database's current store under another name of the same server. If
+/// so, it records that name in the database.
 fn recognize(store: &Store, own: &Writer, database: &Database) -> Result<bool> {
     let (runtime, _context) = (&own.catalog.runtime, own.catalog.runtime.enter());
     let stores = runtime.block_on(read(database))?;
@@ -37,7 +40,8 @@ fn recognize(store: &Store, own: &Writer, database: &Database) -> Result<bool> {
         return Ok(false);
     };
 
-    // Without proof it gets a mark, which at worst refuses a name of the present store.
+    // Without proof, the store counts as another one and gets a mark. At worst, restores are then
+    // refused under one name of the current store.
     let current = open_known(&own.catalog.store, current)?;
     if let Err(cause) = runtime.block_on(current.check_same_server(store)) {
         tracing::info!(%cause, "the former `backup.endpoint` has our objects, but counts as another server");
@@ -46,7 +50,8 @@ fn recognize(store: &Store, own: &Writer, database: &Database) -> Result<bool> {
     runtime.block_on(change(database, |stores| stores.recognize(store.address(), &present)))
 }
 
-/// Makes `store` name its `successor`, once the database has all its writes.
+/// Writes a move mark that names `successor` into `store`. Fails if that store has writes that the
+/// database lacks.
 fn leave(
     store: &Store,
     own: &Writer,
@@ -65,7 +70,9 @@ fn leave(
     else {
         return Err(Error::Other(format!("{url} has no claim that this database has made")));
     };
-    // The credentials may have been rotated since.
+
+    // The credentials may have been rotated since the database left the store, so the store is read
+    // with the signer of the database's last claim there.
     let signer = catalog.signer_of(newest)?.unwrap_or(catalog.signer);
     let catalog = Catalog::new(store.clone(), runtime.clone(), signer);
     check_nothing_is_lost(&catalog, database)?;
@@ -102,6 +109,7 @@ fn check_nothing_is_lost(catalog: &Catalog, database: &Database) -> Result<()> {
     }
 }
 
+/// Opens a remembered store with the credentials of the store `own`.
 fn open_known(own: &Store, former: &KnownStore) -> Result<Store> {
     own.beside(&former.url, former.endpoint.as_deref())?.ok_or_else(|| {
         Error::Other(format!(
@@ -113,7 +121,8 @@ fn open_known(own: &Store, former: &KnownStore) -> Result<Store> {
     })
 }
 
-/// Whether a former store is the writer's under another name. It writes to neither.
+/// Whether a former store is the writer's store under another name of the same server. This adds no
+/// object to either store.
 pub(crate) fn recognize_former(
     own: &Writer,
     database: &Database,
@@ -123,7 +132,7 @@ pub(crate) fn recognize_former(
     Ok(former.url == store.url() && recognize(&open_known(store, former)?, own, database)?)
 }
 
-/// Makes a former store name the writer's.
+/// Marks a former store as moved to the writer's store.
 pub(crate) fn leave_former(
     own: &Writer,
     database: &Database,
@@ -133,20 +142,21 @@ pub(crate) fn leave_former(
     leave(&open_known(store, former)?, own, database, store.address().into())
 }
 
-/// Makes the writer's store name no successor.
+/// Withdraws the move mark in the writer's store.
 pub(crate) fn withdraw_mark(writer: &Writer, database: &Database, claims: &Claims) -> Result<()> {
     writer.catalog.runtime.block_on(change(database, Stores::cancel_move))?;
     mark::write(writer, claims, None, (writer.clock)()?)
 }
 
 impl Histories {
-    /// Makes the store name `url` as its successor.
+    /// Marks this store as moved to `url`, for `backup move --to`.
     pub fn move_to(&self, url: &str) -> Result<Departure> {
         let Self { writer, database } = self;
         let (store, next) = (&writer.catalog.store, StoreConfig::new(url));
         next.check()?;
 
-        // The server is known once the database has used the next store.
+        // The mark can name the next store's server only if the database has already used that
+        // store.
         let (url, stores) = (next.plain_url(), writer.catalog.runtime.block_on(read(database))?);
         match stores.current().filter(|it| it.url == url && !stores.is_at(it, store.address())) {
             Some(current) => leave(store, writer, database, current.address().into()),
@@ -158,7 +168,7 @@ impl Histories {
         }
     }
 
-    /// Makes the former store at `url` name this one.
+    /// Marks the former store at `url` as moved to this store.
     pub fn move_from(&self, url: &str) -> Result<Departure> {
         let Self { writer, database } = self;
         let stores = writer.catalog.runtime.block_on(read(database))?;
@@ -171,10 +181,12 @@ impl Histories {
         leave_former(writer, database, former)
     }
 
-    /// Withdraws the store's mark of a move, and gives up the former stores. Describes each.
+    /// Withdraws this store's move mark, and gives up the unsettled former stores. Returns a
+    /// description of each thing that was given up.
     pub fn give_up_other_stores(&self) -> Result<Vec<String>> {
         let Self { writer, database } = self;
         let (catalog, _context) = (&writer.catalog, writer.catalog.runtime.enter());
+
         let (claims, mut given_up) = (catalog.claims()?, Vec::new());
         match catalog.mark(&claims)? {
             Marked::No => {}
@@ -184,6 +196,7 @@ impl Histories {
         if !given_up.is_empty() {
             withdraw_mark(writer, database, &claims)?;
         }
+
         let now = (writer.clock)()?;
         catalog.runtime.block_on(change(database, |stores| {
             let names = stores.unsettled().map(|it| Successor::from(it.address()));

@@ -1,4 +1,6 @@
-//! The signed mark with which a store names its successor.
+//! Reads and writes the *move mark*: the signed object with which a store names its successor.
+//!
+//! Objects are never replaced, so marks are numbered, and the newest one is in force.
 
 use casemate_aws_wire::UnixMillis;
 use casemate_restore_rules::histories::{Address, Move, Successor};
@@ -11,31 +13,37 @@ use crate::{Result, layout};
 
 const INHERITED_MARKS_KEPT: usize = 8;
 
-/// It names both stores, because a copy of the store has the mark too.
+/// A move mark as it is stored. It names both stores, because a copy of the marked store has the
+/// mark too.
 #[derive(Serialize, Deserialize)]
 struct Mark {
     from: String,
-    /// `None` for a directory, and in a mark of release 0.8.0.
+    /// The marked store's server. `None` for a directory, and in a mark by release 0.8.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     from_server: Option<String>,
-    /// `None` withdraws the previous mark.
+    /// The successor's URL. `None` withdraws the previous mark.
     to: Option<String>,
+    /// The successor's server, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server: Option<String>,
 }
 
+/// The content of a mark's object, which is stored in the `cursor` field of its header.
 #[derive(Serialize, Deserialize)]
 struct Cursor {
     #[serde(flatten)]
     mark: Mark,
-    /// The superseded marks of other stores, with their times. Each still holds in its own store,
-    /// to which replication can copy this object.
+    /// The marks of other stores that this object supersedes, with their times. Replication can
+    /// copy this object back to such a store, whose own mark must then stay in force.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     inherited: Vec<(Mark, UnixMillis)>,
 }
 
 impl Mark {
-    /// Release 0.8.0 reads only `to`, and would withdraw a mark that has its own URL there.
+    /// Creates the mark of a move from `from` to `to`.
+    ///
+    /// Release 0.8.0 reads only the field `to`, and would withdraw a mark that has its own URL
+    /// there. So if both stores have the same URL, that field also names the server.
     fn new(from: Address<'_>, to: Option<&Successor>) -> Self {
         let same_url = to.filter(|it| it.url == from.url);
         Self {
@@ -60,7 +68,7 @@ impl Mark {
 }
 
 impl Cursor {
-    /// The move that holds for the store at `address`, if this cursor was written at `time`.
+    /// The move that applies to the store at `address`. `time` is when this cursor was written.
     fn move_at(&self, address: Address<'_>, time: UnixMillis) -> Option<Move> {
         self.mark.to_move(time).or_else(|| {
             let (mark, time) = self.inherited.iter().rfind(|it| it.0.was_written_at(address))?;
@@ -68,7 +76,8 @@ impl Cursor {
         })
     }
 
-    /// What the next cursor inherits, if the store at `address` writes it.
+    /// The marks that the next cursor must inherit if the store at `address` writes it: those of
+    /// all other stores, up to a limit.
     fn marks_of_others(self, address: Address<'_>, time: UnixMillis) -> Vec<(Mark, UnixMillis)> {
         let mut marks = self.inherited;
         marks.push((self.mark, time));
@@ -77,12 +86,12 @@ impl Cursor {
     }
 }
 
-/// What the newest mark says.
+/// Whether a store has moved, according to its newest mark.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Marked {
     No,
     Moved(Move),
-    /// Names the object and its fault.
+    /// The newest mark cannot be verified. The text names the object and its fault.
     Unverified(String),
 }
 
@@ -117,7 +126,8 @@ impl Catalog {
     }
 }
 
-/// Supersedes the newest mark among `claims`, and fails if another writer has done that.
+/// Writes a mark that names `to`, or that withdraws the previous mark if `to` is `None`. Fails if
+/// another writer has added a mark since `claims` was listed.
 pub(crate) fn write(
     writer: &Writer,
     claims: &Claims,
@@ -147,7 +157,8 @@ mod tests {
     ];
     const TIME: UnixMillis = UnixMillis(1);
 
-    /// The next cursor of stores that all replicate to each other.
+    /// Returns the cursor after the store `at` writes a mark, if all stores replicate to each
+    /// other.
     fn supersede(previous: Option<Cursor>, at: Address<'_>, to: Option<Address<'_>>) -> Cursor {
         let inherited = previous.map(|it| it.marks_of_others(at, TIME)).unwrap_or_default();
         let cursor = Cursor { mark: Mark::new(at, to.map(Successor::from).as_ref()), inherited };

@@ -1,5 +1,8 @@
-//! Recognizes the store of yesterday, and accounts for the others that the database has used. The
-//! rules are those of [`casemate_restore_rules::histories::Stores`].
+//! Detects that the backup store has been moved or replaced, and keeps track of the former stores.
+//!
+//! The database remembers each store by its address and by the claims that it has made there. The
+//! decisions are made by [`casemate_restore_rules::histories::Stores`], and this module does the
+//! I/O for them.
 
 mod leaving;
 pub(crate) mod mark;
@@ -16,13 +19,13 @@ use crate::layout::METADATA;
 use crate::ship::generation::own_claim;
 use crate::{Error, Result};
 
-/// Where else the installation's writes may be.
+/// The other stores that may hold writes of this installation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OtherStores {
-    /// The URL that the store names as its successor.
+    /// The successor that the current store's move mark names, if it has such a mark.
     pub moved_to: Option<String>,
-    /// What is wrong with the store's mark of a move.
+    /// Why the current store's move mark cannot be verified, if it cannot.
     pub unverified_move: Option<String>,
     /// The former stores that are neither marked nor given up.
     pub former: Vec<FormerStore>,
@@ -32,17 +35,18 @@ pub struct OtherStores {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FormerStore {
-    /// As it was in `backup.url`.
+    /// The store's former `backup.url`.
     pub url: String,
-    /// Its server, if the present store has the same URL on another one.
+    /// The store's server, if the current store has the same URL on another server.
     pub server: Option<String>,
-    /// Whether another store has that address now.
+    /// Whether a different store is now at the same address.
     pub is_replaced: bool,
-    /// Why no front end has marked it.
+    /// Why the last attempt to write a move mark into the store failed.
     pub obstacle: Option<String>,
 }
 
-/// Apart from [`Memory`], whose new members release 0.7.0 would drop.
+/// The database's record of its stores. It is separate from [`Memory`], because release 0.7.0
+/// rewrites that record and would drop a new member.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Remembered {
@@ -69,19 +73,23 @@ pub(crate) async fn read(database: &Database) -> Result<Stores> {
     Ok(database.get::<Remembered>(Remembered::ID).await?.unwrap_or_default().stores)
 }
 
+/// Applies `change` to the database's record of its stores, in one transaction.
 async fn change<T>(database: &Database, change: impl FnOnce(&mut Stores) -> T) -> Result<T> {
     let mut tx = database.begin_named(Ledger::TABLE).await?;
     let before = tx.get::<Remembered>(Remembered::ID).await?.unwrap_or_default().stores;
+
     let mut stores = before.clone();
     let result = change(&mut stores);
     if stores != before {
         tx.put(&Remembered { stores }).await?;
     }
+
     tx.commit().await?;
     Ok(result)
 }
 
-/// The remembered claims that this store has.
+/// Looks in the store for each claim that the database remembers for its URL, and returns those
+/// found.
 fn present_claims(catalog: &Catalog, stores: &Stores) -> Result<Vec<Claim>> {
     let mut present = Vec::new();
     for claim in stores.claims_at(catalog.store.url()) {
@@ -95,12 +103,14 @@ pub(crate) fn remember(catalog: &Catalog, database: &Database, claim: &Claim) ->
     let (Catalog { store, runtime, .. }, _context) = (catalog, catalog.runtime.enter());
     let stores = runtime.block_on(read(database))?;
     let (url, endpoint) = (store.url().to_owned(), store.address().endpoint.map(String::from));
+
     let is_known = |it: &KnownStore| {
         it.url == url && it.endpoint == endpoint && it.claims.last() == Some(claim)
     };
     if stores.current().is_some_and(is_known) {
         return Ok(());
     }
+
     let (present, incarnation) =
         (present_claims(catalog, &stores)?, runtime.block_on(database.incarnation())?);
     let store =
@@ -108,15 +118,17 @@ pub(crate) fn remember(catalog: &Catalog, database: &Database, claim: &Claim) ->
     runtime.block_on(change(database, |stores| stores.enter(store, &present)))
 }
 
-/// The generation to claim, if this is not the store that the database has used last, or if it has
-/// lost the database's last claim.
+/// Checks whether this is the store that the database last used, with the database's last claim in
+/// it. If it is not, returns the generation to claim here.
 pub(crate) fn arrive(catalog: &Catalog, database: &Database) -> Result<Option<u64>> {
     let runtime = &catalog.runtime;
     let stores = match runtime.block_on(read(database)) {
-        // A database from before a rotation must still be compared with the store.
+        // The record is refused if the database is from before a rotation of the credentials. Such
+        // a database must still be compared with the store.
         Err(Error::Database(casemate_database::Error::Refused(_))) => Stores::default(),
         stores => stores?,
     };
+
     let own = runtime.block_on(own_claim(database))?;
     let Some(last) = own.as_ref().or_else(|| stores.current()?.claims.last()) else {
         return Ok(None);
@@ -125,17 +137,21 @@ pub(crate) fn arrive(catalog: &Catalog, database: &Database) -> Result<Option<u6
     if has_claim && stores.current().is_none_or(|it| stores.is_at(it, catalog.store.address())) {
         return Ok(None);
     }
+
     if let Some(own) = &own {
         end_line(catalog, database, own.generation, has_claim)?;
     }
+
     let mut random = [0; 8];
     casemate_crypto::random::fill(&mut random);
     let newest = catalog.newest_number()?;
     Ok(Some(stores.distant_generation(last.generation, newest, u64::from_be_bytes(random))))
 }
 
-/// Adds the database's last shipment to its ancestry, because this store cannot tell of that. It
-/// does not if the store may have other writes under the same generation.
+/// Adds the database's last shipment to its ancestry when the database arrives at another store,
+/// which cannot show what was shipped to the previous one.
+///
+/// Nothing is added if this store may have different writes under the same generation number.
 fn end_line(
     catalog: &Catalog,
     database: &Database,
@@ -152,10 +168,12 @@ fn end_line(
     {
         return Ok(());
     }
+
     runtime.block_on(async {
         let incarnation = database.incarnation().await?;
         let mut stored = database.stored_positions().await?.into_iter();
         let Some(shipped) = stored.find(|it| it.incarnation == incarnation) else { return Ok(()) };
+
         let mut tx = database.begin_named(Ledger::TABLE).await?;
         let before: Memory = tx.get(Memory::ID).await?.unwrap_or_default();
         let mut memory = before.clone();

@@ -1,4 +1,6 @@
-//! The database's chains share their blobs. A restore shows `+a` for a blob and `-a` for a deletion.
+//! Tests the `contents` stream, in which the database's chains share their blobs.
+//!
+//! In the restored text, `+a` stands for the blob `a`, `-a` for its deletion, and `.` for a record.
 
 use std::fs;
 use std::time::Duration;
@@ -19,7 +21,8 @@ fn fixture() -> (Fixture, Contents) {
     (fixture, contents)
 }
 
-/// Takes a full backup with a blob for each letter and one more record, a dot. Returns its time.
+/// Adds one record, and takes a full backup with one blob for each of `letters`. Returns the time
+/// of the backup.
 fn renew(fixture: &mut Fixture, contents: &Contents, letters: &str) -> i64 {
     let blobs = Blobs::from_iter(letters.chars().map(|it| (it.to_string(), 1)));
     let reference = contents.store(fixture.generation, blobs, |names, out| {
@@ -59,6 +62,7 @@ fn a_chain_that_is_old_abandoned_or_incomplete_is_not_extended() {
         renew(&mut fixture, &contents, "ab");
         cause(&fixture, &contents);
         renew(&mut fixture, &contents, "bc");
+
         assert_eq!(fixture.latest()[0], "+b+c..");
     }
 }
@@ -72,13 +76,16 @@ fn contents_expire_only_with_the_last_chain_that_refers_to_them() {
     let expired = |fixture: &Fixture, cutoff| {
         Vec::from_iter(prune(fixture, cutoff, true).into_iter().filter(|it| it.contains(CONTENTS)))
     };
+
     age(&fixture);
     assert!(expired(&fixture, second + 1).is_empty());
     assert_eq!(fixture.at(second).unwrap()[0], "+a+b..");
-    // No chain refers to this one yet, as during a full backup.
+
+    // This adds a chain of contents to which nothing refers yet, as happens during a full backup.
     Contents::new(&fixture.writer, AGE_MAX).store(1, Blobs::new(), |_, _| Ok(())).unwrap();
     assert_eq!(expired(&fixture, fixture.now() + 1), ["backups/1/contents/1"]);
     assert_eq!(fixture.latest()[0], "+b...");
+
     fs::write(fixture.root().join(fixture.object(METADATA, 4, 0)), "").unwrap();
     assert!(expired(&fixture, i64::MAX).is_empty(), "an unreadable chain may refer to any");
 }
@@ -103,15 +110,18 @@ fn damaged_contents_are_named_and_a_partial_restore_has_every_record() {
     let (mut fixture, contents) = fixture();
     renew(&mut fixture, &contents, "a");
     renew(&mut fixture, &contents, "ab");
+
     let name = fixture.object(CONTENTS, 1, 1);
     let bytes = fs::read(fixture.root().join(&name)).unwrap();
     fs::write(fixture.root().join(&name), &bytes[..bytes.len() - 1]).unwrap();
+
     let Err(RestoreError::Damaged { damage, consistent }) = fixture.restore(Selection::default())
     else {
         panic!("no damage was reported");
     };
     assert_eq!(damage[0].object, name);
     assert!(fixture.restore(consistent.unwrap()).is_ok());
+
     let partial = fixture.restore(Selection { partial: true, ..Selection::default() });
     assert_eq!(partial.unwrap()[0], "+a..");
 }

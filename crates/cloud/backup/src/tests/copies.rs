@@ -1,4 +1,4 @@
-//! A cluster's copies in all generations.
+//! Tests reading a cluster's newest copy from each generation.
 
 use std::fs;
 
@@ -29,6 +29,7 @@ fn each_generation_offers_its_newest_copy_even_if_the_stream_has_ended() {
     fixture.write(CLUSTER, "c");
     fixture.followers.get_mut(CLUSTER).unwrap().end().unwrap();
     fixture.start_generation_of(&[FILES, METADATA]);
+
     let (mut archive, all) = (fixture.archive(), Selection::default());
     assert_eq!(read(&mut archive, all), (vec![(2, "abc".into()), (1, "ab".into())], 0));
     assert_eq!(read(&mut archive, Selection { generation: Some(1), ..all }).0, [(1, "ab".into())]);
@@ -36,6 +37,7 @@ fn each_generation_offers_its_newest_copy_even_if_the_stream_has_ended() {
         read(&mut archive, Selection { at: Some(UnixMillis(early)), ..all }).0,
         [(1, "a".into())]
     );
+
     let copies = archive.copies(CLUSTER, all).unwrap().copies;
     assert_eq!(copies.iter().map(|it| it.has_ended).collect::<Vec<_>>(), [true, false]);
 }
@@ -45,6 +47,7 @@ fn a_front_end_reads_a_customers_chain_up_to_its_damage_and_nothing_else() {
     let mut fixture = Fixture::new();
     fixture.write(CLUSTER, "a");
     fixture.write(CLUSTER, "b");
+
     let (store, signer) = (fixture.writer.catalog.store.clone(), fixture.writer.catalog.signer);
     let mut archive = Archive::new(store, fixture.runtime.handle().clone(), signer, &[]).unwrap();
     let all = Selection::default();

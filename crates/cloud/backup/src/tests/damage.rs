@@ -1,4 +1,5 @@
-//! A missing, changed or reordered object is named, and the offered point restores.
+//! Tests that a restore names a missing, changed or reordered object, and that the earlier point
+//! that it suggests can be restored.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +7,8 @@ use std::path::Path;
 use super::{CLUSTER, Fixture};
 use crate::{METADATA, RestoreError, Selection};
 
-/// Three keys, each with its material first: objects 1 to 3 of both streams.
+/// Ships three keys, each first to the cluster's stream and then to the database's. They become
+/// objects 1 to 3 of both streams.
 fn three_keys() -> Fixture {
     let mut fixture = Fixture::new();
     for key in ["a", "b", "c"] {
@@ -16,7 +18,7 @@ fn three_keys() -> Fixture {
     fixture
 }
 
-/// The message, and what the offered point restores.
+/// Expects a restore to fail on damage. Returns the message, and what the suggested point restores.
 fn diagnose(fixture: &Fixture) -> (String, Option<[String; 2]>) {
     let Err(RestoreError::Damaged { damage, consistent }) = fixture.restore(Selection::default())
     else {
@@ -43,15 +45,18 @@ fn each_kind_of_damage_is_named_with_the_last_consistent_point() {
         (|path| flip(path, |length| length - 1), "was changed"),
         (|path| drop(fs::copy(path.with_file_name("0000000003"), path)), "is out of order"),
     ];
+
     for (stream, (spoil, text)) in
         [CLUSTER, METADATA].map(|it| kinds.map(|kind| (it, kind))).concat()
     {
         let fixture = three_keys();
         let object = fixture.object(stream, 1, 2);
         spoil(&fixture.root().join(&object));
+
         let (message, offered) = diagnose(&fixture);
         assert!(message.starts_with(&format!("{object} {text}")), "{message}");
         assert_eq!(offered.unwrap(), ["a", "a"]);
+
         let partial = fixture.restore(Selection { partial: true, ..Selection::default() }).unwrap();
         assert_eq!(partial, if stream == CLUSTER { ["abc", "a"] } else { ["a", "abc"] });
     }

@@ -1,4 +1,5 @@
-//! Shipping and restoring through a directory store, with sources that append to a byte string.
+//! Tests of shipping and restoring, and their fixture. The store is a temporary directory, and each
+//! source is a byte string that only grows.
 
 mod contents;
 mod copies;
@@ -56,16 +57,19 @@ impl Source for LogSource {
         let from =
             cursor.map(|it| serde_json::from_str::<casemate_database::Position>(it).unwrap());
         let from = from.map(|position| usize::try_from(position.number).unwrap());
+
         if std::mem::take(&mut log.overflowed) && from.is_some() {
             return Ok(Outcome::NewChain);
         }
         if from == Some(log.bytes.len()) {
             return Ok(Outcome::Unchanged);
         }
+
         out.write_all(&log.bytes[from.unwrap_or(0)..])?;
         if std::mem::take(&mut log.breaks_off) {
             return Err(Error::other("the source broke off"));
         }
+
         let cursor = serde_json::json!({
             "incarnation": "", "number": log.bytes.len(), "time": 0, "bound": 0, "digest": "",
             "contents": log.contents,
@@ -83,7 +87,7 @@ struct Fixture {
     runtime: Runtime,
     key: RecoveryKey,
     writer: Arc<Writer>,
-    /// Advances by one with every object.
+    /// The database's clock, which advances by one millisecond at every reading.
     clock: Arc<AtomicI64>,
     generation: u64,
     sources: BTreeMap<&'static str, LogSource>,
@@ -91,12 +95,14 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Has shipped the files, an empty cluster and empty metadata.
+    /// Creates a store with a first backup of the files, of an empty cluster and of an empty
+    /// database.
     fn new() -> Self {
         let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
         let root = directory.path().join("store");
         fs::create_dir(&root).unwrap();
         let store = Store::open(&StoreConfig::new(format!("file://{}", root.display()))).unwrap();
+
         let key = RecoveryKey::generate().unwrap();
         let identity = Arc::new(Identity::new(b"secret", key.recipient("").key));
         let clock = Arc::new(AtomicI64::new(0));
@@ -109,6 +115,7 @@ impl Fixture {
             permit: Permit::until(Instant::now() + Duration::from_secs(3600)),
             claim: Mutex::default(),
         });
+
         let (sources, followers) = Default::default();
         let mut fixture =
             Self { directory, runtime, key, writer, clock, generation: 0, sources, followers };
@@ -153,7 +160,8 @@ impl Fixture {
         self.followers.get_mut(name).unwrap().ship()
     }
 
-    /// Returns the time at which the store has the text.
+    /// Appends `text` to a source, and ships it. Returns the time from which the store has the
+    /// text.
     fn write(&mut self, name: &str, text: &str) -> i64 {
         self.log(name).bytes.extend(text.bytes());
         self.ship(name).unwrap();
@@ -194,7 +202,7 @@ impl Fixture {
         Archive::new(store, self.runtime.handle().clone(), signer, keys).unwrap()
     }
 
-    /// The content of the metadata and of the cluster.
+    /// Restores a point, and returns the content of the database and of the cluster.
     fn restore(&self, selection: Selection) -> std::result::Result<[String; 2], RestoreError> {
         let scratch = tempfile::tempdir().unwrap();
         let plan = self.archive().download(selection, scratch.path(), &|_, _| {})?;

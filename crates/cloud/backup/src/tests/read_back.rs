@@ -1,4 +1,4 @@
-//! What repeated passes of the read-back cost, and how soon they find damage.
+//! Tests how much the passes of the read-back read, and how soon they find damage.
 
 use std::fs::{self, File};
 use std::time::UNIX_EPOCH;
@@ -36,6 +36,7 @@ fn damage_is_found_in_the_next_pass_if_a_listing_shows_it_and_otherwise_within_a
     {
         let (mut fixture, mut reader) = verified_chain();
         fixture.write(CLUSTER, "new");
+
         let name = fixture.object(CLUSTER, 1, sequence);
         let path = fixture.root().join(&name);
         let time =
@@ -44,6 +45,7 @@ fn damage_is_found_in_the_next_pass_if_a_listing_shows_it_and_otherwise_within_a
         *bytes.last_mut().unwrap() ^= 1;
         fs::write(&path, bytes).unwrap();
         File::open(&path).unwrap().set_modified(time).unwrap();
+
         let found = (0..passes).find_map(|_| fixture.read_back_with(&mut reader, CLUSTER));
         assert_eq!(found, Some(format!("{name} was changed or truncated")));
         assert_eq!(fixture.read_back_with(&mut reader, CLUSTER), found);

@@ -1,4 +1,4 @@
-//! Retention deletes only what no restore within the period needs.
+//! Tests that retention deletes only what no restore within the retention period needs.
 
 use std::cell::RefCell;
 use std::fs::{self, File};
@@ -10,13 +10,14 @@ use super::{CLUSTER, Fixture};
 use crate::ship::retention::Retention;
 use crate::{FILES, METADATA};
 
-/// Makes the store's clock agree that every object so far is old.
+/// Backdates every object, so that it is old by the store's clock.
 pub(super) fn age(fixture: &Fixture) {
     for object in fixture.runtime.block_on(fixture.writer.catalog.store.list("backups")).unwrap() {
         File::open(fixture.root().join(object.name)).unwrap().set_modified(UNIX_EPOCH).unwrap();
     }
 }
 
+/// Runs retention, and returns the deleted folders without the leading zeros of their numbers.
 pub(super) fn prune(fixture: &Fixture, cutoff: i64, with_older: bool) -> Vec<String> {
     let deleted = RefCell::new(Vec::new());
     let note = |folder: &str| deleted.borrow_mut().push(folder.replace("000000000", ""));

@@ -1,4 +1,5 @@
-//! What a retired signer can and cannot do to the store.
+//! Tests that old backups stay usable after a rotation, and that a retired signer cannot add to
+//! them.
 
 use casemate_crypto::Secret;
 
@@ -35,7 +36,8 @@ impl Fixture {
         self.start_generation();
     }
 
-    /// Has written `a` and `b`, rotated and written `c`. Returns the times of `a` and `b`.
+    /// Writes `a` and `b`, rotates the credentials, and writes `c`. Also returns the times of `a`
+    /// and `b`.
     fn rotated() -> (Self, [i64; 2]) {
         let mut fixture = Self::new();
         fixture.claim(1);
@@ -78,6 +80,7 @@ fn a_backdated_object_at_the_end_of_an_old_chain_is_refused() {
     fixture.forge(last);
     assert_refused(fixture.at(last + 1));
     assert_eq!([&fixture.at(last).unwrap()[0], &fixture.latest()[0]], ["ab", "abc"]);
+
     // The next rotation does not adopt it either.
     fixture.generation = 2;
     fixture.clock.store(1_000, Ordering::Relaxed);
@@ -102,6 +105,7 @@ fn a_generation_of_the_retired_signer_is_ignored() {
     fixture.start_generation();
     fixture.write(METADATA, "forged");
     fixture.write_as(b"second", &[b"secret"], false);
+
     assert_eq!(fixture.latest()[0], "abc");
     assert_eq!(fixture.archive().disowned_generations().unwrap(), [3]);
     let copies = fixture.archive().copies(CLUSTER, Selection::default()).unwrap();
@@ -123,6 +127,7 @@ fn a_front_end_reads_customers_chains_under_retired_reader_keys() {
     let (fixture, _) = Fixture::rotated();
     let Catalog { store, runtime, signer, .. } = fixture.writer.catalog.clone();
     let mut archive = Archive::new(store, runtime, signer, &[]).unwrap();
+
     let mut locked = |identity: &Identity| {
         archive.read_as(identity);
         let copies = archive.copies(CLUSTER, Selection::default()).unwrap().copies;

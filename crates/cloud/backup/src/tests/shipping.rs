@@ -1,4 +1,4 @@
-//! What was shipped is restored, whatever failed in between.
+//! Tests that everything shipped can be restored, despite restarts, outages and lost objects.
 
 use std::fs;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ fn take(fixture: &mut Fixture, step: &Step) {
         Step::Renew => {
             let follower = fixture.followers.get_mut(CLUSTER).unwrap();
             follower.renew_if_due(&Arc::default(), UnixMillis(i64::MAX / 2), Duration::ZERO);
-            // Its thread would race with a restart or an outage.
+            // Wait for the renewal's thread, which would race with a later restart or outage.
             while fixture.followers[CLUSTER].is_taking_full_backup() {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -86,6 +86,7 @@ proptest! {
             shipped.push((time, fixture.log(CLUSTER).bytes.len()));
             fixture.write(METADATA, "m");
         }
+
         let all = fixture.log(CLUSTER).bytes.clone();
         prop_assert!(fixture.latest()[1].as_bytes() == all);
         for (number, (time, length)) in shipped.into_iter().enumerate() {
@@ -103,6 +104,7 @@ fn an_idle_source_writes_nothing_until_its_chain_is_old() {
     let before = fixture.now();
     fixture.ship(CLUSTER).unwrap();
     fixture.restart(CLUSTER);
+
     let mut renew_at = |now| {
         let follower = fixture.followers.get_mut(CLUSTER).unwrap();
         follower.renew_if_due(&Arc::default(), now, week);
@@ -156,6 +158,7 @@ fn a_second_writer_is_noticed_and_replaces_nothing() {
     let copy = LogSource::default();
     let mut second = fixture.follower(METADATA, &copy);
     second.check_sole_writer().unwrap();
+
     fixture.write(METADATA, "first");
     assert!(matches!(second.check_sole_writer(), Err(Error::Diverged(_))));
     copy.0.lock().unwrap().bytes.extend(b"second");
@@ -170,8 +173,10 @@ fn a_contested_generation_must_be_chosen() {
     fixture.start_generation();
     fixture.write(METADATA, " new");
     assert_eq!(fixture.latest()[0], "old new");
+
     fixture.writer.put(&layout::claim(3), "".into()).unwrap();
     assert_eq!(fixture.latest()[0], "old new", "a generation without backups is skipped");
+
     fixture.writer.put(&layout::contest(2, 1), "".into()).unwrap();
     let refusal = fixture.restore(Selection::default());
     assert!(matches!(refusal, Err(RestoreError::Contested { older: 1, newer: 2 })));
@@ -188,6 +193,7 @@ fn a_restore_needs_the_right_signer_and_recovery_key() {
         let mut archive = Archive::new(store, runtime, signer, std::slice::from_ref(key)).unwrap();
         archive.download(Selection::default(), fixture.directory.path(), &|_, _| {}).err()
     };
+
     let (ours, other) =
         (fixture.writer.catalog.signer, Identity::new(b"other", Vec::new()).signer());
     assert!(matches!(download(other, &fixture.key), Some(RestoreError::Foreign(it)) if it == ours));
@@ -203,8 +209,10 @@ fn a_rollback_of_the_store_is_noticed_even_after_later_writes() {
         assert!(fixture.followers.get_mut(CLUSTER).unwrap().chain().has_newest().unwrap());
         fixture.write(CLUSTER, "b");
         fs::remove_file(fixture.root().join(fixture.object(CLUSTER, 1, 2))).unwrap();
+
         fixture.log(CLUSTER).bytes.extend(later.bytes());
         assert_eq!(fixture.ship(CLUSTER).is_ok(), later.is_empty());
+
         let follower = fixture.followers.get_mut(CLUSTER).unwrap();
         assert!(!follower.chain().has_newest().unwrap());
         follower.replace_chain().unwrap();
@@ -222,6 +230,7 @@ fn a_new_object_does_not_hide_the_loss_of_one_that_was_checked() {
         if restarts {
             fixture.restart(CLUSTER);
         }
+
         fs::remove_file(fixture.root().join(fixture.object(CLUSTER, 1, 1))).unwrap();
         fixture.log(CLUSTER).bytes.push(b'b');
         assert!(fixture.ship(CLUSTER).is_err());
@@ -234,13 +243,16 @@ fn a_chain_that_lost_an_object_is_replaced() {
     let mut fixture = Fixture::new();
     fixture.write(CLUSTER, "a");
     assert_eq!(fixture.read_back(CLUSTER), None);
+
     fs::remove_file(fixture.root().join(fixture.object(CLUSTER, 1, 0))).unwrap();
     assert_eq!(fixture.read_back(CLUSTER), Some(fixture.object(CLUSTER, 1, 0) + " is missing"));
+
     let follower = fixture.followers.get_mut(CLUSTER).unwrap();
     assert_eq!(follower.replace_chain().unwrap(), None);
     fixture.write(CLUSTER, "b");
     fixture.write(CLUSTER, "c");
     assert_eq!(fixture.latest()[1], "abc");
+
     fs::remove_file(fixture.root().join(fixture.object(CLUSTER, 2, 0))).unwrap();
     fixture.restart(CLUSTER);
     fixture.ship(CLUSTER).unwrap();

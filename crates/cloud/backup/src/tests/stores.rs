@@ -1,4 +1,4 @@
-//! A store that is replaced or has moved, and objects that it cannot return.
+//! Tests a store that is replaced or has moved, and objects that the store cannot return.
 
 use casemate_restore_rules::histories::{Claim, Successor};
 
@@ -25,6 +25,7 @@ fn nothing_is_written_to_a_store_that_has_taken_the_place_of_ours() {
         let digest = fixture.writer.catalog.find(&layout::claim(1)).unwrap().unwrap().digest;
         *fixture.writer.claim.lock().unwrap() = Some(Claim { generation: 1, digest });
         fixture.write(CLUSTER, "a");
+
         fs::remove_file(fixture.root().join(layout::claim(1))).unwrap();
         if begins_chain {
             fixture.claim(1);
@@ -32,6 +33,7 @@ fn nothing_is_written_to_a_store_that_has_taken_the_place_of_ours() {
         } else {
             fs::remove_file(fixture.root().join(fixture.object(CLUSTER, 1, 1))).unwrap();
         }
+
         fixture.log(CLUSTER).bytes.push(b'b');
         assert!(fixture.ship(CLUSTER).is_err() && !fixture.writer.permit.is_valid());
         assert_eq!(fixture.latest()[1], if begins_chain { "a" } else { "" });
@@ -79,10 +81,12 @@ fn a_store_that_has_moved_restores_only_on_request_and_its_copy_as_usual() {
     assert!(matches!(refusal, Err(RestoreError::Moved(1, to)) if to == "s3://next"));
     assert!(fixture.at(fixture.now() + 1).is_err() && fixture.at(before).is_ok());
     fixture.restore(Selection { generation: Some(1), ..Selection::default() }).unwrap();
+
     for to in [None, Some(fixture.writer.catalog.store.url())] {
         fixture.mark_move(to);
         assert_eq!(fixture.latest()[0], "a");
     }
+
     fs::write(fixture.root().join(layout::move_mark(3)), "changed").unwrap();
     assert!(matches!(fixture.restore(Selection::default()), Err(RestoreError::UnverifiedMove(..))));
 }
@@ -94,6 +98,7 @@ fn a_rotation_vouches_for_the_mark_of_a_move_but_not_for_a_later_one_by_the_reti
     fixture.mark_move(Some("s3://next"));
     let retired = Arc::clone(&fixture.writer);
     fixture.rotate(b"second", &[b"secret"]);
+
     let catalog = &fixture.writer.catalog;
     let read = || catalog.mark(&catalog.claims().unwrap()).unwrap();
     assert!(matches!(read(), Marked::Moved(_)));
@@ -109,8 +114,10 @@ fn an_unreadable_object_is_named_and_its_chain_is_replaced() {
         let name = fixture.object(CLUSTER, 1, sequence);
         fixture.make_unreadable(&name);
         assert_eq!(fixture.read_back(CLUSTER), Some(format!("{name} cannot be read: archived")));
+
         let partial = fixture.restore(Selection { partial: true, ..Selection::default() }).unwrap();
         assert_eq!(partial[1], ["none", "", "a"][usize::try_from(sequence).unwrap()]);
+
         fixture.followers.get_mut(CLUSTER).unwrap().replace_chain().unwrap();
         fixture.write(CLUSTER, "c");
         assert_eq!(fixture.latest()[1], "abc");
@@ -122,6 +129,7 @@ fn an_archived_generation_stops_no_later_one() {
     let mut fixture = Fixture::new();
     fixture.claim(1);
     (0..10).for_each(|_| _ = fixture.write(METADATA, "a"));
+
     let store = fixture.writer.catalog.store.clone();
     for object in ["backups", "claims"]
         .iter()
@@ -129,6 +137,7 @@ fn an_archived_generation_stops_no_later_one() {
     {
         fixture.make_unreadable(&object.name);
     }
+
     fixture.claim(2);
     fixture.start_generation();
     fixture.write(CLUSTER, "b");

@@ -1,18 +1,18 @@
-//! Where a store is, and how a mark names it.
+//! The address of a backup store, and the form in which a move mark names the next store.
 
 use std::fmt;
 
-/// A store's place, as the `[backup]` table gives it.
+/// The location of a backup store, as the `[backup]` table of `cloud.toml` gives it.
 #[derive(Clone, Copy, Debug)]
 pub struct Address<'a> {
-    /// Without a final slash.
+    /// The store's URL, without a final slash.
     pub url: &'a str,
-    /// The server of a bucket, unless that is Amazon's.
+    /// The endpoint of the bucket's S3 server. `None` for Amazon S3 and for a directory.
     pub endpoint: Option<&'a str>,
 }
 
 impl<'a> Address<'a> {
-    /// Its server, in words. It is empty for a directory.
+    /// The name of the store's server, for comparisons and messages. It is empty for a directory.
     #[must_use]
     pub fn server(self) -> &'a str {
         match self.endpoint {
@@ -23,29 +23,30 @@ impl<'a> Address<'a> {
     }
 }
 
-/// The store that a mark names.
+/// The store to which the backup has moved, as the move mark in the former store names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Successor {
-    /// Without a final slash.
+    /// The store's URL, without a final slash.
     pub url: String,
-    /// `None` for a directory, and for a bucket that the database has not used yet.
+    /// The store's server. `None` for a directory, and for a bucket that no front end has used yet.
     pub server: Option<String>,
 }
 
 impl Successor {
-    /// A store of which only the URL is known.
+    /// Creates a successor from a URL alone, with an unknown server.
     #[must_use]
     pub fn at(url: &str) -> Self {
         Self { url: url.into(), server: None }
     }
 
-    /// Whether the store at `address` can be the one that is meant.
+    /// Whether the store at `address` can be this successor. An unknown server matches any server.
     #[must_use]
     pub fn may_be(&self, address: Address<'_>) -> bool {
         self.url == address.url && self.server.as_ref().is_none_or(|it| it == address.server())
     }
 
-    /// What both say together, unless they name different stores.
+    /// Combines two descriptions of one store, of which only one may know the server. Returns
+    /// `None` if they name different stores.
     #[must_use]
     pub fn join(&self, other: &Self) -> Option<Self> {
         let has_two_servers =

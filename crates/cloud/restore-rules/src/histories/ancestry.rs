@@ -1,22 +1,28 @@
-//! Which writes a state of the database has, as a version vector.
+//! A version vector that says which writes a state of the database contains.
+//!
+//! A revision number alone cannot say that, because a database that is rolled back uses the same
+//! numbers again for other writes. So revisions are counted separately for each [`Line`].
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// How many lines an ancestry remembers besides those that the store still has.
+/// How many lines an ancestry keeps after they have expired from the store.
 const EXPIRED_LINES_KEPT: usize = 16;
 
-/// The database's backups in one generation of the store. Each continues the one before.
+/// The sequence of the database's backups in one generation of the store. A line never forks: each
+/// backup continues the one before it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Line {
-    /// Zero stands for a database whose generation is unknown.
+    /// The generation that holds the backups, or zero if the generation is unknown.
     pub generation: u64,
-    /// The database's, which tells apart equal generations of two stores.
+    /// The id of the database that wrote the backups. It tells two lines apart if two stores have
+    /// used the same generation number.
     pub incarnation: String,
 }
 
-/// For each line, the last revision whose writes a state has, by descent or through a merge.
+/// The writes that a state of the database contains: for each line, the last revision that the
+/// state has, either because it descends from that revision or because it has merged it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<(Line, u64)>", into = "Vec<(Line, u64)>")]
 pub struct Ancestry(BTreeMap<Line, u64>);
@@ -34,28 +40,29 @@ impl From<Ancestry> for Vec<(Line, u64)> {
 }
 
 impl Ancestry {
-    /// Zero if the state has nothing of the line.
+    /// The last revision of `line` that the state contains, or zero if it has nothing of that line.
     #[must_use]
     pub fn revision(&self, line: &Line) -> u64 {
         self.0.get(line).copied().unwrap_or(0)
     }
 
-    /// Adds a line's writes up to a revision.
+    /// Records that the state contains the writes of `line` up to `revision`.
     pub fn add(&mut self, line: &Line, revision: u64) {
         self.0.insert(line.clone(), revision.max(self.revision(line)));
     }
 
-    /// Records descent from a database, without claiming any of its writes.
+    /// Records that the state descends from the database `incarnation`, without claiming that it
+    /// contains any particular write.
     pub fn add_relative(&mut self, incarnation: &str) {
         self.add(&Line { generation: 0, incarnation: incarnation.into() }, 0);
     }
 
-    /// Adds everything that `other` has.
+    /// Adds all writes that `other` contains.
     pub fn join(&mut self, other: &Self) {
         other.0.iter().for_each(|(line, revision)| self.add(line, *revision));
     }
 
-    /// What both have.
+    /// The writes that both ancestries contain.
     #[must_use]
     pub fn shared_with(&self, other: &Self) -> Self {
         let shared =
@@ -63,20 +70,20 @@ impl Ancestry {
         Self(shared.filter(|(_, revision)| *revision > 0).collect())
     }
 
-    /// Whether both descend from one database.
+    /// Whether the two states descend from a common database. Only related states can be merged.
     #[must_use]
     pub fn is_related_to(&self, other: &Self) -> bool {
         self.0.keys().any(|own| other.0.keys().any(|it| it.incarnation == own.incarnation))
     }
 
-    /// Without one line.
+    /// Returns this ancestry without `line`.
     #[must_use]
     pub fn without(mut self, line: &Line) -> Self {
         self.0.remove(line);
         self
     }
 
-    /// Forgets the oldest lines that are not needed.
+    /// Limits the ancestry's size. Of the lines that are not needed, only the newest few are kept.
     pub fn trim(&mut self, is_needed: impl Fn(&Line) -> bool) {
         let expired = Vec::from_iter(self.0.keys().filter(|it| !is_needed(it)).cloned());
         for line in expired.iter().rev().skip(EXPIRED_LINES_KEPT) {

@@ -1,64 +1,75 @@
-//! Accounts for every store to which a database has shipped.
+//! Keeps track of every backup store that a database has used, so that no writes are forgotten in a
+//! store that the installation has left.
 //!
-//! A database that is rolled back knows only the store of that time. So each store that it leaves
-//! gets a [`Move`] that names the next one, and is reported until then. A mark that was written
-//! before the move knows only a URL, so the store is reported until the mark also names the server.
+//! A database that is rolled back knows only the store that it used at that time. So each store
+//! that the database leaves gets a *move mark* ([`Move`]) that names the next store. A former store
+//! is *unsettled*, and `status` reports it, until it has that mark or the operator gives it up.
+//!
+//! A mark that is written before the move can name only the next store's URL. The former store then
+//! stays unsettled until the mark also names the server.
 
 use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use super::{Address, Successor};
 
-/// Besides its first claim, by which a store is still known after its own rollback.
+/// How many of its newest claims are remembered for each store. The first claim is kept as well, so
+/// that the store is still recognized after it has been rolled back.
 const NEWEST_CLAIMS_KEPT: usize = 3;
 const SETTLED_STORES_KEPT: usize = 8;
 const SERVER_NAMES_KEPT: usize = 16;
-/// How many numbers the first generation after a change of the store skips.
+/// The first generation in another store skips at least this many numbers, plus a random amount
+/// below `SKIPPED_SPAN`.
 const SKIPPED_MIN: u64 = 100;
 const SKIPPED_SPAN: u64 = 100_000;
 
-/// The object with which a writer has reserved a generation. Its content is random.
+/// Identifies the object with which a writer has reserved a generation. That object has random
+/// content, so its digest also identifies the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The generation.
+    /// The generation that was reserved.
     pub generation: u64,
-    /// Of its header.
+    /// The digest of the object's header.
     pub digest: String,
 }
 
-/// What has become of a store.
+/// How a former store was settled: it was marked as moved, or the operator gave it up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retirement {
-    /// The URL of the store that it names. `None` if the operator has given it up.
+    /// The URL of the next store. `None` if the operator has given this store up.
     pub successor: Option<String>,
-    /// That store's server, if the mark names one.
+    /// The next store's server, if the mark names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,
-    /// When that happened.
+    /// When the store was marked or given up.
     pub time: UnixMillis,
 }
 
-/// A store is its address and its claims: another file system can be mounted at the same path, and
-/// a mirror on another server has the same claims.
+/// A store that the database has used.
+///
+/// A store is identified by its address and its claims together. The address is not enough, because
+/// another file system can be mounted at the same path. The claims are not enough, because a mirror
+/// on another server has the same ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownStore {
-    /// As in `backup.url`.
+    /// The store's `backup.url`.
     pub url: String,
-    /// The server of a bucket, when it was last used.
+    /// The store's `backup.endpoint` when it was last used.
     pub endpoint: Option<String>,
-    /// That of the database which used it last.
+    /// The id of the database that last used the store.
     pub incarnation: String,
-    /// Some of those that the database has made there, the oldest first.
+    /// The first and the newest claims that the database has made in the store, oldest first.
     pub claims: Vec<Claim>,
     /// `None` until the store is marked or given up.
     #[serde(rename = "fate")]
     pub retirement: Option<Retirement>,
 }
 
-/// A store's mark that the backup continues elsewhere.
+/// A move mark: a store's statement that the backup continues in another store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The URL of the store that was marked. Its copies have the mark too.
+    /// The URL of the store that was marked. A copy of that store has the mark too, so this can
+    /// differ from the store in which the mark was found.
     pub from: String,
     /// The next store.
     pub to: Successor,
@@ -66,18 +77,18 @@ pub struct Move {
     pub time: UnixMillis,
 }
 
-/// What a database remembers.
+/// The stores that a database has used. This value is kept in the database itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stores {
-    /// The one that it used last is the last.
+    /// The stores in the order of their use. The last one is the current store.
     stores: Vec<KnownStore>,
-    /// The names that were last found to lead to one server.
+    /// Endpoints that are known to be names of one and the same server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     server_names: Vec<String>,
 }
 
 impl Retirement {
-    /// Of a store that names `successor`.
+    /// Creates the retirement of a store that was marked as moved to `successor`.
     #[must_use]
     pub fn moved(successor: Successor, time: UnixMillis) -> Self {
         Self { successor: Some(successor.url), server: successor.server, time }
@@ -89,7 +100,7 @@ impl Retirement {
 }
 
 impl KnownStore {
-    /// Where it was last used.
+    /// The address at which the store was last used.
     #[must_use]
     pub fn address(&self) -> Address<'_> {
         Address { url: &self.url, endpoint: self.endpoint.as_deref() }
@@ -109,7 +120,7 @@ impl Stores {
         self.stores.last()
     }
 
-    /// Whether `address` is known to lead to the place of `store`.
+    /// Whether `address` is the address of `store`, possibly under another name of its server.
     #[must_use]
     pub fn is_at(&self, store: &KnownStore, address: Address<'_>) -> bool {
         let servers = [store.address().server(), address.server()];
@@ -122,19 +133,20 @@ impl Stores {
         self.stores.iter().rposition(|it| self.is_at(it, address) && has_claim(it))
     }
 
-    /// The claims that tell the stores with this URL apart.
+    /// The remembered claims of all stores with this URL. The caller looks for them in the store at
+    /// that URL, and passes those that it finds as `present` to the other methods.
     pub fn claims_at(&self, url: &str) -> impl Iterator<Item = &Claim> {
         self.stores.iter().filter(move |it| it.url == url).flat_map(|it| &it.claims)
     }
 
-    /// The store with this address and one of these claims.
+    /// The known store that has this address and at least one of the claims in `present`.
     #[must_use]
     pub fn find(&self, address: Address<'_>, present: &[Claim]) -> Option<&KnownStore> {
         self.stores.get(self.position(address, present)?)
     }
 
-    /// The bucket that the database has used after `former`, if the mark there lacks its server.
-    /// Release 0.8.0 wrote only such marks.
+    /// If the move mark in `former` names only a URL, returns the complete name of the bucket that
+    /// the database went on to use. Release 0.8.0 never wrote the server into a mark.
     #[must_use]
     pub fn unnamed_successor(&self, former: &KnownStore) -> Option<Successor> {
         let named = former.retirement.as_ref()?.moved_to().filter(|it| it.server.is_none())?;
@@ -152,8 +164,10 @@ impl Stores {
         self.stores.iter().rev().skip(1).filter(|it| !self.is_settled(it))
     }
 
-    /// Records that `address` is another name of the current store's server, unless that store has
-    /// changed since `present` was read there.
+    /// Records that `address` is another name of the current store's server.
+    ///
+    /// `present` holds the claims that were found at `address`. Returns `false`, and records
+    /// nothing, if the current store has another URL or its newest claim is not among them.
     pub fn recognize(&mut self, address: Address<'_>, present: &[Claim]) -> bool {
         let has_newest = |store: &&KnownStore| store.has_newest_claim_in(present);
         let Some(current) = self.current().filter(|it| it.url == address.url).filter(has_newest)
@@ -169,7 +183,7 @@ impl Stores {
         self.server_names.extend(servers);
         self.server_names.drain(..self.server_names.len().saturating_sub(SERVER_NAMES_KEPT));
 
-        // Entering it again joins the two entries.
+        // Each name may have had its own entry. Entering the current store again joins the two.
         if let Some(current) = self.stores.pop() {
             let retirement = current.retirement.clone();
             self.enter(current, present);
@@ -178,44 +192,56 @@ impl Stores {
         true
     }
 
-    /// A generation for a store that lacks the database's last claim, `own`, or has another address.
-    /// Ancestries name a line by its generation, so no other store may have this number, not even
-    /// one that a rollback has made the database forget.
+    /// Chooses the next generation for a store that lacks the database's last claim, or that has
+    /// another address. `own` is the generation of that claim.
+    ///
+    /// Ancestries identify a line by its generation, so no other store may have used the number. A
+    /// rollback can make the database forget a store, so the number skips ahead by a random amount.
     #[must_use]
     pub fn distant_generation(&self, own: u64, newest_in_store: u64, random: u64) -> u64 {
         let known = self.stores.iter().flat_map(|it| &it.claims).map(|it| it.generation);
         known.fold(own.max(newest_in_store), u64::max) + SKIPPED_MIN + random % SKIPPED_SPAN
     }
 
-    /// Records the use of `store`, which has the remembered claims in `present` besides its own.
+    /// Makes `store` the current store. `present` holds the remembered claims that were found in
+    /// it, by which an existing entry is recognized and continued.
     pub fn enter(&mut self, mut store: KnownStore, present: &[Claim]) {
         let index = self.position(store.address(), present);
         let has_stayed = index.is_some_and(|it| it + 1 == self.stores.len());
         if let Some(previous) = self.stores.last_mut().filter(|_| !has_stayed) {
-            // Its mark names, or could be taken to name, a store that may hold other writes.
+            // If the previous store's mark does not name exactly this store, it may point to a
+            // store with other writes. The previous store then counts as unsettled again.
             let here = Successor::from(store.address());
             previous.retirement.take_if(|it| it.moved_to().is_some_and(|to| to != here));
         }
+
+        // Continue the store's existing entry, if it has one.
         if let Some(mut known) = index.map(|it| self.stores.remove(it)) {
             known.claims.retain(|it| present.contains(it) && !store.claims.contains(it));
             store.claims.splice(..0, known.claims);
             store.retirement = known.retirement.filter(|_| has_stayed);
         }
+
         if let Some(surplus) = store.claims.len().checked_sub(1 + NEWEST_CLAIMS_KEPT) {
             store.claims.drain(1..=surplus);
         }
+
+        // Forget the oldest settled stores. An unsettled store is never forgotten.
         let mut settled = self.stores.iter().filter(|it| it.retirement.is_some()).count();
         self.stores.retain(|it| {
             let is_surplus = it.retirement.is_some() && settled > SETTLED_STORES_KEPT;
             settled -= usize::from(is_surplus);
             !is_surplus
         });
+
         self.stores.push(store);
     }
 
-    /// Records that `store` has been marked, unless that is known.
+    /// Records that `store` has been marked as moved. An existing record of the same move keeps its
+    /// time.
     pub fn settle(&mut self, store: &KnownStore, retirement: &Retirement) {
-        let shares_claim = |it: &KnownStore| it.claims.iter().any(|it| store.claims.contains(it));
+        let shares_claim =
+            |known: &KnownStore| known.claims.iter().any(|it| store.claims.contains(it));
         let is_same = |it| self.is_at(it, store.address()) && shares_claim(it);
         let same = Vec::from_iter(self.stores.iter().map(is_same));
         for (known, _) in self.stores.iter_mut().zip(same).filter(|(_, is_same)| *is_same) {
@@ -224,10 +250,12 @@ impl Stores {
         }
     }
 
-    /// The mark with which the store at `address` names `to`, in the place of its `standing` one.
+    /// Returns the mark to write so that the store at `address` names `to` as its successor.
+    /// `standing` is the mark that the store already has.
     ///
     /// # Errors
-    /// The standing mark's successor, if that is another store that may have later writes.
+    /// Returns the standing mark's successor if that is a different store, which may have later
+    /// writes.
     pub fn mark_for(
         &self,
         address: Address<'_>,
@@ -236,12 +264,12 @@ impl Stores {
         now: UnixMillis,
     ) -> Result<Move, Successor> {
         let from = address.url.into();
-        // A mark that was copied to its destination says nothing about this move.
+        // A mark that names this very store came with a copy of its predecessor, and is ignored.
         let standing = standing.filter(|it| !it.to.may_be(address));
         let Some(standing) = standing else { return Ok(Move { from, to, time: now }) };
 
         match standing.to.join(&to) {
-            // The time decides which restores the store refuses, so it stays that of the move.
+            // The time decides which restores the store refuses, so the original time is kept.
             Some(to) => Ok(Move { to, ..standing.clone() }),
             None if self.must_heed(standing, address) => Err(standing.to.clone()),
             None => Ok(Move { from, to, time: now }),
@@ -255,7 +283,7 @@ impl Stores {
         }
     }
 
-    /// Gives up the former stores.
+    /// Settles every unsettled store by recording that the operator has given it up.
     pub fn give_up(&mut self, time: UnixMillis) {
         let unsettled = Vec::from_iter(self.unsettled().cloned());
         for store in self.stores.iter_mut().filter(|it| unsettled.contains(it)) {
@@ -263,13 +291,16 @@ impl Stores {
         }
     }
 
-    /// Whether a mark in the store at `address` points to writes that the database may lack. It does not
-    /// if it was copied to its destination, or if the database has been there since, and has all
-    /// the writes of every store on the way.
+    /// Whether a move mark in the store at `address` points to writes that the database may lack.
+    ///
+    /// The mark can be ignored in two cases:
+    ///
+    /// - It names the store at `address`, so it was only copied there from the former store.
+    /// - The database has used the successor and returned, and every store on the way is settled.
     #[must_use]
     pub fn must_heed(&self, mark: &Move, address: Address<'_>) -> bool {
         let has_left =
-            |it: &KnownStore| it.retirement.as_ref().is_some_and(|it| it.time > mark.time);
+            |store: &KnownStore| store.retirement.as_ref().is_some_and(|it| it.time > mark.time);
         let has_returned =
             self.stores.iter().any(|it| mark.to.may_be(it.address()) && has_left(it))
                 && self.unsettled().all(|it| self.is_at(it, address));

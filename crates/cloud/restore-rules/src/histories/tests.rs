@@ -1,4 +1,7 @@
-//! Generated sequences of operations, against a model that tracks each single write.
+//! Runs generated sequences of writes, rollbacks, merges and store moves against a model.
+//!
+//! The model tracks each single write, and checks after every step that a shipped write is in the
+//! database, in an open history, or discarded.
 
 use casemate_aws_wire::UnixMillis;
 
@@ -7,7 +10,7 @@ use super::{
     Successor, Tree, Verdict,
 };
 
-/// One bit for each write.
+/// A set of writes, with one bit for each.
 type Writes = u128;
 
 const PLACE_COUNT: usize = 3;
@@ -32,7 +35,7 @@ enum Step {
     Write,
     Ship,
     Snapshot,
-    /// To the snapshot with this index, from the newest.
+    /// Rolls the database back to the snapshot with this index. Zero is the newest snapshot.
     RollBack(usize),
     RestoreElsewhere,
     Merge,
@@ -41,11 +44,12 @@ enum Step {
     /// The site that a restore has left behind takes over again.
     SwitchSite,
     Reopen,
-    /// `backup move --to` the URL that is this far ahead, and then the change of `backup.url`.
+    /// Runs `backup move --to`, and then changes `backup.url`. The number says how many places
+    /// further in the layout the new store is.
     Move(usize),
-    /// The same change by hand.
+    /// Changes `backup.url` like `Move`, but without `backup move`.
     EditUrl(usize),
-    /// An empty store is mounted at the URL, or the one that it has hidden returns.
+    /// Mounts an empty store at the current URL, or brings back the store that an earlier swap hid.
     Swap,
     /// `backup move --give-up`.
     GiveUp,
@@ -78,20 +82,20 @@ const STORE_STEPS: [Step; 7] = [
     Step::LoseEnd,
 ];
 
-/// With its `cloud.toml`.
+/// A model of the database, together with the `backup.url` of its `cloud.toml`.
 #[derive(Clone, Default)]
 struct Database {
     incarnation: String,
     revision: u64,
-    /// Where it has shipped last.
+    /// The line to which the database last shipped.
     line: Option<Line>,
     ancestry: Ancestry,
     writes: Writes,
     url: usize,
     stores: Stores,
-    /// The ends of the open histories, as of its last comparison.
+    /// The ends of the open histories, as of the database's last comparison with the store.
     branches: Vec<(Line, u64)>,
-    /// The writes of those.
+    /// The writes in those open histories.
     reported: Writes,
     epoch: usize,
 }
@@ -113,16 +117,19 @@ struct World {
     database: Database,
     other_site: Option<Database>,
     snapshots: Vec<Database>,
-    /// By URL.
+    /// The store that is visible at each place of the layout.
     mounted: [Store; 3],
     hidden: [Store; 3],
-    /// Whether a mark has named the URL.
+    /// For each place, whether a move mark has ever named it.
     was_named: [bool; 3],
-    /// The writes that were shipped while no other store was reported, and never given up.
+    /// The writes that must stay findable: they were shipped while no former store was unsettled,
+    /// and were never given up.
     promised: Writes,
-    /// Counts the steps after which no older database can find every store.
+    /// Counts the steps, such as `GiveUp`, after which an older snapshot of the database can no
+    /// longer be expected to find every store.
     epoch: usize,
-    /// The discarded writes that no database has had since, and that nobody has reopened.
+    /// Discarded writes that a merge must not bring back. A write leaves this set when it is
+    /// reopened, or when the database has it again.
     banned: Writes,
     steps: Vec<Step>,
 }
@@ -203,9 +210,10 @@ impl World {
         let distant = |random| self.database.stores.distant_generation(0, newest, random);
         let generation = match self.is_same_store() {
             true => newest + 1,
-            // Random numbers that happen to keep all stores apart.
+            // Chooses the "random" number so that no two stores use the same generation.
             false => distant(1000 * self.now().unsigned_abs() - distant(0)),
         };
+
         let claim = Claim { generation, digest: self.now().to_string() };
         let Address { url, endpoint } = self.address(self.database.url);
         let Self { database, mounted, .. } = self;
@@ -215,6 +223,7 @@ impl World {
             .stores
             .enter(KnownStore { url, endpoint, claims, ..KnownStore::default() }, present);
         present.push(claim);
+
         Line { generation, incarnation: database.incarnation.clone() }
     }
 
@@ -227,18 +236,21 @@ impl World {
             .collect()
     }
 
-    /// What was reported once stays so, even if the store loses it.
+    /// Compares the database with the store. Checks that a write that was once reported as lost
+    /// stays reported, even if the store loses it.
     fn compare(&mut self) {
         let (mut branches, open) = (self.lost_branches(), self.open_writes());
         let discarded =
             self.mounted.iter().chain(&self.hidden).fold(0, |all, it| all | it.discarded);
         let (tree, database) = (&self.mounted[self.database.url].tree, &mut self.database);
+
         if branches.is_empty() {
             let dropped = database.reported & !(database.writes | open | discarded);
             assert_eq!(dropped, 0, "no longer reported: {:?}", self.steps);
             database.reported = 0;
         }
         database.reported |= open;
+
         let judged = tree.judge(&database.ancestry).into_iter().filter(|it| it.1.is_open());
         branches.extend(judged.map(|(history, _)| (history.line.clone(), history.end())));
         database.branches = branches;
@@ -251,7 +263,7 @@ impl World {
             .filter(|it| self.database.stores.must_heed(it, self.address(url)))
     }
 
-    /// Returns whether the store at `url` names `to` now.
+    /// Tries to mark the store at `url` as moved to `to`, and returns whether that succeeded.
     fn leave(&mut self, url: usize, to: Successor) -> bool {
         for place in 0..PLACE_COUNT {
             self.was_named[place] |= to.may_be(self.address(place));
@@ -277,18 +289,22 @@ impl World {
         next == self.address(own).url || self.leave(own, Successor::at(next))
     }
 
-    /// What a front end does.
+    /// Models a front end: it compares the database with the store, ships a backup, and marks
+    /// former stores.
     fn ship(&mut self) {
         self.compare();
         let line = self.own_history().map(|it| it.line.clone()).unwrap_or_else(|| self.claim());
+
         let Self { database, mounted, .. } = self;
         database.revision += 1;
         database.ancestry.add(&line, database.revision);
         database.line = Some(line);
+
         let (own, store) = (database.url, &mut mounted[database.url]);
         store.shipped |= database.writes;
         store.backups.push(database.clone());
         store.end_line_with(database);
+
         for url in (0..PLACE_COUNT).filter(|it| *it != own) {
             let stores = &self.database.stores;
             if stores.unsettled().any(|it| stores.is_at(it, self.address(url))) {
@@ -298,6 +314,7 @@ impl World {
         if self.heeded_mark(own).is_none() && self.store_mut().mark.take().is_some() {
             self.database.stores.cancel_move();
         }
+
         let Database { stores, writes, epoch, .. } = &self.database;
         if stores.unsettled().next().is_none()
             && self.store().mark.is_none()
@@ -318,6 +335,7 @@ impl World {
             database.ancestry.join(&lost.ancestry);
             database.writes |= lost.writes;
         }
+
         assert_eq!((self.database.writes, self.open_writes()), (expected, 0), "{:?}", self.steps);
         assert_eq!(self.database.writes & self.banned, 0, "revived: {:?}", self.steps);
     }
@@ -327,11 +345,13 @@ impl World {
         self.banned |= open & !self.database.writes;
         self.promised &= !open;
         self.database.reported &= !open;
+
         let store = self.store_mut();
         let is_held = |it: &&Database| it.revision <= current.revision(it.line.as_ref().unwrap());
-        // A write of the database's own stays only as safe as its remaining backups.
+        // Writes that are also in a backup from which the database descends are not discarded.
         let safe = store.backups.iter().filter(is_held).fold(0, |all, it| all | it.writes);
         store.discarded |= open & !safe;
+
         for (history, verdict) in store.tree.clone().judge(&current) {
             if verdict.is_open() {
                 store.tree.discard(&history.line, history.end(), &current, UnixMillis(0));
@@ -348,6 +368,7 @@ impl World {
             *generation >= own.line.generation
                 || (&spared.whole | &spared.bases).contains(generation)
         };
+
         tree.histories.retain(|it| stays(&it.line));
         backups.retain(|it| it.line.iter().all(stays));
         tree.learn(&[]);
@@ -368,7 +389,7 @@ impl World {
         if store.backups.iter().filter(|it| in_line(it)).count() > 1 {
             store.backups.remove(store.backups.iter().rposition(in_line).unwrap());
             store.end_line_with(&store.backup(&line, u64::MAX).clone());
-            // So that no database continues the line.
+            // Invalidates the claim, so that no database continues the line.
             store
                 .claims
                 .iter_mut()
@@ -427,7 +448,8 @@ impl World {
             }
             Step::LoseEnd => self.lose_end(),
         }
-        // A discard is one store's.
+
+        // A discard applies only in the store in which it was made.
         self.banned &= if self.database.url == url { !self.database.writes } else { 0 };
         let accounted = self.database.writes | self.open_writes() | self.store().discarded;
         assert_eq!(self.store().shipped & !accounted, 0, "lost: {:?}", self.steps);

@@ -1,4 +1,7 @@
-//! Opens the copies of clusters that hold what the running ones lack.
+//! The clusters' part of a merge: finds the backups with writes that a running cluster lacks.
+//!
+//! For a service cluster, the merge restores such a backup into a scratch HSM, and copies the
+//! missing keys from there. For a customer's cluster, it offers the backup to the owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,14 +23,16 @@ use serde_json::json;
 use crate::scratch::Scratch;
 use casemate_installation::report::Report;
 
-/// The ARN of each material's key, by `CKA_ID`.
+/// The key material to search for. Maps the material's `CKA_ID` to the ARN of its KMS key.
 type Wanted = BTreeMap<String, String>;
 
+/// The clusters' backups that a merge can use, in the store and in local files.
 pub(super) struct Copies<'a> {
     pub(super) backend: &'a Backend,
     pub(super) archive: Option<Archive>,
+    /// Whether `archive` is the store to which the installation ships.
     pub(super) is_own_store: bool,
-    /// Those with writes that the database has lost.
+    /// The generations with writes that the database has lost.
     pub(super) generations: Vec<u64>,
     pub(super) keys: Vec<RecoveryKey>,
     pub(super) scratch: &'a Scratch,
@@ -36,7 +41,8 @@ pub(super) struct Copies<'a> {
 }
 
 impl Copies<'_> {
-    /// A cluster's chains, the newest first. It closes the records of those that the store has lost.
+    /// Lists a cluster's chains in the store, the newest first, with what is recorded about each.
+    /// Also closes the records of abandoned chains that the store no longer has.
     fn chains(&self, stream: &str) -> Result<Vec<(Tip, Standing)>> {
         let Some(archive) = &self.archive else { return Ok(Vec::new()) };
         let tips = archive.tips(stream, usize::MAX)?;
@@ -50,6 +56,7 @@ impl Copies<'_> {
             let is_newest = seen.is_empty() && self.is_own_store;
             let is_last = seen.insert(tip.generation);
             let is_lost = self.generations.contains(&tip.generation);
+
             let standing = if known.clone().any(|it| it.state == ChainState::Open) {
                 Standing::Abandoned
             } else if known.any(|it| it.time >= tip.time && (it.given_up.is_none() || !is_lost)) {
@@ -66,7 +73,8 @@ impl Copies<'_> {
         Ok(judged.filter(|(tip, _)| !tip.cursor.is_empty()).collect())
     }
 
-    /// Reports and closes the open records whose chains the store no longer has.
+    /// Reports a loss for each open record of an abandoned chain that the store no longer has, and
+    /// closes the record.
     fn close_vanished(&self, records: &[AbandonedChain], tips: &[Tip]) -> Result<()> {
         for record in records.iter().filter(|it| it.state == ChainState::Open && self.is_own_store)
         {
@@ -81,7 +89,8 @@ impl Copies<'_> {
         Ok(())
     }
 
-    /// Fails unless the recovery keys open the chains that are known to have lost writes.
+    /// Fails unless the operator's recovery keys can decrypt the chains that are known to hold lost
+    /// writes.
     pub(super) fn check_keys(&self) -> Result<()> {
         let Some(archive) = self.archive.as_ref().filter(|_| self.is_own_store) else {
             return Ok(());
@@ -114,7 +123,7 @@ impl Copies<'_> {
         Ok(())
     }
 
-    /// Returns `None` if nothing of the chain is intact.
+    /// Downloads the intact part of a chain to a scratch file. Returns `None` if nothing is intact.
     fn download(&mut self, tip: &Tip) -> Result<Option<PathBuf>> {
         let path = self.scratch.directory.join("chain.backup");
         let damage = self.archive.as_mut().ok_or("there is no store")?.write_chain(tip, &path)?;
@@ -124,8 +133,11 @@ impl Copies<'_> {
         Ok((path.metadata()?.len() > 0).then_some(path))
     }
 
-    /// Brings material and the control plane's keys back into a service cluster. Returns whether it
-    /// has read every copy that may have the rest.
+    /// Copies the `wanted` key material and the control plane's own keys from backups into the
+    /// service cluster `location`. It tries the store's chains first, and then the local backup
+    /// files.
+    ///
+    /// Returns whether it could read every backup that may have the material that is still missing.
     pub(super) fn salvage(&mut self, location: &str, mut wanted: Wanted) -> Result<bool> {
         if self.is_dry_run {
             for (id, arn) in &wanted {
@@ -177,6 +189,8 @@ impl Copies<'_> {
         self.salvage_file(&tip.stream, &path, wanted).context(tip.folder())
     }
 
+    /// Copies keys from one backup file into the cluster, and removes the recovered material from
+    /// `wanted`. Returns the new state of the backup's chain.
     fn salvage_file(&self, location: &str, path: &Path, wanted: &mut Wanted) -> Result<ChainState> {
         let installation = &self.backend.installation;
         let ids = wanted.keys().cloned().collect();
@@ -203,7 +217,8 @@ impl Copies<'_> {
         Ok(if salvaged.has_other_escrow_key { ChainState::Kept } else { ChainState::Settled })
     }
 
-    /// Only a cluster's owner can replicate its keys, so the owner gets each lost state as a backup.
+    /// Adds each lost state of a customer's cluster to that cluster's backups. The merge cannot
+    /// copy the keys itself, because only the cluster's owner can replicate them.
     pub(super) fn offer_to_customers(&mut self) -> Result<()> {
         let open = self.backend.installation.chains.open()?.into_iter();
         let mut clusters: BTreeSet<_> = open.map(|it| it.stream).collect();

@@ -1,4 +1,4 @@
-//! Carries out the operator's decision of conflicts.
+//! Carries out the operator's decisions about the conflicts that a merge has recorded.
 
 use casemate_control_plane::Backups;
 use casemate_database::{Conflict, Effect, Merge};
@@ -12,7 +12,8 @@ use super::records::{event, show};
 use super::rules::rules;
 use casemate_installation::report::{Report, SUSPENDED};
 
-/// Decides the conflicts with these `ids`, or all of them.
+/// Resolves the conflicts with these `ids`, or all conflicts. With `takes_lost`, the lost value
+/// replaces the current one. Otherwise the current value stays.
 pub fn resolve(
     backend: &Backend,
     ids: Option<&[String]>,
@@ -53,14 +54,15 @@ fn select(backend: &Backend, ids: Option<&[String]>) -> Result<Vec<Conflict>> {
     Ok(conflicts)
 }
 
-/// Taking the lost value passes the checks of a merge. If they object, nothing changes.
+/// Resolves one conflict in one transaction. Taking the lost value runs the same checks as a merge,
+/// and nothing changes if one of them fails.
 fn decide(backend: &Backend, conflict: &Conflict, takes_lost: bool, report: &Report) -> Result<()> {
     let Backend { database, installation, runtime, .. } = backend;
     let mut merge = runtime.block_on(Merge::deciding(database, conflict))?;
     let rules = if takes_lost { rules(backend, &mut merge, true)? } else { Vec::new() };
     if takes_lost {
         conflict.values().ok_or("it has no lost value: deal with its cause, and pass --keep")?;
-        // The lost value can be a deletion that is overdue.
+        // The lost value can schedule a deletion that is already overdue.
         installation.deletions.suspend_for_lost_writes()?;
     }
 

@@ -1,4 +1,5 @@
-//! Brings a credentials file that is missing or older than the store's up to date.
+//! The credentials' part of a merge: updates a credentials file that is missing, or that lacks a
+//! rotation which the store has.
 
 use casemate_backup::{Archive, FILES, Files};
 use casemate_control_plane::CredentialsFile;
@@ -12,11 +13,13 @@ use casemate_secrets::Kind;
 
 use casemate_installation::report::Report;
 
-/// Older chains of the files are not searched for a rotation.
+/// How many of the newest chains of the `files` stream are searched for a later rotation.
 const CHAINS_MAX: usize = 64;
 
-/// The files, if the store has later credentials. It takes only credentials whose recovery key the operator has
-/// passed, so that no later backup depends on a key that is lost.
+/// Returns the updated files if the store has later credentials than this machine.
+///
+/// It takes only credentials whose recovery key the operator has passed. Otherwise the later
+/// backups could depend on a key that is lost.
 pub(super) fn find_later(
     config: &Config,
     archive: &mut Archive,
@@ -65,16 +68,19 @@ pub(super) fn find_later(
     Ok(is_behind.then_some(own))
 }
 
+/// Writes the files that `find_later` has returned, the credentials first.
 pub(super) fn write(config: &Config, files: &Files, report: &Report) -> Result<()> {
     let locations = Locations::of(config);
     let path = config.hsms.credentials_file();
     let content = files.0.get(CREDENTIALS).ok_or("the backup has no credentials")?;
+
     with_operators_files(|| Ok(casemate_secrets::write(&path, Kind::Credentials, content)?))
         .context(
             "the store has later credentials, which `casemate-cloud backup extract-credentials \
          /dev/shm/extracted` writes into the directory of that name",
         )?;
     with_operators_files(|| locations.write(files))?;
+
     report.note(format!(
         "Took the store's credentials. Give {} to every front end, and restart it.",
         path.display()

@@ -1,5 +1,8 @@
-//! Brings back the keys whose material has no record, although no history has lost one. Their rows
-//! were deleted behind the front ends' back, so the backups from which the database descends have them.
+//! Brings back KMS keys whose material is in a cluster, but whose record has vanished without a
+//! rollback.
+//!
+//! Such a row was deleted directly in the database, and not through a front end. No lost history
+//! has the record, so it is searched in the backups from which the database descends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +18,10 @@ use casemate_rotation::catch_up::with_retired_records;
 const RETIRED: &str = "its record is from before a rotation of the credentials: if you trust the \
     records from then, add --catch-up";
 
-/// Removes the material of each key that returns from the differences in `found`. Returns the ids of
-/// the unknown materials whose record a backup may still have.
+/// Restores the records of the unknown material in `found`, and removes the material of each
+/// restored key from that list.
+///
+/// Returns the ids of the material that stays unknown, although a backup may still have its record.
 pub(super) fn restore(
     backend: &Backend,
     archive: &Archive,
@@ -48,7 +53,9 @@ pub(super) fn restore(
     for (id, (entry, may_be_outdated)) in stored.records {
         let Some(materials) = wanted.remove(&id) else { continue };
         let record = LostRecord { entry, may_be_outdated };
+
         let may_return = || record.may_return(database, &materials);
+        // If the record's MAC fails, find out whether retired credentials would accept it.
         let is_refused = !is_behind && may_return().is_none();
         let restored = match is_refused.then(|| with_retired_records(backend, may_return)) {
             Some(Some(false)) => continue,

@@ -1,5 +1,9 @@
-//! Brings back what the credentials, the service clusters, the database and the customers' clusters
-//! have lost, in that order, so that nothing returns before what it depends on.
+//! `restore merge`: brings lost writes back from the backup store into a running installation.
+//!
+//! Writes are lost when the database or a cluster is rolled back, for example to a snapshot of its
+//! disk. A merge adds those writes to the present state, and keeps what was written since. It
+//! handles the credentials, the service clusters, the database and the customers' clusters, in that
+//! order, so that nothing returns before what it depends on.
 
 mod clusters;
 mod conflicts;
@@ -41,15 +45,16 @@ const RETIRED: &str = "the lost writes reach back to before a rotation of the cr
 
 /// What `restore merge` was asked to do.
 pub struct Request<'a> {
-    /// The configuration's file.
+    /// The path of `cloud.toml`.
     pub config: &'a Path,
     /// The store that has the lost writes.
     pub source: &'a Source,
-    /// The operator vouches for a database from before a rotation of the credentials.
+    /// Whether the operator has chosen, with `--catch-up`, to trust records from before a rotation
+    /// of the credentials.
     pub is_behind: bool,
-    /// Whether to report only.
+    /// Whether to report what a merge would do, without changing anything.
     pub is_dry_run: bool,
-    /// Receives what happens.
+    /// Receives the progress and the findings.
     pub report: &'a Report,
 }
 
@@ -67,7 +72,7 @@ impl Request<'_> {
             let open = || source.open(store, &runtime);
             let mut archive = source.has_store(store).then(open).transpose()?;
 
-            // The credentials come first, because the installation opens only with them.
+            // The credentials come first, because the installation cannot be opened without them.
             if let Some(archive) = &mut archive
                 && self.take_later_credentials(&config, archive)?.is_break()
             {
@@ -87,7 +92,8 @@ impl Request<'_> {
         Ok(())
     }
 
-    /// Breaks if this is a dry run that cannot go on without them.
+    /// Updates the credentials if the store has later ones. A dry run cannot do that, and the rest
+    /// of the merge depends on it, so it returns `Break` in that case.
     fn take_later_credentials(
         &self,
         config: &Config,
@@ -95,7 +101,8 @@ impl Request<'_> {
     ) -> Result<ControlFlow<()>> {
         let later = credentials::find_later(config, archive, &self.source.keys()?)?;
 
-        // Otherwise the merge writes nothing before it has read the lost histories.
+        // These two cases write before the merge has read the lost histories. So they first check
+        // that the merge can succeed.
         if later.is_some() || self.is_behind {
             self.check_early(config, archive).context(UNCHANGED)?;
         }
@@ -110,7 +117,8 @@ impl Request<'_> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Newer credentials shut an older database out, so the merge must be able to follow them.
+    /// Fails if the merge could not follow a change of the credentials. Newer credentials refuse
+    /// the records of an older database, so that must be known before they are written.
     fn check_early(&self, config: &Config, archive: &Archive) -> Result<()> {
         let runtime = Runtime::new()?;
         let database = runtime.block_on(Database::open(&config.prepare_database_url()?))?;
@@ -180,14 +188,16 @@ impl Request<'_> {
 
         report.failure_means(Ending::Stopped);
 
-        // A merged record can schedule a deletion that is overdue.
+        // A merged record can schedule a deletion that is already overdue.
         if !is_dry_run && !records.is_empty() {
             installation.deletions.suspend_for_lost_writes()?;
-            // As a front end would, so that the loss outlasts an interruption.
+            // Record the open histories as a front end would, so that the loss is still known if
+            // the merge is interrupted.
             is_own_store.then(|| histories::record(backend, None)).transpose()?;
         }
 
-        // Revocations must not wait for a cluster.
+        // If a service cluster is down, the records are merged first, because revocations must not
+        // wait for it.
         if !is_dry_run && !are_up {
             records.apply(false)?;
             installation.restorer.wake_service_clusters(&|step| report.step(step))?;
@@ -217,7 +227,8 @@ impl Request<'_> {
             catch_up::after_restore(backend, report);
         }
 
-        // The histories close last, because retention keeps only those that are open.
+        // The histories are closed last, because retention keeps only the open ones, and a repeated
+        // merge may need them.
         if !obstacles.is_empty() && (all_answer || !records.is_empty()) {
             let causes = obstacles.join("; ");
             return Err(format!("the records are merged, but the history stays open until a repeated merge reaches its key material: {causes}").into());
@@ -238,7 +249,8 @@ impl Request<'_> {
         Ok(())
     }
 
-    /// Returns the service clusters of which every copy was read, and why others got nothing back.
+    /// Copies missing key material back into the service clusters. Returns the clusters whose
+    /// backups were all read, and the reasons why other clusters could not be repaired.
     fn salvage<'a>(
         &self,
         copies: &mut Copies<'_>,
@@ -270,7 +282,8 @@ impl Request<'_> {
         (searched, obstacles)
     }
 
-    /// Names what is still missing. `searched` has the clusters of which every copy was read.
+    /// Compares the database with the clusters, restores vanished key records, and reports what is
+    /// still missing. `searched` lists the clusters whose backups were all read.
     fn check_result(
         &self,
         backend: &Backend,
@@ -286,6 +299,7 @@ impl Request<'_> {
             let on_unknown = |it: &InventoryEntry| {
                 unsettled.as_ref().filter(|ids| !ids.contains(&it.id)).map(|_| Remark::NotFound)
             };
+
             for inventory in found {
                 let otherwise = searched.contains(&&inventory.location).then_some(Remark::NotFound);
                 let remark = |it: &InventoryEntry| {
@@ -325,6 +339,8 @@ impl Request<'_> {
     }
 }
 
+/// Closes the records of abandoned chains of the files, if the present credentials have all their
+/// rotations.
 fn settle_credentials(backend: &Backend) -> Result<()> {
     let own = continuity::version_of(&Locations::of(&backend.config).read()?)?;
     continuity::settle_credentials(&backend.installation.chains, own)

@@ -1,4 +1,5 @@
-//! Reads the database's lost histories from the store, plans their merge, and writes it.
+//! The database's part of a merge: reads the lost histories from the store, previews their merge,
+//! and writes the merged records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -20,7 +21,7 @@ use super::rules::rules;
 use crate::scratch::Scratch;
 use casemate_installation::report::Report;
 
-/// Tells the record's owner.
+/// Builds the event that tells a record's owner what the merge has done with the record.
 pub(super) fn event(Reported { table, id, account, region, effect }: &Reported) -> PendingEvent {
     let (name, what) = match effect {
         Effect::Merged(what) => ("MergeLostWrite", what),
@@ -47,18 +48,21 @@ pub(super) fn show(report: &Report, Reported { table, id, effect, .. }: &Reporte
     }
 }
 
+/// The lost records of one run of `restore merge`.
 pub(super) struct Records<'a> {
     backend: &'a Backend,
     report: &'a Report,
     pub(super) lost: LostHistories,
-    /// What this merge closes in the ledger besides its histories.
+    /// The entries of the database's ledger of lost writes that this merge closes when it ends.
     handled: LostWrites,
+    /// One merge for each history in `lost`.
     merges: Vec<Merge>,
+    /// The downloaded contents of customers' backups that the merged records need, by name.
     blobs: BTreeMap<String, PathBuf>,
 }
 
 impl<'a> Records<'a> {
-    /// It changes no record.
+    /// Reads the lost histories from the store. It changes no record.
     pub(super) fn read(
         backend: &'a Backend,
         archive: Option<&Archive>,
@@ -84,7 +88,8 @@ impl<'a> Records<'a> {
             };
         };
 
-        // No front end may have run on this database yet.
+        // The tables may be missing or outdated, because no front end may have run on this
+        // database.
         runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
         runtime.block_on(database.migrate_all(casemate_events::SCHEMAS))?;
         runtime.block_on(casemate_kms::migrate(database))?;
@@ -125,7 +130,7 @@ impl<'a> Records<'a> {
         Ok(records)
     }
 
-    /// Names the lost writes that this merge does not bring back.
+    /// Reports the lost writes that this merge cannot bring back, and updates `handled`.
     fn report_the_rest(&mut self) {
         let LostHistories { histories, gaps, afterwards, merged, .. } = &self.lost;
         let mut losses = gaps.clone();
@@ -145,7 +150,7 @@ impl<'a> Records<'a> {
             });
         }
 
-        // A history in this store can continue one that only a former store has.
+        // A branch that only a former store has is not lost if a merged history contains it.
         self.handled.branches.retain(|it| {
             let line = Line { generation: it.generation, incarnation: it.head.incarnation.clone() };
             merged.revision(&line) < it.head.number
@@ -170,7 +175,8 @@ impl<'a> Records<'a> {
         self.lost.generations.is_empty() && self.handled.until().is_none()
     }
 
-    /// Whether records were refused that retired credentials may have written.
+    /// Whether a history from before a rotation has records whose MACs were refused. Retired
+    /// credentials may have written those records.
     pub(super) fn need_retired_credentials(&self) -> bool {
         let mut all = self.merges.iter().zip(&self.lost.histories);
         all.any(|(merge, history)| merge.has_refusals() && history.has_retired_signer)
@@ -180,7 +186,7 @@ impl<'a> Records<'a> {
         Ok(self.backend.runtime.block_on(LostMaterial::of(&self.backend.database, &self.merges))?)
     }
 
-    /// What [`Self::apply`] would report.
+    /// Returns what [`Self::apply`] would report, without writing anything.
     pub(super) fn plan(&mut self, can_decrypt: bool) -> Result<Vec<Reported>> {
         let runtime = &self.backend.runtime;
         let mut preview = Preview::default();
@@ -195,6 +201,7 @@ impl<'a> Records<'a> {
         Ok(lines)
     }
 
+    /// Writes the merged records, with one transaction for each unit of related records.
     pub(super) fn apply(&mut self, can_decrypt: bool) -> Result<()> {
         let Backend { database, runtime, .. } = self.backend;
         self.report.progress.step("Merging the records");
@@ -204,6 +211,7 @@ impl<'a> Records<'a> {
 
         for merge in &mut self.merges {
             let rules = rules(self.backend, merge, can_decrypt)?;
+            // The final `None` stands for the events about the records that were left out.
             for unit in runtime.block_on(merge.units(&rules))?.iter().map(Some).chain([None]) {
                 runtime.block_on(Box::pin(async {
                     let mut tx = database.begin().await?;
@@ -220,7 +228,8 @@ impl<'a> Records<'a> {
         Ok(())
     }
 
-    /// Closes the histories. The service clusters must have their keys by now.
+    /// Records the histories as merged. Call it only after the service clusters have got their keys
+    /// back.
     pub(super) fn close(&self) -> Result<()> {
         let Backend { database, iam, installation, runtime, .. } = self.backend;
         if self.is_empty() {

@@ -1,4 +1,4 @@
-//! The rule by which each table merges.
+//! Collects the merge rules of all crates. Each crate declares how the records of its tables merge.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use casemate_iam::InterimCalls;
 use casemate_installation::Backend;
 use casemate_installation::error::Result;
 
-/// Only `can_decrypt` lets it use the service cluster.
+/// Returns the rules for `merge`, in the order in which they apply. The service cluster is used to
+/// decrypt secrets only if `can_decrypt` is set.
 pub(super) fn rules(backend: &Backend, merge: &mut Merge, can_decrypt: bool) -> Result<Vec<Rules>> {
     let Backend { config, database, driver, runtime, .. } = backend;
     let secrets = can_decrypt.then(|| backend.secrets());
@@ -19,7 +20,8 @@ pub(super) fn rules(backend: &Backend, merge: &mut Merge, can_decrypt: bool) -> 
     Ok(in_order(calls, clusters, material))
 }
 
-/// Revocations come first, so that no key returns to a caller who had lost access to it.
+/// Puts the rules in order. IAM comes first, so that revocations apply before a key returns, and no
+/// key becomes usable by a caller who had lost access to it.
 fn in_order(calls: InterimCalls, clusters: Vec<Rules>, material: BTreeSet<String>) -> Vec<Rules> {
     let calls = Arc::new(calls);
     let mut rules = casemate_iam::merge_rules(calls.clone());
@@ -50,8 +52,8 @@ mod tests {
         in_order(InterimCalls::default(), clusters, BTreeSet::new())
     }
 
-    /// The components that the sources under `path` declare, apart from tests and from those
-    /// without a table of records.
+    /// Finds the names of the schemas that the source files under `path` declare. It skips tests,
+    /// and schemas without a table of records.
     fn declared_components(path: &Path) -> Vec<String> {
         if path.is_dir() && !path.ends_with("tests") {
             let entries = fs::read_dir(path).unwrap();
@@ -60,6 +62,7 @@ mod tests {
         if path.extension().is_none_or(|it| it != "rs") || path.ends_with("tests.rs") {
             return Vec::new();
         }
+
         let text = fs::read_to_string(path).unwrap();
         let declarations =
             text.split("component: \"").skip(1).map(|it| it.split(';').next().unwrap());
