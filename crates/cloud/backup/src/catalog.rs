@@ -222,7 +222,8 @@ impl Catalog {
         let reads = stream::iter(listing.values()).map(|it| self.read_header(it, endorsement));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
 
-        let (mut chain, mut unreadable) = (Vec::new(), 0);
+        let mut chain = Vec::new();
+        let mut unreadable = 0;
         while let Some(checked) = self.runtime.block_on(reads.next()).transpose()? {
             unreadable += usize::from(is_unreadable(&checked));
             if unreadable == UNREADABLE_MAX {
@@ -247,7 +248,8 @@ impl Catalog {
 
     /// Reads and verifies a small object that may be absent, such as a claim or a mark.
     pub(crate) fn find(&self, name: &str) -> Result<Checked> {
-        let (endorsement, bytes) = (self.endorsement()?, self.get(name)?);
+        let endorsement = self.endorsement()?;
+        let bytes = self.get(name)?;
         let mut checked = bytes.and_then(|it| self.verify(name, &it, endorsement));
         endorsement.limit(std::slice::from_mut(&mut checked));
         Ok(checked)

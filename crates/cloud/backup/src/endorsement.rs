@@ -42,7 +42,8 @@ impl Endorsement {
                 for chain in retired.chains(&stream)? {
                     // Walks the chain backwards. `linked` is the earliest sequence number that a
                     // head covers so far. The object before a gap needs a head of its own.
-                    let (mut linked, mut unreadable) = (None, 0);
+                    let mut linked = None;
+                    let mut unreadable = 0;
                     for (sequence, object) in retired.listing(&stream, chain)?.iter().rev() {
                         if linked != Some(sequence + 1) {
                             let head = retired.header(object)?;

@@ -302,7 +302,8 @@ pub(crate) fn verify(
     let split = || {
         let end = header_end(start)?;
         let (key, rest) = start.strip_prefix(MAGIC)?.split_first_chunk::<KEY_BYTES>()?;
-        let (signature, header) = (rest.get(..SIGNATURE_BYTES)?, start.get(PREFIX_BYTES..end)?);
+        let signature = rest.get(..SIGNATURE_BYTES)?;
+        let header = start.get(PREFIX_BYTES..end)?;
         ed25519::verify(key, Scheme::Pure, &[DOMAIN, header].concat(), signature).ok()?;
         Some((Signer(sha256(&[key])), header, end))
     };

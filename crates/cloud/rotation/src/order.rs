@@ -74,7 +74,8 @@ mod tests {
     fn a_run_from_any_stage_looks_for_leftovers_once_and_advances_last() {
         let stages = [Stage::Announced, Stage::Moving, Stage::Retired, Stage::Finished];
         for first in 0..stages.len() {
-            let (mut previous, mut all) = (None, Vec::new());
+            let mut previous = None;
+            let mut all = Vec::new();
             for &stage in &stages[first..] {
                 let steps = steps(stage, previous.replace(stage));
                 assert_eq!(steps.last() == Some(&Step::Advance), stage != Stage::Finished);

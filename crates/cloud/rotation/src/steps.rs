@@ -40,7 +40,8 @@ pub struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    /// The run may finish without the `ignored` leftovers. `timeout` limits a step without progress.
+    /// The run may finish without the `ignored` leftovers. `timeout` limits a step without
+    /// progress.
     pub const fn new(
         backend: &'a Backend,
         ignored: &'a [String],

@@ -90,7 +90,8 @@ mod tests {
                 tree.discard(&line(&branch), 30, &up_to(revision), UnixMillis::EPOCH);
             }
 
-            let (ancestry, marks) = (up_to(merged), tree.marks().to_vec());
+            let ancestry = up_to(merged);
+            let marks = tree.marks().to_vec();
             assert_eq!(tree.judge(&ancestry)[0].1.is_open(), stays_open);
             let memory = Memory { ancestry, marks, unexplained: Vec::new() };
             assert_eq!(is_open(&branch, &memory), stays_open, "{discarded_after:?} {merged}");

@@ -40,8 +40,8 @@ pub struct StoredHistory {
 
 impl fmt::Display for StoredHistory {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (generation, time) =
-            (self.history.line.generation, Timestamp(self.head.time).iso8601());
+        let generation = self.history.line.generation;
+        let time = Timestamp(self.head.time).iso8601();
         let writer = self.writer.as_deref().unwrap_or("an earlier release");
         write!(out, "generation {generation}, which {writer} wrote up to {time}")
     }
@@ -98,7 +98,8 @@ impl<'a> Review<'a> {
 
     /// Like `combine`, but reads the two records from the database.
     pub(crate) fn read(&self) -> Result<(Tree, Ancestry)> {
-        let (runtime, database) = (&self.catalog.runtime, self.database);
+        let runtime = &self.catalog.runtime;
+        let database = self.database;
         let memory = runtime.block_on(database.get(Memory::ID))?.unwrap_or_default();
         Ok(self.combine(&memory, &runtime.block_on(database.get(Ledger::ID))?.unwrap_or_default()))
     }
@@ -134,7 +135,8 @@ impl<'a> Review<'a> {
         continued: Option<u64>,
         decision: Option<Decision<'_>>,
     ) -> Result<Tree> {
-        let (runtime, database) = (&self.catalog.runtime, self.database);
+        let runtime = &self.catalog.runtime;
+        let database = self.database;
         let _context = runtime.enter();
 
         let incarnation = runtime.block_on(database.incarnation())?;

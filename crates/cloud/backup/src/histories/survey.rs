@@ -107,7 +107,8 @@ impl Survey {
             let Some(tip) = tip.filter(|it| it.generation == generation) else { continue };
 
             let Cursor { position, ancestry, .. } = serde_json::from_str(&tip.cursor)?;
-            let (line, is_legacy) = (line_of(generation, &position), ancestry.is_none());
+            let line = line_of(generation, &position);
+            let is_legacy = ancestry.is_none();
             let mut ancestry = ancestry.unwrap_or_default();
             // Backups from before 0.7.0 have no ancestry, so it is derived from their parent.
             if is_legacy && let Some(parent) = catalog.parent(&Stream::new(generation, METADATA))? {
@@ -168,7 +169,8 @@ impl Survey {
         database: &Database,
         stored: &[Position],
     ) -> Result<Ancestry> {
-        let (runtime, mut found) = (&catalog.runtime, Ancestry::default());
+        let runtime = &catalog.runtime;
+        let mut found = Ancestry::default();
         found.add_relative(&runtime.block_on(database.incarnation())?);
 
         let own = runtime.block_on(own_generation(database))?;

@@ -28,7 +28,8 @@ pub fn import_metadata(
 
     let mut line = Vec::new();
     while done < total {
-        let (mut entries, end) = (Vec::new(), total.min(done + BATCH_BYTES));
+        let mut entries = Vec::new();
+        let end = total.min(done + BATCH_BYTES);
         while done < end {
             line.clear();
             done += reader.read_until(b'\n', &mut line)? as u64;

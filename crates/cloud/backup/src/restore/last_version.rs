@@ -72,7 +72,8 @@ impl Archive {
     /// Reads `objects` in order, and returns the last version of one record and whether it was
     /// deleted afterwards.
     fn replay(&self, objects: &[Object], name: Name<'_>) -> Result<Replay> {
-        let (mut last, mut is_deleted) = (None, false);
+        let mut last = None;
+        let mut is_deleted = false;
         let damage = self.read_intact(objects, &mut |entry| {
             match &entry {
                 Entry::Record { table, id, .. } if (&**table, &**id) == name => {
@@ -110,7 +111,8 @@ impl Archive {
     ) -> Result<Option<T>> {
         let (tree, ancestry) = Review::new(&self.catalog, database)?.read()?;
         for line in tree.histories.iter().rev().map(|it| &it.line) {
-            let (generation, until) = (line.generation, ancestry.revision(line));
+            let generation = line.generation;
+            let until = ancestry.revision(line);
             let stream = Stream::new(generation, METADATA);
             for chain in self.catalog.chains(&stream)?.into_iter().rev().filter(|_| until > 0) {
                 let mut walk = self.planner(generation, None).walk(&stream, chain, None)?;
@@ -160,7 +162,8 @@ impl Archive {
         table: &str,
         ids: impl Iterator<Item = String>,
     ) -> Result<LastVersions> {
-        let (mut wanted, mut found) = (BTreeSet::from_iter(ids), LastVersions::default());
+        let mut wanted = BTreeSet::from_iter(ids);
+        let mut found = LastVersions::default();
         self.search(database, |Ancestor { generation, objects, fault }| {
             if !objects.iter().all(|it| self.can_open(it)) {
                 found.obstacle = Some(other_key(generation).to_string());

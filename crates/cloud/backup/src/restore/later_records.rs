@@ -42,7 +42,8 @@ impl Archive {
         wanted: &str,
         entries: &mut BTreeMap<String, Entry>,
     ) -> Result<bool> {
-        let (stream, mut is_whole) = (Stream::new(generation, METADATA), true);
+        let stream = Stream::new(generation, METADATA);
+        let mut is_whole = true;
         for chain in self.catalog.chains(&stream)?.into_iter().rev() {
             let walk = self.planner(generation, None).walk(&stream, chain, None)?;
             is_whole &= walk.fault.is_none();

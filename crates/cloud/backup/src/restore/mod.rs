@@ -90,7 +90,8 @@ pub enum RestoreError {
     /// Like [`Self::Moved`], but the mark cannot be verified. The string says why.
     #[error("the backup store may have moved, because its mark {1}")]
     UnverifiedMove(u64, String),
-    /// The store is a copy that no front end is known to have used, and its original cannot be read.
+    /// The store is a copy that no front end is known to have used, and its original cannot be
+    /// read.
     #[error(
         "the backup store is a copy of {from}, which may have later writes and cannot be read ({cause})"
     )]
@@ -287,7 +288,8 @@ impl Archive {
         let mut generations = &claims.claimed | &self.catalog.generations()?;
         generations.retain(|it| selection.generation.is_none_or(|wanted| wanted == *it));
 
-        let (mut skipped, mut passed_over) = (Vec::new(), Vec::new());
+        let mut skipped = Vec::new();
+        let mut passed_over = Vec::new();
         for generation in generations.into_iter().rev() {
             if selection.generation.is_none() && self.catalog.is_disowned(generation)? {
                 continue;
@@ -420,13 +422,15 @@ impl Archive {
             return Err(RestoreError::OtherKey(generation));
         }
 
-        let (total, mut done) = (all().map(|it| it.listed.size).sum(), 0);
+        let total = all().map(|it| it.listed.size).sum();
+        let mut done = 0;
         let mut advance = |object: &Object| {
             done += object.listed.size;
             progress(done, total);
         };
 
-        let (mut files, mut paths) = (Zeroizing::new(Vec::new()), BTreeMap::new());
+        let mut files = Zeroizing::new(Vec::new());
+        let mut paths = BTreeMap::new();
         for (name, objects) in &choice.streams {
             let path = directory.join(format!("{name}.{}", identify(generation, objects)));
             if name == FILES {

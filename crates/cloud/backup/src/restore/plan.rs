@@ -150,7 +150,8 @@ impl Planner<'_> {
         let mut chains = self.catalog.chains(&stream)?;
         chains.extend(needed.map(|place| place.chain));
 
-        let (mut chosen, mut faults) = (Vec::new(), Vec::new());
+        let mut chosen = Vec::new();
+        let mut faults = Vec::new();
         for &chain in chains.iter().rev() {
             let mut walk = self.walk(&stream, chain, needed)?;
             faults.extend(walk.fault.map(|(place, fault)| (place, fault, walk.intact_until)));

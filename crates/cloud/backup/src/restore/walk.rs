@@ -47,8 +47,10 @@ pub(super) fn walk(chain: u64, stored: Vec<(u64, Listed, Checked)>, length: u64)
         return Walk::default();
     }
 
-    let (mut walk, mut unfinished) = (Walk::default(), Vec::new());
-    let (mut place, mut previous) = (Place { chain, sequence: 0 }, None);
+    let mut walk = Walk::default();
+    let mut unfinished = Vec::new();
+    let mut place = Place { chain, sequence: 0 };
+    let mut previous = None;
     for (sequence, listed, checked) in stored {
         let checked = match checked {
             _ if sequence != place.sequence => Err(Fault::Missing),

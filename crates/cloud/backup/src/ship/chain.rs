@@ -44,7 +44,8 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn for_command(catalog: Catalog, identity: Arc<Identity>, clock: &Database) -> Self {
-        let (clock, runtime) = (clock.clone(), catalog.runtime.clone());
+        let clock = clock.clone();
+        let runtime = catalog.runtime.clone();
         Self {
             catalog,
             identity,
@@ -221,7 +222,8 @@ impl Chain {
 
     /// Fails if another writer has extended the chain.
     pub(crate) fn check_end(&self) -> Result<()> {
-        let (catalog, name) = (&self.writer.catalog, self.stream.object(self.next));
+        let catalog = &self.writer.catalog;
+        let name = self.stream.object(self.next);
         match catalog.runtime.block_on(catalog.store.get(&name, 0))? {
             Some(_) => Err(Error::Diverged(format!("another writer has created {name}"))),
             None => Ok(()),
@@ -240,7 +242,8 @@ impl Chain {
     /// Whether the store still has the objects that were written since the previous call, and the
     /// last object before them.
     pub(crate) fn has_newest(&mut self) -> Result<bool> {
-        let (catalog, length) = (&self.writer.catalog, self.length());
+        let catalog = &self.writer.catalog;
+        let length = self.length();
         for sequence in self.checked.min(length).saturating_sub(1)..length {
             let name = self.stream.object(Place { sequence, ..self.next });
             if !catalog.has(&name)? {
@@ -305,16 +308,19 @@ impl Chain {
     fn append(&mut self, mut header: Header, content: &[u8]) -> Result<()> {
         self.confirm()?;
 
-        let (name, time) = (self.stream.object(self.next), (self.writer.clock)()?);
+        let name = self.stream.object(self.next);
+        let time = (self.writer.clock)()?;
         let point = header.cursor.take().map(|cursor| (self.next, cursor));
         let point = point.or_else(|| self.point.clone());
         let sequence = self.next.sequence;
         let base = self.base.or_else(|| point.as_ref().map(|_| Base { time, sequence }));
 
         header.needs.retain(|stream, place| self.needs.get(stream) != Some(place));
-        let (needs, end) = (header.needs.clone(), header.end);
+        let needs = header.needs.clone();
+        let end = header.end;
         let cursor = point.as_ref().map(|(_, cursor)| cursor.clone());
-        let (previous, reader) = (self.previous.clone(), self.reader.clone());
+        let previous = self.previous.clone();
+        let reader = self.reader.clone();
         header.writer = Some(self.writer.name.clone());
         let header = Header { name: name.clone(), time, previous, cursor, base, reader, ..header };
 

@@ -93,8 +93,10 @@ impl Contents {
     /// Returns this term's chain if it is recent and complete in the store, and otherwise a new
     /// one.
     fn open(&self, generation: u64) -> Result<Written> {
-        let (catalog, stream) = (&self.writer.catalog, Stream::new(generation, CONTENTS));
-        let (now, stored) = ((self.writer.clock)()?, catalog.chains(&stream)?.pop_last());
+        let catalog = &self.writer.catalog;
+        let stream = Stream::new(generation, CONTENTS);
+        let now = (self.writer.clock)()?;
+        let stored = catalog.chains(&stream)?.pop_last();
 
         let written = self.lock().written.take();
         if let Some(written) =

@@ -258,7 +258,8 @@ impl Follower {
     /// one. A restore can therefore always take the newest chain that has a restore point.
     fn switch_to(&mut self, renewed: Renewed) -> Result<()> {
         let Renewed { mut chain, cursor, needs } = renewed;
-        let (mut upload, lineage) = (chain.upload(), self.source.lineage(&cursor)?);
+        let mut upload = chain.upload();
+        let lineage = self.source.lineage(&cursor)?;
         let (cursor, needs) = match self.source.read(Some(&cursor), &mut upload)? {
             Outcome::Written { cursor, needs } => (cursor, needs),
             Outcome::Unchanged => (cursor, needs),
@@ -287,7 +288,8 @@ impl Follower {
         let due = self.renewal.is_none() && may_retry && self.chain.is_outgrown(now, age_max);
         let Some(turn) = due.then(|| Turn::take(busy)).flatten() else { return };
 
-        let (mut chain, mut source) = (self.next_chain(), self.source.duplicate());
+        let mut chain = self.next_chain();
+        let mut source = self.source.duplicate();
         let renew = move || {
             let _turn = turn;
             let mut upload = chain.upload();

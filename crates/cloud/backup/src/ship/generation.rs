@@ -43,7 +43,8 @@ pub(crate) async fn own_claim(database: &Database) -> Result<Option<Claim>> {
 /// This must precede every other read of the store, because the first read caches the endorsement,
 /// even an empty one.
 pub(crate) fn succeed(writer: &Writer) -> Result<()> {
-    let (catalog, identity) = (&writer.catalog, &writer.identity);
+    let catalog = &writer.catalog;
+    let identity = &writer.identity;
     let endorse = || {
         for (signer, _) in identity.retired.iter().filter(|_| identity.is_succeeding) {
             let retired = Catalog::new(catalog.store.clone(), catalog.runtime.clone(), *signer);
@@ -74,7 +75,8 @@ pub(crate) fn check_not_retired(writer: &Writer) -> Result<()> {
 pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<Claim>> {
     let Some(own) = writer.catalog.runtime.block_on(own_claim(database))? else { return Ok(None) };
     let claim = writer.catalog.find(&layout::claim(own.generation))?;
-    let (signer, recipient) = (writer.catalog.signer, writer.identity.recipient());
+    let signer = writer.catalog.signer;
+    let recipient = writer.identity.recipient();
     Ok(claim
         .is_ok_and(|it| {
             it.digest == own.digest && it.signer == signer && it.header.recipient == recipient
@@ -86,8 +88,8 @@ pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<Cla
 pub(crate) fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
     // The random bytes make the claims of two copies of an installation differ.
     let cursor = Some(hex::encode(Secret::random(16).expose()));
-    let (time, recovery_key) =
-        ((writer.clock)()?, Some(hex::encode(writer.identity.recovery_key())));
+    let time = (writer.clock)()?;
+    let recovery_key = Some(hex::encode(writer.identity.recovery_key()));
     let endorsement = Some(writer.catalog.endorsement()?.clone()).filter(|it| !it.is_empty());
 
     let header =
@@ -158,7 +160,8 @@ pub(super) fn second_writer(
 
     let Some(&newer) = claims.claimed.last().filter(|newest| **newest > generation) else {
         let Some(&older) = claims.contested.get(&generation) else { return Ok(None) };
-        let (own, other) = (describe(writer, generation)?, describe(writer, older)?);
+        let own = describe(writer, generation)?;
+        let other = describe(writer, older)?;
         return Ok(Some(format!(
             "this installation writes {own}, and the one that writes {other} was still running: {REMEDY}"
         )));
@@ -174,6 +177,7 @@ pub(super) fn second_writer(
         let name = layout::contest(newer, generation);
         writer.put(&name, marker(writer, &name)?.0)?;
     }
-    let (own, other) = (describe(writer, generation)?, describe(writer, newer)?);
+    let own = describe(writer, generation)?;
+    let other = describe(writer, newer)?;
     Ok(Some(format!("this installation writes {own}, and another has claimed {other}: {REMEDY}")))
 }

@@ -123,8 +123,8 @@ impl Shipper {
     /// Starts the shipper's thread. It returns at once, even if the store is unreachable.
     pub fn start(settings: Settings) -> Result<Self> {
         let stopping = Arc::new(AtomicBool::new(false));
-        let (holder, stop) =
-            (LeaseHolder { settings: Arc::new(settings), held: None }, Arc::clone(&stopping));
+        let holder = LeaseHolder { settings: Arc::new(settings), held: None };
+        let stop = Arc::clone(&stopping);
         let thread = std::thread::Builder::new().name("backup-lease".into());
         Ok(Self { stopping, thread: thread.spawn(move || holder.run(&stop))? })
     }

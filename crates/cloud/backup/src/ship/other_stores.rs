@@ -34,15 +34,16 @@ impl Term {
     /// Records the current store in the database, and reports the other stores that may hold the
     /// database's writes. Starts the thread that marks former stores, if there are any to mark.
     pub(super) fn account_for_stores(self: &Arc<Self>, own: &Claim, claims: &Claims) -> Result<()> {
-        let (Settings { database, runtime, host, .. }, catalog) =
-            (&*self.settings, &self.writer.catalog);
+        let Settings { database, runtime, host, .. } = &*self.settings;
+        let catalog = &self.writer.catalog;
 
         // A database without a service cluster may be the target of a restore, and must stay empty.
         if host.clusters()?.iter().any(|it| it.is_service) {
             stores::remember(catalog, database, own)?;
         }
 
-        let (known, address) = (runtime.block_on(stores::read(database))?, catalog.store.address());
+        let known = runtime.block_on(stores::read(database))?;
+        let address = catalog.store.address();
         let mut others = OtherStores::default();
         match catalog.mark(claims)? {
             Marked::No => {}
@@ -82,7 +83,8 @@ impl Term {
     /// Tries to mark the former stores until the term ends. This runs in a thread of its own,
     /// because a former store may not answer.
     fn keep_marking(&self) {
-        let (mut due, mut pause) = (Instant::now(), WATCH_INTERVAL);
+        let mut due = Instant::now();
+        let mut pause = WATCH_INTERVAL;
         let Settings { database, runtime, .. } = &*self.settings;
         while !self.has_ended() {
             std::thread::sleep(TICK);

@@ -42,7 +42,8 @@ mod tests {
     #[test]
     fn an_expired_permit_cannot_be_extended() {
         let later = Instant::now() + Duration::from_secs(3600);
-        let (valid, expired) = (Permit::until(later), Permit::until(Instant::now()));
+        let valid = Permit::until(later);
+        let expired = Permit::until(Instant::now());
         assert!(valid.extend(later) && valid.is_valid());
         assert!(!expired.extend(later) && !expired.is_valid());
         valid.revoke();

@@ -51,9 +51,10 @@ mod tests {
 
     #[test]
     fn among_many_streams_an_idle_one_is_checked_soon_only_if_it_can_show_a_loss() {
-        let (start, others) =
-            (Instant::now(), Surroundings { streams: 1000, wrote_last: false, loss: None });
-        let (mut schedule, soon) = (Schedule::new(start), start + INTERVAL);
+        let start = Instant::now();
+        let others = Surroundings { streams: 1000, wrote_last: false, loss: None };
+        let mut schedule = Schedule::new(start);
+        let soon = start + INTERVAL;
         schedule.note_check(start, Surroundings { wrote_last: true, ..others });
         assert!(schedule.is_due(soon, false, others), "the other write may follow a rollback");
         schedule.note_check(start, others);

@@ -75,7 +75,8 @@ impl Reader {
         let reads = stream::iter(&due).map(|(_, it)| catalog.store.fetch(it, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_READS));
 
-        let (began, mut cost) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut cost = 0;
         for &(index, listed) in due.iter().take_while(|_| is_wanted()) {
             let bytes =
                 catalog.runtime.block_on(reads.next()).unwrap_or(Ok(Err(Fault::Missing)))?;

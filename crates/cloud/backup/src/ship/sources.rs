@@ -32,7 +32,8 @@ fn service_clusters(term: &Term) -> Result<Vec<String>> {
 /// Waits up to `MATERIAL_WAIT` until `streams` have shipped everything up to now, and the files
 /// have a restore point.
 fn await_streams(term: &Term, streams: &[String]) {
-    let (board, asked) = (&term.board, Instant::now());
+    let board = &term.board;
+    let asked = Instant::now();
     streams.iter().for_each(|stream| board.wake(stream));
     while asked.elapsed() < MATERIAL_WAIT
         && !(board.has_settled(FILES, None)
@@ -107,7 +108,8 @@ impl MetadataSource {
     /// Asks the database for its changes since `cursor`. Fails if the cursor is not in this
     /// database's history.
     fn since(&self, cursor: &str) -> Result<Since> {
-        let (settings, position) = (&self.term.settings, serde_json::from_str(cursor)?);
+        let settings = &self.term.settings;
+        let position = serde_json::from_str(cursor)?;
         let since = settings.runtime.block_on(settings.database.export_since(&position))?;
         match since {
             Since::Rewound => Err(Error::Diverged(
@@ -155,8 +157,8 @@ impl MetadataSource {
         let settings = &self.term.settings;
         let memory =
             settings.runtime.block_on(export.get::<Memory>(&settings.database, Memory::ID))?;
-        let (position, ancestry) =
-            (export.position().clone(), Some(memory.unwrap_or_default().ancestry));
+        let position = export.position().clone();
+        let ancestry = Some(memory.unwrap_or_default().ancestry);
 
         let contents = match after {
             Some(cursor) => self.drain(&mut export, out).map(|()| Reference::in_cursor(cursor))?,
@@ -231,7 +233,8 @@ impl Source for MetadataSource {
     }
 
     fn shipped(&mut self, cursor: &str) -> Result<()> {
-        let (settings, position) = (&self.term.settings, serde_json::from_str::<Position>(cursor)?);
+        let settings = &self.term.settings;
+        let position = serde_json::from_str::<Position>(cursor)?;
         Ok(settings.runtime.block_on(settings.database.mark_shipped(&position))?)
     }
 

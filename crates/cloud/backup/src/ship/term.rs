@@ -80,7 +80,8 @@ impl Term {
         status: &Published,
     ) -> Result<Arc<Self>> {
         let Settings { store, runtime, host, .. } = &**settings;
-        let (identity, source) = (host.identity()?, Arc::clone(settings));
+        let identity = host.identity()?;
+        let source = Arc::clone(settings);
         let writer = Arc::new(Writer {
             catalog: Catalog::new(store.clone(), runtime.clone(), identity.signer()),
             identity: Arc::new(identity),
@@ -162,7 +163,8 @@ impl Term {
     /// Compares the database with the store, and continues the database's generation or claims a
     /// new one. No stream may add to a generation that has writes that the database lacks.
     fn open(self: &Arc<Self>) -> Result<Claim> {
-        let (catalog, database) = (&self.writer.catalog, &self.settings.database);
+        let catalog = &self.writer.catalog;
+        let database = &self.settings.database;
         generation::succeed(&self.writer)?;
         generation::check_not_retired(&self.writer)?;
 
@@ -264,7 +266,8 @@ impl Term {
     fn follow(self: &Arc<Self>, stream: &Stream) {
         let name = stream.name.as_str();
         self.board.register(name, std::thread::current());
-        let (mut follower, mut gone) = (None, None);
+        let mut follower = None;
+        let mut gone = None;
         let mut timers = [(); 2].map(|()| Timer(Some(Instant::now())));
         let mut schedule = Schedule::new(Instant::now());
 
@@ -345,7 +348,8 @@ impl Term {
         stream: &Stream,
         schedule: &mut Schedule,
     ) -> Result<()> {
-        let (name, now) = (stream.name.as_str(), Instant::now());
+        let name = stream.name.as_str();
+        let now = Instant::now();
         let others = self.board.surroundings(name);
         if schedule.is_due(now, follower.chain().has_unchecked(), others) {
             if !follower.chain().has_newest()? {
@@ -377,7 +381,9 @@ impl Term {
         stream: &Stream,
         timers: &mut [Timer; 2],
     ) -> Result<()> {
-        let (name, began, [watch, audit]) = (stream.name.as_str(), Instant::now(), timers);
+        let name = stream.name.as_str();
+        let began = Instant::now();
+        let [watch, audit] = timers;
         let place = follower.ship()?;
         self.board.note_recipient(name, follower.recipient());
         self.board.succeeded(name, began, place);

@@ -40,7 +40,9 @@ impl Term {
     /// new generation, and starts the deletion of expired chains.
     pub(super) fn watch(self: &Arc<Self>, claim: &Claim) {
         let generation = claim.generation;
-        let (mut check, mut prune, mut pruning) = (Timer(None), Timer(None), None);
+        let mut check = Timer(None);
+        let mut prune = Timer(None);
+        let mut pruning = None;
         let mut review = Timer(Some(Instant::now()));
         if self.settings.retention_days == 0 {
             self.board.note_retention(Ok(()));
@@ -82,7 +84,8 @@ impl Term {
     /// for other stores, and repeats the comparison with the store's histories when that is due.
     fn check_generation(self: &Arc<Self>, claim: &Claim, timer: &mut Timer) -> Result<()> {
         if generation::current(&self.writer, &self.settings.database)?.as_ref() == Some(claim) {
-            let (generation, claims) = (claim.generation, self.writer.catalog.claims()?);
+            let generation = claim.generation;
+            let claims = self.writer.catalog.claims()?;
             self.board.set_second_writer(generation::second_writer(
                 &self.writer,
                 generation,
@@ -121,8 +124,10 @@ impl Term {
 
     /// Runs read-back passes until the term ends.
     pub(super) fn keep_reading_back(&self, generation: u64) {
-        let (started, mut retry) = (Instant::now(), READ_BACK_RETRY);
-        let (mut due, mut readers) = (started, Readers::new());
+        let started = Instant::now();
+        let mut retry = READ_BACK_RETRY;
+        let mut due = started;
+        let mut readers = Readers::new();
         while !self.has_ended() {
             std::thread::sleep(TICK);
             let began = Instant::now();
@@ -156,7 +161,8 @@ impl Term {
         last: Place,
         readers: &mut Readers,
     ) -> Result<Option<String>> {
-        let (catalog, is_wanted) = (&self.writer.catalog, || !self.has_ended());
+        let catalog = &self.writer.catalog;
+        let is_wanted = || !self.has_ended();
         let reader = readers.entry(stream.name.clone()).or_default();
         let damage = reader.first_damage(catalog, stream, last, is_wanted)?;
 

@@ -76,7 +76,8 @@ impl Store {
     pub fn open(config: &StoreConfig) -> Result<Self> {
         config.check()?;
 
-        let (mut uploads, mut directory) = (None, None);
+        let mut uploads = None;
+        let mut directory = None;
         let objects: Arc<dyn ObjectStore> = match config.location()? {
             Location::Bucket { name, prefix } => {
                 let prefix = Path::parse(prefix).map_err(failed)?;
@@ -238,7 +239,8 @@ impl Store {
 
     /// The first `limit` bytes of a listed object, in one request.
     async fn read(&self, object: &Listed, limit: u64) -> Result<Bytes> {
-        let (path, length) = (Path::from(object.name.as_str()), object.size.min(limit));
+        let path = Path::from(object.name.as_str());
+        let length = object.size.min(limit);
         self.hedged(length, || self.range(&path, length)).await
     }
 

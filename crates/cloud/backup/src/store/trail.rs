@@ -24,7 +24,8 @@ impl Store {
             attributes.insert(Attribute::Metadata((*key).into()), value.to_string().into());
         }
 
-        let (path, bytes) = (name.into(), bytes::Bytes::from(bytes));
+        let path = name.into();
+        let bytes = bytes::Bytes::from(bytes);
         let put = || self.write_new(&path, bytes.clone(), attributes.clone());
         match self.hedged(bytes.len() as u64, put).await {
             Ok(()) => Ok(true),

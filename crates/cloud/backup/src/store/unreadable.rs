@@ -173,7 +173,8 @@ mod tests {
     async fn outcome(failures: usize, objects: &[&str]) -> String {
         let directory = tempfile::tempdir().unwrap();
         let config = StoreConfig::new(format!("file://{}", directory.path().display()));
-        let (store, left) = (Store::open(&config).unwrap(), Cell::new(failures));
+        let store = Store::open(&config).unwrap();
+        let left = Cell::new(failures);
         for name in objects {
             store.put(name, "content".into()).await.unwrap();
         }

@@ -25,7 +25,8 @@ pub enum Departure {
 /// Checks whether `store` is the database's current store under another name of the same server. If
 /// so, it records that name in the database.
 fn recognize(store: &Store, own: &Writer, database: &Database) -> Result<bool> {
-    let (runtime, _context) = (&own.catalog.runtime, own.catalog.runtime.enter());
+    let runtime = &own.catalog.runtime;
+    let _context = own.catalog.runtime.enter();
     let stores = runtime.block_on(read(database))?;
     if stores
         .current()
@@ -62,8 +63,10 @@ fn leave(
         return Ok(Departure::SameStore);
     }
 
-    let (runtime, _context) = (&own.catalog.runtime, own.catalog.runtime.enter());
-    let (url, stores) = (store.url(), runtime.block_on(read(database))?);
+    let runtime = &own.catalog.runtime;
+    let _context = own.catalog.runtime.enter();
+    let url = store.url();
+    let stores = runtime.block_on(read(database))?;
     let catalog = Catalog::new(store.clone(), runtime.clone(), own.identity.signer());
     let present = present_claims(&catalog, &stores)?;
     let (Some(known), Some(newest)) = (stores.find(store.address(), &present), present.last())
@@ -152,12 +155,14 @@ impl Histories {
     /// Marks this store as moved to `url`, for `backup move --to`.
     pub fn move_to(&self, url: &str) -> Result<Departure> {
         let Self { writer, database } = self;
-        let (store, next) = (&writer.catalog.store, StoreConfig::new(url));
+        let store = &writer.catalog.store;
+        let next = StoreConfig::new(url);
         next.check()?;
 
         // The mark can name the next store's server only if the database has already used that
         // store.
-        let (url, stores) = (next.plain_url(), writer.catalog.runtime.block_on(read(database))?);
+        let url = next.plain_url();
+        let stores = writer.catalog.runtime.block_on(read(database))?;
         match stores.current().filter(|it| it.url == url && !stores.is_at(it, store.address())) {
             Some(current) => leave(store, writer, database, current.address().into()),
             None if url != store.url() => leave(store, writer, database, Successor::at(url)),
@@ -185,9 +190,11 @@ impl Histories {
     /// description of each thing that was given up.
     pub fn give_up_other_stores(&self) -> Result<Vec<String>> {
         let Self { writer, database } = self;
-        let (catalog, _context) = (&writer.catalog, writer.catalog.runtime.enter());
+        let catalog = &writer.catalog;
+        let _context = writer.catalog.runtime.enter();
 
-        let (claims, mut given_up) = (catalog.claims()?, Vec::new());
+        let claims = catalog.claims()?;
+        let mut given_up = Vec::new();
         match catalog.mark(&claims)? {
             Marked::No => {}
             Marked::Moved(mark) => given_up.push(format!("the move to {}", mark.to)),

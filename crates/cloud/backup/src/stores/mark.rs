@@ -55,7 +55,8 @@ impl Mark {
     }
 
     fn to_move(&self, time: UnixMillis) -> Option<Move> {
-        let (to, server) = (self.to.clone()?, self.server.clone());
+        let to = self.to.clone()?;
+        let server = self.server.clone();
         let same_url = Successor { url: self.from.clone(), server: server.clone() };
         let to = if same_url.to_string() == to { same_url } else { Successor { url: to, server } };
         Some(Move { from: self.from.clone(), to, time })
@@ -168,7 +169,9 @@ mod tests {
     #[test]
     fn replication_in_both_directions_leaves_each_former_store_marked_and_the_present_one_not() {
         for route in 0..1 << 6 {
-            let (mut cursor, mut present, mut visited) = (None, 0, [false; PLACES.len()]);
+            let mut cursor = None;
+            let mut present = 0;
+            let mut visited = [false; PLACES.len()];
             for step in 0..6 {
                 let next = (present + 1 + (route >> step & 1)) % PLACES.len();
                 let marked = supersede(cursor, PLACES[present], Some(PLACES[next]));

@@ -100,9 +100,11 @@ fn present_claims(catalog: &Catalog, stores: &Stores) -> Result<Vec<Claim>> {
 
 /// Records that the database ships to this store, under `claim`.
 pub(crate) fn remember(catalog: &Catalog, database: &Database, claim: &Claim) -> Result<()> {
-    let (Catalog { store, runtime, .. }, _context) = (catalog, catalog.runtime.enter());
+    let Catalog { store, runtime, .. } = catalog;
+    let _context = catalog.runtime.enter();
     let stores = runtime.block_on(read(database))?;
-    let (url, endpoint) = (store.url().to_owned(), store.address().endpoint.map(String::from));
+    let url = store.url().to_owned();
+    let endpoint = store.address().endpoint.map(String::from);
 
     let is_known = |it: &KnownStore| {
         it.url == url && it.endpoint == endpoint && it.claims.last() == Some(claim)
@@ -111,8 +113,8 @@ pub(crate) fn remember(catalog: &Catalog, database: &Database, claim: &Claim) ->
         return Ok(());
     }
 
-    let (present, incarnation) =
-        (present_claims(catalog, &stores)?, runtime.block_on(database.incarnation())?);
+    let present = present_claims(catalog, &stores)?;
+    let incarnation = runtime.block_on(database.incarnation())?;
     let store =
         KnownStore { url, endpoint, incarnation, claims: vec![claim.clone()], retirement: None };
     runtime.block_on(change(database, |stores| stores.enter(store, &present)))
@@ -158,7 +160,8 @@ fn end_line(
     generation: u64,
     has_claim: bool,
 ) -> Result<()> {
-    let (runtime, _context) = (&catalog.runtime, catalog.runtime.enter());
+    let runtime = &catalog.runtime;
+    let _context = catalog.runtime.enter();
     if !has_claim && catalog.claims()?.claimed.contains(&generation) {
         return Ok(());
     }

@@ -9,7 +9,8 @@ use crate::{Archive, FILES, METADATA, Selection};
 
 /// The generation and content of each copy, and the number of damaged objects.
 fn read(archive: &mut Archive, selection: Selection) -> (Vec<(u64, String)>, usize) {
-    let (found, mut contents) = (archive.copies(CLUSTER, selection).unwrap(), Vec::new());
+    let found = archive.copies(CLUSTER, selection).unwrap();
+    let mut contents = Vec::new();
     for copy in &found.copies {
         let mut content = Vec::new();
         if !archive.write_copy(copy, &mut content).unwrap() {
@@ -30,7 +31,8 @@ fn each_generation_offers_its_newest_copy_even_if_the_stream_has_ended() {
     fixture.followers.get_mut(CLUSTER).unwrap().end().unwrap();
     fixture.start_generation_of(&[FILES, METADATA]);
 
-    let (mut archive, all) = (fixture.archive(), Selection::default());
+    let mut archive = fixture.archive();
+    let all = Selection::default();
     assert_eq!(read(&mut archive, all), (vec![(2, "abc".into()), (1, "ab".into())], 0));
     assert_eq!(read(&mut archive, Selection { generation: Some(1), ..all }).0, [(1, "ab".into())]);
     assert_eq!(
@@ -48,7 +50,8 @@ fn a_front_end_reads_a_customers_chain_up_to_its_damage_and_nothing_else() {
     fixture.write(CLUSTER, "a");
     fixture.write(CLUSTER, "b");
 
-    let (store, signer) = (fixture.writer.catalog.store.clone(), fixture.writer.catalog.signer);
+    let store = fixture.writer.catalog.store.clone();
+    let signer = fixture.writer.catalog.signer;
     let mut archive = Archive::new(store, fixture.runtime.handle().clone(), signer, &[]).unwrap();
     let all = Selection::default();
     let is_locked =

@@ -98,7 +98,8 @@ impl Fixture {
     /// Creates a store with a first backup of the files, of an empty cluster and of an empty
     /// database.
     fn new() -> Self {
-        let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let runtime = Runtime::new().unwrap();
         let root = directory.path().join("store");
         fs::create_dir(&root).unwrap();
         let store = Store::open(&StoreConfig::new(format!("file://{}", root.display()))).unwrap();
@@ -179,8 +180,8 @@ impl Fixture {
     }
 
     fn read_back_with(&self, reader: &mut Reader, name: &str) -> Option<String> {
-        let (stream, last) =
-            (Stream::new(self.generation, name), self.followers[name].place().unwrap());
+        let stream = Stream::new(self.generation, name);
+        let last = self.followers[name].place().unwrap();
         reader.first_damage(&self.writer.catalog, &stream, last, || true).unwrap()
     }
 

@@ -8,7 +8,8 @@ use crate::ship::read_back::{PASSES_PER_ROUND, Reader};
 
 /// A chain of 41 objects, and a reader that has verified it.
 fn verified_chain() -> (Fixture, Reader) {
-    let (mut fixture, mut reader) = (Fixture::new(), Reader::default());
+    let mut fixture = Fixture::new();
+    let mut reader = Reader::default();
     for _ in 0..40 {
         fixture.write(CLUSTER, "a");
     }
@@ -19,7 +20,8 @@ fn verified_chain() -> (Fixture, Reader) {
 #[test]
 fn the_passes_of_a_day_read_each_byte_once() {
     let (fixture, mut reader) = verified_chain();
-    let (stored, mut read) = (fixture.stored_bytes(CLUSTER), 0);
+    let stored = fixture.stored_bytes(CLUSTER);
+    let mut read = 0;
     assert_eq!(reader.bytes, stored);
     for _ in 0..PASSES_PER_ROUND {
         assert_eq!(fixture.read_back_with(&mut reader, CLUSTER), None);

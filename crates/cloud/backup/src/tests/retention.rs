@@ -21,7 +21,8 @@ pub(super) fn age(fixture: &Fixture) {
 pub(super) fn prune(fixture: &Fixture, cutoff: i64, with_older: bool) -> Vec<String> {
     let deleted = RefCell::new(Vec::new());
     let note = |folder: &str| deleted.borrow_mut().push(folder.replace("000000000", ""));
-    let (catalog, is_hosted) = (&fixture.writer.catalog, &|name: &str| name == CLUSTER);
+    let catalog = &fixture.writer.catalog;
+    let is_hosted = &|name: &str| name == CLUSTER;
     let retention = Retention {
         catalog,
         cutoff: UnixMillis(cutoff),
@@ -43,7 +44,8 @@ fn new_chain(fixture: &mut Fixture, text: &str) -> i64 {
 #[test]
 fn a_chain_expires_when_both_clocks_say_that_its_successor_is_old() {
     let mut fixture = Fixture::new();
-    let (second, third) = (new_chain(&mut fixture, "a"), new_chain(&mut fixture, "b"));
+    let second = new_chain(&mut fixture, "a");
+    let third = new_chain(&mut fixture, "b");
     assert!(prune(&fixture, third + 1000, true).is_empty(), "the store's clock disagrees");
     age(&fixture);
     assert!(prune(&fixture, second - 1, true).is_empty(), "the database's clock disagrees");

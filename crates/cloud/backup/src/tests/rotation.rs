@@ -12,8 +12,8 @@ impl Fixture {
         let retired = Vec::from_iter(retired.iter().map(|it| Secret::from_slice(it)));
         let identity =
             Identity::new(secret, self.key.recipient("").key).replacing(&retired, is_succeeding);
-        let (Catalog { store, runtime, .. }, time) =
-            (self.writer.catalog.clone(), Arc::clone(&self.clock));
+        let Catalog { store, runtime, .. } = self.writer.catalog.clone();
+        let time = Arc::clone(&self.clock);
         self.writer = Arc::new(Writer {
             name: String::new(),
             catalog: Catalog::new(store, runtime, identity.signer()),

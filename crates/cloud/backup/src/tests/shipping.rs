@@ -79,7 +79,8 @@ proptest! {
 
     #[test]
     fn every_shipped_state_can_be_restored(steps in prop::collection::vec(step(), 1..8)) {
-        let (mut fixture, mut shipped) = (Fixture::new(), Vec::new());
+        let mut fixture = Fixture::new();
+        let mut shipped = Vec::new();
         for (number, step) in steps.iter().enumerate() {
             take(&mut fixture, step);
             let time = fixture.write(CLUSTER, &number.to_string());
@@ -99,7 +100,8 @@ proptest! {
 
 #[test]
 fn an_idle_source_writes_nothing_until_its_chain_is_old() {
-    let (mut fixture, week) = (Fixture::new(), Duration::from_hours(7 * 24));
+    let mut fixture = Fixture::new();
+    let week = Duration::from_hours(7 * 24);
     fixture.write(CLUSTER, "a");
     let before = fixture.now();
     fixture.ship(CLUSTER).unwrap();
@@ -124,7 +126,8 @@ fn an_idle_source_writes_nothing_until_its_chain_is_old() {
 
 #[test]
 fn a_full_backup_that_fails_for_a_day_is_overdue() {
-    let (mut fixture, day) = (Fixture::new(), Duration::from_hours(24));
+    let mut fixture = Fixture::new();
+    let day = Duration::from_hours(24);
     fixture.log(CLUSTER).breaks_off = true;
     take(&mut fixture, &Step::Renew);
     fixture.ship(CLUSTER).unwrap();
@@ -188,14 +191,14 @@ fn a_contested_generation_must_be_chosen() {
 fn a_restore_needs_the_right_signer_and_recovery_key() {
     let fixture = Fixture::new();
     let download = |signer, key: &RecoveryKey| {
-        let (store, runtime) =
-            (fixture.writer.catalog.store.clone(), fixture.runtime.handle().clone());
+        let store = fixture.writer.catalog.store.clone();
+        let runtime = fixture.runtime.handle().clone();
         let mut archive = Archive::new(store, runtime, signer, std::slice::from_ref(key)).unwrap();
         archive.download(Selection::default(), fixture.directory.path(), &|_, _| {}).err()
     };
 
-    let (ours, other) =
-        (fixture.writer.catalog.signer, Identity::new(b"other", Vec::new()).signer());
+    let ours = fixture.writer.catalog.signer;
+    let other = Identity::new(b"other", Vec::new()).signer();
     assert!(matches!(download(other, &fixture.key), Some(RestoreError::Foreign(it)) if it == ours));
     let other_key = RecoveryKey::generate().unwrap();
     assert!(matches!(download(ours, &other_key), Some(RestoreError::OtherKey(1))));

@@ -12,7 +12,8 @@ impl Fixture {
     }
 
     fn mark_move(&self, to: Option<&str>) {
-        let (claims, now) = (self.writer.catalog.claims().unwrap(), (self.writer.clock)().unwrap());
+        let claims = self.writer.catalog.claims().unwrap();
+        let now = (self.writer.clock)().unwrap();
         mark::write(&self.writer, &claims, to.map(Successor::at).as_ref(), now).unwrap();
     }
 }

@@ -340,7 +340,8 @@ mod tests {
 
     #[test]
     fn a_mirror_on_another_server_is_another_store_and_a_new_name_is_not() {
-        let (old, new) = (bucket("https://old", 1), bucket("https://new/", 500));
+        let old = bucket("https://old", 1);
+        let new = bucket("https://new/", 500);
         let mut stores = Stores::default();
         stores.enter(old.clone(), &[]);
         stores.enter(new.clone(), &claims([1]));
@@ -364,8 +365,10 @@ mod tests {
             endpoint: Some(format!("https://{}", url.len())),
             ..store(url, 1)
         };
-        let (first, second) = (marked("file:a", "s3://bb"), marked("s3://bb", "s3://a"));
-        let (third, last) = (marked("s3://a", "file:c"), store("file:c", 9));
+        let first = marked("file:a", "s3://bb");
+        let second = marked("s3://bb", "s3://a");
+        let third = marked("s3://a", "file:c");
+        let last = store("file:c", 9);
         let all = vec![first.clone(), second.clone(), third.clone(), last];
         let mut stores = Stores { stores: all, ..Stores::default() };
         assert_eq!(Vec::from_iter(stores.unsettled()), [&second, &first]);

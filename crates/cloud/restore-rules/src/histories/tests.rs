@@ -148,8 +148,9 @@ impl Store {
     }
 
     fn end_line_with(&mut self, Database { line, ancestry, .. }: &Database) {
-        let (line, ancestry, histories) =
-            (line.clone().unwrap(), ancestry.clone(), &mut self.tree.histories);
+        let line = line.clone().unwrap();
+        let ancestry = ancestry.clone();
+        let histories = &mut self.tree.histories;
         histories.retain(|it| it.line != line);
         histories.push(DatabaseHistory { line, ancestry, is_legacy: false });
         histories.sort_by_key(|it| it.line.generation);
@@ -217,7 +218,9 @@ impl World {
         let claim = Claim { generation, digest: self.now().to_string() };
         let Address { url, endpoint } = self.address(self.database.url);
         let Self { database, mounted, .. } = self;
-        let (url, endpoint, claims) = (url.into(), endpoint.map(String::from), vec![claim.clone()]);
+        let url = url.into();
+        let endpoint = endpoint.map(String::from);
+        let claims = vec![claim.clone()];
         let present = &mut mounted[database.url].claims;
         database
             .stores
@@ -228,7 +231,8 @@ impl World {
     }
 
     fn lost_branches(&self) -> Vec<(Line, u64)> {
-        let (Database { branches, ancestry, .. }, tree) = (&self.database, &self.store().tree);
+        let Database { branches, ancestry, .. } = &self.database;
+        let tree = &self.store().tree;
         branches
             .iter()
             .filter(|(line, end)| tree.has_lost(line, *end, ancestry))
@@ -239,10 +243,12 @@ impl World {
     /// Compares the database with the store. Checks that a write that was once reported as lost
     /// stays reported, even if the store loses it.
     fn compare(&mut self) {
-        let (mut branches, open) = (self.lost_branches(), self.open_writes());
+        let mut branches = self.lost_branches();
+        let open = self.open_writes();
         let discarded =
             self.mounted.iter().chain(&self.hidden).fold(0, |all, it| all | it.discarded);
-        let (tree, database) = (&self.mounted[self.database.url].tree, &mut self.database);
+        let tree = &self.mounted[self.database.url].tree;
+        let database = &mut self.database;
 
         if branches.is_empty() {
             let dropped = database.reported & !(database.writes | open | discarded);
@@ -269,9 +275,10 @@ impl World {
             self.was_named[place] |= to.may_be(self.address(place));
         }
 
-        let (address, now) = (self.address(url), UnixMillis(self.now()));
-        let (store, Database { stores, ancestry, .. }) =
-            (&mut self.mounted[url], &mut self.database);
+        let address = self.address(url);
+        let now = UnixMillis(self.now());
+        let store = &mut self.mounted[url];
+        let Database { stores, ancestry, .. } = &mut self.database;
         let Some(known) = stores.find(address, &store.claims).cloned() else { return false };
         let Ok(mark) = stores.mark_for(address, to, store.mark.as_ref(), now) else { return false };
         if store.tree.judge(ancestry).iter().any(|it| it.1.is_open()) {
@@ -285,7 +292,8 @@ impl World {
 
     /// `backup move --to`, which takes only a URL, and refuses the store's own.
     fn announce_move(&mut self, to: usize) -> bool {
-        let (own, next) = (self.database.url, self.address(to).url);
+        let own = self.database.url;
+        let next = self.address(to).url;
         next == self.address(own).url || self.leave(own, Successor::at(next))
     }
 
@@ -300,7 +308,8 @@ impl World {
         database.ancestry.add(&line, database.revision);
         database.line = Some(line);
 
-        let (own, store) = (database.url, &mut mounted[database.url]);
+        let own = database.url;
+        let store = &mut mounted[database.url];
         store.shipped |= database.writes;
         store.backups.push(database.clone());
         store.end_line_with(database);
@@ -328,7 +337,8 @@ impl World {
 
     fn merge(&mut self) {
         let expected = self.database.writes | self.open_writes();
-        let (store, database) = (&self.mounted[self.database.url], &mut self.database);
+        let store = &self.mounted[self.database.url];
+        let database = &mut self.database;
         while let Some((history, until)) = store.tree.next_to_merge(&database.ancestry) {
             let lost = store.backup(&history.line, until);
             database.line.take_if(|it| lost.ancestry.revision(it) > database.ancestry.revision(it));
@@ -341,7 +351,8 @@ impl World {
     }
 
     fn discard(&mut self) {
-        let (current, open) = (self.database.ancestry.clone(), self.open_writes());
+        let current = self.database.ancestry.clone();
+        let open = self.open_writes();
         self.banned |= open & !self.database.writes;
         self.promised &= !open;
         self.database.reported &= !open;
@@ -376,8 +387,8 @@ impl World {
 
     fn restore_elsewhere(&mut self) {
         let Some(newest) = self.store().tree.histories.last() else { return };
-        let (newest, incarnation) =
-            (self.store().backup(&newest.line, u64::MAX), self.now().to_string());
+        let newest = self.store().backup(&newest.line, u64::MAX);
+        let incarnation = self.now().to_string();
         let restored = Database { incarnation, line: None, ..newest.clone() };
         self.other_site = Some(std::mem::replace(&mut self.database, restored));
     }
@@ -407,7 +418,8 @@ impl World {
 
     fn take(&mut self, step: Step) {
         self.steps.push(step);
-        let (url, now) = (self.database.url, self.now());
+        let url = self.database.url;
+        let now = self.now();
         match step {
             Step::Write => self.database.writes |= 1 << self.steps.len(),
             Step::Ship => self.ship(),
@@ -550,7 +562,8 @@ fn an_unrelated_history_is_neither_hidden_nor_merged() {
     assert!(world.store().tree.hidden_by(&world.database.ancestry).is_none());
     world.database = Database { incarnation: "empty".into(), ..Database::default() };
     world.take(Step::Ship);
-    let (tree, current) = (&world.store().tree, &world.database.ancestry);
+    let tree = &world.store().tree;
+    let current = &world.database.ancestry;
     assert_eq!(tree.hidden_by(current).unwrap().line.generation, 2);
     assert!(tree.next_to_merge(current).is_none());
 }

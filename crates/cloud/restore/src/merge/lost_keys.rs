@@ -49,7 +49,8 @@ pub(super) fn restore(
         ));
     }
 
-    let (mut returned, mut unsettled) = (BTreeSet::new(), BTreeSet::new());
+    let mut returned = BTreeSet::new();
+    let mut unsettled = BTreeSet::new();
     for (id, (entry, may_be_outdated)) in stored.records {
         let Some(materials) = wanted.remove(&id) else { continue };
         let record = LostRecord { entry, may_be_outdated };

@@ -346,7 +346,8 @@ fn settle_credentials(backend: &Backend) -> Result<()> {
     continuity::settle_credentials(&backend.installation.chains, own)
 }
 
-/// The material that a service cluster lacks now or would lack after the merge, with each key's ARN.
+/// The material that a service cluster lacks now or would lack after the merge, with each key's
+/// ARN.
 fn wanted(inventory: &Inventory, lost: &LostMaterial) -> BTreeMap<String, String> {
     let missing = inventory.missing.iter().filter(|it| it.remark != Some(Remark::Deleted));
     let added = lost.added.iter().filter(|(_, (cluster, _))| *cluster == inventory.location);
