@@ -184,7 +184,7 @@ pub struct Identity {
     pub(crate) retired: Vec<(Signer, ReaderKey)>,
     /// Whether a rotation is under way, in which this identity may endorse the retired signers'
     /// objects.
-    pub(crate) is_succeeding: bool,
+    pub(crate) may_endorse: bool,
 }
 
 /// A complete object, and the digest of its header.
@@ -204,19 +204,19 @@ impl Identity {
         let seed = Zeroizing::new(sha256(&[DOMAIN, secret]));
         let reader = ReaderKey(Zeroizing::new(sha256(&[READER_DOMAIN, secret])));
         let signing_key = ed25519::PrivateKey::from_seed(&seed);
-        Self { reader, signing_key, recovery_key, retired: Vec::new(), is_succeeding: false }
+        Self { reader, signing_key, recovery_key, retired: Vec::new(), may_endorse: false }
     }
 
     /// Adds the secrets that rotations have replaced, the newest first.
     ///
-    /// The identity creates an endorsement of their objects only while `is_succeeding` is set.
+    /// The identity creates an endorsement of their objects only while `may_endorse` is set.
     /// Otherwise an attacker could delete its claims, and make it endorse objects that were forged
     /// after the rotation.
     #[must_use]
-    pub fn replacing(self, secrets: &[Secret], is_succeeding: bool) -> Self {
+    pub fn replacing(self, secrets: &[Secret], may_endorse: bool) -> Self {
         let retired = secrets.iter().map(|secret| Self::new(secret.expose(), Vec::new()));
         let retired = retired.map(|it| (it.signer(), it.reader)).collect();
-        Self { retired, is_succeeding, ..self }
+        Self { retired, may_endorse, ..self }
     }
 
     /// The fingerprint of the signing key. A restore must be told to trust this signer.

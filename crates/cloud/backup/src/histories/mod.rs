@@ -228,7 +228,7 @@ impl Histories {
     ) -> Result<Self> {
         let catalog = Catalog::new(store, runtime.clone(), identity.signer());
         let writer = Writer::for_command(catalog, Arc::new(identity), database);
-        generation::succeed(&writer)?;
+        generation::endorse_predecessor(&writer)?;
         generation::check_not_retired(&writer)?;
         Ok(Self { writer, database: database.clone() })
     }

@@ -330,7 +330,7 @@ impl Archive {
                 continue;
             }
 
-            let consistent = self.offer(generation, selection, &choice.damage)?;
+            let consistent = self.suggest_point(generation, selection, &choice.damage)?;
             return Err(RestoreError::Damaged { damage: choice.damage, consistent });
         }
 
@@ -345,7 +345,7 @@ impl Archive {
 
     /// Finds a selection to suggest instead of a damaged one: the newest undamaged point in the
     /// generation `damaged`, or else in an older generation.
-    fn offer(
+    fn suggest_point(
         &self,
         damaged: u64,
         selection: Selection,

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use casemate_aws_wire::UnixMillis;
 
-use super::presence::Surroundings;
+use super::presence::OtherStreams;
 use crate::OtherStores;
 use crate::layout::{METADATA, Place};
 use crate::object::Needs;
@@ -122,10 +122,10 @@ impl Board {
         })
     }
 
-    pub(super) fn surroundings(&self, stream: &str) -> Surroundings {
+    pub(super) fn other_streams(&self, stream: &str) -> OtherStreams {
         let state = self.lock();
         let wrote_last = state.last_writer.as_ref().is_none_or(|it| it == stream);
-        Surroundings { streams: state.streams.len(), wrote_last, loss: state.loss }
+        OtherStreams { streams: state.streams.len(), wrote_last, loss: state.loss }
     }
 
     pub(super) fn mark_complete(&self) {

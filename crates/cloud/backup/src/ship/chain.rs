@@ -210,7 +210,7 @@ impl Chain {
     ///
     /// Even an unchanged chain must be replaced, because the store's Object Lock on its objects
     /// expires. A customer's chain that the current reader key cannot open is replaced at once.
-    pub(crate) fn is_outgrown(&self, now: UnixMillis, age_max: Duration) -> bool {
+    pub(crate) fn needs_renewal(&self, now: UnixMillis, age_max: Duration) -> bool {
         self.base.is_some_and(|base| {
             let increments = self.bytes.saturating_sub(self.base_bytes);
             increments > self.base_bytes.max(INCREMENT_BYTES_MIN)

@@ -88,15 +88,15 @@ struct Renewed {
 }
 
 /// The right to run a renewal. Only one stream has it at a time.
-struct Turn(Arc<AtomicBool>);
+struct RenewalSlot(Arc<AtomicBool>);
 
-impl Turn {
+impl RenewalSlot {
     fn take(busy: &Arc<AtomicBool>) -> Option<Self> {
         (!busy.swap(true, Ordering::AcqRel)).then(|| Self(Arc::clone(busy)))
     }
 }
 
-impl Drop for Turn {
+impl Drop for RenewalSlot {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Release);
     }
@@ -285,13 +285,13 @@ impl Follower {
     ) {
         let may_retry =
             self.renewal_failed.as_ref().is_none_or(|(failed, _)| failed.elapsed() > RENEWAL_RETRY);
-        let due = self.renewal.is_none() && may_retry && self.chain.is_outgrown(now, age_max);
-        let Some(turn) = due.then(|| Turn::take(busy)).flatten() else { return };
+        let due = self.renewal.is_none() && may_retry && self.chain.needs_renewal(now, age_max);
+        let Some(slot) = due.then(|| RenewalSlot::take(busy)).flatten() else { return };
 
         let mut chain = self.next_chain();
         let mut source = self.source.duplicate();
         let renew = move || {
-            let _turn = turn;
+            let _slot = slot;
             let mut upload = chain.upload();
             let Outcome::Written { cursor, needs } = source.read(None, &mut upload)? else {
                 return Err(Error::other("the source gave no full backup"));

@@ -42,11 +42,11 @@ pub(crate) async fn own_claim(database: &Database) -> Result<Option<Claim>> {
 ///
 /// This must precede every other read of the store, because the first read caches the endorsement,
 /// even an empty one.
-pub(crate) fn succeed(writer: &Writer) -> Result<()> {
+pub(crate) fn endorse_predecessor(writer: &Writer) -> Result<()> {
     let catalog = &writer.catalog;
     let identity = &writer.identity;
     let endorse = || {
-        for (signer, _) in identity.retired.iter().filter(|_| identity.is_succeeding) {
+        for (signer, _) in identity.retired.iter().filter(|_| identity.may_endorse) {
             let retired = Catalog::new(catalog.store.clone(), catalog.runtime.clone(), *signer);
             if retired.newest_own_claim()?.is_some() {
                 return Endorsement::of(&retired);
@@ -85,7 +85,7 @@ pub(super) fn current(writer: &Writer, database: &Database) -> Result<Option<Cla
 }
 
 /// Builds a claim or a contest with this name. Returns the object and its digest.
-pub(crate) fn marker(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
+pub(crate) fn build_claim(writer: &Writer, name: &str) -> Result<(Bytes, String)> {
     // The random bytes make the claims of two copies of an installation differ.
     let cursor = Some(hex::encode(Secret::random(16).expose()));
     let time = (writer.clock)()?;
@@ -121,7 +121,7 @@ pub(super) fn claim(
 
     let generation = generation.unwrap_or(0).max(catalog.newest_number()? + 1);
     let name = layout::claim(generation);
-    let (bytes, digest) = marker(writer, &name)?;
+    let (bytes, digest) = build_claim(writer, &name)?;
     writer.put(&name, bytes)?;
 
     catalog
@@ -175,7 +175,7 @@ pub(super) fn second_writer(
 
     if !claims.contested.contains_key(&newer) {
         let name = layout::contest(newer, generation);
-        writer.put(&name, marker(writer, &name)?.0)?;
+        writer.put(&name, build_claim(writer, &name)?.0)?;
     }
     let own = describe(writer, generation)?;
     let other = describe(writer, newer)?;

@@ -165,10 +165,10 @@ impl Term {
     fn open(self: &Arc<Self>) -> Result<Claim> {
         let catalog = &self.writer.catalog;
         let database = &self.settings.database;
-        generation::succeed(&self.writer)?;
+        generation::endorse_predecessor(&self.writer)?;
         generation::check_not_retired(&self.writer)?;
 
-        let distant = stores::arrive(catalog, database)?;
+        let distant = stores::detect_change(catalog, database)?;
         let review = Review::new(catalog, database)?;
         let mut own = generation::current(&self.writer, database)?.filter(|_| distant.is_none());
         if own.take_if(|it| !review.continues(it.generation)).is_some() {
@@ -350,7 +350,7 @@ impl Term {
     ) -> Result<()> {
         let name = stream.name.as_str();
         let now = Instant::now();
-        let others = self.board.surroundings(name);
+        let others = self.board.other_streams(name);
         if schedule.is_due(now, follower.chain().has_unchecked(), others) {
             if !follower.chain().has_newest()? {
                 self.report_loss(stream);
@@ -383,7 +383,7 @@ impl Term {
     ) -> Result<()> {
         let name = stream.name.as_str();
         let began = Instant::now();
-        let [watch, audit] = timers;
+        let [watch, hourly] = timers;
         let place = follower.ship()?;
         self.board.note_recipient(name, follower.recipient());
         self.board.succeeded(name, began, place);
@@ -394,7 +394,7 @@ impl Term {
 
         // A copy of the installation would soon write to the database's stream, so that stream is
         // checked every time, and the others only hourly.
-        if audit.is_due(HOUR) || name == METADATA {
+        if hourly.is_due(HOUR) || name == METADATA {
             follower.check_sole_writer()?;
         }
 

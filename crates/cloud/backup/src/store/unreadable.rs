@@ -71,14 +71,16 @@ impl Store {
     /// inner one that only this object is unreadable.
     pub(crate) async fn fetch(&self, object: &Listed, limit: u64) -> Result<Fetched> {
         let length = object.size.min(limit);
-        self.judge(&object.name, length, || async { self.read(object, limit).await.map(Some) })
-            .await
+        self.read_or_classify(&object.name, length, || async {
+            self.read(object, limit).await.map(Some)
+        })
+        .await
     }
 
     /// Like `fetch`, for a small object that may be absent. With a `limit` of zero it reads no
     /// content.
     pub(crate) async fn fetch_named(&self, name: &str, limit: u64) -> Result<Fetched> {
-        self.judge(name, limit.min(SMALL_BYTES_MAX), || self.get(name, limit)).await
+        self.read_or_classify(name, limit.min(SMALL_BYTES_MAX), || self.get(name, limit)).await
     }
 
     /// Describes an object that has become unreadable since the last call.
@@ -103,7 +105,12 @@ impl Store {
 
     /// Runs `attempt`, which reads `length` bytes of the object `name`, and decides whether a
     /// failure is due to that object or to an outage.
-    async fn judge<F>(&self, name: &str, length: u64, attempt: impl Fn() -> F) -> Result<Fetched>
+    async fn read_or_classify<F>(
+        &self,
+        name: &str,
+        length: u64,
+        attempt: impl Fn() -> F,
+    ) -> Result<Fetched>
     where
         F: Future<Output = Result<Option<Bytes>>>,
     {
@@ -186,7 +193,7 @@ mod tests {
             }
         };
 
-        match store.judge("a/0", 1, attempt).await {
+        match store.read_or_classify("a/0", 1, attempt).await {
             Ok(Ok(_)) => "read".into(),
             Ok(Err(_)) => store.take_unreadable().unwrap(),
             Err(_) => "outage".into(),

@@ -49,15 +49,15 @@ pub struct FormerStore {
 /// rewrites that record and would drop a new member.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
-struct Remembered {
+struct StoresRecord {
     stores: Stores,
 }
 
-impl Remembered {
+impl StoresRecord {
     const ID: &str = "stores";
 }
 
-impl Record for Remembered {
+impl Record for StoresRecord {
     const TABLE: &'static str = Ledger::TABLE;
 
     fn id(&self) -> String {
@@ -70,18 +70,18 @@ impl Record for Remembered {
 }
 
 pub(crate) async fn read(database: &Database) -> Result<Stores> {
-    Ok(database.get::<Remembered>(Remembered::ID).await?.unwrap_or_default().stores)
+    Ok(database.get::<StoresRecord>(StoresRecord::ID).await?.unwrap_or_default().stores)
 }
 
 /// Applies `change` to the database's record of its stores, in one transaction.
 async fn change<T>(database: &Database, change: impl FnOnce(&mut Stores) -> T) -> Result<T> {
     let mut tx = database.begin_named(Ledger::TABLE).await?;
-    let before = tx.get::<Remembered>(Remembered::ID).await?.unwrap_or_default().stores;
+    let before = tx.get::<StoresRecord>(StoresRecord::ID).await?.unwrap_or_default().stores;
 
     let mut stores = before.clone();
     let result = change(&mut stores);
     if stores != before {
-        tx.put(&Remembered { stores }).await?;
+        tx.put(&StoresRecord { stores }).await?;
     }
 
     tx.commit().await?;
@@ -122,7 +122,7 @@ pub(crate) fn remember(catalog: &Catalog, database: &Database, claim: &Claim) ->
 
 /// Checks whether this is the store that the database last used, with the database's last claim in
 /// it. If it is not, returns the generation to claim here.
-pub(crate) fn arrive(catalog: &Catalog, database: &Database) -> Result<Option<u64>> {
+pub(crate) fn detect_change(catalog: &Catalog, database: &Database) -> Result<Option<u64>> {
     let runtime = &catalog.runtime;
     let stores = match runtime.block_on(read(database)) {
         // The record is refused if the database is from before a rotation of the credentials. Such

@@ -37,8 +37,8 @@ fn flip(path: &Path, at: fn(usize) -> usize) {
 
 #[test]
 fn each_kind_of_damage_is_named_with_the_last_consistent_point() {
-    type Spoil = fn(&Path);
-    let kinds: [(Spoil, &str); 5] = [
+    type Corrupt = fn(&Path);
+    let kinds: [(Corrupt, &str); 5] = [
         (|path| fs::remove_file(path).unwrap(), "is missing"),
         (|path| fs::write(path, "").unwrap(), "was changed"),
         (|path| flip(path, |_| 120), "was changed"),
@@ -46,12 +46,12 @@ fn each_kind_of_damage_is_named_with_the_last_consistent_point() {
         (|path| drop(fs::copy(path.with_file_name("0000000003"), path)), "is out of order"),
     ];
 
-    for (stream, (spoil, text)) in
+    for (stream, (corrupt, text)) in
         [CLUSTER, METADATA].map(|it| kinds.map(|kind| (it, kind))).concat()
     {
         let fixture = three_keys();
         let object = fixture.object(stream, 1, 2);
-        spoil(&fixture.root().join(&object));
+        corrupt(&fixture.root().join(&object));
 
         let (message, offered) = diagnose(&fixture);
         assert!(message.starts_with(&format!("{object} {text}")), "{message}");

@@ -8,10 +8,10 @@ use crate::layout;
 use crate::ship::generation;
 
 impl Fixture {
-    fn write_as(&mut self, secret: &[u8], retired: &[&[u8]], is_succeeding: bool) {
+    fn write_as(&mut self, secret: &[u8], retired: &[&[u8]], may_endorse: bool) {
         let retired = Vec::from_iter(retired.iter().map(|it| Secret::from_slice(it)));
         let identity =
-            Identity::new(secret, self.key.recipient("").key).replacing(&retired, is_succeeding);
+            Identity::new(secret, self.key.recipient("").key).replacing(&retired, may_endorse);
         let Catalog { store, runtime, .. } = self.writer.catalog.clone();
         let time = Arc::clone(&self.clock);
         self.writer = Arc::new(Writer {
@@ -22,12 +22,12 @@ impl Fixture {
             permit: Permit::until(Instant::now() + Duration::from_secs(3600)),
             claim: Mutex::default(),
         });
-        generation::succeed(&self.writer).unwrap();
+        generation::endorse_predecessor(&self.writer).unwrap();
     }
 
     pub(super) fn claim(&self, number: u64) {
         let name = layout::claim(number);
-        self.writer.put(&name, generation::marker(&self.writer, &name).unwrap().0).unwrap();
+        self.writer.put(&name, generation::build_claim(&self.writer, &name).unwrap().0).unwrap();
     }
 
     pub(super) fn rotate(&mut self, secret: &[u8], retired: &[&[u8]]) {

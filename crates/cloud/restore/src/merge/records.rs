@@ -35,7 +35,7 @@ pub(super) fn event(Reported { table, id, account, region, effect }: &Reported) 
 /// Reports a conflict, with both of its values.
 pub fn show_conflict(report: &Report, conflict: &Conflict) {
     let Conflict { id: name, account, table, record: id, reason, .. } = conflict;
-    let values = conflict.values().map(|it| it.map(|it| it.to_string()));
+    let values = conflict.values().map(|both| both.map(|value| value.to_string()));
     let values = values.as_ref().map(|it| it.each_ref().map(String::as_str));
     report.add(Fact::Conflict { table, id, reason, name, account, values });
 }
