@@ -14,7 +14,7 @@ jobs:
       # Tests and buildah create namespaces.
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
           # Earlier releases are built from their commits.
@@ -27,12 +27,12 @@ jobs:
       # Last, because its checksums cover the files above.
       - run: make dist
       - run: make docs
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: dist
           path: target/dist
           if-no-files-found: error
-      - uses: actions/upload-pages-artifact@v4
+      - uses: actions/upload-pages-artifact@7b1f4a764d45c48632c6b24a0339c27f5614fb0b # v4.0.0
         with:
           path: target/docs
   # `make test` in the job above opens the stored data of earlier releases; `cloud-slow` and `gateway-slow` open the rest.
@@ -48,13 +48,14 @@ jobs:
           - playbook
           - sealed-host
           - fips
+          - reproducible
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
       # Tests create namespaces and boot systems with systemd.
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
           # Earlier releases are built from their commits.
@@ -66,14 +67,20 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      # For the provenance attestation.
+      attestations: write
+      id-token: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:
           name: dist
           path: target/dist
+      - uses: actions/attest-build-provenance@96278af6caaf10aea03fd8d33a09a777ca52d62f # v3.2.0
+        with:
+          subject-checksums: target/dist/SHA256SUMS
       - run: make draft-release TAG="$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}
@@ -85,4 +92,4 @@ jobs:
       id-token: write
     environment: github-pages
     steps:
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@d6db90164ac5ed86f2b6aed7e0febac5b3c0c03e # v4.0.5

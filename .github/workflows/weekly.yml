@@ -26,14 +26,14 @@ jobs:
           - workstation packages debian-13
           - playbook-lints playbook
           - sealed-host
-          - appliance
+          - appliance reproducible
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
       # Tests create namespaces and boot systems with systemd.
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
           # Earlier releases are built from their commits.
@@ -48,7 +48,7 @@ jobs:
       image: rust:1.95-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
@@ -60,7 +60,7 @@ jobs:
     container:
       image: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - name: Check the dependencies against RustSec's advisories

@@ -13,7 +13,7 @@ jobs:
     container:
       image: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
@@ -22,7 +22,7 @@ jobs:
       - run: make windows
       # HSMs run only on Linux, so the next job runs these in WSL.
       - run: cargo build --package casemate-cli --package casemate-hsmd --package casemate-pkcs11
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: programs
           path: |
@@ -38,14 +38,14 @@ jobs:
     steps:
       # Bash cannot read scripts with Windows line endings.
       - run: git config --global core.autocrlf false
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:
           name: programs
           path: target
-      - uses: Vampire/setup-wsl@v6
+      - uses: Vampire/setup-wsl@887f39deb6c0976365e546926fe66f41b77d65ff # v6.1.0
         with:
           distribution: Ubuntu-24.04
           wsl-version: 2

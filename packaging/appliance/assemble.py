@@ -7,6 +7,7 @@ APPLIANCE_PACKAGES  the casemate-appliance.packages of an earlier build, to repe
 APPLIANCE_OUTPUT    the output directory
 """
 
+import hashlib
 import os
 import shutil
 import subprocess
@@ -31,11 +32,22 @@ def words(name: str) -> list[str]:
     return [word for line in (HERE / name).read_text().splitlines() for word in line.partition("#")[0].split()]
 
 
-def programs() -> Path:
+def programs() -> tuple[Path, str]:
+    """The directory of the programs, and the lines that name their compilers."""
     if built := os.environ.get("CASEMATE_BIN"):
-        return Path(built)
-    subprocess.run(["cargo", "build", "--release", "--locked", "--package=casemate-hsmd", "--package=casemate-appliance"], cwd=ROOT, check=True)
-    return TARGET / "release"
+        return Path(built), "# compiled elsewhere\n"
+
+    # `make release` has other flags, so in one directory the two builds would invalidate each other.
+    directory = TARGET / "appliance/build"
+    packages = ["--package=casemate-hsmd", "--package=casemate-appliance"]
+    subprocess.run([HERE.parent / "cargo", "build", "--release", "--target-dir", directory, *packages], check=True)
+    return directory / "release", subprocess.check_output([HERE.parent / "compilers"], text=True)
+
+
+def program_list(compilers: str, files: list[Path]) -> str:
+    """The list that packaging/check-programs reads."""
+    hashes = "".join(f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in files)
+    return f"# make appliance\n{compilers}{hashes}"
 
 
 def version(daemon: Path) -> str:
@@ -52,7 +64,7 @@ def measurements(name: str, image: uki.Image) -> str:
 
 
 def build(work: Path, output: Path) -> None:
-    built = programs()
+    built, compilers = programs()
     name = f"{NAME} {version(built / 'casemate-hsmd')}"
     pinned = os.environ.get("APPLIANCE_PACKAGES")
     packages = debian.read_list(Path(pinned)) if pinned else debian.newest(words("contents.txt"))
@@ -66,11 +78,13 @@ def build(work: Path, output: Path) -> None:
         command_line=command_line,
         initrd=initrd.build(tree, built, words("modules.txt") + drivers, command_line, work),
     )
-    files = [work / f"{NAME}.{suffix}" for suffix in ("efi", "img", "measurements.toml", "packages")]
+    files = [work / f"{NAME}.{suffix}" for suffix in ("efi", "img", "measurements.toml", "packages", "programs")]
     files[0].write_bytes(image.file)
     disk.build(files[0], files[1], work)
     files[2].write_text(measurements(name, image))
     files[3].write_text("".join(f"{package}\n" for package in packages))
+    # initrd.build has left the stripped programs in `work`.
+    files[4].write_text(program_list(compilers, [work / "casemate-hsmd", work / "casemate-init", *files[:3]]))
     output.mkdir(parents=True, exist_ok=True)
     for file in files:
         print(shutil.move(file, output / file.name))

@@ -6,15 +6,15 @@ runs:
     # The checkout belongs to the runner's user, and the container runs as root.
     - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       shell: bash
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
       with:
         init-shell: none
-    - uses: actions/cache@v4
+    - uses: actions/cache@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
       with:
         path: ~/.cache/casemate
         key: tools-${{ github.job }}-${{ strategy.job-index }}-${{ hashFiles('tests/support/stages', 'tests/repository/semver') }}
     # It keeps the compiled dependencies, under a key of the compiler and the manifests. A pull request reads those of `main`.
-    - uses: Swatinem/rust-cache@v2
+    - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
       with:
         key: ${{ github.workflow }}-${{ strategy.job-index }}
         save-if: ${{ github.ref == 'refs/heads/main' }}

@@ -5,7 +5,7 @@ import subprocess
 from processes import ROOT, run
 
 
-def test_two_builds_are_identical(image, tmp_path):
+def test_the_same_programs_are_packed_into_the_same_image(image, tmp_path):
     again = image.rebuild(tmp_path, TZ="Asia/Tokyo", TMPDIR=str(tmp_path))
     assert [file.name for file, other in zip(image.files, again.files) if file.read_bytes() != other.read_bytes()] == []
 
