@@ -7,8 +7,9 @@ const LINES_MAX: usize = 500;
 const TEST_LINES_MAX: usize = 800;
 const BYTES_MAX: usize = 256 * 1024;
 
-/// Exempt files, which are long because they are tables or generated.
-const EXEMPT: [(&str, &str); 3] = [
+/// Exempt files, which are long because they are lists, tables or generated.
+const EXEMPT: [(&str, &str); 4] = [
+    ("CHANGELOG.md", "the changes of every release"),
     ("crates/base/protocol/src/error.rs", "each error: its text, its number, its retry class"),
     ("docs/reference/cloud-commands.md", "generated: the help of every command"),
     ("docs/reference/command-line.md", "generated: the help of every command"),
