@@ -31,6 +31,18 @@ def store_directory(cloud):
 
 
 @contextlib.contextmanager
+def store_outage(cloud):
+    """The directory store has every earlier write, and cannot be reached in the block."""
+    wait_until_shipped(cloud)
+    store = store_directory(cloud)
+    away = store.rename(store.with_name("unmounted"))
+    try:
+        yield
+    finally:
+        away.rename(store)
+
+
+@contextlib.contextmanager
 def s3_store(*identities):
     """Yields a `[backup]` table for a write-once bucket in SeaweedFS, and an S3 client. `identities` are further users."""
     weed = run(ROOT / "tests/support/setup/conda", "kms-s3", "seaweedfs=4.18", timeout=1800).stdout.strip() + "/bin/weed"

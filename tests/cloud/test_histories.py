@@ -7,9 +7,9 @@ import shutil
 import subprocess
 
 import pytest
-from backup_store import directory_store, kill_everything, restore, store_directory, wait_until_shipped
+from backup_store import directory_store, kill_everything, restore, store_directory, store_outage, wait_until_shipped
 from daemons import running
-from disasters import dump_database, restore_database, stop
+from disasters import dump_database, query, restore_database, stop
 from installation import Cloud
 from kms_keys import assert_decrypts, connect, create, create_store, encrypt, state
 from processes import BIN, wait_for
@@ -155,6 +155,77 @@ def test_a_write_that_was_not_shipped_before_the_fork_is_undone_as_it_was(cloud)
     roll_back(cloud, dump)
     merge(cloud)
     assert not error_of(account.kms.list_keys)
+
+
+class Access:
+    """A key's grant, a user's access key, a role and an inline policy, which are created together and revoked together."""
+
+    def __init__(self, account, key, name):
+        self.account, self.key, self.name = account, key, name
+        self.user = account.create_user(name)
+        self.grant = account.kms.create_grant(KeyId=key, GranteePrincipal=self.user.identity[0], Operations=["Encrypt"])["GrantId"]
+        trust = policy({"Principal": {"AWS": account.id}, "Action": "sts:AssumeRole"})
+        account.iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust)
+        account.iam.put_group_policy(GroupName="staff", PolicyName=name, PolicyDocument=policy(EVERYTHING))
+
+    def revoke(self):
+        self.account.kms.revoke_grant(KeyId=self.key, GrantId=self.grant)
+        self.account.iam.delete_access_key(UserName=self.name, AccessKeyId=self.user.credentials["AccessKeyId"])
+        self.account.iam.delete_role(RoleName=self.name)
+        self.account.iam.delete_group_policy(GroupName="staff", PolicyName=self.name)
+
+    def remaining(self):
+        kms, iam = self.account.kms, self.account.iam
+        exists = {
+            "grant": self.grant in [it["GrantId"] for it in kms.list_grants(KeyId=self.key)["Grants"]],
+            "access key": not error_of(self.user.sts.get_caller_identity),
+            "role": not error_of(iam.get_role, RoleName=self.name),
+            "policy": self.name in iam.list_group_policies(GroupName="staff")["PolicyNames"],
+        }
+        return [name for name in exists if exists[name]]
+
+
+@pytest.mark.parametrize("journal", ["kept", "pruned"])
+@pytest.mark.parametrize("catch_up", ["increment", "full backup"])
+@pytest.mark.parametrize("revoked_in", ["lost", "database"])
+def test_access_that_was_granted_while_the_backup_was_behind_stays_revoked(cloud, revoked_in, catch_up, journal):
+    account = cloud.create_account()
+    key = create(account.kms)
+    account.iam.create_group(GroupName="staff")
+    with store_outage(cloud):
+        access = Access(account, key, "app")
+        wait_for(lambda: query(cloud, "SELECT COUNT(*) FROM unsealed") == [(0,)])
+        dump = dump_database(cloud)
+        if revoked_in == "lost":
+            access.revoke()
+        blob = encrypt(account.kms, create(account.kms))
+        stop(cloud)
+    if catch_up == "full backup":
+        cloud.command("backup", "claim")
+    cloud.front_end.start()
+    roll_back(cloud, dump)
+    if revoked_in == "database":
+        access.revoke()
+    later = create(account.kms)
+    wait_until_shipped(cloud)
+    if journal == "pruned":
+        query(cloud, "DELETE FROM changes WHERE revision < (SELECT latest FROM revision) - 1")
+
+    done = restore(cloud, "--merge", check=False)
+    print(done.stdout, done.stderr)
+    wait_until_shipped(cloud)
+    assert_decrypts(account.kms, blob)
+    assert state(account.kms, later) == "Enabled"
+    if revoked_in == "database":
+        assert access.remaining() == []
+    elif journal == "kept":
+        assert (access.remaining(), done.returncode) == ([], 0)
+    elif catch_up == "increment":
+        for conflict in conflicts(cloud).values():
+            cloud.command("restore", "resolve", conflict["id"], "--take-lost")
+        wait_for(lambda: access.remaining() == [], access.remaining)
+    else:
+        assert done.returncode == 1 and "cannot tell whether the lost history undid" in done.stdout
 
 
 def test_an_installation_that_began_empty_hides_no_backup(cloud):

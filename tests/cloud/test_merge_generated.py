@@ -1,7 +1,8 @@
 """Random calls are shipped, rolled back and merged. `SEEDS` sets the number of fresh seeds, and `SEED` the first.
 
 An odd seed writes again before the merge. Every second pair of seeds rolls the HSMs back with the database.
-Of the other pairs, every second one uses PostgreSQL.
+Of the other pairs, every second one uses PostgreSQL. Each seed also runs with a backup that is behind when the
+histories diverge, so that the store lacks their common state.
 """
 
 import contextlib
@@ -11,7 +12,7 @@ import random
 import re
 
 import pytest
-from backup_store import directory_store, restore, wait_until_shipped
+from backup_store import directory_store, restore, store_outage, wait_until_shipped
 from disasters import differences, stop
 from faulty_proxy import faulty_proxy
 from installation import Cloud
@@ -33,6 +34,8 @@ COMBINED = {
 
 # In this one, the merge starts the waiting period of a primary key whose last replica is gone.
 FIXED_SEEDS = [1666670747]
+# How the lost history's backup catches up, if it was behind.
+LAGS = [None, "increment", "full backup"]
 
 
 @pytest.fixture
@@ -109,18 +112,27 @@ def assert_no_material_is_lost(caller, conflicts):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("lag", LAGS)
 @pytest.mark.parametrize("seed", [*range(int(os.environ.get("SEEDS", "6"))), *FIXED_SEEDS], indirect=True)
-def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed):
+def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed, lag):
     print(f"SEED={seed} SEEDS=1")
     caller, bystander = (Caller(cloud.create_account(), f"{seed}{it}") for it in "ab")
     caller.call(GROWING * 3 + ["CreateKey"] * 5)
-    caller.call(OPERATIONS)
-    base, known = caller.shown(), list(caller.earlier)
-    wait_until_shipped(cloud)
-    stop(cloud)
-    snapshot = PostgresSnapshot(postgres) if postgres else Snapshot(cloud, "machine" if seed & 2 else "database")
-    cloud.front_end.start()
-    caller.call(OPERATIONS * 2 + GROWING)
+    with store_outage(cloud) if lag else contextlib.nullcontext():
+        caller.call(OPERATIONS + (GROWING if lag else []))
+        base, known = caller.shown(), list(caller.earlier)
+        if not lag:
+            wait_until_shipped(cloud)
+        stop(cloud)
+        snapshot = PostgresSnapshot(postgres) if postgres else Snapshot(cloud, "machine" if seed & 2 else "database")
+        cloud.front_end.start()
+        caller.call(OPERATIONS * 2)
+        if lag == "full backup":
+            stop(cloud)
+    if lag == "full backup":
+        cloud.command("backup", "claim")
+        cloud.front_end.start()
+    caller.call(GROWING)
     bystander.call(GROWING)
     before = {it: (it.shown(), it.allowed()) for it in (caller, bystander)}
     wait_until_shipped(cloud)
@@ -139,7 +151,9 @@ def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed):
     conflicts = json.loads(cloud.command("restore", "conflicts", "--json").stdout)
     assert planned == applied and "The merge is complete" in done.stdout and done.returncode == bool(conflicts)
     assert {it["account"] for it in conflicts} <= ({caller.account.id} if seed & 1 else set())
-    assert "missing" not in dict(differences(done))
+    # Without the common state, nothing shows whether the lost history had the material that it deleted, so that is a conflict.
+    undecided = {it["record"].split("/")[1] for it in conflicts if lag and "imported or deleted its material" in it["reason"]}
+    assert {key.split("/")[1] for kind, key in differences(done) if kind == "missing"} <= undecided
     wait_until_shipped(cloud)
     for it in [bystander] if seed & 1 else before:
         assert it.shown() == before[it][0]

@@ -68,13 +68,14 @@ pub use error::{Error, Result};
 pub use footprint::{allocation, footprint, heap_bytes};
 pub use history::{HistoryBatch, HistoryFilter, HistoryStream};
 pub use journal::bookmark::Bookmark;
-pub use journal::lost::{Branch, Fork, Ledger, LostWrites};
+pub use journal::lost::{Branch, Ledger, LostWrites};
 pub use journal::position::{Position, Shipping};
 pub use last_known::LastKnown;
 pub use lock_deadline::as_one_call;
 pub use members::Members;
 pub use merge::{
-    Base, Comparison, Conflict, Draft, Effect, Merge, Merged, Preview, Reported, Rules, Shape, Unit,
+    Base, Comparison, Conflict, Draft, Effect, FirstLost, Fork, Merge, Merged, Preview, Reported,
+    Rules, Shape, Unit, WrittenSinceBase,
 };
 pub use monitor::State;
 pub use on_use::{ON_USE_MIB, OnUse, Ticket};

@@ -6,10 +6,11 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use casemate_aws_wire::UnixMillis;
-use casemate_database::{Base, Comparison, Database, Entry, Fork, Ledger, Merge, Position};
+use casemate_database::{Base, Comparison, Database, Entry, Ledger, Merge, Position};
 use casemate_restore_rules::histories::{Ancestry, DatabaseHistory, Tree};
 use futures_util::{StreamExt as _, stream};
 
+use super::fork::{NextPoint, Unshipped};
 use super::walk::Object;
 use super::{Archive, RestoreError};
 use crate::catalog::{Catalog, PARALLEL_REQUESTS};
@@ -22,14 +23,14 @@ use crate::stores::{self, mark::Marked};
 use crate::{Error, Result, StoredHistory};
 
 /// A restore point of the database.
-struct Point {
-    generation: u64,
-    position: Position,
-    ancestry: Ancestry,
+pub(super) struct Point {
+    pub(super) generation: u64,
+    pub(super) position: Position,
+    pub(super) ancestry: Ancestry,
     /// Its chain, up to it.
-    objects: Vec<Object>,
-    /// The restore point that follows it in its line, with the objects that it adds.
-    next: Option<(Position, Vec<Object>)>,
+    pub(super) objects: Vec<Object>,
+    /// The restore point that follows it in its line.
+    pub(super) next: Option<NextPoint>,
 }
 
 /// What a merge has to read.
@@ -51,6 +52,8 @@ pub struct LostHistories {
 pub struct LostHistory {
     end: Point,
     base: Option<Point>,
+    /// Set if the two histories may share writes that the base lacks.
+    unshipped: Option<Unshipped>,
     /// How well that state is known.
     pub certainty: Base,
     /// Whether credentials that have been retired since signed one of the two.
@@ -127,7 +130,9 @@ impl Archive {
                         return Ok(Some(Point { generation, position, ancestry, objects, next }));
                     }
                     let before = objects[..objects.len() - 1].iter().rposition(Object::is_point);
-                    next = Some((position, objects[before.map_or(0, |it| it + 1)..].to_vec()));
+                    let objects = objects[before.map_or(0, |it| it + 1)..].to_vec();
+                    let is_full = before.is_none();
+                    next = Some(NextPoint { generation, position, objects, is_full });
                 }
                 objects.pop();
             }
@@ -150,10 +155,7 @@ impl Archive {
                     || it.number <= end.ancestry.revision(&history.line)
                         && self.catalog.runtime.block_on(database.retains(it))?)
             };
-            if let Some(mut point) = self.last_point(history, is_shared)? {
-                point.next.take_if(|(it, _)| it.number > end.ancestry.revision(&history.line));
-                candidates.push(point);
-            }
+            candidates.extend(self.last_point(history, is_shared)?);
         }
         let best =
             tree.best_base(&Vec::from_iter(candidates.iter().map(|it| &it.ancestry)), &shared);
@@ -163,6 +165,13 @@ impl Archive {
             None => Base::Unknown,
         };
         let base = best.map(|(index, _)| candidates.swap_remove(index));
+        let unshipped = match &base {
+            Some(base) => {
+                self.unshipped(base, certainty, [&end.ancestry, current], tree, database)?
+            }
+            None => None,
+        };
+
         let mut has_retired_signer = false;
         for Point { generation, objects, .. } in base.iter().chain([&end]) {
             if !objects.iter().all(|it| self.can_open(it)) {
@@ -171,7 +180,7 @@ impl Archive {
             has_retired_signer |=
                 objects.iter().any(|it| it.verified.signer != self.catalog.signer);
         }
-        Ok(LostHistory { end, base, certainty, has_retired_signer })
+        Ok(LostHistory { end, base, unshipped, certainty, has_retired_signer })
     }
 
     fn find_lost(
@@ -199,7 +208,9 @@ impl Archive {
             }
             if let Some(end) = end {
                 lost.merged.join(&end.ancestry);
-                lost.histories.push(self.with_base(end, &tree, &current, database)?);
+                let history = self.with_base(end, &tree, &current, database)?;
+                lost.gaps.extend(history.unshipped.as_ref().and_then(Unshipped::gap));
+                lost.histories.push(history);
             }
             lost.merged.add(&history.line, until);
             current.join(&lost.merged);
@@ -243,7 +254,7 @@ impl Archive {
             .any(|it| it.has_retired_signer))
     }
 
-    fn read_entries(
+    pub(super) fn read_entries(
         &self,
         objects: &[Object],
         visit: &mut dyn FnMut(Entry) -> Result<()>,
@@ -278,22 +289,6 @@ impl Archive {
         Ok(None)
     }
 
-    fn fork(&self, base: Option<&Point>, database: &Database) -> Result<Fork> {
-        let Some(Point { position, next: Some((next, objects)), .. }) = base else {
-            return Ok(Fork::default());
-        };
-        let (mut fork, mut shipped) =
-            (self.catalog.runtime.block_on(database.fork(position, next))?, BTreeSet::new());
-        self.read_entries(objects, &mut |entry| {
-            if let Entry::Record { table, id, .. } | Entry::Deleted { table, id } = entry {
-                shipped.insert((table, id));
-            }
-            Ok(())
-        })?;
-        fork.confirm(&shipped);
-        Ok(fork)
-    }
-
     /// Copies the `wanted` blobs of a history's end into files in `directory`, which it creates.
     /// The result lacks those that the history does not have, and those in damaged contents.
     pub fn read_lost_blobs(
@@ -323,7 +318,8 @@ impl Archive {
 
     /// Reads and verifies a history's changes.
     pub fn read_lost(&self, history: &LostHistory, database: &Database) -> Result<Merge> {
-        let (runtime, LostHistory { end, base, certainty, .. }) = (&self.catalog.runtime, history);
+        let LostHistory { end, base, unshipped, certainty, .. } = history;
+        let runtime = &self.catalog.runtime;
         let _context = runtime.enter();
         // Without a base, the history is compared with the database itself.
         let read_base = |visit: &mut dyn FnMut(Entry) -> Result<()>| {
@@ -337,7 +333,10 @@ impl Archive {
             }
             Ok(())
         };
-        let mut changes = Comparison::new(self.fork(base.as_ref(), database)?);
+        let fork = base.as_ref().zip(unshipped.as_ref());
+        let fork =
+            fork.map(|(base, unshipped)| self.fork(base, unshipped, database)).transpose()?;
+        let mut changes = Comparison::new(fork.unwrap_or_default());
         read_base(&mut |entry| {
             changes.index(entry);
             Ok(())

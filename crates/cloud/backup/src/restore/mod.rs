@@ -9,6 +9,7 @@
 //! cluster, and for the restore of a deleted key.
 
 pub(crate) mod copies;
+mod fork;
 pub(crate) mod history;
 mod import;
 pub(crate) mod last_version;

@@ -20,8 +20,11 @@ use crate::deployment::record::Deployment;
 use crate::model::{Backup, BackupState, Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{Allocation, NetworkInterface, PROVIDER_POOL, SecurityGroup, Subnet, Vpc};
 
-const BACKUP: Shape =
-    Shape { together: &[&["policy", "principal_ids"], &["state", "delete_at"]], ..Shape::TAGGED };
+const BACKUP: Shape = Shape {
+    together: &[&["policy", "principal_ids"], &["state", "delete_at"]],
+    has_waiting_period: true,
+    ..Shape::TAGGED
+};
 const CLUSTER: Shape = Shape {
     derived: &[
         "state",

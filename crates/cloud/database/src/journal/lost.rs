@@ -5,22 +5,16 @@
 //! store has writes that the database lacks. The loss stays on record until the operator settles
 //! it, for example by merging the lost writes back.
 
-use std::collections::BTreeSet;
-
 use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use super::position::{Position, Standing, shipped};
-use super::{Change, decode};
-use crate::engine::Statement;
 use crate::properties::{self, Property};
 use crate::{Database, Migration, Record, Result, Schema};
 
 pub(crate) const TABLE: &str = "lost_writes";
 pub(crate) const SCHEMA: Schema =
     Schema { component: "lost-writes", migrations: &[Migration::Tables(&[TABLE])] };
-
-const REVISIONS_PER_READ: usize = 100;
 
 /// What is known about lost writes. All times are from the database's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,25 +42,6 @@ pub struct Branch {
     /// branch must come from a copy of the database that ran at the same time.
     #[serde(default)]
     pub is_concurrent: bool,
-}
-
-/// The records, by table and id, that were written after the last backup that two histories share,
-/// but before the histories forked. That backup is out of date as a merge base for them.
-#[derive(Default)]
-pub struct Fork {
-    /// The records that the database has not written since the fork. Their present version is
-    /// therefore the merge base.
-    pub(crate) shared: BTreeSet<(String, String)>,
-    /// The records for which the version at the fork is unknown.
-    pub(crate) doubtful: BTreeSet<(String, String)>,
-}
-
-impl Fork {
-    /// Keeps only the records in `shipped`, the contents of the first lost backup. That backup has
-    /// every write from before the fork, so any other record was written after the fork.
-    pub fn confirm(&mut self, shipped: &BTreeSet<(String, String)>) {
-        (self.shared, self.doubtful) = (&self.shared & shipped, &self.doubtful & shipped);
-    }
 }
 
 /// The open and the settled losses. The ledger is an ordinary record and so is backed up, because a
@@ -176,53 +151,6 @@ impl Database {
         self.change_ledger(|ledger| ledger.add_seen(time)).await?;
         self.shared.feed.loss_recorded(time);
         Ok(())
-    }
-
-    /// Finds the records that were written between the backup `base` and the fork. The fork lies
-    /// between `base`, which is in this database's history, and the next backup, `first_lost`,
-    /// which is not. The result is empty if the journal no longer reaches back to `base`.
-    pub async fn fork(&self, base: &Position, first_lost: &Position) -> Result<Fork> {
-        let mut fork = Fork::default();
-        let mut revision = base.number;
-        let mut has_forked = false;
-        let head = self.journal_head().await?;
-        let select =
-            "SELECT revision, records FROM changes WHERE revision > $1 ORDER BY revision LIMIT $2";
-
-        while revision < head && self.retains(base).await? {
-            let page = Statement::new(select).integer(revision).integer(REVISIONS_PER_READ);
-            let rows = self.read(page).await?;
-            if rows.is_empty() {
-                break;
-            }
-
-            for row in rows {
-                revision = row.integer(0)?.unsigned_abs();
-                let changes = decode(row.text(1)?)?;
-                let time = changes.first().and_then(Change::stamped_time);
-                let names = changes
-                    .into_iter()
-                    .filter(|it| !it.table.is_empty())
-                    .map(|it| (it.table, it.id));
-
-                if !has_forked && time.is_some_and(|it| first_lost.may_follow(revision, it)) {
-                    fork.shared.extend(names);
-                    continue;
-                }
-
-                for name in names {
-                    // The first revision after the fork may also number the last writes from before
-                    // the fork, so all of its records are doubtful.
-                    if fork.shared.remove(&name) || !has_forked {
-                        fork.doubtful.insert(name);
-                    }
-                }
-                has_forked = true;
-            }
-        }
-
-        // The loop has ended early if the journal does not reach back to `base`.
-        Ok(if revision < head { Fork::default() } else { fork })
     }
 }
 

@@ -111,7 +111,7 @@ impl Change {
         Self { table: String::new(), id: ids::uuid(), scope: time.to_string() }
     }
 
-    fn stamped_time(&self) -> Option<UnixMillis> {
+    pub(crate) fn stamped_time(&self) -> Option<UnixMillis> {
         self.table.is_empty().then(|| self.scope.parse().ok()).flatten()
     }
 }

@@ -77,7 +77,7 @@ impl Position {
 
     /// Whether a revision with this number and time may precede this snapshot, which is of another
     /// history. If so, the two histories may share the revision.
-    pub(super) fn may_follow(&self, revision: u64, time: UnixMillis) -> bool {
+    pub(crate) fn may_follow(&self, revision: u64, time: UnixMillis) -> bool {
         revision < self.bound && time <= self.time
     }
 

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use casemate_aws_wire::UnixMillis;
 use casemate_crypto::digest::sha256;
 
+use super::fork::Fork;
 use super::rule::Base;
+use crate::Entry;
 use crate::authentication::mac;
-use crate::{Entry, Fork};
 
 /// A table and an id.
 pub(super) type Name = (String, String);
@@ -34,6 +35,9 @@ pub(super) struct Change {
     pub(super) certainty: Base,
     /// The database's version when the merge began, if the base is not exact.
     pub(super) seen: Option<Stored>,
+    /// Whether the record is in neither the base nor the first lost backup, although the journal
+    /// suggests that it was written between them.
+    pub(super) is_unstored: bool,
 }
 
 /// What a lost history did.
@@ -77,7 +81,8 @@ impl Comparison {
     /// that the base lacks.
     #[must_use]
     pub fn new(fork: Fork) -> Self {
-        let records = fork.shared.iter().map(|it| (it.clone(), Change::default())).collect();
+        let names = fork.shared.union(&fork.doubtful);
+        let records = names.map(|name| (name.clone(), Change::default())).collect();
         Self { changes: Changes { records, ..Changes::default() }, fork, unseen: BTreeSet::new() }
     }
 
@@ -106,6 +111,13 @@ impl Comparison {
         } else {
             records.remove(&name);
         }
+    }
+
+    /// The names of the records in which the lost state differs from the base. It needs no call of
+    /// [`Self::add_base`].
+    #[must_use]
+    pub fn differing(self) -> BTreeSet<Name> {
+        self.changes.records.into_keys().chain(self.unseen).collect()
     }
 
     /// Takes an entry of the base.

@@ -174,7 +174,7 @@ fn apply_rule<R: Record>(
         _ => "the histories differ, and the store lacks the state from which they diverged",
     };
     Ok(Merged {
-        has_changed: certainty == Base::Unknown || shape.differs(base, current),
+        has_changed: certainty >= Base::Doubtful || shape.differs(base, current),
         reasons: Vec::from_iter((result != alternative).then(|| reason.into())),
         base: serde_json::from_value(base.clone())?,
         lost: serde_json::from_value(lost.clone())?,
@@ -246,6 +246,7 @@ impl<'a> Draft<'a> {
     pub fn has_changed<R: Record>(&mut self, id: &str) -> bool {
         let name = name(R::TABLE, id);
         self.changes.certainty == Base::Unknown
+            || self.changes.records.get(&name).is_some_and(|it| it.certainty == Base::Doubtful)
             || self.before(&name).map(digest) != self.changes.digests.get(&name).copied()
     }
 
@@ -327,6 +328,11 @@ impl<'a> Draft<'a> {
         let mut scopes = BTreeSet::new();
         for name in self.names.iter().filter(|it| it.0 == R::TABLE) {
             let change = &self.changes.records[name];
+            // The lost history cannot have removed such a record, so it never had it.
+            if shape.has_waiting_period && change.is_unstored && change.lost.is_none() {
+                continue;
+            }
+
             let versions = [change.base.as_ref(), change.lost.as_ref(), self.before(name)];
             for (index, stored) in versions.into_iter().enumerate() {
                 let Some(stored) = stored else { continue };

@@ -8,6 +8,7 @@
 mod comparison;
 mod conflict;
 mod draft;
+mod fork;
 mod rule;
 mod rules;
 
@@ -22,6 +23,7 @@ pub use self::conflict::Conflict;
 pub(crate) use self::conflict::SCHEMA;
 pub use self::draft::{Draft, Effect, Merged, Reported};
 use self::draft::{Observed, Plan, Query, Rows, parse};
+pub use self::fork::{FirstLost, Fork, WrittenSinceBase};
 pub use self::rule::{Base, Shape};
 pub use self::rules::{Rules, Unit};
 use crate::authentication::mac::Place;
@@ -88,7 +90,8 @@ impl Merge {
         let tables = record_tables(&mut database.shared.pool.connection()).await?;
         for (name, mut change) in records {
             change.certainty =
-                if fork.doubtful.contains(&name) { Base::Earlier } else { certainty };
+                if fork.doubtful.contains(&name) { Base::Doubtful } else { certainty };
+            change.is_unstored = change.base.is_none() && fork.unconfirmed.contains(&name);
             // This also keeps a name from a backup out of SQL.
             if tables.contains(&name.0) {
                 change.seen = database
@@ -141,7 +144,7 @@ impl Merge {
         }
         match change.certainty {
             Base::Exact => change.seen = None,
-            Base::Earlier => {}
+            Base::Earlier | Base::Doubtful => {}
             Base::Unknown => change.base = None,
         }
         self.changes.records.insert(name.clone(), change);

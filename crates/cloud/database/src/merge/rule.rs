@@ -14,6 +14,10 @@ pub enum Base {
     /// Only an earlier state is. What seems to be the database's own change may be a shared one
     /// that the lost history undid, so it is a conflict.
     Earlier,
+    /// The record may have been written between the base and the fork, and again by the database.
+    /// Even a version that equals the base may then be the database's own change, such as the
+    /// deletion of a record that the base never had. So every difference is a conflict.
+    Doubtful,
     /// Not at all. Every difference between two versions of a record is a conflict.
     Unknown,
 }
@@ -29,11 +33,15 @@ pub struct Shape {
     pub derived: &'static [&'static str],
     /// The member that identifies a record within its scope, if its id is only a name.
     pub identity: Option<&'static str>,
+    /// Whether a record is removed only after a waiting period, and after the backup store has the
+    /// request. No history can have both created and removed such a record between two backups.
+    pub has_waiting_period: bool,
 }
 
 impl Shape {
     /// Of a record in which each member is one value.
-    pub const PLAIN: Self = Self { sets: &[], together: &[], derived: &[], identity: None };
+    pub const PLAIN: Self =
+        Self { sets: &[], together: &[], derived: &[], identity: None, has_waiting_period: false };
     /// Of a record whose only set is its tags.
     pub const TAGGED: Self = Self { sets: &["tags"], ..Self::PLAIN };
 
@@ -85,6 +93,13 @@ impl Rule {
         }
     }
 
+    /// The rule for a derived member, which never conflicts.
+    fn for_derived(self) -> Self {
+        let is_doubtful = self.certainty == Base::Doubtful;
+        let certainty = if is_doubtful { Base::Earlier } else { self.certainty };
+        Self { certainty, prefers_lost: false }
+    }
+
     fn choose<T: PartialEq + Copy>(self, versions: [T; 3]) -> T {
         versions[if self.takes_lost(&versions) { 1 } else { 2 }]
     }
@@ -116,9 +131,17 @@ impl Rule {
         shape: &Shape,
         versions @ [base, lost, current]: [&Value; 3],
     ) -> Value {
+        let is_doubtful = self.certainty == Base::Doubtful;
         if base.is_null() && current.is_null() {
-            return lost.clone();
+            let may_be_deleted = is_doubtful && !shape.has_waiting_period;
+            return if may_be_deleted && !self.prefers_lost { current } else { lost }.clone();
         }
+
+        // The database has no version that the lost history's deletion would discard.
+        if is_doubtful && lost.is_null() && !shape.differs(base, current) {
+            return Value::Null;
+        }
+
         if lost.is_null() || current.is_null() {
             let compared = versions.map(|it| if shape.differs(base, it) { it } else { base });
             return if self.takes_lost(&compared) { lost } else { current }.clone();
@@ -128,8 +151,7 @@ impl Rule {
             let group = shape.together.iter().copied().find(|it| it.contains(&name));
             let group = group.unwrap_or_else(|| std::slice::from_ref(&name));
             let values = versions.map(|it| Vec::from_iter(group.iter().map(|name| &it[name])));
-            let rule =
-                Self { prefers_lost: self.prefers_lost && !shape.derived.contains(&name), ..self };
+            let rule = if shape.derived.contains(&name) { self.for_derived() } else { self };
             let value = match shape.sets.contains(&name) {
                 true => Some(rule.set(versions.map(|it| &it[name]))),
                 false => if rule.takes_lost(&values) { lost } else { current }.get(name).cloned(),
@@ -150,7 +172,7 @@ mod tests {
         sets: &["tags", "list"],
         together: &[&["policy", "ids"]],
         derived: &["timer"],
-        identity: None,
+        ..Shape::PLAIN
     };
 
     fn both(certainty: Base, versions: [&Value; 3]) -> [Value; 2] {
@@ -182,6 +204,30 @@ mod tests {
                 assert_eq!(both(Base::Exact, [base, other, one]), [taken, kept]);
             }
         }
+    }
+
+    /// The result without a conflict must be right whichever version the record had at the fork.
+    #[test]
+    fn a_doubtful_record_merges_without_a_conflict_only_if_the_fork_does_not_matter() {
+        let records = records();
+        for base in &records {
+            for lost in &records {
+                for current in &records {
+                    let [kept, taken] = both(Base::Doubtful, [base, lost, current]);
+                    let is_plain_deletion = lost.is_null() && base == current;
+                    let expected = if is_plain_deletion { [lost; 2] } else { [current, lost] };
+                    assert_eq!([&kept, &taken], expected);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_doubtful_record_with_a_waiting_period_returns() {
+        let shape = Shape { has_waiting_period: true, ..SHAPE };
+        let rule = Rule { certainty: Base::Doubtful, prefers_lost: false };
+        let lost = json!({ "policy": 1 });
+        assert_eq!(rule.record(&shape, [&Value::Null, &lost, &Value::Null]), lost);
     }
 
     #[test]

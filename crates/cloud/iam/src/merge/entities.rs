@@ -11,8 +11,8 @@ use crate::records::{AccessKey, Entity};
 const ENTITY: Shape = Shape {
     sets: &["tags", "inline", "attached", "groups"],
     together: &[&["trust_policy", "trusted_ids"]],
-    derived: &[],
     identity: Some("unique_id"),
+    ..Shape::PLAIN
 };
 const PROFILE: Shape = Shape { identity: Some("unique_id"), ..Shape::TAGGED };
 const NAME_TAKEN: &str = "its name is taken";

@@ -18,7 +18,11 @@ use crate::sessions::Expiry;
 use crate::stored_bytes::StoredBytes;
 use crate::uses::LastUse;
 
-const ACCOUNT: Shape = Shape { derived: &["created", "suspensions", "resumed"], ..Shape::PLAIN };
+const ACCOUNT: Shape = Shape {
+    derived: &["created", "suspensions", "resumed"],
+    has_waiting_period: true,
+    ..Shape::PLAIN
+};
 const PROVIDER: Shape =
     Shape { sets: &["tags", "client_ids"], derived: &["created"], ..Shape::TAGGED };
 

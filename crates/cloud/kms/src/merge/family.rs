@@ -22,6 +22,7 @@ const KEY: Shape = Shape {
     ],
     derived: &["aliases", "timer", "imports", "regions", "materials", "pending_material"],
     identity: None,
+    has_waiting_period: true,
 };
 const ALIAS: Shape = Shape { derived: &["created", "updated"], ..Shape::PLAIN };
 const KEY_GONE: &str = "its key no longer exists";
