@@ -88,8 +88,9 @@ pub(super) fn owned<R: Resource>(
     record.check_policy(call, request_tags).map(|()| record)
 }
 
-/// Locks the caller's account only if the call on the record is authorized. The record can change
-/// meanwhile, so it must be authorized again.
+/// Authorizes the call on a record, and then begins a transaction, so that an unauthorized call
+/// never locks the caller's account. The record can change in between, so the caller must authorize
+/// it again in the transaction.
 pub(super) async fn begin_authorized<R: Resource>(
     database: &Database,
     call: &Call<'_>,
@@ -115,7 +116,7 @@ pub(super) async fn modify<R: Resource>(
     commit(call, transaction, result).await
 }
 
-/// Commits a change with an event that shows its `result`, and replies with that.
+/// Commits a change together with an event that shows `result`, and replies with `result`.
 pub(super) async fn commit(
     call: &Call<'_>,
     transaction: Transaction,

@@ -1,4 +1,4 @@
-//! Listing, copying, keeping and deleting backups. The reconciler takes them.
+//! The operations that list, copy, keep and delete backups. Taking backups is the reconciler's job.
 
 use std::time::Duration;
 
@@ -48,6 +48,7 @@ impl CloudHsm {
     ) -> Result<Output> {
         authorize(call, call.operation, "*", NO_TAGS, NO_TAGS)?;
         let page = PageRequest::new(request.next_token.as_deref(), request.max_results, 50)?;
+
         let (shared, own);
         let backups = if request.shared == Some(true) {
             shared = self.shared_backups(call).await?;
@@ -56,6 +57,7 @@ impl CloudHsm {
             own = self.backups.latest(&scope(call)).await?;
             Vec::from_iter(own.records())
         };
+
         let position = |backup: &&Backup| {
             let ascending = request.sort_ascending == Some(true);
             let rank = if ascending { backup.created.0 } else { i64::MAX - backup.created.0 };
@@ -63,6 +65,7 @@ impl CloudHsm {
         };
         let mut backups = request.filter_borrowed(backups, FILTERS)?;
         backups.sort_by_cached_key(position);
+
         let mut listed = Vec::new();
         for backup in backups.into_iter().skip_while(|backup| position(backup) <= page.after) {
             if listed.len() > page.limit {
@@ -72,6 +75,7 @@ impl CloudHsm {
                 listed.push(backup);
             }
         }
+
         let (backups, token) = page.select(listed, position);
         call.reply(&Shape::page(
             "Backups",
@@ -88,16 +92,19 @@ impl CloudHsm {
         let CopyToRegion { backup_id, destination_region, tag_list } = request;
         let region = Region::new(&destination_region);
         let tags = input::tag_map(tag_list.as_deref())?;
+
         let mut transaction =
             begin_authorized::<Backup>(&self.database, call, &backup_id, &tags).await?;
         let source: Backup = owned(call, &backup_id, transaction.get(&backup_id).await?, &tags)?;
         if !tags.is_empty() {
             authorize(call, "TagResource", "*", NO_TAGS, &tags)?;
         }
+
         require_state(&backup_id, source.state, &[BackupState::Ready])?;
         if region == call.region || !self.settings.serves(&region) {
             return Err(invalid("DestinationRegion must be another region of this installation."));
         }
+
         let there = self.backups.latest(&regional_scope(&source.account, &region)).await?;
         let copies =
             there.records().filter(|it| it.source.is_some() && it.state != BackupState::Deleted);
@@ -106,6 +113,7 @@ impl CloudHsm {
             copies.count(),
             COPIES_PER_REGION,
         )?;
+
         let result = Shape::new(json!({
             "SourceRegion": source.region,
             "SourceBackup": source.id,
@@ -123,6 +131,7 @@ impl CloudHsm {
             policy: None,
             ..source
         };
+
         transaction.put(&copy).await?;
         call.record_resource(&Backup::arn(&copy.region, &copy.account, &copy.id));
         let result = result.with("CreateTimestamp", Shape::time(copy.created));

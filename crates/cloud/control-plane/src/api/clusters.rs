@@ -65,7 +65,7 @@ fn requested_custody(tags: &Tags) -> Result<Option<Custody>> {
     }
 }
 
-/// The subnets' VPC, and the subnet ids by zone.
+/// Validates a new cluster's subnets. Returns their VPC, and the subnet ids by zone.
 async fn placement(
     transaction: &mut Transaction,
     call: &Call<'_>,
@@ -83,10 +83,12 @@ async fn placement(
             return Err(invalid("Specify at most one subnet per Availability Zone."));
         }
     }
+
     let vpc_id = vpc_id.unwrap_or_default();
     Ok((transaction.get(&vpc_id).await?.ok_or_else(|| input::not_found(&vpc_id))?, by_zone))
 }
 
+/// Gives a new cluster the mode, custody and certificates of the backup that it is created from.
 fn inherit(cluster: Cluster, backup: Backup, mode: Option<Mode>) -> Result<Cluster> {
     require_state(&backup.id, backup.state, &[BackupState::Ready])?;
     if mode.is_some_and(|mode| mode != backup.mode) {
@@ -95,6 +97,7 @@ fn inherit(cluster: Cluster, backup: Backup, mode: Option<Mode>) -> Result<Clust
     if requested_custody(&cluster.tags)?.is_some_and(|custody| custody != backup.custody) {
         return Err(invalid(format!("The backup has {} custody.", wire_name(backup.custody))));
     }
+
     let Backup { id, mode, custody, attestation, certificates, trust_anchor, .. } = backup;
     Ok(Cluster {
         source_backup: Some(id),
@@ -114,14 +117,17 @@ impl CloudHsm {
         if !tags.is_empty() {
             authorize(call, "TagResource", "*", NO_TAGS, &tags)?;
         }
+
         if request.network_type.is_some_and(|network| network != "IPV4") {
             return Err(invalid("NetworkType must be IPV4: subnets have no IPv6 addresses."));
         }
         let retention = request.backup_retention_policy.map(|policy| policy.days()).transpose()?;
+
         let subnet_ids = request.subnet_ids.iter().map(ToString::to_string);
         let reads = Reads::default().records::<Subnet>(subnet_ids).list::<Cluster>(&scope(call));
         let mut transaction = call.begin(&self.database, &call.caller.account, reads).await?;
         let (vpc, subnets) = placement(&mut transaction, call, &request.subnet_ids).await?;
+
         let id = ids::base32("cluster-", 11);
         let group = SecurityGroup::of_cluster(&vpc, &id);
         let mut cluster = Cluster {
@@ -146,18 +152,22 @@ impl CloudHsm {
             created: call.origin.time.0,
             deleted: None,
         };
+
         if let Some(source) = &request.source_backup_id {
             let backup = sharing::restorable(&mut transaction, call, source, &cluster.tags).await?;
             cluster = inherit(cluster, backup, request.mode)?;
         }
+
         check_hsm_type(&cluster.hsm_type, cluster.mode)?;
         if cluster.custody == Custody::Attested && !self.settings.attested_hosts {
             return Err(invalid("This installation has no hosts for attested custody."));
         }
+
         let existing = transaction.list::<Cluster>(&scope(call)).await?;
         let used = existing.iter().filter(|other| other.deleted.is_none()).count();
         let quota = call.caller.quota(Quota::Clusters, self.settings.quotas.clusters);
         input::check_quota("clusters per account and region", used, quota)?;
+
         transaction.put_new(&group)?;
         transaction.put_new(&cluster)?;
         call.record_resource(&Cluster::arn(&cluster.region, &cluster.account, &cluster.id));

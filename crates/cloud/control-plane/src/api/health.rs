@@ -58,7 +58,9 @@ fn condition(instance: &Instance, observation: &Observation) -> &'static str {
     }
 }
 
-/// `status` is the cluster's newest, which under attested custody has what the members verified.
+/// Describes one member. `status` is the newest status of the cluster. Under attested custody it
+/// has the protection that the other members verified, which takes precedence over the member's own
+/// report.
 fn member(instance: &Instance, observation: &Observation, status: Option<&Status>) -> Value {
     let health = observation.health.as_ref();
     let own = health.and_then(own_status);
@@ -67,6 +69,7 @@ fn member(instance: &Instance, observation: &Observation, status: Option<&Status
     let verified = listed.map(|it| (&it.protection, &it.measurement));
     let reported = health.map(|it| (&it.protection, &it.measurement));
     let host = verified.into_iter().chain(reported).find(|(protection, _)| !protection.is_empty());
+
     json!({
         "Protection": host.map(|(protection, _)| protection),
         "Measurement": host.map(|(_, it)| hex::encode(it)).filter(|it| !it.is_empty()),
@@ -84,8 +87,8 @@ fn member(instance: &Instance, observation: &Observation, status: Option<&Status
 }
 
 impl CloudHsm {
-    /// Whether a cluster's security group is enforced. `None` if it should be, but an HSM has not
-    /// confirmed that.
+    /// Whether a cluster's security group is enforced. `None` if it should be enforced, but some
+    /// HSM has not confirmed that it is.
     async fn group_enforcement(&self, deployment: &Deployment) -> Result<Option<bool>> {
         if self.driver.inventory().is_none() {
             return Ok(Some(self.driver.enforces_groups()));
@@ -104,21 +107,26 @@ impl CloudHsm {
         let cluster = self.database.get::<Cluster>(&cluster_id).await?;
         let cluster = cluster.filter(|it| it.scope() == scope(call));
         let cluster = cluster.ok_or_else(|| not_found(&cluster_id))?;
+
         let deployment = self.database.get::<Deployment>(&cluster.id).await?.unwrap_or_default();
         let enforcement = self.group_enforcement(&deployment).await?;
         let mut instances = deployment.instances;
         // While a daemon is being replaced, its slot shows the new one.
         instances.sort_by_key(|it| (it.slot.id.clone(), is_leaving(it)));
         instances.dedup_by(|one, other| one.slot.id == other.slot.id);
+
         let observations = self.probes.observe(&instances).await;
         let statuses = observations.iter().filter_map(|it| it.health.as_ref()?.status.as_ref());
         let newest = statuses.max_by_key(|status| status.index);
         let members =
             instances.iter().zip(&observations).map(|(it, seen)| member(it, seen, newest));
-        // The customer renews the certificate on the HSMs, without the control plane.
+
+        // Prefer the expiry that the HSMs report, because the customer renews the certificate
+        // there, without the control plane.
         let renewed = newest.and_then(|it| i64::try_from(it.cluster_certificate_end).ok());
         let renewed = renewed.filter(|seconds| *seconds > 0);
         let installed = || expiry(cluster.certificates.cluster_certificate.as_deref());
+
         let result = Shape::new(json!({
             "SecurityGroupEnforced": enforcement,
             "Custody": cluster.custody,

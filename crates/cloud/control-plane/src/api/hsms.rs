@@ -41,22 +41,26 @@ impl CloudHsm {
     pub(super) async fn create_hsm(&self, call: &Call<'_>, request: Create) -> Result<Output> {
         let id = &request.cluster_id;
         let vacancies = self.vacancies(call, id).await?;
-        // Only an authorized call locks the account.
+
+        // Authorize before the transaction, so that only an authorized call locks the account.
         owned::<Cluster>(call, id, self.database.get(id).await?, NO_TAGS)?;
         let reads = Reads::default().record::<Cluster>(id).list::<Cluster>(&scope(call));
         let mut transaction = call.begin(&self.database, &call.caller.account, reads).await?;
         let mut cluster: Cluster = owned(call, id, transaction.get(id).await?, NO_TAGS)?;
+
         require_not_deleted(&cluster)?;
         check_quota("HSMs per cluster", cluster.hsms.len(), HSMS_PER_CLUSTER)?;
         let clusters = transaction.list::<Cluster>(&scope(call)).await?;
         let used = clusters.iter().map(|cluster| cluster.hsms.len()).sum();
         let quota = call.caller.quota(Quota::Hsms, self.settings.quotas.hsms);
         check_quota("HSMs per account and region", used, quota)?;
+
         let zone = &request.availability_zone;
         let subnet = cluster.subnets.get(zone);
         let subnet =
             subnet.ok_or_else(|| invalid(format!("{} has no subnet in {zone}.", cluster.id)))?;
         let subnet: Subnet = transaction.get(subnet).await?.ok_or_else(|| not_found(subnet))?;
+
         let address = request.ip_address.as_deref().map(str::parse).transpose();
         let address = address.map_err(|error| Error::validation(format!("IpAddress: {error}")))?;
         let ApiSettings { private_networks, provider_network, .. } = self.settings;
@@ -66,6 +70,7 @@ impl CloudHsm {
             Some(address) => invalid(format!("{address} is not a free address in {range}.")),
             None => invalid(format!("There is no free address in {range}.")),
         })?;
+
         let (eni_id, eni_ip) = interface.map(|it| (it.id, it.address)).unzip();
         let mut hsm = Hsm {
             id: ids::base32("hsm-", 11),
@@ -78,17 +83,20 @@ impl CloudHsm {
             state_message: String::new(),
             created: call.origin.time.0,
         };
+
         if let Some(hosts) = vacancies {
             let wanted = address.filter(|_| eni_ip.is_none());
             let host = self.reserve_host(&mut transaction, &cluster, &hsm, &hosts, wanted).await?;
             hsm.set_host(host);
         }
+
         cluster.hsms.push(hsm.clone());
         transaction.put(&cluster).await?;
         commit(call, transaction, output::hsm(&cluster, &hsm).named("Hsm")).await
     }
 
-    /// Sets a host aside for a new HSM: a free one, or else that of the witness which it replaces.
+    /// Reserves a host for a new HSM. If none is free, takes the host of the witness that the HSM
+    /// makes redundant.
     async fn reserve_host(
         &self,
         transaction: &mut Transaction,
@@ -101,6 +109,7 @@ impl CloudHsm {
         let taken = network::lock_allocations(transaction, network::PROVIDER_POOL).await?;
         let staying = cluster.hsms.iter().filter(|it| it.state != HsmState::DeleteInProgress);
         let members = Vec::from_iter(staying.map(Hsm::host));
+
         let suits = |host: &Vacancy| {
             zone.ends_with(host.zone) && wanted.is_none_or(|wanted| wanted == host.address)
         };
@@ -116,16 +125,19 @@ impl CloudHsm {
                 HostingError::NoCapacity(zone.clone()).to_string(),
             ),
         })?;
+
         network::reserve_address(transaction, network::PROVIDER_POOL, &hsm.id, host).await?;
         Ok(host)
     }
 
-    /// The free hosts, if there is a pool. They are asked outside a transaction, because that takes time.
+    /// The free hosts, or `None` if there is no pool. Asking the hosts takes time, so this runs
+    /// outside any transaction.
     async fn vacancies(&self, call: &Call<'_>, cluster: &str) -> Result<Option<FreeHosts>> {
         let driver = Arc::clone(&self.driver);
         if driver.inventory().is_none() {
             return Ok(None);
         }
+
         let cluster: Cluster = owned(call, cluster, self.database.get(cluster).await?, NO_TAGS)?;
         let terms = cluster.attested_terms();
         if terms.is_some() && cluster.attestation.is_none() {
@@ -134,6 +146,7 @@ impl CloudHsm {
                  signed list as SignedCert.",
             ));
         }
+
         let ask = move || {
             driver.inventory().map(|pool| (pool.current_vacancies(terms.as_ref()), pool.machines()))
         };
@@ -148,6 +161,7 @@ impl CloudHsm {
             (None, None, Some(address)) => (address, |hsm| hsm.eni_ip.to_string()),
             _ => return Err(invalid("Specify exactly one of HsmId, EniId and EniIp.")),
         };
+
         let delete = |cluster: &mut Cluster| {
             if cluster.state == ClusterState::InitializeInProgress {
                 return Err(invalid("The cluster is being initialized. Try again afterwards."));

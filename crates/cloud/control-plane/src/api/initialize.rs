@@ -1,7 +1,8 @@
-//! `InitializeCluster`. The HSM checks the certificates again; checking here lets the call fail.
+//! `InitializeCluster`. The HSM checks the certificates again, but only later. Checking them here
+//! too lets the call itself report an error.
 //!
-//! Under attested custody it is called twice. The first call brings the trust anchor and the accept
-//! list, which the first HSM needs before it generates the cluster key.
+//! Under attested custody the customer calls the operation twice. The first call brings the trust
+//! anchor and the accept list, which the first HSM needs before it generates the cluster key.
 
 use casemate_aws_wire::{Error, Hidden, Output, Result, validate};
 use casemate_iam::Call;
@@ -17,7 +18,8 @@ use super::input::{invalid, require_state};
 use super::output::Shape;
 use crate::model::{Cluster, ClusterState, Custody, HsmState};
 
-// The PEM members stay out of the event: a customer may paste a file with the CA's key.
+// The PEM members are kept out of the call's event, because a customer may paste a file that
+// includes the CA's private key.
 casemate_aws_wire::input! {
     struct Initialize {
         cluster_id: String,
@@ -26,10 +28,11 @@ casemate_aws_wire::input! {
     }
 }
 
-/// Characters of a signed accept list in PEM.
+/// The most characters that a signed accept list in PEM may have.
 const ACCEPT_LIST_MAX: usize = 100_000;
 
-/// For a cluster with a backup, the list only selects the host that the backup is offered on.
+/// Stores the accept list of an attested cluster that has no HSMs. If the cluster has a backup, the
+/// list only selects the host on which the backup is offered for restoring.
 fn set_first_list(cluster: &mut Cluster, request: &Initialize) -> Result<()> {
     require_not_deleted(cluster)?;
     if cluster.custody != Custody::Attested {
@@ -42,6 +45,7 @@ fn set_first_list(cluster: &mut Cluster, request: &Initialize) -> Result<()> {
             "A cluster with HSMs takes a new list from `casemate cluster accept-list set`.",
         ));
     }
+
     validate::length("SignedCert", request.signed_cert.0.len(), 0..=ACCEPT_LIST_MAX)?;
     bundle("TrustAnchor", &request.trust_anchor.0)?;
     let terms = first_custody(&request.signed_cert.0, &request.trust_anchor.0);
@@ -83,6 +87,7 @@ fn verify(request: &Initialize, csr: &str, now: Validity) -> Result<(String, Str
     if anchors.is_empty() {
         return Err(invalid("TrustAnchor must be a self-signed CA certificate."));
     }
+
     others.extend(parse_all(&signed).into_iter().flatten());
     let subject = others.iter().find(|it| it.spki() == csr.subject_pki.raw);
     let subject =
@@ -90,12 +95,14 @@ fn verify(request: &Initialize, csr: &str, now: Validity) -> Result<(String, Str
     if !subject.common_names().any(|other| other == name) {
         return Err(invalid(format!("SignedCert must keep the CSR's common name, {name}.")));
     }
+
     let path = PathValidator { anchors: &anchors, intermediates: &others, algorithms }
         .validate(subject, now)
         .map_err(|error| invalid(format!("SignedCert {error}.")))?;
     path.anchor
         .check_validity(now)
         .map_err(|error| invalid(format!("TrustAnchor {error}.")))?;
+
     let pem = |der: &[u8]| casemate_keyfile::certificates_to_pem(&[der.to_vec()]);
     Ok((path.chain.iter().map(|it| pem(it.der())).collect(), pem(path.anchor.der())))
 }
@@ -115,12 +122,14 @@ impl CloudHsm {
             };
             return modify(&self.database, call, id, NO_TAGS, change).await;
         }
+
         let checked: Cluster = owned(call, id, self.database.get(id).await?, NO_TAGS)?;
         let now = Validity::at(call.origin.time.seconds().0.unsigned_abs());
         let (chain, anchor) = verify(&request, pending_csr(&checked)?, now)?;
         if checked.attested_terms().is_some_and(|it| Some(it.trust_anchor) != from_pem(&anchor)) {
             return Err(invalid("TrustAnchor must be the one that came with the accept list."));
         }
+
         let change = |cluster: &mut Cluster| {
             if pending_csr(cluster)? != pending_csr(&checked)? {
                 return Err(invalid("The cluster's CSR has changed. Sign the new one."));

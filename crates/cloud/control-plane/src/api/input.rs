@@ -50,7 +50,7 @@ impl Member for Mode {
     }
 }
 
-/// `kind` is `cluster`, `hsm` or `backup`.
+/// Checks the format of a resource's id. `kind` is `cluster`, `hsm` or `backup`.
 pub(super) fn check_id(kind: &str, id: &str) -> Result<()> {
     let random = id.strip_prefix(kind).and_then(|rest| rest.strip_prefix('-')).unwrap_or_default();
     let valid = (11..=16).contains(&random.len())
@@ -107,7 +107,7 @@ casemate_aws_wire::input! {
     }
 }
 
-/// A filter's name, and the value of a record that it compares.
+/// A filter's name, and a function that returns the field that the filter compares.
 pub(super) type Filter<T> = (&'static str, fn(&T) -> String);
 
 impl Describe {

@@ -1,4 +1,5 @@
-//! The `cloudhsmv2` API. Calls validate, write desired state and return; none waits for an HSM.
+//! The `cloudhsmv2` API. A call validates its input, writes the desired state and returns. The
+//! reconciler changes the HSMs afterwards.
 
 mod access;
 mod backups;
@@ -31,7 +32,8 @@ const SCOPES_CACHED: usize = 10_000;
 
 type Row = Operation<for<'a> fn(&'a CloudHsm, &'a Call<'a>) -> Reply<'a>>;
 
-/// Each handler is a method of [`CloudHsm`] that takes the call and its typed input.
+/// Builds a table of operations. Each handler is a method of [`CloudHsm`] that takes the call and
+/// its typed input.
 macro_rules! operations {
     ($($name:ident $effect:ident $handler:ident;)*) => {
         &[$(Row {
@@ -63,7 +65,7 @@ const OPERATIONS: &[Row] = operations! {
     UntagResource          Write untag_resource;
 };
 
-/// Operations that AWS lacks.
+/// Operations that AWS does not have, and that only the console may call.
 const CONSOLE_OPERATIONS: &[Row] = operations! {
     DescribeClusterHealth Read describe_health;
 };

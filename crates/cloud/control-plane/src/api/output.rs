@@ -1,4 +1,4 @@
-//! Records as the API returns them.
+//! Converts records to the shapes that the `cloudhsmv2` API returns.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use super::access::Resource as _;
 use super::input::{RetentionPolicy, Tag};
 use crate::model::{Backup, Cluster, ClusterState, Hsm};
 
-/// A response tree. Unlike a JSON value it keeps timestamps, which CBOR tags.
+/// A response tree. Unlike a JSON value, it keeps timestamps apart from numbers, because CBOR
+/// encodes them with a tag.
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(super) enum Shape {
@@ -21,7 +22,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// Leaves out null members.
+    /// Converts a JSON value, and leaves out the members that are null.
     pub(super) fn new(value: Value) -> Self {
         let Value::Object(members) = value else { return Self::Plain(value) };
         let present = members.into_iter().filter(|(_, value)| !value.is_null());
@@ -35,7 +36,7 @@ impl Shape {
         self
     }
 
-    /// A structure whose only member is this shape.
+    /// Wraps this shape in a structure, as its only member `name`.
     pub(super) fn named(self, name: &str) -> Self {
         Self::new(json!({})).with(name, self)
     }
@@ -49,7 +50,7 @@ impl Shape {
     }
 }
 
-/// The API's model allows no empty tag list here.
+/// `None` if there are no tags, because the API's model allows no empty list here.
 fn tag_list(tags: &Tags) -> Option<Vec<Tag>> {
     let list = tags.clone().into_iter().map(|(key, value)| Tag { key, value });
     (!tags.is_empty()).then(|| list.collect())

@@ -1,5 +1,5 @@
-//! Asks daemons for their health while somebody watches them. Each front end asks for itself, so
-//! that figures which change every second never reach the database.
+//! Asks daemons for their health while a user watches them in the console. Each front end asks for
+//! itself, so that figures that change every second never reach the database.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use crate::deployment::record::Instance;
 
 /// However many clients watch, a daemon is asked at most this often.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A slower answer is returned by the next call.
+/// How long a call waits for the daemons. A later answer is returned by the next call.
 const WAIT: Duration = Duration::from_millis(100);
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 const RATES_KEPT: usize = 30;
@@ -24,7 +24,7 @@ const RATES_KEPT: usize = 30;
 pub(super) struct Observation {
     /// When the daemon last answered or failed to.
     pub(super) checked: Option<Instant>,
-    /// Unset if it failed to answer.
+    /// The daemon's answer, or `None` if it did not answer.
     pub(super) health: Option<Health>,
     /// Requests per second between answers, oldest first.
     pub(super) rates: VecDeque<f64>,
@@ -34,12 +34,13 @@ pub(super) struct Observation {
 impl Observation {
     fn record(&mut self, health: Option<Health>, now: Instant) {
         let requests = |health: &Option<Health>| Some(own_status(health.as_ref()?)?.requests);
-        // The counter starts again when the daemon does.
+        // The counter starts again from zero when the daemon restarts.
         let count = requests(&health).zip(requests(&self.health));
         match count.and_then(|(now, before)| now.checked_sub(before)).zip(self.checked) {
             Some((count, then)) => self.rates.push_back(count as f64 / (now - then).as_secs_f64()),
             None => self.rates.clear(),
         }
+
         self.rates.drain(..self.rates.len().saturating_sub(RATES_KEPT));
         (self.health, self.checked, self.pending) = (health, Some(now), false);
     }
@@ -80,6 +81,7 @@ impl Probes {
         for probe in started {
             drop(tokio::time::timeout_at(deadline, probe).await);
         }
+
         let observations = self.lock();
         let latest = |it: &Instance| observations.get(&it.name).cloned().unwrap_or_default();
         instances.iter().map(latest).collect()
@@ -92,6 +94,7 @@ impl Probes {
             return None;
         }
         observation.pending = true;
+
         let (probes, instance) = (self.clone(), instance.clone());
         Some(tokio::task::spawn_blocking(move || {
             let connection = instance.connect(&probes.context).ok();

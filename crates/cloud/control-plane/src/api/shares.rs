@@ -1,4 +1,5 @@
-//! Finds the backups that may be shared with an account, without reading everybody's.
+//! An index of the backups that may be shared with each account, so that finding them does not read
+//! every account's backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::model::Backup;
 pub(super) struct Shares(BTreeMap<String, Arc<[u64]>>);
 
 impl Shares {
-    /// The ids of the backups whose policy names the account or one of its principals.
+    /// The ids of the backups with a policy that names `account` or one of its principals.
     pub(super) fn naming(&self, account: &AccountId) -> Vec<String> {
         let Ok(account) = account.parse() else { return Vec::new() };
         let named = self.0.iter().filter(|(_, accounts)| accounts.binary_search(&account).is_ok());

@@ -17,7 +17,8 @@ use crate::model::{Backup, BackupState};
 
 const DESCRIBE: &str = "cloudhsm:DescribeBackups";
 const RESTORE: &str = "cloudhsm:CreateCluster";
-/// Per byte of a policy, which is parsed for each use.
+/// What parsing costs in the evaluation budget, per byte of policy. A policy is parsed each time it
+/// is used.
 const PARSING_STEPS: usize = 2;
 
 casemate_aws_wire::input! {
@@ -40,7 +41,8 @@ fn backup_id(arn: &str) -> Result<&str> {
     id.ok_or_else(|| invalid(format!("{arn} is not the ARN of a backup.")))
 }
 
-/// Parses the backup's policy at the expense of `budget`, and passes the access to `evaluate`.
+/// Parses the backup's policy, charges that to `budget`, and calls `evaluate` with the requested
+/// access.
 fn with_policy<T>(
     call: &Call<'_>,
     backup: &Backup,
@@ -61,7 +63,8 @@ fn with_policy<T>(
     }))
 }
 
-/// Fails if the backup's policy denies the call. The owner's root user can always repair the policy.
+/// Fails if the backup's policy denies the call. The owner's root user can always repair the
+/// policy.
 pub(super) fn refuse_if_denied(
     call: &Call<'_>,
     backup: &Backup,
@@ -71,6 +74,7 @@ pub(super) fn refuse_if_denied(
     if is_owner && call.operation.ends_with("ResourcePolicy") {
         return Ok(());
     }
+
     let action = format!("cloudhsm:{}", call.operation);
     with_policy(call, backup, (&action, request_tags), call.budget(), |access| {
         call.check_denies(access).map_err(|denial| call.deny(&action, access.resource, denial))?;
@@ -79,9 +83,10 @@ pub(super) fn refuse_if_denied(
     })?
 }
 
-/// Whether a list of the caller's own backups includes this one.
+/// Whether `DescribeBackups` shows one of the caller's own backups. The backup's policy can deny
+/// that.
 pub(super) fn is_listed(call: &Call<'_>, backup: &Backup) -> Result<bool> {
-    // JSON can spell the word with escapes.
+    // Skip the parsing if the policy cannot have a Deny. JSON could spell that word with escapes.
     if backup.policy.as_ref().is_none_or(|it| !it.contains("Deny") && !it.contains('\\')) {
         return Ok(true);
     }
@@ -102,8 +107,8 @@ fn is_shared(
     with_policy(call, backup, request, budget, |access| call.decide_within(access, budget).is_ok())
 }
 
-/// The backup that `source`, an id or ARN, names, if the caller may create a cluster from it. As
-/// at AWS, a policy that allows `DescribeBackups` shares a backup.
+/// Finds the backup that `source` names by id or ARN, and checks that the caller may create a
+/// cluster from it. As at AWS, a policy that allows `DescribeBackups` is enough to share a backup.
 pub(super) async fn restorable(
     transaction: &mut Transaction,
     call: &Call<'_>,
@@ -115,6 +120,7 @@ pub(super) async fn restorable(
         backup.region == call.region
             && (source == id || source == Backup::arn(call.region, &backup.account, id))
     });
+
     let allows = |backup, action| is_shared(call, backup, (action, request_tags), call.budget());
     if let Some(backup) = &found
         && source != id
@@ -128,7 +134,7 @@ pub(super) async fn restorable(
     owned(call, id, found, request_tags)
 }
 
-/// Gives a denial the code that the API's model has for a shared backup.
+/// Changes the code of a denial to the one that the API's model has for a shared backup.
 fn as_modelled(error: Error) -> Error {
     match error.code {
         Code::AccessDeniedException => Error { code: Code::CloudHsmAccessDeniedException, ..error },
@@ -143,7 +149,9 @@ impl CloudHsm {
         let mut backups = self.database.get_many::<Backup>(&named).await?;
         backups.retain(|it| it.region == call.region && it.state == BackupState::Ready);
         backups.sort_by(|a, b| a.id.cmp(&b.id));
-        // One owner's expensive policies must not hide another owner's backups.
+
+        // Each owner has a separate budget, so that one owner's expensive policies cannot hide
+        // another owner's backups.
         let (mut shared, mut budgets) = (Vec::new(), BTreeMap::<String, Budget>::new());
         for backup in backups {
             let budget = budgets.entry(backup.account.to_string()).or_default();
@@ -161,6 +169,7 @@ impl CloudHsm {
     ) -> Result<Output> {
         let id = request.own_backup_id(call)?;
         owned::<Backup>(call, id, self.database.get(id).await?, NO_TAGS)?;
+
         let document = request.policy.as_deref().unwrap_or_default();
         validate::length("policy", document.chars().count(), 1..=BACKUP_POLICY_SIZE)?;
         let policy = Policy::parse_new(document, PolicyKind::Resource);
@@ -168,6 +177,7 @@ impl CloudHsm {
         if policy.principals().any(|principal| *principal == Principal::Everyone) {
             return Err(invalid("A backup's policy must name its principals; * is not allowed."));
         }
+
         let ids = principals::bind(&self.database, &Vec::from_iter(policy.principals())).await?.ids;
         let change = |backup: &mut Backup| {
             (backup.policy, backup.principal_ids) = (Some(document.into()), ids);

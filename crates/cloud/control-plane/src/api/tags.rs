@@ -10,7 +10,7 @@ use super::input::{self, Tag};
 use super::output::Shape;
 use crate::model::{Backup, Cluster};
 
-/// Chooses a cluster's custody at creation.
+/// The tag with which `CreateCluster` chooses a cluster's custody.
 pub(super) const CUSTODY_TAG: &str = "casemate:custody";
 
 casemate_aws_wire::input! {
@@ -73,7 +73,8 @@ impl CloudHsm {
             owned::<Cluster>(call, id, self.database.get(id).await?, NO_TAGS)?.tags
         };
         let page = PageRequest::new(request.next_token.as_deref(), request.max_results, 100)?;
-        // Pages go by position, because a key can be longer than the API allows a token to be.
+        // The token holds a position, because a tag's key can be longer than the API allows a token
+        // to be.
         let (tags, token) = page.select(tags.into_iter().enumerate(), |(at, _)| format!("{at:03}"));
         let tags: Vec<_> = tags.into_iter().map(|(_, (key, value))| Tag { key, value }).collect();
         call.reply(&Shape::new(json!({ "TagList": tags, "NextToken": token })))

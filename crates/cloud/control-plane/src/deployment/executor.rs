@@ -1,4 +1,5 @@
-//! Carries out the planner's steps. It decides nothing.
+//! Carries out the planner's steps against the driver, the HSMs and the database. Choosing a step
+//! is left to the planner.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
@@ -27,6 +28,7 @@ use crate::context::error::{HostingError, Result, invalid, waiting};
 use crate::driver::{Bootstrap, CLIENT_PORT, Launch, PEER_PORT, Vacancy};
 use crate::files;
 
+/// Performs the steps of one pass, and keeps `record` equal to what it has last saved.
 pub(super) struct Executor<'a> {
     pub(super) context: &'a Context,
     pub(super) plan: &'a Plan,
@@ -37,15 +39,18 @@ pub(super) struct Executor<'a> {
 }
 
 impl<'a> Executor<'a> {
-    /// Logs the step after its effects, and before the save that records them.
+    /// Performs the step's actions in order. If the step ends with a save, the log line is written
+    /// after the other actions and before that save.
     pub(super) fn perform(&mut self, step: &Step) -> Result<()> {
         let name = step.label.as_ref().map_or("record", |(name, _)| name);
         let _span = tracing::info_span!("step", step = %name).entered();
+
         let (effects, rest) = match step.actions.as_slice() {
             [_, .., Action::Save(_)] => step.actions.split_at(step.actions.len() - 1),
             all => (all, &[][..]),
         };
         effects.iter().try_for_each(|action| self.act(action))?;
+
         if let Some((step, instance)) = &step.label {
             tracing::info!(cluster = %self.plan.id, %instance, %step, "maintenance");
         }
@@ -56,6 +61,7 @@ impl<'a> Executor<'a> {
         if self.monitor.lease.as_ref().is_some_and(|lease| lease.left().is_zero()) {
             return Err(HostingError::Superseded);
         }
+
         let context = self.context;
         let (driver, credentials) = (&context.driver, &context.credentials);
         match action {
@@ -82,7 +88,8 @@ impl<'a> Executor<'a> {
                 self.connection(via)?.bind(binding)?;
             }
             Action::RotateAuthority { via } => {
-                let (pinned, newest) = (self.pinned()?, credentials.newest_authority()?);
+                let pinned = self.pinned()?;
+                let newest = credentials.newest_authority()?;
                 self.connection(via)?.rotate_authority(&pinned, &newest)?;
             }
             Action::RotateRecipient { via, key } => {
@@ -118,11 +125,13 @@ impl<'a> Executor<'a> {
         self.seen.view.as_ref().ok_or_else(|| invalid("no HSM answers"))
     }
 
-    /// The terms of an attested cluster. Its HSMs may have a newer list than the plan.
+    /// The custody terms of an attested cluster. The terms that its HSMs report come first, because
+    /// the HSMs may have a newer accept list than the plan.
     fn terms(&self) -> Option<Custody> {
         self.seen.terms().or(self.plan.attested.as_ref()).cloned()
     }
 
+    /// The version of the installation CA that the cluster has pinned.
     fn pinned(&self) -> Result<casemate_sdk::provider::Authority> {
         self.context.credentials.pinned_authority(&self.view()?.health.authority)
     }
@@ -147,9 +156,13 @@ impl<'a> Executor<'a> {
         self.save_on(next, &[])
     }
 
+    /// Stores `next` as the cluster's record, and claims the addresses of its new daemons in the
+    /// same transaction. Fails with `Superseded` if another reconciler has written the record
+    /// meanwhile.
     fn save_on(&mut self, mut next: Deployment, vacancies: &[Vacancy]) -> Result<()> {
         let (context, before) = (self.context, &self.record);
         next.revision = before.revision + 1;
+
         context.runtime.block_on(async {
             let mut transaction = context.database.begin().await?;
             // A restored database can repeat a revision, so the whole record is compared.
@@ -157,10 +170,12 @@ impl<'a> Executor<'a> {
             if stored.map_or(before.revision != 0, |stored| stored != *before) {
                 return Err(HostingError::Superseded);
             }
+
             claim_addresses(context, &mut transaction, (before, &mut next), vacancies).await?;
             transaction.put(&next).await?;
             Ok(transaction.commit().await?)
         })?;
+
         self.monitor.timers.note_save();
         self.record = next;
         Ok(())
@@ -171,16 +186,20 @@ impl<'a> Executor<'a> {
         if let Some(cause) = self.seen.reading(instance).failure() {
             tracing::info!(instance = %instance.name, cause, "a daemon is not running");
         }
+
         let ca = self.context.credentials.ca(instance.authority)?;
         let mut attested = self.terms();
         if let Some(terms) = attested.as_mut().filter(|_| instance.phase == Phase::Creating) {
-            // An earlier first HSM was deleted before activation.
+            // The terms may still name the cluster key of an earlier first HSM, which was deleted
+            // before activation.
             terms.cluster_key_sha256.clear();
         }
+
         let passphrase = match attested {
             Some(_) => Zeroizing::default(),
             None => self.resources.passphrase(&instance.name)?,
         };
+
         let others = self.record.instances.iter().filter(|it| it.name != instance.name);
         let others = others.filter(|it| instance.moved && it.phase != Phase::Destroying);
         Ok(self.context.driver.start(&Launch {
@@ -212,11 +231,13 @@ impl<'a> Executor<'a> {
                 Err(error) => tracing::warn!(instance = %name, %error, "cannot zeroize"),
             }
         }
+
         match self.context.driver.inventory().filter(|_| zeroized) {
             // A pool host deletes its data itself, and is now restarting.
             Some(pool) => pool.await_standby(name, instance.provider_ip),
             None => self.context.driver.destroy(name)?,
         }
+
         let details = json!({ "hsmId": instance.slot.id, "zeroized": zeroized });
         self.record_event("DestroyHsmData", instance, details);
         Ok(())
@@ -242,20 +263,25 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Verifies the stored copy too.
+    /// Takes a backup of the most advanced copy, stores it, verifies the stored bytes and records
+    /// it as the last backup. If the cluster is unchanged, the last backup's content is reused.
     fn back_up(&mut self) -> Result<()> {
-        let (context, taken) = (self.context, UnixMillis::now());
+        let context = self.context;
+        let taken = UnixMillis::now();
         let view = most_advanced(context, &self.record, self.seen);
         let view = view.ok_or_else(|| invalid("no HSM answers"))?;
+
         if let Some(last) = self.unchanged_backup(&view)? {
             self.resources.repeat_backup(&last.content, &view.health)?;
             let backup = Some(LastBackup { taken, ..last });
             return self.save(Deployment { backup, ..self.record.clone() });
         }
+
         let (file, link) =
             take_backup(&context.config.directory, self.connection(&view.from)?, &view.health)?;
         let content = self.resources.store_backup(file, &link, &view.health)?;
         self.verify_stored(&content, &view.health)?;
+
         let backup = LastBackup {
             content,
             taken,
@@ -263,6 +289,7 @@ impl<'a> Executor<'a> {
             index: link.index(),
             covers: view.coverage(),
         };
+
         self.save(Deployment { backup: Some(backup), ..self.record.clone() })?;
         self.resources.prune_backups(&link)
     }
@@ -276,7 +303,8 @@ impl<'a> Executor<'a> {
         link
     }
 
-    /// The last backup, if it is intact and the majority confirms that it has everything.
+    /// Returns the last backup if it can be reused: it is intact, and the majority confirms that
+    /// the cluster has not changed since.
     ///
     /// A final backup marks the log index at which the cluster ended, and customers who unlock a
     /// backup themselves check its signed time and index. Those backups are always taken in full.
@@ -288,6 +316,7 @@ impl<'a> Executor<'a> {
             may_share && it.incarnation == Some(view.incarnation()) && it.covers == view.coverage()
         });
         let Some(last) = last else { return Ok(None) };
+
         let link = match self.verify_stored(&last.content, &view.health) {
             Ok(link) => link,
             Err(error) => {
@@ -295,9 +324,11 @@ impl<'a> Executor<'a> {
                 return Ok(None);
             }
         };
+
         match self.connection(&view.from)?.next_increment(&link, Source::Majority)? {
             Next::Unchanged { .. } => Ok(Some(last)),
-            // An unread download would occupy one of the HSM's few places for backups.
+            // Read the increment to its end. An unread download would occupy one of the HSM's few
+            // slots for backups.
             Next::Increment(mut rest) => Ok(io::copy(&mut rest, &mut io::sink()).map(|_| None)?),
             Next::NewChain => Ok(None),
         }
@@ -308,8 +339,10 @@ impl<'a> Executor<'a> {
         let mut file = self.resources.open_backup(&last.content)?;
         let link = Link::read(&file).map_err(ProviderError::from)?;
         file.rewind()?;
+
         let key = self.resources.unlock_backup(link.header(), identity)?;
         let needs_customer = key.is_none();
+
         match self.connection(target)?.restore_chain([Ok(BufReader::new(file))], key) {
             Err(ProviderError::Refused(Refusal::BackupUnknown)) if needs_customer => {
                 let proof = match self.plan.attested {
@@ -327,10 +360,12 @@ impl<'a> Executor<'a> {
     }
 }
 
+/// How a daemon obtains its state if its disk is empty, which depends on its phase.
 fn bootstrap(config: &HostingConfig, plan: &Plan, instance: &Instance) -> Bootstrap {
     match instance.phase {
         Phase::Creating => {
-            let (fips, open) = (plan.fips, plan.kind != ClusterKind::CustomerCustody);
+            let fips = plan.fips;
+            let open = plan.kind != ClusterKind::CustomerCustody;
             let mut settings = toml::toml! {
                 fips_mode = fips
                 activation_open = open
@@ -351,14 +386,18 @@ fn bootstrap(config: &HostingConfig, plan: &Plan, instance: &Instance) -> Bootst
     }
 }
 
-/// The view to take a backup from. Survivors with the same index can differ in the writes that they
-/// hold without knowing that these were committed, and only the start of a backup tells.
+/// Chooses the HSM to take a backup from.
+///
+/// Without a majority, several survivors can report the same log index and still differ in the
+/// writes that they hold without knowing that these were committed. Only the start of a backup
+/// reveals those writes, so this starts one on each such survivor and compares them.
 pub(crate) fn most_advanced(
     context: &Context,
     record: &Deployment,
     seen: &Observation,
 ) -> Option<View> {
     let best = seen.view.clone()?;
+
     let is_equal = |it: &&Instance| {
         let status = seen.reading(it).status();
         status.is_some_and(|it| {
@@ -369,6 +408,7 @@ pub(crate) fn most_advanced(
     if best.health.has_majority || equals.len() < 2 {
         return Some(best);
     }
+
     let position = |it: &&Instance| {
         let mut hsm = it.connect(context).ok()?;
         let download = hsm.start_backup(Source::Replica).ok()?;
@@ -377,8 +417,8 @@ pub(crate) fn most_advanced(
     Some(View { from: equals.into_iter().max_by_key(position)?.clone(), ..best })
 }
 
-/// Downloads a backup into a temporary file in `directory` and verifies it. Without a majority, it holds what this
-/// HSM has.
+/// Downloads a backup into a temporary file in `directory` and verifies it. If the cluster has no
+/// majority, the backup holds the state of this HSM's own replica.
 pub(crate) fn take_backup(
     directory: &Path,
     hsm: &mut Connection,
@@ -391,7 +431,7 @@ pub(crate) fn take_backup(
     Ok((file, link))
 }
 
-/// Leaves the file at its start.
+/// Verifies a backup against the cluster's key, and rewinds the file.
 fn verify(mut file: &File, health: &Health) -> Result<Link> {
     file.rewind()?;
     let link = Verifier::new(&health.cluster_key).verify(BufReader::new(file));

@@ -5,13 +5,19 @@
 //!   I/O          pure           pure      data       I/O
 //! ```
 //!
-//! A pass polls the daemons and takes the first step that is due. It derives everything from the
-//! stored record and the daemons' answers, so it can follow a crash at any point. A rule that cannot
-//! take its step gives a [`reason`], which the customer and the operator are shown.
+//! A *pass* polls the daemons and takes the first step that is due. It derives everything from the
+//! stored record and the daemons' answers, so it can follow a crash at any point. A rule that
+//! cannot take its step gives a [`reason`], which the customer and the operator are shown.
 //!
-//! The lease may expire during a step. The executor then stops before the next action, and the
-//! successor's first step raises the record's revision, so the old holder can store no intent.
-//! Data is destroyed only under an intent that was stored before.
+//! The *plan* lists the *slots* that the cluster should have: one for each HSM, and perhaps one for
+//! a witness, which votes but holds no keys. The *record* lists the *instances*, which are the
+//! daemons that fill those slots. An *incarnation* is the life of a cluster from its creation or
+//! restore onwards. An *unknown* daemon is one that the driver has and no record names.
+//!
+//! A front end takes steps only while it holds the reconciler's lease, and the lease may expire
+//! during one. The executor then stops before the next action. The new holder's first step raises
+//! the record's revision, so the old holder can no longer save the record. Data is destroyed only
+//! after the intent to destroy it has been saved.
 
 mod executor;
 pub(crate) mod monitor;
@@ -50,7 +56,7 @@ use crate::pool::drains;
 /// What the database has about one cluster's daemons.
 pub(crate) struct Stored {
     record: Deployment,
-    /// Those of their hosts that are drained.
+    /// The pool hosts of these daemons that the operator has drained.
     drained: BTreeSet<Ipv4Addr>,
 }
 
@@ -68,7 +74,7 @@ impl Stored {
     }
 }
 
-/// Runs one pass. A step that fails is reported and does not hold up the later ones.
+/// Runs one pass. A step that fails is reported and does not hold up the later rules.
 pub(crate) fn reconcile(
     context: &Context,
     plan: &Plan,
@@ -82,6 +88,7 @@ pub(crate) fn reconcile(
     let mut problem = protect(context, plan, &record, &seen).err().map(Problem::in_step("protect"));
     let mut executor = Executor { context, plan, resources, monitor, seen: &seen, record };
     let (mut acted, mut blocked) = (false, Vec::new());
+
     for &(name, rule) in RULES {
         let situation = Situation::new(plan, &executor.record, &seen, &setting);
         let outcome = match rule(&situation) {
@@ -103,12 +110,13 @@ pub(crate) fn reconcile(
             Err(error) => problem = problem.or(Some(Problem { step: name, error })),
         }
     }
+
     let situation = Situation::new(plan, &executor.record, &seen, &setting);
     Ok(Report::of(&situation, acted, blocked, problem))
 }
 
-/// The report of a pass that has no step to take, or else `None`. It takes none, so `stored` may
-/// be outdated.
+/// Runs a read-only pass. Returns its report, or `None` if a step is due. Because no step is taken,
+/// `stored` may be outdated.
 pub(crate) fn inspect(
     context: &Context,
     plan: &Plan,
@@ -179,7 +187,7 @@ fn setting(
     })
 }
 
-/// Tells the driver how many votes may count.
+/// Tells the driver how many members may have a vote, so that it can protect their majority.
 fn protect(context: &Context, plan: &Plan, record: &Deployment, seen: &Observation) -> Result<()> {
     let members = record.instances.iter().filter(|it| match it.phase {
         Phase::Member | Phase::Leaving | Phase::Removed => true,

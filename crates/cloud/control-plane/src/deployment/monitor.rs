@@ -1,4 +1,4 @@
-//! Polls the daemons of one cluster, over connections that it keeps.
+//! Polls the daemons of one cluster, and keeps the connections to them open between passes.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -31,16 +31,18 @@ impl Lease {
 }
 
 pub(crate) struct Monitor {
-    /// By daemon and recorded address. If the database loses a host's new address, a connection to
-    /// it must not hide that nobody else can reach the daemon.
+    /// The open connections, by daemon name and recorded address. The address is part of the key
+    /// because the database may lose a host's new address. A connection that is still open to the
+    /// new address must then not hide that the recorded one is wrong.
     connections: BTreeMap<(String, Ipv4Addr), Connection>,
     pub(super) timers: ConditionTimers,
     created: Instant,
-    /// By daemon, the failure that was last logged.
+    /// The failure that was last logged for each daemon.
     logged: BTreeMap<String, String>,
-    /// Without one, actions are not tied to a lease.
+    /// The reconciler's lease, which the executor checks before each action. `None` skips the
+    /// check.
     pub(crate) lease: Option<Arc<Lease>>,
-    /// The result of the last census.
+    /// The daemons that no record names, as the last census found them.
     pub(crate) unknown: Vec<Unknown>,
 }
 
@@ -84,7 +86,7 @@ pub(crate) fn reading(context: &Context, name: &str, answer: Option<Answer>) -> 
     Reading { health, presence, is_untrusted, moved_to: None }
 }
 
-/// The address at which a pool host has the daemon, if that is not the recorded one.
+/// The address of the pool host that has the daemon, if it differs from the recorded address.
 fn new_host(context: &Context, instance: &Instance) -> Option<Ipv4Addr> {
     context.driver.inventory()?;
     let found = context.driver.address(&instance.name).ok()??;
@@ -112,6 +114,7 @@ impl Monitor {
         self.connections.retain(|(name, address), _| {
             record.instances.iter().any(|it| it.name == *name && it.provider_ip == *address)
         });
+
         let mut readings = BTreeMap::new();
         for instance in &record.instances {
             let health = self.connection(context, instance)?.health();
@@ -119,12 +122,14 @@ impl Monitor {
                 tracing::debug!(instance = instance.name, %error, "health check failed");
                 self.connections.remove(&(instance.name.clone(), instance.provider_ip));
             }
+
             let mut reading = reading(context, &instance.name, Some(health));
             if reading.health.is_none() && reading.presence.is_some() {
                 reading.moved_to = new_host(context, instance);
             }
             readings.insert(instance.name.clone(), reading);
         }
+
         Ok(self.timers.observe(record, readings, self.unknown.clone(), self.created.elapsed()))
     }
 
@@ -132,11 +137,12 @@ impl Monitor {
         self.timers.note_start(name, self.created.elapsed());
     }
 
-    /// Warns once of each reason why a daemon does not run.
+    /// Logs a warning for each daemon that is not running, once for each new cause.
     pub(super) fn log_failures(&mut self, record: &Deployment, seen: &Observation) {
         self.logged.retain(|name, _| {
             record.instances.iter().any(|it| it.name == *name && !seen.is_healthy(it))
         });
+
         for instance in &record.instances {
             if let Some(cause) = seen.reading(instance).failure()
                 && self.logged.insert(instance.name.clone(), cause.into()).as_deref() != Some(cause)
@@ -156,7 +162,8 @@ mod tests {
 
     use super::*;
 
-    /// What a health check of `name` gets from a server whose certificate is for `hsm.test`.
+    /// The error of a health check that expects the server `name`, against a server with a
+    /// certificate for `hsm.test` that is valid between the given years.
     fn failure(name: &str, [first_year, last_year]: [i32; 2]) -> ProviderError {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(["hsm.test".to_owned()]).unwrap();

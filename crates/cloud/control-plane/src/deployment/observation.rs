@@ -24,7 +24,8 @@ pub(crate) fn own_status(health: &Health) -> Option<&HsmStatus> {
     health.status.as_ref()?.hsms.iter().find(|member| member.this)
 }
 
-/// A state that this release does not know counts as neither healthy nor lost.
+/// Parses a member's health. A state that this release does not know counts as neither healthy nor
+/// lost.
 pub(crate) fn member_health(member: &HsmStatus) -> MemberHealth {
     use MemberHealth::{Failed, Fenced, Healthy, Isolated, Other, ReadOnly, Unreachable};
     let known = [Healthy, ReadOnly, Failed, Isolated, Unreachable, Fenced];
@@ -40,16 +41,17 @@ pub(crate) fn peer_ip(member: &HsmStatus) -> Option<Ipv4Addr> {
     member.peer_address.parse().ok().map(|address: SocketAddrV4| *address.ip())
 }
 
-/// One look at a daemon.
+/// The result of one health check of a daemon.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reading {
-    /// Unset if it did not answer.
+    /// The daemon's answer, or `None` if it did not answer.
     pub(crate) health: Option<Health>,
-    /// Asked for if it is silent or starting. Unset also if the driver could not tell.
+    /// What the driver knows about the daemon. The driver is asked only if the daemon is silent or
+    /// starting. `None` if the driver was not asked or could not tell.
     pub(crate) presence: Option<Presence>,
-    /// Whether its certificate has expired or is not valid yet, by this front end's clock.
+    /// Whether the daemon's certificate has expired or is not valid yet, by this front end's clock.
     pub(crate) is_untrusted: bool,
-    /// The new address of its pool host.
+    /// The new address of the daemon's pool host, if the address has changed.
     pub(crate) moved_to: Option<Ipv4Addr>,
 }
 
@@ -74,7 +76,7 @@ impl Reading {
         self.health.as_ref().is_some_and(|health| health.has_majority)
     }
 
-    /// False only if it certainly has no copy of a cluster's state.
+    /// False only if the daemon certainly has no copy of a cluster's state.
     pub(crate) fn may_hold_keys(&self) -> bool {
         match self.stage() {
             Some(Stage::Member) => self.status().is_some(),
@@ -83,12 +85,12 @@ impl Reading {
         }
     }
 
-    /// False only if it certainly has no process.
+    /// False only if the daemon certainly has no process.
     pub(crate) fn may_run(&self) -> bool {
         self.health.is_some() || self.presence.as_ref().is_none_or(|it| it.running)
     }
 
-    /// Why it exited or cannot start.
+    /// Why the daemon exited or cannot start.
     pub(crate) fn failure(&self) -> Option<&str> {
         self.presence.as_ref()?.last_error.as_deref().filter(|_| self.health.is_none())
     }
@@ -100,7 +102,7 @@ pub(crate) struct Unknown {
     pub(crate) name: String,
     pub(crate) addresses: Addresses,
     pub(crate) reading: Reading,
-    /// The version of the installation CA under which it answered.
+    /// The version of the installation CA under which the daemon answered.
     pub(crate) authority: usize,
 }
 
@@ -113,13 +115,14 @@ impl Unknown {
         self.addresses.client_ip.is_none()
     }
 
-    /// Whether its name or its driver assigns it to `cluster`.
+    /// Whether the daemon's name, or the driver's note of its owner, assigns it to `cluster`.
     pub(crate) fn was_started_for(&self, cluster: &str) -> bool {
         let by_name = self.name.strip_prefix(cluster).is_some_and(|rest| rest.starts_with('-'));
         by_name || self.addresses.cluster.as_deref() == Some(cluster)
     }
 
-    /// Whether it runs or has keys. Otherwise it is only a leftover directory.
+    /// Whether the daemon may be running or may hold keys. Otherwise it is only a leftover
+    /// directory.
     pub(crate) fn matters(&self) -> bool {
         self.reading.may_run() || self.reading.may_hold_keys()
     }
@@ -142,7 +145,7 @@ impl View {
         self.lifecycle() == Some(Lifecycle::Active)
     }
 
-    /// Whether a new member waits for the customer.
+    /// Whether a new member needs the customer's approval before it can join.
     pub(super) const fn needs_approval(&self) -> bool {
         !self.health.managed && self.health.custody.is_none()
     }
@@ -156,7 +159,7 @@ impl View {
         self.status.hsms.iter().find(|member| member_id(&member.hsm) == *id)
     }
 
-    /// The members that are none of the recorded daemons.
+    /// The cluster's members that match no daemon in the record.
     pub(super) fn unrecorded<'a>(
         &'a self,
         record: &'a Deployment,
@@ -175,7 +178,8 @@ impl View {
         !self.status.voters_change && members().filter(|member| member.votes).count() >= wanted
     }
 
-    /// What a backup depends on: the HSMs, the recipients, and the escrow key that it holds.
+    /// Identifies the cluster's HSMs, backup recipients and escrow key. A new backup is due when
+    /// this list changes.
     pub(crate) fn coverage(&self) -> Vec<String> {
         let hsms = self.status.hsms.iter().filter(|member| !member.witness);
         let keys = [&self.health.recipient_key, &self.health.escrow_key];
@@ -191,7 +195,7 @@ impl View {
 #[derive(Default)]
 pub(crate) struct Observation {
     readings: BTreeMap<String, Reading>,
-    /// All of the installation's, not only this cluster's.
+    /// The unknown daemons of the whole installation, not only those of this cluster.
     pub(super) unknown: Vec<Unknown>,
     pub(crate) view: Option<View>,
     timers: ConditionTimers,
@@ -217,7 +221,8 @@ impl Observation {
         })
     }
 
-    /// Why a daemon does not serve, by its own account.
+    /// Describes why a daemon does not serve, from its own answer and the driver's. `None` if the
+    /// daemon is healthy.
     pub(crate) fn complaint(&self, instance: &Instance) -> Option<String> {
         if self.is_healthy(instance) {
             return None;
@@ -256,7 +261,9 @@ impl Observation {
             .collect()
     }
 
-    /// Without a majority this is the most advanced copy, even if that HSM was on its way out.
+    /// Chooses the HSM whose view of the cluster the planner uses. With a majority, it prefers a
+    /// healthy HSM that stays, and then the leader. Without a majority, it takes the most advanced
+    /// copy, even if that HSM is being removed.
     fn best_view(&self, record: &Deployment) -> Option<View> {
         let dissolved = record.instances.iter().all(|it| it.phase == Phase::Destroying);
         let views = record.instances.iter().filter(|_| !dissolved).filter_map(|from| {
@@ -264,6 +271,7 @@ impl Observation {
             health.has_majority &= !matches!(from.phase, Phase::Removed | Phase::Destroying);
             Some(View { from: from.clone(), status: health.status.clone()?, health })
         });
+
         let ours =
             |view: &View| record.incarnation.as_ref().is_none_or(|it| *it == view.incarnation());
         views.filter(ours).max_by_key(|view| {
@@ -274,7 +282,8 @@ impl Observation {
         })
     }
 
-    /// Silence toward the control plane is not enough: the majority must have lost it too.
+    /// Whether a daemon has failed. It is not enough that the daemon does not answer the control
+    /// plane: the cluster's majority must have lost contact with it too.
     fn is_dead(&self, instance: &Instance, view: &View) -> bool {
         let lost = view.member(instance).map_or(instance.phase == Phase::Member, is_lost);
         match self.health(instance) {
@@ -302,20 +311,24 @@ impl Observation {
         self.has_lasted(Condition::Deadlock, limit)
     }
 
-    /// Whether, beside a majority if there can be one, it is anything but a member in good standing.
+    /// Whether the daemon has stayed in one phase for `limit` without being a healthy member that
+    /// the majority accepts. Time during which the cluster lacks its majority does not count.
     pub(super) fn unsettled_for(&self, instance: &Instance, limit: Duration) -> bool {
         self.has_lasted(Condition::Unsettled(instance.name.clone(), instance.phase), limit)
     }
 
     pub(super) fn dead_for(&self, instance: &Instance, limit: Duration) -> bool {
         let dead_for = |limit| self.has_lasted(Condition::Dead(instance.name.clone()), limit);
-        // A daemon that exits after each start, as a fenced one does, is never dead without a break.
+        // A daemon that exits after each start, as a fenced one does, interrupts the `Dead`
+        // condition each time it runs. The `Unsettled` condition measures the time for such a
+        // daemon.
         dead_for(limit)
             || dead_for(Duration::ZERO)
                 && self.keeps_exiting(instance)
                 && self.unsettled_for(instance, limit)
     }
 
+    /// Whether the daemon is down, and its restarts have reached the longest backoff.
     pub(super) fn keeps_exiting(&self, instance: &Instance) -> bool {
         let backoff = self.timers.starts.get(&instance.name);
         !self.reading(instance).may_run() && backoff.is_some_and(|it| it.delay == RESTART_DELAY_MAX)
@@ -329,12 +342,12 @@ impl Observation {
         self.has_lasted(Condition::Silent(instance.name.clone()), limit)
     }
 
-    /// For a member that is none of the recorded daemons.
+    /// Whether the majority has reported an unrecorded member as unreachable or fenced for `limit`.
     pub(super) fn lost_for(&self, member: &HsmStatus, limit: Duration) -> bool {
         self.has_lasted(Condition::Lost(member_id(&member.hsm)), limit)
     }
 
-    /// Whether its backoff has passed.
+    /// Whether the backoff since the daemon's last start has passed.
     pub(super) fn may_start(&self, instance: &Instance) -> bool {
         self.timers.starts.get(&instance.name).is_none_or(|start| self.now >= start.next)
     }
@@ -366,8 +379,10 @@ struct Backoff {
     next: Duration,
 }
 
-/// Lives in memory only, so a new reconciler starts every grace period again. Its times are
-/// monotonic, so no wall clock can end one.
+/// Measures how long each condition has held, and the backoff of each daemon.
+///
+/// The timers live in memory only, so a new reconciler starts every grace period again. They use
+/// monotonic time, so a jump of the wall clock cannot end a grace period.
 #[derive(Clone, Default)]
 pub(super) struct ConditionTimers {
     /// Since when each condition has held without a break.
@@ -377,6 +392,8 @@ pub(super) struct ConditionTimers {
 }
 
 impl ConditionTimers {
+    /// Builds the observation from `readings`. Starts the timer of each condition that has begun to
+    /// hold, and drops the timers of those that no longer hold.
     pub(super) fn observe(
         &mut self,
         record: &Deployment,
@@ -386,6 +403,7 @@ impl ConditionTimers {
     ) -> Observation {
         let mut seen = Observation { readings, unknown, now, ..Observation::default() };
         seen.view = seen.best_view(record);
+
         let majority = seen.view.as_ref().filter(|view| view.health.has_majority);
         let has_members =
             record.instances.iter().any(|it| matches!(it.phase, Phase::Member | Phase::Leaving));
@@ -394,25 +412,31 @@ impl ConditionTimers {
             let reading = seen.reading(it);
             it.phase == Phase::Destroying || reading.status().is_some() || !reading.may_hold_keys()
         };
+
         let mut holding = Vec::from_iter(lacks_majority.then_some(Condition::NoMajority));
         if lacks_majority && record.instances.iter().all(has_answered) {
             holding.push(Condition::Deadlock);
         }
+
         self.starts.retain(|name, _| seen.readings.contains_key(name));
         for instance in &record.instances {
             if !seen.is_healthy(instance) {
                 holding.push(Condition::Unhealthy(instance.name.clone()));
             }
-            // A daemon's own account is not enough: a fenced witness calls itself a member until it exits.
+
+            // The daemon's own report is not enough: a fenced witness calls itself a member until
+            // it exits.
             let is_accepted = majority.and_then(|it| it.member(instance)).is_some_and(is_serving);
             let is_back = seen.is_healthy(instance) && (is_accepted || majority.is_none());
             if let Some(backoff) = self.starts.get_mut(&instance.name).filter(|_| is_back) {
                 backoff.delay = Duration::ZERO;
             }
+
             let is_settled = instance.phase == Phase::Member && is_accepted && is_back;
             if !is_settled && !lacks_majority {
                 holding.push(Condition::Unsettled(instance.name.clone(), instance.phase));
             }
+
             if seen.health(instance).is_none() {
                 holding.push(Condition::Silent(instance.name.clone()));
             }
@@ -420,14 +444,17 @@ impl ConditionTimers {
                 holding.push(Condition::Dead(instance.name.clone()));
             }
         }
+
         let unrecorded = majority.into_iter().flat_map(|view| view.unrecorded(record));
         let lost = unrecorded.filter(|it| is_lost(it));
         holding.extend(lost.map(|it| Condition::Lost(member_id(&it.hsm))));
+
         let before = std::mem::take(&mut self.since);
         for condition in holding {
             let since = before.get(&condition).copied().unwrap_or(now);
             self.since.insert(condition, since);
         }
+
         Observation { timers: self.clone(), ..seen }
     }
 

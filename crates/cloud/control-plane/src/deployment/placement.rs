@@ -1,4 +1,5 @@
-//! Gives daemons their addresses: any of the provider's network, or that of a host in the pool.
+//! Assigns addresses to daemons. On a pool, a daemon gets the address of a free host. Under the
+//! other drivers, it gets any free address of the provider's network.
 
 use std::net::Ipv4Addr;
 
@@ -16,7 +17,7 @@ use crate::network::{
     reserve_address,
 };
 
-/// The zones of a cluster's hosts, and which of them are drained. It asks no host.
+/// Describes the zones of a cluster's hosts, and which hosts are drained. No host is contacted.
 pub(super) fn describe_pool(inventory: &dyn Inventory, stored: &Stored) -> Pool {
     let hosts = stored.record.instances.iter().map(|it| it.provider_ip);
     Pool {
@@ -27,7 +28,7 @@ pub(super) fn describe_pool(inventory: &dyn Inventory, stored: &Stored) -> Pool 
     }
 }
 
-/// Adds the hosts that a cluster with these terms could take.
+/// Adds to `pool` the hosts in standby that suit a cluster with these custody terms.
 pub(super) fn add_vacancies(
     context: &Context,
     pool: &mut Pool,
@@ -41,8 +42,9 @@ pub(super) fn add_vacancies(
     Ok(())
 }
 
-/// Makes the provider's address pool follow a change of a record, and fills in unspecified
-/// addresses. On a pool of hosts those come from `vacancies`.
+/// Updates the allocations in the provider's network for a change of the record from `before` to
+/// `next`. Releases the addresses of removed daemons and reserves those of new ones. A daemon with
+/// an unspecified address is given a free address, or on a pool a host from `vacancies`.
 pub(crate) async fn claim_addresses(
     context: &Context,
     transaction: &mut Transaction,
@@ -50,13 +52,16 @@ pub(crate) async fn claim_addresses(
     vacancies: &[Vacancy],
 ) -> Result<()> {
     let on_hosts = context.driver.inventory().is_some();
-    // A successor inherits its slot's address, except that it needs a host of its own.
+
+    // An address belongs to the slot, so that a successor inherits it. On a pool it belongs to the
+    // daemon, because a successor needs a host of its own.
     let owner = |it: &Instance| if on_hosts { it.name.clone() } else { it.slot.id.clone() };
     for old in &before.instances {
         if next.instances.iter().all(|it| owner(it) != owner(old)) {
             release_address(transaction, PROVIDER_POOL, &owner(old)).await?;
         }
     }
+
     let is_new = |it: &&mut Instance| {
         before
             .instances
@@ -88,6 +93,7 @@ async fn take_host(
     let mut allocated = lock_allocations(transaction, PROVIDER_POOL).await?;
     allocated.remove(&slot.id);
     release_address(transaction, PROVIDER_POOL, &slot.id).await?;
+
     let free = vacancies.iter().find(|host| allocated.values().all(|it| *it != host.address));
     free.map(|host| host.address).ok_or_else(|| HostingError::NoCapacity(slot.zone.clone()))
 }

@@ -18,24 +18,25 @@ use crate::context::error::Result;
 use crate::driver::Interface;
 use crate::model::Hsm;
 
-/// Whose cluster it is, and who can open its backups.
+/// Who owns a cluster, and who can decrypt its backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterKind {
-    /// The provider's own, whose backups the recovery key opens.
+    /// A cluster of the provider. The recovery key decrypts its backups.
     Service,
-    /// A customer's, whose backups the escrow key opens.
+    /// A customer's cluster. The escrow key decrypts its backups.
     Managed,
-    /// A customer's, whose backups only the customer can open.
+    /// A customer's cluster. Only the customer can decrypt its backups.
     CustomerCustody,
 }
 
-/// The provider's key among the recipients of backups.
+/// The provider's key to which a cluster's backups should be encrypted.
 #[derive(Clone)]
 pub(crate) enum Recipient {
-    /// Not known at the moment.
+    /// The key is not known at the moment, so the cluster keeps its current recipient.
     Unchanged,
     Escrow(Vec<u8>),
-    /// It replaces retired keys only, so a front end with old credentials undoes no rotation.
+    /// The recovery key. It replaces only a key in `retired`, so that a front end with old
+    /// credentials cannot undo a rotation.
     Recovery {
         key: Vec<u8>,
         retired: Vec<Vec<u8>>,
@@ -43,7 +44,7 @@ pub(crate) enum Recipient {
 }
 
 impl Recipient {
-    /// The feature level from which it can be replaced.
+    /// The lowest feature level at which a cluster can replace its recipient.
     pub(crate) const ROTATION_LEVEL: u32 = 3;
 
     /// The recipient of a service cluster's backups.
@@ -63,12 +64,13 @@ impl Recipient {
     }
 }
 
+/// The desired state of one cluster.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Plan {
     /// The cluster's API id, or a service cluster's name.
     pub(crate) id: String,
     pub(crate) kind: ClusterKind,
-    /// The last known terms, under attested custody.
+    /// The last known custody terms, if the cluster is attested.
     pub(crate) attested: Option<Custody>,
     pub(crate) recipient: Recipient,
     /// Whether the cluster is being deleted.
@@ -79,12 +81,14 @@ pub(crate) struct Plan {
     pub(crate) slots: Vec<Slot>,
     pub(crate) backup_interval: Duration,
     pub(crate) may_upgrade: bool,
-    /// Set for a service cluster under a front end, which cannot open that cluster's backups.
+    /// Set when a front end reconciles a service cluster. A front end does not have the recovery
+    /// key, so it cannot restore that cluster's backups.
     pub(crate) lacks_recovery_key: bool,
 }
 
 impl Plan {
-    /// An HSM that was adopted on a pool has its host's zone, which need not be the planned one.
+    /// Whether the plan includes `slot`. An HSM's zone is not compared, because an HSM that was
+    /// adopted on a pool has its host's zone, which need not be the planned one.
     pub(super) fn wants(&self, slot: &Slot) -> bool {
         let is_same_hsm =
             |it: &Slot| !it.witness && it.id == slot.id && it.interface == slot.interface;
@@ -101,8 +105,9 @@ fn witness_slot(cluster: &str) -> String {
     format!("{cluster}-witness")
 }
 
-/// The host that a cluster's witness gives up when the cluster grows to `hsms`, unless it is also
-/// drained or reserved. `allocated` has the hosts that are taken, by owner.
+/// The host that a cluster's witness frees when the cluster grows to `hsms` HSMs. `None` if the
+/// witness is still needed then, or if the host is also drained or reserved. `allocated` maps each
+/// owner to the host that it has taken.
 pub(crate) fn host_of_redundant_witness(
     cluster: &str,
     hsms: usize,

@@ -19,12 +19,12 @@ const UNLISTED: &str =
 /// A daemon that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FaultyDaemon {
-    /// What its customer calls it: an HSM's id, or "the witness".
+    /// The name that the customer sees: an HSM's id, or "the witness".
     pub(crate) label: String,
     pub(crate) daemon: String,
-    /// Its pool host, if that does not answer either.
+    /// The daemon's pool host, if the host does not answer either.
     pub(crate) silent_host: Option<Ipv4Addr>,
-    /// What is wrong with it, for the operator only.
+    /// What is wrong with the daemon. Only the operator sees this.
     pub(crate) complaint: String,
 }
 
@@ -42,14 +42,18 @@ impl FaultyDaemon {
 pub(crate) enum ZoneRemedy {
     /// A member is being added, repaired or moved.
     Pending,
+    /// The pool needs another host in this zone.
     AddHost(char),
-    /// This empty host would do, but trusts a former installation CA.
+    /// This empty host would be suitable, but trusts a former installation CA.
     Configure(Ipv4Addr),
-    /// The witness on this host does not move unasked, because its successor needs approval.
+    /// The operator must drain this host. Its witness does not move automatically, because the
+    /// successor needs the customer's approval.
     Drain(Ipv4Addr),
+    /// The service cluster has too few HSMs.
     MoreHsms,
 }
 
+/// What a rule is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
     /// Only the first HSM can start before activation.
@@ -59,18 +63,18 @@ pub(crate) enum Reason {
         label: String,
         member: String,
     },
-    /// An action found that it needs the tenant, and says how.
+    /// An action needs something from the customer. The text says what to do.
     NeedsCustomer(String),
     /// A member that the operator does not run is unhealthy.
     ForeignMember(String),
     /// The final backup is better taken with a majority, which may yet return.
     AwaitsMajority,
-    /// The final backup needs every copy.
+    /// The final backup waits for this daemon, which may have the newest copy.
     AwaitsCopy(FaultyDaemon),
     NoCapacity {
         zone: String,
         for_unlisted: bool,
-        /// Empty hosts that would do, but trust a former installation CA.
+        /// Empty hosts that would be suitable, but trust a former installation CA.
         outdated: Vec<Ipv4Addr>,
     },
     NeedsAttestedHosts,
@@ -79,9 +83,9 @@ pub(crate) enum Reason {
         cluster: String,
         daemons: Vec<String>,
     },
-    /// An unknown daemon has an address that a member needs, and nothing to adopt.
+    /// This unknown daemon has an address that a member needs, and has no keys worth adopting.
     AddressTaken(String),
-    /// There is no majority, and these daemons might restore it.
+    /// There is no majority. It might return if these silent daemons answered again.
     MembersSilent(Vec<FaultyDaemon>),
     /// Every copy answers, and there is still no majority.
     MajorityLost {
@@ -102,12 +106,12 @@ pub(crate) enum Reason {
     },
 }
 
-/// What keeps a cluster from its plan, for the operator.
+/// Tells the operator what keeps a cluster from reaching its plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Obstacle {
     /// The cluster's API id, or a service cluster's name.
     pub cluster: String,
-    /// A stable identifier of the kind.
+    /// A stable identifier for the kind of obstacle, such as `no_capacity`.
     pub reason: String,
     /// What is wrong.
     pub message: String,
@@ -118,7 +122,7 @@ pub struct Obstacle {
 }
 
 impl Reason {
-    /// Whether the operator has nothing to do about it.
+    /// Whether this reason concerns only the customer, so that the operator has nothing to do.
     pub(crate) const fn is_customers(&self) -> bool {
         matches!(
             self,
@@ -131,7 +135,7 @@ impl Reason {
         )
     }
 
-    /// The `StateMessage`. It names no daemon, host or other cluster.
+    /// The `StateMessage` that the customer sees. It names no daemon, host or other cluster.
     pub(crate) fn state_message(&self) -> String {
         match self {
             Self::Inactive => "Further HSMs join when the cluster is active.".into(),
@@ -183,7 +187,7 @@ impl Reason {
         }
     }
 
-    /// What the operator is told, unless it is the tenant's turn.
+    /// What the operator is told. `None` if the reason concerns only the customer.
     pub(crate) fn obstacle(&self, plan: &Plan) -> Option<Obstacle> {
         let (reason, message) = self.cause()?;
         let (action, remedy) = self.repair(plan);
@@ -291,8 +295,9 @@ fn configure(hosts: &[Ipv4Addr]) -> (String, Vec<Remedy>) {
     (text, hosts.iter().copied().map(Remedy::configure_host).collect())
 }
 
-/// The `outdated` hosts come first, because the recovery needs a free host. `rotate credentials
-/// --resume` names them too, but that command needs the lost cluster.
+/// The remedy that recovers a service cluster. The `outdated` hosts are configured first, because
+/// the recovery needs a free host. `rotate credentials --resume` would name those hosts too, but
+/// that command needs the lost cluster.
 fn recover(introduction: &str, outdated: &[Ipv4Addr]) -> (String, Vec<Remedy>) {
     let command = Remedy::run(&["cluster", "recover"]).with_recovery_key();
     let recovery = format!("stop the front ends, run `{command}`, and start them.");
@@ -322,7 +327,8 @@ fn revive(faulty_daemons: &[FaultyDaemon]) -> (String, Vec<Remedy>) {
     (text, faulty_daemons.iter().map(FaultyDaemon::remedy).collect())
 }
 
-/// A tenant replaces their HSMs themselves.
+/// The remedy for a customer's cluster that has lost its majority: the customer deletes all HSMs
+/// and creates new ones.
 fn rebuild(plan: &Plan) -> (String, Vec<Remedy>) {
     let call = |operation, option, value: &str| {
         let words = ["aws", "cloudhsmv2", operation, "--cluster-id", &plan.id, option, value];

@@ -1,4 +1,5 @@
-//! The stored state of one cluster's daemons. An intent is stored before it is carried out.
+//! The stored state of one cluster's daemons. An action that is still to be done is saved here, as
+//! a daemon's [`Phase`], before it is carried out.
 
 use std::net::Ipv4Addr;
 
@@ -15,19 +16,20 @@ use crate::driver::Interface;
 pub(crate) struct Deployment {
     /// The cluster's API id, or a service cluster's name.
     pub(crate) id: String,
-    /// Grows with each write, so that a reconciler that lost its lease cannot store an intent.
+    /// Grows with each write, so that a reconciler that has lost its lease cannot save the record.
     pub(crate) revision: u64,
     pub(crate) instances: Vec<Instance>,
     /// The newest backup. The first HSM of a cluster without daemons restores it.
     pub(crate) backup: Option<LastBackup>,
-    /// The history that the members share, in hexadecimal. Each restore starts another, and clones
-    /// differ in nothing else.
+    /// The id of the history that the members share, in hexadecimal. Each restore starts a new
+    /// incarnation, and nothing else tells two restored copies of a cluster apart.
     #[serde(default)]
     pub(crate) incarnation: Option<String>,
     /// Stopped daemons whose data is kept, but which must not be adopted automatically.
     #[serde(default)]
     pub(crate) abandoned: Vec<String>,
-    /// Since when all daemons have known a higher feature level, by the clocks' agreed time.
+    /// Since when all daemons have supported a higher feature level than the cluster uses, by the
+    /// time on which the installation's clocks agree.
     #[serde(default)]
     pub(crate) upgraded: Option<UnixMillis>,
 }
@@ -35,7 +37,7 @@ pub(crate) struct Deployment {
 const ABANDONED_MAX: usize = 256;
 
 impl Deployment {
-    /// With `instance` added, or in place of the one that has its name.
+    /// Adds `instance`, or replaces the instance that has the same name.
     pub(crate) fn with(mut self, instance: Instance) -> Self {
         match self.instances.iter_mut().find(|it| it.name == instance.name) {
             Some(stored) => *stored = instance,
@@ -53,6 +55,7 @@ impl Deployment {
         self
     }
 
+    /// Removes a daemon from the record, and lists it as `abandoned`.
     pub(crate) fn abandoning(mut self, name: &str) -> Self {
         self.abandoned.retain(|it| it != name);
         self.abandoned.push(name.to_owned());
@@ -75,19 +78,20 @@ impl Record for Deployment {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct LastBackup {
-    /// Names the stored bytes.
+    /// The name under which the backup's bytes are stored.
     pub(crate) content: String,
     pub(crate) taken: UnixMillis,
-    /// The history that it belongs to, and its last log entry. Times order no backups.
+    /// The incarnation that the backup belongs to. Backups are ordered by `index`, their last log
+    /// entry, and never by time.
     #[serde(default)]
     pub(crate) incarnation: Option<String>,
     #[serde(default)]
     pub(crate) index: u64,
-    /// The HSMs and recipients at that time. A change of either calls for a new backup.
+    /// The HSMs and recipients when the backup was taken. If they change, a new backup is due.
     pub(crate) covers: Vec<String>,
 }
 
-/// A place for a member. It outlasts the replacement of its daemon.
+/// A cluster's place for one member. The slot stays the same when its daemon is replaced.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Slot {
     /// Unique in the installation; for a customer's HSM, its API id.
@@ -98,7 +102,8 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    /// What its customer calls it. The API does not list witnesses.
+    /// The name that the customer sees. A witness has no id there, because the API does not list
+    /// it.
     pub(crate) fn label(&self) -> &str {
         if self.witness { "the witness" } else { &self.id }
     }
@@ -111,19 +116,21 @@ pub(crate) struct Instance {
     pub(crate) slot: Slot,
     pub(crate) provider_ip: Ipv4Addr,
     pub(crate) phase: Phase,
-    /// The id by which the cluster knows it, once the daemon has reported one. A member without
-    /// it was adopted and has yet to show that it belongs.
+    /// The id by which the cluster knows the daemon, once the daemon has reported one. A member
+    /// without an id was adopted, and has yet to show that it belongs to the cluster.
     pub(crate) member_id: Option<String>,
-    /// The driver's release, the CA version and the time of its last start.
+    /// The driver's release at the daemon's last start. `authority` and `started` are the CA
+    /// version and the time of that start.
     pub(crate) release: String,
     pub(crate) authority: usize,
     pub(crate) started: UnixMillis,
-    /// The HSMs that were members at its last start. A joining daemon asks only these.
+    /// The HSMs that were members at the daemon's last start. A joining daemon asks only these.
     #[serde(default)]
     pub(crate) peers: Vec<Ipv4Addr>,
-    /// Set until it is healthy on a new release. A replacement would fail in the same way.
+    /// Set until the daemon is healthy on a new release. Meanwhile a failed HSM is not replaced,
+    /// because its replacement would fail in the same way.
     pub(crate) upgrading: bool,
-    /// Set from when its pool host gets a new address until all members are in contact again.
+    /// Set when the daemon's pool host gets a new address, until all members are in contact again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) moved: bool,
 }
@@ -135,11 +142,11 @@ pub(crate) enum Phase {
     Restoring,
     Joining,
     Member,
-    /// Its removal from the cluster is pending.
+    /// The daemon is about to be removed from the cluster.
     Leaving,
-    /// Removed, but its vote may still count.
+    /// The daemon has been removed, but its vote may still count.
     Removed,
-    /// Its data is no longer needed.
+    /// The daemon's data is no longer needed.
     Destroying,
 }
 

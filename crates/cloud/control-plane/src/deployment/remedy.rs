@@ -27,26 +27,27 @@ pub enum Remedy {
     StartFrontEnds,
     /// Add a host to the pool.
     AddHost {
-        /// The letter of its availability zone.
+        /// The letter of the host's availability zone.
         zone: char,
     },
     /// Bring a host back, or take it out of `pool.hosts`.
     RepairHost {
-        /// Its address.
+        /// The host's address.
         address: Ipv4Addr,
-        /// Whether the repair is a new `pool host-config` and a restart. This is no step of its
-        /// own, because older front ends read stored remedies and reject an unknown step.
+        /// Whether the repair is a new `pool host-config` and a restart. This is a field rather
+        /// than another variant, because older front ends read stored remedies and reject an
+        /// unknown variant.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         needs_config: bool,
     },
     /// Make a daemon answer again, or give up its data.
     RepairDaemon {
-        /// Its name.
+        /// The daemon's name.
         daemon: String,
     },
     /// Rename a damaged file, so that a restore can replace it.
     SetAside {
-        /// Its path.
+        /// The file's path.
         file: String,
     },
 }
@@ -59,7 +60,7 @@ impl Remedy {
         Self::Run { command: words.map(|it| (*it).to_owned()).collect() }
     }
 
-    /// The repair of a host that has a fault of any other kind than a former CA.
+    /// The repair of a host with any fault except that it trusts a former installation CA.
     #[must_use]
     pub const fn repair_host(address: Ipv4Addr) -> Self {
         Self::RepairHost { address, needs_config: false }
@@ -86,7 +87,8 @@ impl Remedy {
         self
     }
 
-    /// Tells a program to pass the recovery key. A person is asked for it by the command.
+    /// Adds `--recovery-key` for a program that follows the remedy. The displayed text omits the
+    /// option, because the command prompts a person for the key.
     #[must_use]
     pub fn with_recovery_key(self) -> Self {
         self.with(RECOVERY_KEY)

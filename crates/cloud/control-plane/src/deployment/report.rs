@@ -17,8 +17,9 @@ pub(crate) const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// The step of a [`Problem`] that only repeats an [`Obstacle`].
 pub(crate) const BLOCKED: &str = "blocked";
 
-/// The pause between the polls of a start that has `waited` so long. A fast start loses little to
-/// it, and a slow one leaves the processors to what it waits for.
+/// The pause between two polls of something that has been starting for `waited`. The pause grows
+/// with the wait: a fast start is noticed soon, and a slow start does not lose processor time to
+/// polling.
 #[must_use]
 pub fn start_up_pause(waited: Duration) -> Duration {
     (waited / 100).clamp(Duration::from_millis(4), BUSY_PAUSE)
@@ -41,13 +42,13 @@ pub(crate) enum Overall {
     NoMajority,
 }
 
-/// Why the recovery of a service cluster takes no further pass.
+/// How the recovery of a service cluster has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServiceEnding {
     Complete,
-    /// It serves, and the pool has no host for its other HSMs.
+    /// The cluster serves, but the pool has no hosts for its remaining HSMs.
     Short,
-    /// It has no HSM, and gets none until the operator gives a host a new configuration.
+    /// The cluster has no HSM, and gets none until the operator gives a host a new configuration.
     OutdatedHosts,
 }
 
@@ -74,17 +75,17 @@ pub(crate) struct Report {
     /// What the rules are waiting for, most urgent first. A pass that takes a step ends early, and
     /// may miss some.
     pub(crate) blocked: Vec<Reason>,
-    /// The first of these that is the customer's to resolve.
+    /// The message of the first reason in `blocked` that the customer must resolve.
     pub(crate) advice: Option<String>,
-    /// The first of these that is the operator's to resolve.
+    /// The first reason in `blocked` that the operator must resolve.
     pub(crate) obstacle: Option<Obstacle>,
     /// Set while the loss of one zone would stop a cluster that should survive it.
     pub(crate) exposure: Option<Obstacle>,
-    /// The `StateMessage`.
+    /// The `StateMessage` that the API shows for the cluster.
     pub(crate) message: Option<String>,
-    /// A failure, or else the obstacle. For the operator only.
+    /// The first step that failed, or else the obstacle. Only the operator sees this.
     pub(crate) problem: Option<Problem>,
-    /// When the next pass is due.
+    /// How long to wait before the next pass.
     pub(crate) pause: Duration,
 }
 
@@ -94,7 +95,8 @@ impl Report {
         self.blocked.iter().any(|it| matches!(it, Reason::NoCapacity { .. }))
     }
 
-    /// Whether the pass has ended with a daemon that only a new configuration of a host can place.
+    /// Whether the pass took no step, and a daemon cannot be placed until a host gets a new
+    /// configuration.
     pub(crate) fn awaits_host_configuration(&self) -> bool {
         let names_hosts =
             |it: &Reason| matches!(it, Reason::NoCapacity { outdated, .. } if !outdated.is_empty());
@@ -106,7 +108,7 @@ impl Report {
         self.view.as_ref().is_some_and(|it| it.health.has_majority && it.is_active())
     }
 
-    /// `None` while a recovery should go on.
+    /// How the recovery of a service cluster has ended, or `None` if it needs another pass.
     pub(crate) fn ending_of_service(&self) -> Option<ServiceEnding> {
         let is_short = self.lacks_capacity() && !self.pause.is_zero();
         let are_ready = self.slots.values().all(|it| *it == Condition::Ready);
@@ -136,23 +138,28 @@ impl Report {
     ) -> Self {
         let (instances, plan) = (&situation.record.instances, situation.plan);
         let overall = overall(situation, acted);
+
         let advice = blocked.iter().find(|it| it.is_customers()).map(Reason::state_message);
         let obstacle = blocked.iter().find_map(|reason| reason.obstacle(plan));
         let problem = problem.or_else(|| {
             let Obstacle { message, action, .. } = obstacle.as_ref()?;
             Some(Problem { step: BLOCKED, error: invalid(format!("{message}. {action}")) })
         });
+
         let waiting = blocked.iter().find_map(|reason| match reason {
             Reason::NeedsCustomer(message) => Some(message.as_str()),
             _ => None,
         });
         let stuck = problem.is_some() || waiting.is_some() || overall == Overall::NoMajority;
+
         let exposure = situation.exposure();
         let lasting = exposure
             .as_ref()
             .filter(|it| !matches!(it, Reason::Exposed { zone_remedy: ZoneRemedy::Pending, .. }));
         let message = blocked.first().or(lasting).map(Reason::state_message);
-        // While a daemon is being replaced, its slot shows the new one, unless only the old one serves.
+
+        // While a daemon is being replaced, its slot shows the new one, unless only the old one
+        // serves.
         let mut shown: Vec<_> = instances.iter().collect();
         shown.sort_by_key(|it| {
             let serves = it.phase == Phase::Member && situation.seen.is_healthy(it);
@@ -163,12 +170,14 @@ impl Report {
             .map(|it| (it.slot.id.clone(), condition(situation, it, waiting)))
             .collect();
         let addresses = shown.iter().map(|it| (it.slot.id.clone(), it.provider_ip)).collect();
+
         let calm = instances.is_empty() || situation.view.is_some_and(|it| situation.is_steady(it));
         let pause = match (acted, stuck || calm) {
             (true, _) => Duration::ZERO,
             (false, true) => IDLE_PAUSE,
             (false, false) => BUSY_PAUSE,
         };
+
         let backup = situation.record.backup.clone();
         Self {
             view: situation.view.cloned(),
@@ -194,6 +203,7 @@ fn overall(situation: &Situation<'_>, acted: bool) -> Overall {
         && situation.view.is_some_and(|view| situation.is_steady(view));
     let is_changing = acted || situation.record.instances.len() > situation.plan.slots.len();
     let follows_list = is_changing && situation.find(|it| situation.is_unlisted(it)).is_some();
+
     if situation.seen.lacks_majority_for(TOLERANCE) {
         Overall::NoMajority
     } else if follows_list
@@ -212,6 +222,7 @@ fn condition(situation: &Situation<'_>, instance: &Instance, waiting: Option<&st
     let out = |message: &str| Condition::OutOfService(message.to_owned());
     let tolerance =
         if instance.upgrading { situation.setting.grace.max(TOLERANCE) } else { TOLERANCE };
+
     match instance.phase {
         Phase::Creating => out("Starting."),
         Phase::Restoring => out(waiting.unwrap_or("Restoring the backup.")),
@@ -233,7 +244,8 @@ fn condition(situation: &Situation<'_>, instance: &Instance, waiting: Option<&st
     }
 }
 
-/// A new HSM is reported only once the cluster has the fault tolerance that its size promises.
+/// Whether the cluster has the fault tolerance that its size promises. A new HSM is reported as
+/// ready only then.
 fn is_redundant(situation: &Situation<'_>) -> bool {
     situation.view.is_some_and(|view| {
         let wants_witness = situation.plan.slots.iter().any(|slot| slot.witness);

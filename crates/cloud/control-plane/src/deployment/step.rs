@@ -9,10 +9,12 @@ use crate::driver::Vacancy;
 /// Actions that run in order. A crash may end the step after any of them.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
-    /// Its name in the log, and the daemon that it concerns. Bookkeeping has none.
+    /// The step's name in the log, and the daemon that it concerns. `None` for a step that is not
+    /// logged.
     pub(super) label: Option<(&'static str, String)>,
     pub(super) actions: Vec<Action>,
-    /// Whether the next pass should follow at once. If not, this pass goes on.
+    /// Whether this pass ends and the next one follows at once. Otherwise this pass goes on to the
+    /// next rule.
     pub(super) ends_pass: bool,
 }
 
@@ -25,8 +27,9 @@ impl Step {
         Self { label: None, actions, ends_pass: true }
     }
 
-    /// For a step whose effect takes a moment to show.
-    pub(super) fn without_haste(self) -> Self {
+    /// Lets the pass go on after this step. This suits a step that takes a moment to show its
+    /// effect, which an immediate next pass would not see yet.
+    pub(super) fn continuing_pass(self) -> Self {
         Self { ends_pass: false, ..self }
     }
 }
@@ -37,14 +40,16 @@ pub(super) enum Action {
     /// Stores the record, except for its revision and backup, unless another reconciler has written
     /// it meanwhile. An instance whose address is unspecified gets a free one.
     Save(Deployment),
-    /// Like `Save`, but that instance gets this pool host, unless another has taken it meanwhile.
+    /// Like `Save`, but the instance with the unspecified address gets this pool host, unless the
+    /// host has been taken meanwhile.
     Place(Deployment, Vacancy),
     Start(Instance),
     Stop(String),
     EndBootstrap(String),
     /// Zeroizes a daemon and deletes its data. No other action loses data.
     Destroy(Instance),
-    /// Checks that an unknown daemon still exists, and suspends deletions: the database is stale.
+    /// Checks that an unknown daemon still exists. Then suspends deletions, because the daemon
+    /// shows that the database is stale.
     PrepareAdoption(String),
     /// Adds the HSM of an unknown daemon to the customer's cluster.
     Enlist(Box<Unknown>),
@@ -62,8 +67,8 @@ pub(super) enum Action {
         via: Instance,
         hsm: Box<JoinRequest>,
     },
-    /// Succeeds if the member is gone afterwards. `leaving` becomes a member again if the cluster
-    /// needs it.
+    /// Removes a member, and also succeeds if it was already gone. If the cluster refuses because
+    /// it needs the member, `leaving` returns to the phase `Member`.
     Remove {
         via: Instance,
         member: String,

@@ -1,4 +1,5 @@
-//! What a driver adds when its daemons run on a fixed set of hosts.
+//! The part of a driver that exists only if its daemons run on a fixed set of hosts, as under the
+//! `pool` driver. A host without a daemon is *in standby*.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -16,13 +17,14 @@ pub trait Inventory: Reachability {
     fn connect(&self, name: &str, address: Ipv4Addr) -> io::Result<Connection>;
     /// Waits a short time for the host of the zeroized daemon `name` to be in standby again.
     fn await_standby(&self, name: &str, address: Ipv4Addr);
-    /// The hosts that are in standby and could serve an attested cluster with these terms, or
-    /// without terms any other cluster. Some may be reserved.
+    /// The hosts in standby that could serve an attested cluster with these terms. If `terms` is
+    /// `None`, the hosts that could serve any other cluster. Some of the hosts may be reserved.
     fn vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
-    /// Like [`Self::vacancies`], from answers that are newer than this call, for which it may wait.
+    /// Like [`Self::vacancies`], but uses no answer that a host gave before this call. It may have
+    /// to wait for that.
     fn current_vacancies(&self, terms: Option<&Custody>) -> Vec<Vacancy>;
-    /// The hosts of one kind that are in standby, and get no daemon until they have the current
-    /// installation CA.
+    /// The hosts in standby that get no daemon until they have the current installation CA.
+    /// `attested` selects either the attested hosts or the others.
     fn outdated_vacancies(&self, attested: bool) -> Vec<Vacancy>;
     /// The letter of a host's availability zone.
     fn zone(&self, address: Ipv4Addr) -> Option<char>;
@@ -32,19 +34,20 @@ pub trait Inventory: Reachability {
     fn hosts(&self) -> io::Result<Vec<HostReport>>;
     /// Whether a host last answered under an earlier installation CA than the current one.
     fn is_outdated(&self, address: Ipv4Addr) -> bool;
-    /// Takes over the credentials file if a rotation has advanced in it.
+    /// Reloads the credentials file, if it records a later stage of a rotation.
     fn reload_credentials(&self, file: &Path) -> io::Result<()>;
-    /// Stops and zeroizes the daemons whose hosts did not answer when that was due. `is_safe` tells
-    /// whether a cluster can still do without such a copy.
+    /// Stops or zeroizes the daemons that could not be told earlier, because their hosts did not
+    /// answer. A daemon is zeroized only if `is_safe`, given its cluster's id, says that the
+    /// cluster can do without that copy.
     fn catch_up(&self, is_safe: &dyn Fn(&str) -> bool) -> io::Result<()>;
 }
 
 /// A host in standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vacancy {
-    /// Its address.
+    /// The host's address.
     pub address: Ipv4Addr,
-    /// The letter of its availability zone.
+    /// The letter of the host's availability zone.
     pub zone: char,
 }
 
@@ -56,15 +59,15 @@ pub enum HostState {
     Free,
     /// In standby, and set aside for an HSM.
     Reserved,
-    /// It runs a daemon.
+    /// The host runs a daemon.
     Running,
-    /// It has a daemon that does not run.
+    /// The host has a daemon that does not run.
     Stopped,
-    /// It has a daemon that is to be zeroized.
+    /// The host has a daemon that is to be zeroized.
     Retired,
-    /// It has no daemon, and the operator keeps it from getting one.
+    /// The host has no daemon, and the operator keeps it from getting one.
     Drained,
-    /// It does not answer, or contradicts its entry in the inventory.
+    /// The host does not answer, or contradicts its entry in the inventory.
     Unusable,
 }
 
@@ -80,7 +83,7 @@ impl HostState {
         Self::Unusable,
     ];
 
-    /// Its name in the status and the metrics.
+    /// The state's name in the status and the metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -95,49 +98,52 @@ impl HostState {
     }
 }
 
-/// One host, for the operator.
+/// The state of one host, as the operator sees it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct HostReport {
-    /// Its address.
+    /// The host's address.
     pub address: Ipv4Addr,
-    /// The letter of its availability zone.
+    /// The letter of the host's availability zone.
     pub zone: char,
-    /// The machine that it runs on, if the inventory names one.
+    /// The machine that the host runs on, if the inventory names one.
     #[serde(default)]
     pub machine: Option<String>,
-    /// Whether it serves attested clusters.
+    /// Whether the host serves attested clusters.
     pub attested: bool,
-    /// What it is doing.
+    /// What the host is doing.
     pub state: HostState,
-    /// The name of its daemon.
+    /// The name of the host's daemon.
     pub daemon: Option<String>,
-    /// Its release.
+    /// The release that the host runs.
     pub version: Option<String>,
     /// What the operator should fix.
     pub fault: Option<String>,
-    /// Whether it trusts a former installation CA, so that it needs a new `pool host-config`.
+    /// Whether the host trusts a former installation CA, and so needs a new `pool host-config`.
     #[serde(default)]
     pub needs_config: bool,
-    /// Which accept list a host in standby has last declined, and why. It may suit other clusters.
+    /// The accept list that a host in standby has last declined, and why. The host may still suit
+    /// other clusters.
     #[serde(default)]
     pub declined: Option<String>,
-    /// Whether the operator wants it empty.
+    /// Whether the operator wants the host emptied.
     #[serde(default)]
     pub drained: bool,
-    /// Whether its daemon was stopped on purpose and belongs to no cluster any more.
+    /// Whether the host's daemon was stopped on purpose and belongs to no cluster any more.
     #[serde(default)]
     pub set_aside: bool,
-    /// Absent unless its machine is sealed. Only one host of a machine has it.
+    /// The state of the machine's seal, if the machine is sealed. Only one host of each machine
+    /// reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal: Option<SealReport>,
-    /// Why the host has not passed that report on.
+    /// Why the host could not deliver its machine's seal report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal_failure: Option<String>,
 }
 
 impl HostReport {
-    /// A host that has been drained may be switched off.
+    /// Whether the host has a fault that the operator should fix. A drained host needs no repair,
+    /// because it may be switched off.
     #[must_use]
     pub fn needs_repair(&self) -> bool {
         self.fault.is_some() && self.state != HostState::Drained

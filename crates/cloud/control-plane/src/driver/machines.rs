@@ -1,4 +1,5 @@
-//! Which hosts of a pool share a machine, and which of them KMS keeps as spares. It does no I/O.
+//! Tracks which hosts of a pool share a machine, and which free hosts are kept as spares for the
+//! service clusters of KMS. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -9,7 +10,7 @@ use super::Vacancy;
 #[derive(Clone, Debug, Default)]
 pub struct Machines {
     names: BTreeMap<Ipv4Addr, String>,
-    /// The hosts on those machines that a service cluster cannot use.
+    /// The attested hosts on those machines, which a service cluster cannot use.
     attested: Vec<Ipv4Addr>,
 }
 
@@ -28,13 +29,14 @@ impl Machines {
         one == other || self.names.get(&one).is_some_and(|it| self.names.get(&other) == Some(it))
     }
 
-    /// Whether the machine of `host` has further hosts, which any cluster can get.
+    /// Whether other hosts run on the same machine as `host`. Any cluster can be given those hosts.
     pub(crate) fn is_shared(&self, host: Ipv4Addr) -> bool {
         self.names.keys().any(|other| *other != host && self.are_together(host, *other))
     }
 
-    /// Whether `host` is the last free one to which some member of a service cluster could move
-    /// without joining a peer on its machine. `allocated` has the hosts that are taken, by owner.
+    /// Whether `host` must stay free for a service cluster. That is so if it is the last free host
+    /// to which some service HSM could move without sharing a machine with another member of its
+    /// cluster. `allocated` maps each owner to the host that it has taken.
     pub(crate) fn is_spare(
         &self,
         host: Ipv4Addr,
@@ -44,9 +46,11 @@ impl Machines {
         if !self.names.contains_key(&host) || self.attested.contains(&host) {
             return false;
         }
+
         let members = allocated.iter().filter_map(|(name, at)| Some((service_cluster(name)?, *at)));
         let members = Vec::from_iter(members);
         let is_other_free = |it: &Ipv4Addr| *it != host && allocated.values().all(|at| at != it);
+
         members.iter().any(|&(cluster, member)| {
             let suits = |target| {
                 let is_there = |&(of, peer): &_| of == cluster && self.are_together(peer, target);
@@ -56,7 +60,8 @@ impl Machines {
         })
     }
 
-    /// The free host among `wanted` whose machine has the fewest of a customer's `members`.
+    /// Chooses a host for a customer's HSM: one that is free, `wanted` and not a spare, on the
+    /// machine with the fewest of the cluster's `members`.
     pub(crate) fn choose_for_customer(
         &self,
         standby: &[Vacancy],
@@ -79,8 +84,9 @@ mod tests {
 
     use super::{Machines, Vacancy};
 
-    /// Each letter is a host on that machine, a capital one has a service HSM, and `-` names no
-    /// machine. Returns the machines that one customer's cluster gets, until there is no capacity.
+    /// Adds HSMs to one customer's cluster until no host is left, and returns the machines that
+    /// they got. In `hosts`, each letter is a host on the machine of that name, a capital letter
+    /// has a service HSM, and `-` is a host without a named machine.
     fn fill(hosts: &str, attested: bool) -> String {
         let (mut machines, mut standby) = (Machines::default(), Vec::new());
         let (mut allocated, mut members) = (BTreeMap::new(), Vec::new());
@@ -94,6 +100,7 @@ mod tests {
                 standby.push(Vacancy { address, zone: 'a' });
             }
         }
+
         while let Some(host) =
             machines.choose_for_customer(&standby, &allocated, &members, |_| true)
         {

@@ -1,4 +1,8 @@
 //! Drivers start, stop and find daemons. They know nothing about the state of clusters.
+//!
+//! `process` runs each daemon as a local process, `netns` also gives it a user and a network
+//! namespace, and `kubernetes` runs it as a pod. The fourth driver, in [`crate::pool`], runs each
+//! daemon on a host that the operator lists, and also implements [`Inventory`].
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod inventory;
@@ -43,8 +47,8 @@ pub trait Driver: Send + Sync {
     fn release(&self) -> io::Result<&str>;
     /// Starts a daemon on its existing data, if it has any.
     fn start(&self, launch: &Launch) -> io::Result<()>;
-    /// Called when a daemon has become a member. If something other than `start` restarts it, it
-    /// must from now on refuse an empty volume, rather than create, join or restore a cluster again.
+    /// Called when a daemon has become a member. If the platform restarts the daemon from now on,
+    /// the daemon must refuse an empty volume, rather than create, join or restore a cluster again.
     fn end_bootstrap(&self, _name: &str) -> io::Result<()> {
         Ok(())
     }
@@ -56,7 +60,8 @@ pub trait Driver: Send + Sync {
     fn destroy(&self, name: &str) -> io::Result<()>;
     /// Names all daemons, running or not.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Reads back where `start` placed a daemon, running or not. `None` if nothing is left of that.
+    /// Reads back where `start` placed a daemon, running or not. `None` if the driver has no such
+    /// information.
     fn address(&self, _name: &str) -> io::Result<Option<Addresses>> {
         Ok(None)
     }
@@ -70,7 +75,7 @@ pub trait Driver: Send + Sync {
     ) -> io::Result<()> {
         Ok(())
     }
-    /// Keeps a daemon's log within its size limit, unless the platform does.
+    /// Keeps a daemon's log within its size limit, unless the platform does that itself.
     fn rotate_log(&self, _name: &str) -> io::Result<()> {
         Ok(())
     }
@@ -80,12 +85,13 @@ pub trait Driver: Send + Sync {
     }
 }
 
-/// Where a daemon was started, and for whom. It lets a stale database adopt the daemon.
+/// Where a daemon was started, and for whom. The reconciler uses this to adopt a daemon that a
+/// stale database does not know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
     /// The address of ports 2224 and 2225.
     pub provider_ip: Ipv4Addr,
-    /// The address at which applications reach it; `None` for a witness.
+    /// The address at which applications reach the daemon; `None` for a witness.
     pub client_ip: Option<Ipv4Addr>,
     /// The availability zone.
     pub zone: String,
@@ -95,22 +101,22 @@ pub struct Addresses {
     pub account: Option<AccountId>,
 }
 
-/// What exists of a daemon.
+/// What the driver finds of a daemon's process and data.
 #[derive(Clone, Debug)]
 pub struct Presence {
-    /// Whether its process exists, or will without another `start`.
+    /// Whether the daemon's process exists, or will start without another call of `start`.
     pub running: bool,
-    /// Whether its storage holds a cluster's secrets.
+    /// Whether the daemon's storage holds a cluster's secrets.
     pub has_keys: bool,
-    /// Why it exited or cannot start. Only the operator sees this.
+    /// Why the daemon exited or cannot start. Only the operator sees this.
     pub last_error: Option<String>,
 }
 
 /// Everything needed to start one daemon.
 pub struct Launch {
-    /// A DNS label that is never reused.
+    /// The daemon's name: a DNS label that is never reused.
     pub name: String,
-    /// Its cluster's id, also a DNS label.
+    /// The cluster's id, also a DNS label.
     pub cluster: String,
     /// The owning account; `None` for a service cluster.
     pub account: Option<AccountId>,
@@ -120,15 +126,17 @@ pub struct Launch {
     pub provider_ip: Ipv4Addr,
     /// The interface in the customer's subnet.
     pub interface: Option<Interface>,
-    /// Whether it is a witness.
+    /// Whether the daemon is a witness.
     pub witness: bool,
-    /// What it does if its data directory is empty.
+    /// What the daemon does if its data directory is empty.
     pub bootstrap: Bootstrap,
-    /// The other members' peer addresses, if its host has a new address and they may have too.
+    /// The other members' peer addresses. They are given only after the daemon's host got a new
+    /// address, because the other members may have moved too.
     pub peer_hints: Vec<String>,
-    /// Its identity on port 2225.
+    /// The daemon's TLS identity on port 2225.
     pub tls: TlsFiles,
-    /// Seals its secrets at rest. It must not be stored with them.
+    /// The passphrase that seals the daemon's secrets at rest. It must not be stored with those
+    /// secrets.
     pub passphrase: Zeroizing<String>,
     /// The terms of an attested cluster, which has no passphrase and runs only on a pool of hosts.
     pub attested: Option<Custody>,
@@ -147,7 +155,7 @@ impl Launch {
 pub struct Interface {
     /// `eni-...`
     pub id: String,
-    /// Its address.
+    /// The interface's address.
     pub ip: Ipv4Addr,
 }
 
@@ -157,7 +165,7 @@ pub struct TlsFiles {
     pub ca: String,
     /// The certificate.
     pub certificate: String,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: Zeroizing<String>,
 }
 
@@ -171,7 +179,7 @@ pub fn destroy_all(driver: &dyn Driver) -> io::Result<()> {
     for_each(driver, |name| driver.destroy(name))
 }
 
-/// Continues after a failure, and returns the last one.
+/// Runs `action` on every daemon, even after a failure, and returns the last failure.
 fn for_each(driver: &dyn Driver, action: impl Fn(&str) -> io::Result<()>) -> io::Result<()> {
     let mut result = Ok(());
     for name in driver.list()? {

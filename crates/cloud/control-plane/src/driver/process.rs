@@ -25,7 +25,7 @@ const LOG_BYTES_MAX: u64 = 16 << 20;
 const NO_DAEMON: &str = "casemate-hsmd is neither next to this program nor on PATH: \
     install the package or crate casemate-hsmd, or set hsms.program";
 
-/// Whose daemon a directory holds.
+/// The cluster and account that own the daemon in a directory.
 #[derive(Default, Serialize, Deserialize)]
 struct Owner {
     cluster: Option<String>,
@@ -36,9 +36,10 @@ struct Owner {
 pub struct ProcessDriver {
     directory: PathBuf,
     program: PathBuf,
-    /// The program as it was at the start, even after a package has replaced it.
+    /// The program's file, opened when the driver was created. It keeps that content even after a
+    /// package upgrade has replaced the program.
     opened: File,
-    /// Computed at first use, because most commands do not need it.
+    /// A hash of the program. It is computed at first use, because most commands do not need it.
     release: OnceLock<String>,
     passphrase_rounds: Option<u32>,
     end_with_parent: fn(&mut Command),
@@ -50,8 +51,10 @@ impl ProcessDriver {
         let missing = || io::Error::new(io::ErrorKind::NotFound, NO_DAEMON);
         let program = config.program.clone().or_else(find_daemon).ok_or_else(missing)?;
         let program = std::path::absolute(program)?;
+
         let opened = File::open(&program).map_err(files::at(&program))?;
         opened.read_exact_at(&mut [0], 0).map_err(files::at(&program))?;
+
         let directory = std::path::absolute(config.directory.join("instances"))?;
         Ok(Self {
             directory,
@@ -63,8 +66,11 @@ impl ProcessDriver {
         })
     }
 
-    /// For daemons that end with this process, which `end_with_parent` arranges in the command of each. None
-    /// can be left from another release, so the start does not wait for a hash of the program.
+    /// Makes the daemons exit together with this process. `end_with_parent` arranges that in each
+    /// daemon's command.
+    ///
+    /// No daemon of another release can then be left over, so the release is a constant, and the
+    /// start need not wait for a hash of the program.
     #[must_use]
     pub fn in_foreground(self, end_with_parent: fn(&mut Command)) -> Self {
         Self { end_with_parent, release: String::from("tethered").into(), ..self }
@@ -82,15 +88,19 @@ impl ProcessDriver {
         if daemon.pid().is_some() {
             return Ok(());
         }
+
         configure(&daemon, launch, listen, self.passphrase_rounds)?;
         daemon.set_program(Some(&self.program)).map_err(io::Error::other)?;
         let mut command = command(daemon.directory(), &self.program)?;
+
         let (input, mut passphrase) = io::pipe()?;
         let input = File::from(OwnedFd::from(input));
         // The daemon reopens the pipe as /dev/stdin, possibly under another uid.
         input.set_permissions(Permissions::from_mode(0o644))?;
+
         (self.end_with_parent)(command.stdin(input));
         daemon.start_with(|_| command).map_err(io::Error::other)?;
+
         // Sent only after the pid is recorded. If the front end dies before that, the daemon reads
         // no passphrase and exits, so it cannot become an orphan.
         passphrase.write_all(launch.passphrase.as_bytes())
@@ -101,7 +111,8 @@ impl ProcessDriver {
     }
 }
 
-/// The front end's environment may hold passwords, or libraries that change what time it is.
+/// Whether a daemon inherits an environment variable. Most are withheld, because the front end's
+/// environment may hold passwords, or preload libraries that fake the time.
 fn is_inherited(variable: &OsStr) -> bool {
     let is_ours = |name: &str| {
         let rest = name.strip_prefix("CASEMATE_");
@@ -113,9 +124,11 @@ fn is_inherited(variable: &OsStr) -> bool {
     })
 }
 
-/// A hash chain over the file, which keeps it out of memory.
+/// Hashes the program in a chain of blocks, so that the whole file is never in memory.
 fn fingerprint(program: &File) -> io::Result<String> {
-    let (length, mut hash, mut buffer) = (program.metadata()?.len(), [0; 32], vec![0; 1 << 20]);
+    let length = program.metadata()?.len();
+    let mut hash = [0; 32];
+    let mut buffer = vec![0; 1 << 20];
     for offset in (0..length).step_by(buffer.len()) {
         buffer.truncate(usize::try_from(length - offset).unwrap_or(usize::MAX));
         program.read_exact_at(&mut buffer, offset)?;
@@ -124,6 +137,7 @@ fn fingerprint(program: &File) -> io::Result<String> {
     Ok(hex::encode(&hash[..8]))
 }
 
+/// Writes a daemon's TLS files, owner and configuration into its directory.
 fn configure(
     daemon: &Daemon,
     launch: &Launch,
@@ -134,11 +148,13 @@ fn configure(
         let path = daemon.directory().join(name);
         files::write(&path, files::PRIVATE, pem).map(|()| path.display().to_string())
     };
+
     let ca = write("installation-ca.crt", &launch.tls.ca)?;
     let certificate = write("provider-port.crt", &launch.tls.certificate)?;
     let key = write("provider-port.key", &launch.tls.key)?;
     let owner = Owner { cluster: Some(launch.cluster.clone()), account: launch.account.clone() };
     write(OWNER_FILE, &serde_json::to_string(&owner)?)?;
+
     let provider = format!("{}:{PROVIDER_PORT}", launch.provider_ip);
     let mut sealing = toml::toml! {
         provider = "passphrase"
@@ -152,6 +168,7 @@ fn configure(
     if !launch.witness {
         extra.insert("advertise".into(), format!("{}:{CLIENT_PORT}", launch.client_ip()).into());
     }
+
     let config = DaemonConfig {
         listen: (!launch.witness).then(|| format!("{listen}:{CLIENT_PORT}")),
         peer_listen: Some(format!("{}:{PEER_PORT}", launch.provider_ip)),
@@ -184,7 +201,8 @@ fn addresses(config: &str, owner: Owner) -> Option<Addresses> {
     })
 }
 
-/// Copies and truncates, because the daemon keeps the file open for appending.
+/// Rotates a log that is larger than `limit`. The file is copied and truncated instead of renamed,
+/// because the daemon keeps it open for appending.
 fn rotate(log: &Path, limit: u64) -> io::Result<()> {
     if fs::metadata(log).is_ok_and(|file| file.len() > limit) {
         // On a full disk the copy fails, and truncating is then all the more urgent.
@@ -266,8 +284,10 @@ mod tests {
         let program = directory.path().join("casemate-hsmd");
         let mut config = HostingConfig::new(directory.path(), "127.0.128.0/17".parse().unwrap());
         config.program = Some(program.clone());
+
         fs::write(&program, vec![7; (1 << 20) + 3]).unwrap();
         let driver = ProcessDriver::new(&config).unwrap();
+
         fs::remove_file(&program).unwrap();
         fs::create_dir(&program).unwrap();
         // Records store this value, so a change of the hash would restart every daemon.
@@ -280,10 +300,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = directory.path().join("log");
         let mut daemon = File::options().create(true).append(true).open(&log).unwrap();
+
         for line in ["first\n", "second\n", "third\n"] {
             daemon.write_all(line.as_bytes()).unwrap();
             rotate(&log, 10).unwrap();
         }
+
         let read = |name| fs::read_to_string(directory.path().join(name)).unwrap();
         assert_eq!([read("log.1"), read("log")], ["first\nsecond\n", "third\n"]);
     }

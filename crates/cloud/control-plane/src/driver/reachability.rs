@@ -1,4 +1,5 @@
-//! What decides who reaches the HSMs of a pool, and whether that is in force.
+//! The interface to the filters that decide who reaches the HSMs of a pool, and the reports on
+//! whether those filters are in force.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,15 +10,18 @@ use serde::{Deserialize, Serialize};
 
 use super::Interface;
 
-/// The hosts' filters and the relays.
+/// Controls the hosts' source filters and the relays, which serve the HSMs' addresses in customers'
+/// subnets.
 pub trait Reachability {
     /// Whether an availability zone has a relay.
     fn has_relay(&self, zone: &str) -> bool;
-    /// Makes this machine known as a front end to those of `hosts` that it has not reached yet.
+    /// Contacts each of `hosts` that this front end has not reached yet, so that the host
+    /// recognizes this machine as a front end.
     fn introduce(&self, hosts: &[Ipv4Addr]);
     /// The clients that a daemon admits at present.
     fn admitted(&self, daemon: &str, host: Ipv4Addr) -> io::Result<Vec<Ipv4Net>>;
-    /// Passes the rules for `hsms` on without waiting, and reports on the earlier deliveries.
+    /// Starts sending the rules for `hsms` to the hosts and relays, without waiting. Returns the
+    /// outcome of the earlier deliveries.
     fn publish(&self, hsms: Vec<PlacedHsm>) -> io::Result<NetworkReport>;
     /// Asks each relay whether it has the current installation CA.
     fn relays_are_current(&self) -> Vec<(Ipv4Addr, io::Result<bool>)>;
@@ -28,13 +32,14 @@ pub trait Reachability {
 pub struct PlacedHsm {
     /// The daemon's name.
     pub daemon: String,
-    /// Its cluster's API id; `None` for a service cluster.
+    /// The cluster's API id; `None` for a service cluster.
     pub cluster: Option<String>,
-    /// The availability zone of its interface.
+    /// The availability zone of the HSM's interface.
     pub zone: String,
-    /// Its host.
+    /// The host's address.
     pub host: Ipv4Addr,
-    /// If several daemons have the same one, it leads to the last of them.
+    /// The HSM's network interface. If several daemons share one, the relay routes it to the last
+    /// of them in the list.
     pub interface: Option<Interface>,
 }
 
@@ -46,7 +51,7 @@ pub struct NetworkReport {
     pub enforced: bool,
     /// The daemons that have confirmed that they admit only the sources of their rules.
     pub filtering: BTreeSet<String>,
-    /// Why a daemon may lack the current rules, by its name.
+    /// By daemon name, why that daemon may lack the current rules.
     pub unconfirmed: BTreeMap<String, String>,
     /// The relay of each zone that has or needs one, by the zone's letter.
     pub relays: BTreeMap<char, RelayReport>,
@@ -56,12 +61,12 @@ pub struct NetworkReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RelayReport {
-    /// `None` if `pool.relays` lacks the zone.
+    /// The relay's address, or `None` if `pool.relays` lists none for the zone.
     pub address: Option<Ipv4Addr>,
-    /// How many network interfaces it should serve.
+    /// How many network interfaces the relay should serve.
     pub interfaces: usize,
     /// What the operator should fix.
     pub fault: Option<String>,
-    /// The same for each link that has a fault.
+    /// What the operator should fix on each of the relay's links that has a fault.
     pub links: casemate_relay::Faults,
 }

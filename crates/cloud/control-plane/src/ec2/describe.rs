@@ -10,7 +10,8 @@ use super::resources::Resource as _;
 use super::view;
 use crate::network::{self, NetworkInterface, Rule, SecurityGroup, Subnet, Vpc};
 
-/// Declares each input with the selectors of its [`Listing`], in their order.
+/// Declares the input of each operation. The selectors must be in the same order as in the
+/// operation's [`Listing`].
 macro_rules! inputs {
     ($($name:ident { $($selector:ident),* })*) => {$(
         input! {

@@ -1,4 +1,4 @@
-//! Security groups.
+//! The operations that create and delete security groups.
 
 use casemate_aws_wire::{Code, Error, Result, input, validate};
 use casemate_database::Transaction;
@@ -28,7 +28,8 @@ async fn default_vpc(request: &Request<'_>, store: &mut Transaction) -> Result<V
     vpcs.into_iter().find(|vpc| vpc.is_default).ok_or_else(missing)
 }
 
-/// The group that `GroupId` names, or `GroupName` in the default VPC.
+/// Loads and authorizes the group that the request names, by `GroupId` or by `GroupName` in the
+/// default VPC.
 pub(super) async fn target(
     request: &Request<'_>,
     store: &mut Transaction,
@@ -37,10 +38,12 @@ pub(super) async fn target(
     let (None, Some(name)) = (&input.group_id, input.group_name.as_deref()) else {
         return request.target(store, input.group_id.as_ref()).await;
     };
+
     let vpc = default_vpc(request, store).await;
     let in_vpc = |group: &SecurityGroup| vpc.as_ref().is_ok_and(|vpc| vpc.id == group.vpc_id);
     let groups = request.groups().await?;
     let group = groups.records().find(|group| in_vpc(group) && group.name == name).cloned();
+
     let id = group.as_ref().map_or(name, |group| &group.id).to_owned();
     match request.owned(&id, group) {
         Err(error) if error.code == SecurityGroup::NOT_FOUND => vpc.and(Err(error)),
@@ -55,16 +58,19 @@ pub(super) async fn create(
 ) -> Result<Value> {
     let request = &request.with_tags(input.tag_specification.tags())?;
     let tags = request.authorize_new::<SecurityGroup>()?;
+
     let name = required("GroupName", input.group_name.as_ref())?;
     let description = required("GroupDescription", input.group_description.as_ref())?;
     validate::length("groupName", name.len(), 1..=255)?;
     validate::require("groupName", !name.starts_with("sg-"), "not begin with sg-")?;
     validate::length("groupDescription", description.len(), 1..=255)?;
+
     let vpc_id = match &input.vpc_id {
         Some(id) => id.clone(),
         None => default_vpc(request, store).await?.id,
     };
     let vpc = request.owned(&vpc_id, store.get(&vpc_id).await?)?;
+
     let others = request.groups().await?;
     if others
         .records()
@@ -77,6 +83,7 @@ pub(super) async fn create(
         let message = format!("The quota of {GROUPS_PER_REGION} security groups is reached.");
         return Err(Error::new(Code::SecurityGroupLimitExceeded, message));
     }
+
     let group = SecurityGroup { tags, ..SecurityGroup::new(&vpc, name, description) };
     store.put(&group).await?;
     Ok(json!({ "groupId": group.id, "tagSet": view::tags(&group.tags) }))
@@ -91,6 +98,7 @@ pub(super) async fn delete(
     if name == SecurityGroup::DEFAULT {
         return Err(Error::new(Code::CannotDelete, "A VPC's default group cannot be deleted."));
     }
+
     let clusters = store.list::<Cluster>(&request.scope).await?;
     require_unused(&id, clusters.iter().find(|it| it.security_group == id).map(|it| &it.id))?;
     let interfaces = store.list::<NetworkInterface>(&request.scope).await?;
@@ -100,5 +108,6 @@ pub(super) async fn delete(
             other.id != id && other.rules.iter().any(|rule| rule.peer.group() == Some(&id));
         require_unused(&id, refers.then_some(&other.id))?;
     }
+
     Ok(store.delete::<SecurityGroup>(&id).await?)
 }

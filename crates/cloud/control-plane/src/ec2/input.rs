@@ -7,7 +7,8 @@ use std::ops::Deref;
 use casemate_aws_wire::{Code, Error, Member, Node, Path, Result, input};
 use serde::Serialize;
 
-/// The parameters `Name.1`, `Name.2` and so on. It is empty if there are none.
+/// A list that the request gives as the parameters `Name.1`, `Name.2` and so on. It is empty if
+/// there are none.
 #[derive(Serialize)]
 pub(super) struct List<T>(Vec<T>);
 
@@ -32,7 +33,8 @@ impl<T> Deref for List<T> {
     }
 }
 
-/// The value of the parameter `name`. Handlers ask for it after they have authorized the call.
+/// Returns the value of the parameter `name`, or fails if it is missing. Handlers check this only
+/// after they have authorized the call.
 pub(super) fn required<'a>(name: &str, value: Option<&'a String>) -> Result<&'a str> {
     let message = || format!("The request must contain the parameter {name}.");
     value.map(String::as_str).ok_or_else(|| Error::new(Code::MissingParameter, message()))

@@ -1,4 +1,5 @@
-//! The network interfaces by which a customer puts machines' addresses into security groups.
+//! The operations on network interfaces. A customer creates an interface to put the address of one
+//! of their machines into security groups.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -64,6 +65,7 @@ fn requested_address(input: &Create) -> Result<Option<Ipv4Addr>> {
             "A network interface has the default type and exactly one IPv4 address.",
         ));
     }
+
     let parse = |text: &&String| {
         text.parse()
             .ok()
@@ -72,7 +74,8 @@ fn requested_address(input: &Create) -> Result<Option<Ipv4Addr>> {
     addresses.first().map(parse).transpose()
 }
 
-/// Authorizes the call on each group, by default the VPC's own.
+/// Validates an interface's security groups, and authorizes the call on each. If `ids` is empty,
+/// the VPC's default group is used.
 async fn groups(
     request: &Request<'_>,
     store: &mut Transaction,
@@ -89,6 +92,7 @@ async fn groups(
             |it: &&SecurityGroup| it.vpc_id == vpc && it.name == SecurityGroup::DEFAULT;
         ids.extend(request.groups().await?.records().find(is_default).map(|it| it.id.clone()));
     }
+
     for id in &ids {
         if request.target::<SecurityGroup>(store, Some(id)).await?.vpc_id != vpc {
             return Err(Error::new(
@@ -130,10 +134,12 @@ pub(super) async fn create(
     let tags = request.authorize_new::<NetworkInterface>()?;
     let subnet: &Subnet = &request.target(store, input.subnet_id.as_ref()).await?;
     let groups = groups(request, store, &input.security_group_id, &subnet.vpc_id).await?;
-    let (address, description) =
-        (requested_address(input)?, description(input.description.as_ref())?);
+
+    let address = requested_address(input)?;
+    let description = description(input.description.as_ref())?;
     let client_token = input.client_token.clone().filter(|it| !it.is_empty());
     validate::length("clientToken", client_token.as_ref().map_or(0, String::len), 0..=64)?;
+
     let others = store.list::<NetworkInterface>(&request.scope).await?;
     let interface =
         match others.iter().find(|it| client_token.is_some() && it.client_token == client_token) {
@@ -164,6 +170,7 @@ pub(super) async fn create(
                 NetworkInterface { is_customers: true, client_token, tags, ..created }
             }
         };
+
     store.put(&interface).await?;
     Ok(json!({ "networkInterface": view::interface(&interface, &*request.groups().await?) }))
 }
@@ -197,12 +204,14 @@ pub(super) async fn modify_attribute(
             (None, None, [_, ..]) => ("Groups", None),
             _ => ("", None),
         };
+
     let mut keys = vec![("ec2:attribute".into(), name.into())];
     let values = value.into_iter().chain(input.security_group_id.iter());
     keys.extend(
         values.map(|it| (format!("ec2:attribute/{}", name.to_ascii_lowercase()), it.clone())),
     );
     let mut interface: NetworkInterface = request.owned_with(id, store.get(id).await?, keys)?;
+
     match name {
         _ if !interface.is_customers => {
             return Err(Error::new(
@@ -231,6 +240,7 @@ pub(super) async fn describe_attribute(
     input: &DescribeAttribute,
 ) -> Result<Value> {
     request.authorize_operation()?;
+
     let id = required("NetworkInterfaceId", input.network_interface_id.as_ref())?;
     let found = request
         .database
@@ -241,6 +251,7 @@ pub(super) async fn describe_attribute(
         &found.ok_or_else(|| NetworkInterface::not_found(id))?,
         &*request.groups().await?,
     );
+
     match required("Attribute", input.attribute.as_ref())? {
         "attachment" => Ok(json!({ "networkInterfaceId": id })),
         name @ "groupSet" => Ok(json!({ "networkInterfaceId": id, name: view[name] })),

@@ -1,4 +1,7 @@
-//! Selectors, filters and pages of the `Describe` operations.
+//! Selects, filters and pages the results of the `Describe` operations.
+//!
+//! A *view* is a resource in the JSON form of the response. A *selector* is a list parameter such
+//! as `VpcId.N`, in which every value must match a resource.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +12,7 @@ use serde_json::Value;
 use super::input::{self, required};
 use crate::limits::DESCRIBED_MEMBERS;
 
-/// Items that one page examines.
+/// The most items that are examined for one page.
 const MAX_EXAMINED: usize = 4_000;
 
 /// What a request asks for.
@@ -21,25 +24,27 @@ pub(super) struct Selection<'a> {
     pub(super) max_results: Option<i64>,
 }
 
-/// How a list of views is selected from and returned.
+/// Describes one `Describe` operation: its selectors, its filters and its response.
 pub(super) struct Listing {
-    /// The response member.
+    /// The name of the response's list.
     pub(super) member: &'static str,
-    /// List parameters with the member that each compares. The first member is the unique id.
+    /// Each selector's parameter, and the view's member that it compares. The first selector's
+    /// member is the unique id.
     pub(super) selectors: &'static [(&'static str, &'static str)],
     pub(super) not_found: Code,
     /// Members that are also filters: `vpcId` is the filter `vpc-id`.
     pub(super) members: &'static [&'static str],
-    /// Other filters, with the path of their member.
+    /// The other filters, each with the path of the member that it compares.
     pub(super) filters: &'static [(&'static str, &'static str)],
 }
 
-/// A resource whose view is built only if the page needs it.
+/// A resource that builds its view only if the page needs it.
 pub(super) trait Item {
-    /// Orders the list.
+    /// The key by which the list is sorted and paged.
     fn key(&self) -> (&str, &str);
 
-    /// A member of the view that is known without building it. All selectors must be.
+    /// A member of the view, if it is known without building the view. Every member that a selector
+    /// compares must be known.
     fn member(&self, name: &str) -> Option<&str>;
 
     fn view(&self) -> Value;
@@ -62,7 +67,7 @@ impl Item for Viewed {
     }
 }
 
-/// The values at a dotted path, through lists.
+/// The values at a dotted path in a view. A list on the path contributes all its items.
 fn values_at(view: &Value, path: &str) -> Vec<String> {
     let (first, rest) = path.split_once('.').unwrap_or((path, ""));
     match view {
@@ -110,10 +115,12 @@ impl Filter<'_> {
         budget.spend(16) && values.iter().any(|value| self.matches(value, budget))
     }
 
-    /// Removes the items that it refuses by a member known without their view.
+    /// Removes the items that this filter rejects, where that is known without building their
+    /// views.
     fn narrow<T: Item>(&self, items: &mut Vec<&T>, budget: &Budget) {
         let Subject::Path(path) = self.subject else { return };
-        // Neighbours often have the same value, as the rules of one group do.
+        // Reuse the last result, because neighbours often have the same value, as the rules of one
+        // group do.
         let mut last = (None, true);
         items.retain(|&item| {
             let value = item.member(path);
@@ -129,10 +136,12 @@ impl Listing {
     fn filter<'a>(&self, filter: &'a input::Filter) -> Result<Filter<'a>> {
         let (name, patterns) = (required("Name", filter.name.as_ref())?, &filter.value);
         validate::length("filter.values", patterns.concat().len(), 0..=8192)?;
+
         let mut named = self.filters.iter().chain(&[("tag-key", "tagSet.key")]);
         let path = named.find(|(filter, _)| *filter == name).map(|(_, path)| path).or_else(|| {
             self.members.iter().find(|member| member.eq_ignore_ascii_case(&name.replace('-', "")))
         });
+
         let subject = name
             .strip_prefix("tag:")
             .map(Subject::Tag)
@@ -173,20 +182,25 @@ impl Listing {
     }
 
     pub(super) fn select<T: Item>(&self, selection: &Selection<'_>, items: &[T]) -> Result<Value> {
-        let (mut items, budget) = (Vec::from_iter(items), Budget::default());
+        let mut items = Vec::from_iter(items);
+        let budget = Budget::default();
         self.apply_selectors(selection, &mut items)?;
+
         let filters =
             selection.filters.iter().map(|it| self.filter(it)).collect::<Result<Vec<_>>>()?;
         filters.iter().for_each(|filter| filter.narrow(&mut items, &budget));
+
         let page = PageRequest::new(selection.next_token, selection.max_results, 1000)?;
         let after = page.after.split_once('/').unwrap_or_default();
         items.retain(|item| item.key() > after);
-        // A page reaches only so far, and the rest need no sorting.
+
+        // One page examines at most `MAX_EXAMINED` items, so only the first ones need sorting.
         if items.len() > MAX_EXAMINED {
             items.select_nth_unstable_by_key(MAX_EXAMINED, |&item| item.key());
         }
         let reached = items.len().min(MAX_EXAMINED);
         items[..reached].sort_unstable_by_key(|&item| item.key());
+
         let (mut views, mut spent, mut examined) = (Vec::new(), 0, 0);
         for item in &items[..reached] {
             let view = item.view();
@@ -202,6 +216,7 @@ impl Listing {
                 break;
             }
         }
+
         validate::require("filter", !budget.is_exhausted(), "be simpler or have fewer values")?;
         let last =
             items[..examined].last().filter(|_| examined < items.len()).map(|item| item.key());

@@ -26,8 +26,11 @@ const SCOPES_CACHED: usize = 10_000;
 
 type Handler = for<'a> fn(&'a Ec2, &'a Call<'a>) -> Reply<'a>;
 
-/// A handler gets the request and its typed input. One that writes also gets a transaction, and runs
-/// twice: first without the lock, which refuses most bad requests and shows what it reads.
+/// Builds the table of operations. A handler gets the request and its typed input.
+///
+/// A handler that writes also gets a transaction, and runs twice. The first run is a rehearsal
+/// without the account's lock: it refuses most bad requests, and finds out which records the second
+/// run will read.
 macro_rules! operations {
     (@Read $request:ident $input:ident $handler:path) => {
         $request.reply($handler(&$request, &$input).await?)

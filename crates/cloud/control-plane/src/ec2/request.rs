@@ -40,7 +40,7 @@ pub(super) fn new_block(
 /// Fails if `user`, the id of a resource that depends on `id`, is given.
 pub(super) fn require_unused(id: &str, user: Option<&String>) -> Result<()> {
     let Some(user) = user else { return Ok(()) };
-    // Programs match on AWS's words.
+    // Keep AWS's wording, because programs match on it.
     let cause = match id.split_once('-') {
         Some((kind @ ("vpc" | "subnet"), _)) => {
             format!("The {kind} '{id}' has dependencies and cannot be deleted")
@@ -50,7 +50,7 @@ pub(super) fn require_unused(id: &str, user: Option<&String>) -> Result<()> {
     Err(Error::new(Code::DependencyViolation, format!("{cause}. {user} uses it.")))
 }
 
-/// The kinds of which an account can have too many to read for each call.
+/// Caches of the records of which an account can have too many to read in each call.
 pub(super) struct Cached {
     pub(super) groups: Views<Sorted<SecurityGroup>>,
     pub(super) subnets: Views<Sorted<Subnet>>,
@@ -63,13 +63,13 @@ pub(super) struct Request<'a> {
     pub(super) call: &'a Call<'a>,
     /// The caller's account and region.
     pub(super) scope: String,
-    /// The tags that the call sets or removes. `None` if it removes all of a resource's.
+    /// The tags that the call sets or removes. `None` if the call removes all tags of a resource.
     pub(super) tags: Option<Tags>,
     is_dry_run: bool,
 }
 
 impl<'a> Request<'a> {
-    /// Also returns the operation's input.
+    /// Parses a call into the request and the operation's input.
     pub(super) fn read<T: Member + Serialize>(
         call: &'a Call<'a>,
         ec2: &'a Ec2,
@@ -77,12 +77,13 @@ impl<'a> Request<'a> {
         let params = call.input.params()?;
         let input = call.read_query(&params, &["DryRun"])?;
         let scope = regional_scope(&call.caller.account, call.region);
-        let (tags, is_dry_run) = (Some(Tags::new()), params.parsed("DryRun")? == Some(true));
+        let tags = Some(Tags::new());
+        let is_dry_run = params.parsed("DryRun")? == Some(true);
         let Ec2 { database, settings, cached } = ec2;
         Ok((Self { cached, database, settings, call, scope, tags, is_dry_run }, input))
     }
 
-    /// The same call, which policies see as setting or removing these tags.
+    /// A copy of this request that policies see as setting or removing `tags`.
     pub(super) fn with_tags(&self, tags: &[Tag]) -> Result<Self> {
         let pair = |Tag { key, value }: &Tag| {
             Ok((required("Key", key.as_ref())?.to_owned(), value.clone().unwrap_or_default()))
@@ -123,7 +124,8 @@ impl<'a> Request<'a> {
         format!("arn:aws:ec2:{region}:{account}:security-group-rule/{id}")
     }
 
-    /// Returns the tags of new rules. As at AWS, only a call that tags them needs a permission for the rules.
+    /// Authorizes the creation of rules and returns their tags. As at AWS, only a call that tags
+    /// the rules needs a permission for them.
     pub(super) fn authorize_new_rules(&self) -> Result<Tags> {
         if self.tags.as_ref().is_none_or(Tags::is_empty) {
             return Ok(Tags::new());
@@ -131,7 +133,8 @@ impl<'a> Request<'a> {
         self.authorize_creation(&self.rule_arn("*"), Vec::new())
     }
 
-    /// Authorizes the call on one of `rules`, which are the caller's.
+    /// Finds the rule `id` among `rules`, which must be the caller's, and authorizes the call on
+    /// it.
     pub(super) fn owned_rule<'r>(&self, rules: &'r mut [Rule], id: &str) -> Result<&'r mut Rule> {
         let found = rules.iter_mut().find(|rule| rule.id == id);
         let tags = found.as_ref().map(|rule| rule.tags.clone()).unwrap_or_default();
@@ -180,12 +183,12 @@ impl<'a> Request<'a> {
         self.owned(id, store.get(id).await?)
     }
 
-    /// The caller's security groups as last committed, so without this call's writes.
+    /// The caller's security groups as last committed, which excludes this call's writes.
     pub(super) async fn groups(&self) -> Result<Arc<Sorted<SecurityGroup>>> {
         Ok(self.cached.groups.latest(&self.scope).await?)
     }
 
-    /// Likewise its subnets.
+    /// The caller's subnets as last committed, which excludes this call's writes.
     pub(super) async fn subnets(&self) -> Result<Arc<Sorted<Subnet>>> {
         Ok(self.cached.subnets.latest(&self.scope).await?)
     }
@@ -201,6 +204,7 @@ impl<'a> Request<'a> {
             result["groupId"].as_str().map(|id| self.arn::<SecurityGroup>(id)),
         ];
         created.iter().flatten().for_each(|arn| self.call.record_resource(arn));
+
         let mut elements = result.as_object().cloned().unwrap_or_default();
         elements.insert("requestId".into(), self.call.origin.request_id.as_str().into());
         elements.extend(result.get("return").map(|done| ("_return".into(), done.clone())));

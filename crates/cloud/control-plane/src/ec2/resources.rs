@@ -10,17 +10,17 @@ use crate::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
 pub(super) type Conditions = Vec<(String, String)>;
 
 pub(super) trait Resource: Record {
-    /// As in ARNs.
+    /// The resource type, as it appears in ARNs.
     const KIND: &'static str;
-    /// The parameter that names one.
+    /// The request parameter that names a resource of this kind.
     const PARAMETER: &'static str;
-    /// The condition key for its id.
+    /// The condition key for the resource's id.
     const ID_KEY: &'static str;
     const NOT_FOUND: Code;
 
     fn tags(&mut self) -> &mut Tags;
 
-    /// The condition keys besides its id and tags.
+    /// The resource's condition keys, other than its id and tags.
     fn conditions(&self) -> Conditions;
 
     fn arn(region: &Region, account: &AccountId, id: &str) -> String {

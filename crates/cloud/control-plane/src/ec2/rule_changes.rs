@@ -25,7 +25,8 @@ input! {
 }
 
 impl Content {
-    /// `old` with this content. `is_in_vpc` says whether the rule may name a group.
+    /// Returns the rule `old` with this content. `is_in_vpc` tells whether a group is in the rule's
+    /// VPC, and so may be its peer.
     fn replace(&self, old: Rule, is_in_vpc: impl Fn(&str) -> bool) -> Result<Rule> {
         let peer = match (&self.cidr_ipv4, &self.cidr_ipv6, &self.referenced_group_id) {
             _ if self.prefix_list_id.is_some() => return Err(rules::invalid_peer()),
@@ -52,8 +53,10 @@ pub(super) async fn modify(
     input: &Modify,
 ) -> Result<()> {
     let mut group: SecurityGroup = request.target(store, input.group_id.as_ref()).await?;
-    let (all, mut changed) = (request.groups().await?, Vec::new());
-    // All old rules go first, so that two can swap their content.
+    let all = request.groups().await?;
+    let mut changed = Vec::new();
+
+    // Remove all old rules before inserting the new ones, so that two rules can swap their content.
     for update in input.security_group_rule.iter() {
         let id = required("SecurityGroupRuleId", update.security_group_rule_id.as_ref())?;
         let old = request.owned_rule(&mut group.rules, id)?.clone();
@@ -62,6 +65,7 @@ pub(super) async fn modify(
         changed.push(content.replace(old, is_in_vpc)?);
         group.rules.retain(|rule| rule.id != id);
     }
+
     required("SecurityGroupRule", changed.first().map(|rule| &rule.id))?;
     changed.into_iter().try_for_each(|rule| rules::insert(request, &mut group, rule))?;
     Ok(store.put(&group).await?)
@@ -77,11 +81,13 @@ pub(super) async fn describe<const EGRESS: bool>(
     if named.is_empty() && input.security_group_rule_description.is_empty() {
         return Err(missing(Code::InvalidPermissionNotFound));
     }
+
     for rule in named {
         let index = rules::position(&group, &rule)
             .ok_or_else(|| missing(Code::InvalidPermissionNotFound))?;
         group.rules[index].description = rule.description;
     }
+
     for change in input.security_group_rule_description.iter() {
         let id = required("SecurityGroupRuleId", change.security_group_rule_id.as_ref())?;
         let rule = group.rules.iter_mut().find(|rule| rule.id == id && rule.egress == EGRESS);

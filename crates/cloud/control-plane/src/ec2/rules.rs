@@ -31,7 +31,8 @@ input! {
     }
 }
 
-/// A group and its rules, which are in `IpPermissions` or in the request's own parameters.
+/// A request that names a group and some of its rules. The rules are in `IpPermissions`, or in
+/// top-level parameters.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Rules {
@@ -81,6 +82,7 @@ pub(super) fn parse_traffic(
         Some((_, number)) => *number,
         None => Some(text.parse().ok().ok_or_else(invalid)?),
     };
+
     let port = |port: Option<i64>| i32::try_from(port?).ok();
     let ports = port(from).zip(port(to));
     let valid = match protocol {
@@ -97,7 +99,7 @@ pub(super) fn parse_traffic(
     Ok(Traffic { protocol, ports })
 }
 
-/// One rule for each peer of a permission. `groups` are those of the same VPC.
+/// Returns one rule for each peer of a permission. `groups` are the groups of the same VPC.
 fn parse_permission(
     permission: &Permission,
     groups: &[&SecurityGroup],
@@ -105,6 +107,7 @@ fn parse_permission(
 ) -> Result<Vec<Rule>> {
     let traffic =
         parse_traffic(permission.ip_protocol.as_ref(), permission.from_port, permission.to_port)?;
+
     let ranges = permission.ip_ranges.iter().map(|it| (it.cidr_ip.as_ref(), &it.description));
     let flat = permission.cidr_ip.as_ref().map(|block| (Some(block), &permission.description));
     let mut peers = Vec::new();
@@ -121,6 +124,7 @@ fn parse_permission(
         let group = group.ok_or_else(|| SecurityGroup::not_found(name))?;
         peers.push((Peer::Group(group.id.clone()), pair.description.as_deref()));
     }
+
     let rules = peers.into_iter().map(|(peer, description)| {
         Ok(Rule {
             description: parse_description(description)?,
@@ -160,13 +164,15 @@ pub(super) fn invalid_peer() -> Error {
     Error::validation("A rule's peer must be one IPv4 block, IPv6 block or security group.")
 }
 
-/// Stores a group whose rules were added or changed, if they are within its limits.
+/// Stores a group after its rules were added or changed. Fails if the rules exceed the group's
+/// limits.
 pub(super) async fn save(store: &mut Transaction, group: &SecurityGroup) -> Result<()> {
     let egress = group.rules.iter().filter(|rule| rule.egress).count();
     if egress.max(group.rules.len() - egress) > RULES_PER_DIRECTION {
         let message = format!("A group has at most {RULES_PER_DIRECTION} rules in each direction.");
         return Err(Error::new(Code::RulesPerSecurityGroupLimitExceeded, message));
     }
+
     let tags = group.rules.iter().flat_map(|rule| &rule.tags);
     if tags.map(|(key, value)| key.len() + value.len()).sum::<usize>() > RULE_TAG_BYTES_PER_GROUP {
         let message =
@@ -198,12 +204,14 @@ pub(super) async fn authorize<const EGRESS: bool>(
     if rules.is_empty() || input.ip_permissions.iter().any(|it| !it.prefix_list_ids.0.is_empty()) {
         return Err(invalid_peer());
     }
+
     let before = group.rules.len();
-    // One more than the limit is enough for `save` to refuse them.
+    // Stop at one rule over the limit, which is enough for `save` to refuse the request.
     for rule in rules.into_iter().take(RULES_PER_DIRECTION + 1) {
         insert(request, &mut group, Rule { tags: tags.clone(), ..rule })?;
     }
     save(store, &group).await?;
+
     let added = Vec::from_iter(group.rules[before..].iter().map(|rule| view::rule(&group, rule)));
     Ok(json!({ "return": true, "securityGroupRuleSet": added }))
 }
@@ -221,6 +229,7 @@ pub(super) async fn revoke<const EGRESS: bool>(
     if rules.is_empty() {
         return Err(missing(Code::InvalidPermissionNotFound));
     }
+
     for rule in rules {
         let index =
             position(&group, &rule).ok_or_else(|| missing(Code::InvalidPermissionNotFound))?;

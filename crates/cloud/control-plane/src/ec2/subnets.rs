@@ -1,4 +1,4 @@
-//! Subnets.
+//! The operations that create, modify and delete subnets.
 
 use casemate_aws_wire::{Code, Error, Result, input};
 use casemate_database::Transaction;
@@ -43,12 +43,14 @@ pub(super) async fn create(
     let request = &request.with_tags(input.tag_specification.tags())?;
     let tags = request.authorize_new::<Subnet>()?;
     let vpc: Vpc = request.target(store, input.vpc_id.as_ref()).await?;
+
     let wants_ipv6 = input.ipv6_cidr_block.is_some();
     let cidr = new_block(input.cidr_block.as_ref(), wants_ipv6, Code::InvalidSubnetRange)?;
     if !vpc.cidr.0.contains(&cidr.0) {
         let message = format!("The block {} is not within the VPC's {}.", cidr.0, vpc.cidr.0);
         return Err(Error::new(Code::InvalidSubnetRange, message));
     }
+
     let all = request.subnets().await?;
     let others = Vec::from_iter(all.records().filter(|other| other.vpc_id == vpc.id));
     if let Some(other) = others.iter().find(|other| other.cidr.overlaps(cidr.0)) {
@@ -59,6 +61,7 @@ pub(super) async fn create(
         let message = format!("A VPC has at most {SUBNETS_PER_VPC} subnets.");
         return Err(Error::new(Code::SubnetLimitExceeded, message));
     }
+
     let subnet = Subnet { tags, ..Subnet::new(&vpc, &requested_zone(request, input)?, cidr) };
     store.put(&subnet).await?;
     Ok(json!({ "subnet": view::subnet(&subnet, &[]) }))
@@ -70,6 +73,7 @@ pub(super) async fn delete(
     input: &Named,
 ) -> Result<()> {
     let Subnet { id, zone, .. } = request.target(store, input.subnet_id.as_ref()).await?;
+
     let interfaces = store.list::<NetworkInterface>(&request.scope).await?;
     require_unused(&id, interfaces.iter().find(|it| it.subnet_id == id).map(|it| &it.id))?;
     for cluster in store.list::<Cluster>(&request.scope).await? {
@@ -77,6 +81,7 @@ pub(super) async fn delete(
             cluster.state != ClusterState::Deleted && cluster.subnets.get(&zone) == Some(&id);
         require_unused(&id, uses.then_some(&cluster.id))?;
     }
+
     network::release_gateway(store, &id).await?;
     Ok(store.delete::<Subnet>(&id).await?)
 }
@@ -95,6 +100,7 @@ pub(super) async fn modify_attribute(
         ]
     });
     let subnet: Subnet = request.owned_with(id, store.get(id).await?, keys.unwrap_or_default())?;
+
     let unsupported = || Error::new(Code::Unsupported, "Only MapPublicIpOnLaunch can be changed.");
     Ok(store.put(&Subnet { maps_public_ip: value.ok_or_else(unsupported)?, ..subnet }).await?)
 }

@@ -20,7 +20,8 @@ pub(super) async fn change<const DELETE: bool>(
     input: &Change,
 ) -> Result<()> {
     let mut request = request.with_tags(&input.tag)?;
-    // No tag in the request deletes all. A tag with a value deletes only that value.
+    // `DeleteTags` without any tag deletes all tags. A tag with a value is deleted only if it has
+    // that value.
     request.tags.take_if(|tags| DELETE && tags.is_empty());
     let edit = |mut tags: Tags| match &request.tags {
         None => Ok(Tags::new()),
@@ -35,6 +36,7 @@ pub(super) async fn change<const DELETE: bool>(
             Ok(tags)
         }
     };
+
     validate::length("resourceId", input.resource_id.len(), 1..=100)?;
     for id in input.resource_id.iter() {
         match id.split('-').next() {
@@ -72,7 +74,9 @@ async fn change_rule(
     let Some(cached) = groups.records().find(|it| it.rules.iter().any(|rule| rule.id == id)) else {
         return request.owned_rule(&mut [], id).map(drop);
     };
-    // This call may have changed another of its rules already.
+
+    // Read the group from the transaction, because this call may already have changed another of
+    // its rules.
     let group = store.get::<SecurityGroup>(&cached.id).await?;
     let mut group = group.ok_or_else(|| SecurityGroup::not_found(&cached.id))?;
     let rule = request.owned_rule(&mut group.rules, id)?;

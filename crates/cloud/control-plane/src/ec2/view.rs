@@ -1,4 +1,4 @@
-//! Network records as EC2 returns them.
+//! Converts network records to the shapes that the EC2 API returns.
 
 use std::collections::BTreeSet;
 
@@ -82,7 +82,8 @@ fn protocol(traffic: Traffic) -> String {
     }
 }
 
-/// Rules for the same traffic form one permission.
+/// A group's egress or ingress rules as `IpPermissions`. The rules for the same protocol and ports
+/// form one permission.
 fn permissions(group: &SecurityGroup, egress: bool) -> Vec<Value> {
     let rules = || group.rules.iter().filter(move |rule| rule.egress == egress);
     let permission = |traffic: Traffic| {
@@ -101,6 +102,7 @@ fn permissions(group: &SecurityGroup, egress: bool) -> Vec<Value> {
                 ),
             }
         }
+
         let any_type = (traffic.protocol == Some(Traffic::ICMP_V6)).then_some((-1, -1));
         let (from, to) = traffic.ports.or(any_type).unzip();
         json!({
@@ -112,6 +114,7 @@ fn permissions(group: &SecurityGroup, egress: bool) -> Vec<Value> {
             "groups": groups,
         })
     };
+
     BTreeSet::from_iter(rules().map(|rule| rule.traffic))
         .into_iter()
         .map(permission)

@@ -1,4 +1,4 @@
-//! VPCs.
+//! The operations that create, modify and delete VPCs.
 
 use casemate_aws_wire::{Code, Error, Result, input};
 use casemate_database::Transaction;
@@ -34,7 +34,7 @@ input! {
 
 fn check_routable(cidr: Cidr, settings: &ApiSettings) -> Result<()> {
     let reserved = matches!(cidr.0.addr().octets(), [0 | 127 | 224..=255, ..] | [169, 254, ..]);
-    // An HSM has a route to both networks.
+    // A VPC must not overlap the provider's network, because an HSM has a route to both.
     if reserved || (settings.private_networks && cidr.overlaps(settings.provider_network)) {
         return Err(Error::new(
             Code::InvalidVpcRange,
@@ -118,7 +118,9 @@ pub(super) async fn modify_attribute(
     input: &ModifyAttribute,
 ) -> Result<()> {
     let id = required("VpcId", input.vpc_id.as_ref())?;
-    let (mut vpc, mut changes) = (store.get::<Vpc>(id).await?, Vec::new());
+    let mut vpc = store.get::<Vpc>(id).await?;
+    let mut changes = Vec::new();
+
     let switches = [
         &input.enable_dns_support,
         &input.enable_dns_hostnames,
@@ -135,10 +137,12 @@ pub(super) async fn modify_attribute(
             changes.push((name, enabled));
         }
     }
+
     let mut vpc = match vpc {
         Some(vpc) if !changes.is_empty() => vpc,
         unauthorized => request.owned(id, unauthorized)?,
     };
+
     for (name, enabled) in changes {
         vpc.attributes.retain(|other| other != name);
         vpc.attributes.extend(enabled.then(|| name.into()));

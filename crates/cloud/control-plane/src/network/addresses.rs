@@ -39,7 +39,8 @@ pub fn usable_addresses(pool: &str, range: Ipv4Net) -> impl Iterator<Item = Ipv4
     hosts.skip(3)
 }
 
-/// The address of `owner`, allocated now if it has none. `None` if the pool is exhausted.
+/// Returns the address of `owner`, and allocates one if `owner` has none. `None` if the pool is
+/// exhausted.
 pub async fn allocate_address(
     transaction: &mut Transaction,
     pool: &str,
@@ -62,6 +63,7 @@ pub async fn claim_address(
     if let Some(own) = allocations.iter().find(|allocation| allocation.owner == owner) {
         return Ok(Some(own.address));
     }
+
     let taken: HashSet<_> = allocations.iter().map(|allocation| allocation.address).collect();
     let free = usable_addresses(pool, range)
         .find(|address| wanted.is_none_or(|wanted| wanted == *address) && !taken.contains(address));
@@ -79,7 +81,7 @@ pub(crate) async fn allocations(
     Ok(by_owner(database.list(pool).await?))
 }
 
-/// The addresses of those of `owners` that have one.
+/// The addresses that are allocated to any of `owners`.
 pub(crate) async fn addresses_of(
     database: &Database,
     pool: &str,
@@ -113,7 +115,8 @@ pub(crate) async fn reserve_address(
     transaction.put(&Allocation { pool: pool.into(), owner: owner.into(), address }).await
 }
 
-/// Reserves exactly these addresses of the provider's pool, by name, for unknown daemons.
+/// Reserves the addresses in `wanted`, by daemon name, for the daemons that no record names.
+/// Releases every other such reservation.
 pub(crate) async fn reserve_for_unknown_daemons(
     database: &Database,
     wanted: &BTreeMap<String, Ipv4Addr>,
@@ -126,6 +129,7 @@ pub(crate) async fn reserve_for_unknown_daemons(
     if reserved == *wanted {
         return Ok(());
     }
+
     let mut transaction = database.begin().await?;
     for name in reserved.keys().filter(|name| !wanted.contains_key(*name)) {
         release_address(&mut transaction, PROVIDER_POOL, &format!("{PREFIX}{name}")).await?;

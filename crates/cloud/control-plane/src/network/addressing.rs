@@ -1,4 +1,5 @@
-//! Where an HSM has its client address, whatever host it runs on.
+//! Decides where an HSM's client address comes from: its pool host, its subnet or the provider's
+//! network.
 
 use std::net::Ipv4Addr;
 
@@ -10,14 +11,16 @@ use crate::model::{Cluster, Hsm};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Addressing {
-    /// Its pool host's own address, without a network interface.
+    /// The HSM uses its pool host's address, and has no network interface.
     Host,
+    /// The HSM has a network interface with an address in the customer's subnet.
     Subnet,
+    /// The HSM has a network interface with an address in this network of the provider.
     Provider(Ipv4Net),
 }
 
 impl Addressing {
-    /// A driver's, unless a subnet is bound to a link.
+    /// The driver's default. [`Self::within`] overrides it for a subnet that is bound to a link.
     pub(crate) const fn of(on_hosts: bool, private_networks: bool, provider: Ipv4Net) -> Self {
         match (on_hosts, private_networks) {
             (true, _) => Self::Host,
@@ -39,7 +42,8 @@ impl Addressing {
         }
     }
 
-    /// Stores the interface of an HSM that needs one. The inner error is the block that is full, or lacks `address`.
+    /// Creates the HSM's network interface, if this addressing needs one. The inner error is the
+    /// block that has no free address, or in which `address` is not available.
     pub(crate) async fn attach(
         self,
         transaction: &mut Transaction,

@@ -1,4 +1,5 @@
-//! The operator's binding of a customer's subnet to a link of the relays' machines.
+//! Binds a customer's subnet to a *link*: a network device, such as a VLAN, on the relays'
+//! machines. Only the operator creates bindings.
 
 use casemate_database::{Database, Record as _, Result, Transaction};
 use casemate_relay::Link;
@@ -14,7 +15,8 @@ pub async fn bound_subnets(database: &Database) -> Result<Vec<Subnet>> {
     Ok(found.into_iter().filter(|it| it.link.is_some()).collect())
 }
 
-/// Why `subnet` cannot get `link`, or cannot do without one. `all` are the subnets of every account.
+/// Why `subnet` cannot be bound to `link`, or cannot be unbound if `link` is `None`. `all` are the
+/// subnets of every account.
 pub(crate) fn refusal_reason(
     subnet: &Subnet,
     link: Option<&Link>,
@@ -29,6 +31,7 @@ pub(crate) fn refusal_reason(
             .find(|it| !it.is_customers)
             .map(|it| format!("{id} still has the HSM at {}", it.address));
     };
+
     let shares_link = |it: &&Subnet| it.link.as_ref().is_some_and(|it| it.name == *name);
     if let Some(other) = all.iter().filter(shares_link).find(|it| it.vpc_id != subnet.vpc_id) {
         Some(format!("{name} is bound to {} of another VPC, and a link serves only one", other.id))
@@ -42,7 +45,7 @@ pub(crate) fn refusal_reason(
     }
 }
 
-/// Stores `subnet` with this link, or returns the reason against it.
+/// Binds or unbinds `subnet`. If that is refused, stores nothing and returns the reason.
 pub(crate) async fn bind_subnet(
     transaction: &mut Transaction,
     subnet: Subnet,
@@ -53,6 +56,7 @@ pub(crate) async fn bind_subnet(
     if let Some(reason) = refusal_reason(&subnet, link.as_ref(), &all, &interfaces, provider) {
         return Ok(Some(reason));
     }
+
     match link.as_ref().and_then(|it| it.gateway) {
         Some(gateway) => reserve_address(transaction, &subnet.id, GATEWAY, gateway).await?,
         None => release_gateway(transaction, &subnet.id).await?,
@@ -91,6 +95,7 @@ mod tests {
             refusal_reason(&own, link.as_ref(), std::slice::from_ref(bound), &hsm, provider)
                 .is_some()
         };
+
         assert!(!refuses(Some(link("10.1.0.254")), &own, provider));
         assert!(refuses(Some(link("")), &other, provider) && refuses(Some(link("")), &own, block));
         assert!(refuses(None, &own, provider));

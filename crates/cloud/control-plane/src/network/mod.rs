@@ -1,4 +1,5 @@
-//! Customers' networks as stored records, and the allocation of addresses.
+//! Customers' networks as stored records, and the allocation of addresses. The EC2 API writes these
+//! records, and the drivers that enforce security groups read them.
 #![expect(clippy::missing_errors_doc, reason = "every failure is the database's")]
 
 mod addresses;
@@ -43,7 +44,8 @@ pub async fn create_vpc(transaction: &mut Transaction, vpc: &Vpc) -> Result<()> 
     transaction.put(&group).await
 }
 
-/// Creates the default VPC with a subnet in each of three zones. Returns `None` if there is one.
+/// Creates the default VPC with a subnet in each of three zones. Returns `None` if the region
+/// already has a default VPC.
 pub async fn create_default_vpc(
     transaction: &mut Transaction,
     account: &AccountId,
@@ -53,9 +55,11 @@ pub async fn create_default_vpc(
     if existing.iter().any(|vpc| vpc.is_default) {
         return Ok(None);
     }
+
     let block = |third, prefix| Cidr(Ipv4Net::new_assert(Ipv4Addr::new(172, 31, third, 0), prefix));
     let vpc = Vpc { is_default: true, ..Vpc::new(account, region, block(0, 16)) };
     create_vpc(transaction, &vpc).await?;
+
     for (zone, third) in zones(region).into_iter().zip([0, 16, 32]) {
         let subnet = Subnet { is_default: true, ..Subnet::new(&vpc, &zone, block(third, 20)) };
         transaction.put(&subnet).await?;
@@ -65,11 +69,11 @@ pub async fn create_default_vpc(
 
 /// What a new network interface needs.
 pub struct InterfaceRequest<'a> {
-    /// Its subnet.
+    /// The interface's subnet.
     pub subnet: &'a Subnet,
-    /// Its security groups.
+    /// The ids of the interface's security groups.
     pub groups: Vec<String>,
-    /// Shown to the customer.
+    /// The description that the customer sees.
     pub description: String,
     /// A specific address, or `None` for the first free one.
     pub address: Option<Ipv4Addr>,
@@ -77,7 +81,8 @@ pub struct InterfaceRequest<'a> {
     pub shared_network: Option<Ipv4Net>,
 }
 
-/// Stores a new network interface. Returns `None` if no address, or not the requested one, is free.
+/// Stores a new network interface. Returns `None` if the requested address is not available, or no
+/// address is free.
 pub async fn create_interface(
     transaction: &mut Transaction,
     request: InterfaceRequest<'_>,
@@ -110,10 +115,12 @@ pub async fn delete_interface(transaction: &mut Transaction, id: &str) -> Result
 pub async fn delete_cluster_group(transaction: &mut Transaction, cluster: &Cluster) -> Result<()> {
     let (scope, id) = (regional_scope(&cluster.account, &cluster.region), &cluster.security_group);
     transaction.delete::<SecurityGroup>(id).await?;
+
     for mut group in transaction.list::<SecurityGroup>(&scope).await? {
         group.rules.retain(|rule| rule.peer.group() != Some(id));
         transaction.put(&group).await?;
     }
+
     for mut interface in transaction.list::<NetworkInterface>(&scope).await? {
         interface.groups.retain(|group| group != id);
         transaction.put(&interface).await?;

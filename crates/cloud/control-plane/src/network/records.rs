@@ -1,4 +1,4 @@
-//! VPCs, subnets, security groups and network interfaces.
+//! The stored records of VPCs, subnets, security groups and network interfaces.
 
 use std::net::Ipv4Addr;
 
@@ -51,9 +51,9 @@ pub struct Vpc {
     pub account: AccountId,
     /// The region.
     pub region: Region,
-    /// Its addresses.
+    /// The VPC's address block.
     pub cidr: Cidr,
-    /// Whether it is the region's default VPC.
+    /// Whether this is the region's default VPC.
     pub is_default: bool,
     /// The DNS and metrics attributes that are switched on. They have no effect.
     pub attributes: Vec<String>,
@@ -84,15 +84,15 @@ pub struct Subnet {
     pub account: AccountId,
     /// The region.
     pub region: Region,
-    /// Its VPC.
+    /// The id of the subnet's VPC.
     pub vpc_id: String,
     /// The availability zone.
     pub zone: String,
-    /// Its addresses.
+    /// The subnet's address block.
     pub cidr: Cidr,
-    /// Whether it is the zone's default subnet.
+    /// Whether this is the zone's default subnet.
     pub is_default: bool,
-    /// Where the operator has bound it, on a pool of hosts.
+    /// The relays' link to which the operator has bound the subnet. Only a pool of hosts uses this.
     #[serde(default, rename = "relay_link", skip_serializing_if = "Option::is_none")]
     pub link: Option<Link>,
     /// `MapPublicIpOnLaunch`, which has no effect.
@@ -128,9 +128,9 @@ pub struct SecurityGroup {
     pub account: AccountId,
     /// The region.
     pub region: Region,
-    /// Its VPC.
+    /// The id of the group's VPC.
     pub vpc_id: String,
-    /// Unique within the VPC.
+    /// The group's name, which is unique within the VPC.
     pub name: String,
     /// The customer's description.
     pub description: String,
@@ -158,14 +158,15 @@ impl SecurityGroup {
         }
     }
 
-    /// The other ends of its rules for the HSMs' client port, in one direction.
+    /// The peers of the group's egress or ingress rules that cover the HSMs' client port.
     pub(crate) fn client_peers(&self, egress: bool) -> impl Iterator<Item = &Peer> {
         let applies =
             move |rule: &&Rule| rule.egress == egress && rule.traffic.covers_client_port();
         self.rules.iter().filter(applies).map(|rule| &rule.peer)
     }
 
-    /// It has AWS's port range. An HSM's network interface offers only 2223 of it.
+    /// The group that a new cluster gets, which lets its members reach each other. The rules have
+    /// AWS's port range, although an HSM's network interface serves only port 2223.
     pub(crate) fn of_cluster(vpc: &Vpc, cluster_id: &str) -> Self {
         let name = format!("cloudhsm-{cluster_id}-sg");
         let group = Self::new(vpc, &name, &format!("HSMs and clients of {cluster_id}"));
@@ -181,7 +182,7 @@ impl SecurityGroup {
 pub struct Rule {
     /// `sgr-...`
     pub id: String,
-    /// Whether it applies to outgoing connections.
+    /// Whether the rule applies to outgoing connections.
     pub egress: bool,
     /// The protocol and ports.
     pub traffic: Traffic,
@@ -245,11 +246,12 @@ pub enum Peer {
     Block(Cidr),
     /// The members of this security group.
     Group(String),
-    /// Nothing in a VPC has an IPv6 address, so this matches no traffic.
+    /// An IPv6 block. It matches no traffic, because nothing in a VPC has an IPv6 address.
     Ipv6Block(Ipv6Net),
 }
 
-/// An IPv6 block takes the place of a group's id, so that release 0.6 reads it as a group without members.
+/// The stored form of [`Peer`]. An IPv6 block is stored in place of a group's id, so that release
+/// 0.6 reads it as a group without members.
 #[derive(Serialize, Deserialize)]
 enum StoredPeer {
     Block(Cidr),
@@ -290,22 +292,22 @@ pub struct NetworkInterface {
     pub account: AccountId,
     /// The region.
     pub region: Region,
-    /// Its VPC.
+    /// The id of the interface's VPC.
     pub vpc_id: String,
-    /// Its subnet.
+    /// The id of the interface's subnet.
     pub subnet_id: String,
     /// The subnet's availability zone.
     pub zone: String,
-    /// Its address.
+    /// The interface's address.
     pub address: Ipv4Addr,
-    /// The ids of its security groups.
+    /// The ids of the interface's security groups.
     pub groups: Vec<String>,
-    /// What it is attached to.
+    /// A description, such as what the interface is attached to.
     pub description: String,
-    /// Whether the customer created it for a machine of their own.
+    /// Whether the customer created the interface for a machine of their own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_customers: bool,
-    /// The `ClientToken` of that call.
+    /// The `ClientToken` of the `CreateNetworkInterface` call that created the interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_token: Option<String>,
     /// The customer's tags.

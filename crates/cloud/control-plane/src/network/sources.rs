@@ -32,8 +32,9 @@ fn exclude(ranges: &mut Vec<AddressRange>, address: Ipv4Addr) {
     ranges.splice(index..=index, below.into_iter().chain(above));
 }
 
-/// The sources that the ingress rules of the group `target` allow to an HSM at `hsm`. One of the
-/// VPC's `machines` also needs an egress rule in one of its own groups.
+/// The addresses that the ingress rules of the group `target` allow to connect to an HSM at `hsm`.
+/// An address that belongs to one of the VPC's `machines` also needs an egress rule in one of that
+/// machine's groups.
 pub(crate) fn admitted_sources(
     target: &str,
     hsm: Ipv4Addr,
@@ -51,14 +52,16 @@ pub(crate) fn admitted_sources(
             }
         }
     }
+
+    // Take out the known machines that no egress rule lets reach the HSM.
     let is_hsm = |peer: &Peer| match peer {
         Peer::Block(block) => block.0.contains(&hsm),
         Peer::Group(id) => id == target,
         Peer::Ipv6Block(_) => false,
     };
     let exits = groups.iter().filter(|it| it.client_peers(true).any(is_hsm));
-    let (exits, mut ranges) =
-        (std::collections::BTreeSet::from_iter(exits.map(|it| &it.id)), normalize(ranges));
+    let exits = std::collections::BTreeSet::from_iter(exits.map(|it| &it.id));
+    let mut ranges = normalize(ranges);
     for machine in machines.iter().filter(|it| !it.groups.iter().any(|id| exits.contains(id))) {
         exclude(&mut ranges, machine.address);
     }
@@ -86,8 +89,8 @@ mod tests {
             ..SecurityGroup::new(&vpc, id, id)
         });
         groups[0].rules.extend(sources.iter().map(|it| Rule::new(false, traffic, peer(it))));
-        let (subnet, at) =
-            (Subnet::new(&vpc, "", Cidr::default()), |last| Ipv4Addr::new(10, 0, 0, last));
+        let subnet = Subnet::new(&vpc, "", Cidr::default());
+        let at = |last| Ipv4Addr::new(10, 0, 0, last);
         let machines = (1..).zip(egress).map(|(last, (id, _))| {
             NetworkInterface::new(&subnet, at(last), vec![id.into()], String::new())
         });

@@ -1,4 +1,4 @@
-//! Works out whom each HSM's host should admit.
+//! Works out each HSM's *admission*: the sources from which its host accepts client connections.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -12,19 +12,20 @@ use crate::driver::PlacedHsm;
 use crate::model::Cluster;
 use crate::network::{NetworkInterface, admitted_sources, range_of};
 
-/// The ids of clusters, on their way from the database.
+/// A future that reads cluster ids from the database.
 pub type ClusterIds<'a> = Pin<Box<dyn Future<Output = Result<Vec<String>>> + 'a>>;
 
 /// Finds the customers' clusters that the front ends connect to, for custom key stores.
 #[derive(Clone, Copy)]
 pub struct KeyStores {
-    /// The tables on which the answer depends.
+    /// The tables that `clusters` reads.
     pub tables: &'static [&'static str],
-    /// Those of an account in a region.
+    /// Lists the clusters that back the custom key stores of an account in a region.
     pub clusters: for<'a> fn(&'a Database, &'a AccountId, &'a Region) -> ClusterIds<'a>,
 }
 
-/// An admission as far as this front end's configuration decides it.
+/// The admission that this front end wants for an HSM. Settings that its configuration omits are
+/// left open, to be filled in from what the host already has.
 #[derive(Clone, PartialEq)]
 pub(super) struct Wanted {
     admission: Admission,
@@ -32,8 +33,9 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// What the configuration does not mention stays as the host has it. So a front end with an older
-    /// file neither opens an HSM nor shuts its relay out.
+    /// Merges this admission with the one that the host holds. What the configuration does not
+    /// mention stays as the host has it, so a front end with an older file neither opens an HSM to
+    /// everyone nor locks out its relay.
     pub(super) fn over(&self, held: Option<&Admission>) -> Admission {
         let mut next = self.admission.clone();
         next.open = !self.enforced.unwrap_or_else(|| held.is_some_and(|it| !it.open));
@@ -43,9 +45,11 @@ impl Wanted {
 }
 
 impl PoolDriver {
-    /// It admits none of a customer's clients.
+    /// The part of an admission that comes from the configuration alone. It admits none of a
+    /// customer's clients.
     pub(super) fn base_admission(&self, hsm: &PlacedHsm) -> Wanted {
-        let (config, mut admission) = (&self.hosts.config, Admission::default());
+        let config = &self.hosts.config;
+        let mut admission = Admission::default();
         admission.interface = hsm.interface.as_ref().map(|it| it.ip.into());
         admission.relay = config.relay_in(&hsm.zone).map(Into::into);
         if hsm.cluster.is_none() {
@@ -55,10 +59,14 @@ impl PoolDriver {
         Wanted { admission, enforced: self.hosts.enforcement() }
     }
 
+    /// The full admission: the sources that the cluster's security group allows, and the front ends
+    /// if the cluster backs a custom key store.
     pub(super) async fn admission(&self, hsm: &PlacedHsm) -> Result<Wanted> {
-        let (database, mut wanted) = (&self.database, self.base_admission(hsm));
+        let database = &self.database;
+        let mut wanted = self.base_admission(hsm);
         let Some(id) = &hsm.cluster else { return Ok(wanted) };
         let Some(cluster) = database.get::<Cluster>(id).await? else { return Ok(wanted) };
+
         let mut machines = database.list::<NetworkInterface>(&cluster.scope()).await?;
         machines.retain(|it| it.is_customers && it.vpc_id == cluster.vpc_id);
         let ids = machines.iter().flat_map(|it| &it.groups).chain([&cluster.security_group]);
@@ -70,6 +78,7 @@ impl PoolDriver {
             &database.get_many(&ids).await?,
             &machines,
         );
+
         wanted.admission.provider =
             (self.key_stores.clusters)(database, &cluster.account, &cluster.region)
                 .await?

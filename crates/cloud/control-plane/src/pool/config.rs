@@ -13,14 +13,14 @@ const SERVICE_CLIENTS_MAX: usize = 256;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PoolConfig {
-    /// Each runs `casemate-hsmd` in standby.
+    /// The hosts, each of which runs `casemate-hsmd` in standby.
     pub hosts: Vec<HostEntry>,
-    /// At most one for each zone.
+    /// The relays, at most one for each zone.
     #[serde(default)]
     pub relays: Vec<RelayEntry>,
     /// Whether HSMs admit only what their security groups allow. The default is the installation's.
     pub security_groups: Option<bool>,
-    /// Who reaches the service clusters' client ports, besides the front ends.
+    /// The networks that may reach the service clusters' client ports, besides the front ends.
     #[serde(default)]
     pub service_clients: Vec<Ipv4Net>,
 }
@@ -29,9 +29,9 @@ pub struct PoolConfig {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RelayEntry {
-    /// The address of its control port, and the source of its connections to the hosts.
+    /// The address of the relay's control port, and the source of its connections to the hosts.
     pub address: Ipv4Addr,
-    /// The letter of its availability zone.
+    /// The letter of the relay's availability zone.
     pub zone: char,
 }
 
@@ -39,14 +39,14 @@ pub struct RelayEntry {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HostEntry {
-    /// The address of its ports 2223 to 2225.
+    /// The address of the host's ports 2223 to 2225.
     pub address: Ipv4Addr,
-    /// The letter of its availability zone, in every region.
+    /// The letter of the host's availability zone, in every region.
     pub zone: char,
-    /// Whether it is an appliance, which serves attested clusters and no others.
+    /// Whether the host is an appliance, which serves attested clusters and no others.
     #[serde(default)]
     pub attested: bool,
-    /// The machine that it runs on. Hosts with the same name fail together.
+    /// The machine that the host runs on. Hosts on the same machine fail together.
     pub machine: Option<String>,
 }
 
@@ -55,11 +55,12 @@ fn is_machine_name(name: &str) -> bool {
 }
 
 impl PoolConfig {
-    /// Returns the first fault.
+    /// Validates the table, and returns the first error.
     pub fn check(&self, network: Ipv4Net) -> Result<(), String> {
         if !(1..=HOSTS_MAX).contains(&self.hosts.len()) {
             return Err(format!("`pool.hosts` must list 1 to {HOSTS_MAX} hosts"));
         }
+
         let (mut seen, mut zones) = (BTreeSet::new(), BTreeMap::new());
         for HostEntry { address, zone, machine, .. } in &self.hosts {
             let fault = if !seen.insert(address) {
@@ -77,6 +78,7 @@ impl PoolConfig {
             };
             return Err(format!("`pool.hosts`: {address} {fault}"));
         }
+
         let (mut addresses, mut zones) = (BTreeSet::new(), BTreeSet::new());
         for RelayEntry { address, zone } in &self.relays {
             if !(addresses.insert(address) && zones.insert(zone) && ('a'..='f').contains(zone)) {
@@ -85,6 +87,7 @@ impl PoolConfig {
                 ));
             }
         }
+
         if self.service_clients.len() > SERVICE_CLIENTS_MAX {
             return Err(format!(
                 "`pool.service_clients` has more than {SERVICE_CLIENTS_MAX} blocks"
@@ -93,7 +96,7 @@ impl PoolConfig {
         Ok(())
     }
 
-    /// `zone` ends in its letter.
+    /// The address of the relay in `zone`, which is a zone's name or only its letter.
     pub(super) fn relay_in(&self, zone: &str) -> Option<Ipv4Addr> {
         self.relays.iter().find(|it| zone.ends_with(it.zone)).map(|it| it.address)
     }

@@ -1,15 +1,17 @@
-//! A thread that delivers to one host or relay, so that a silent one delays no other.
+//! A thread that delivers messages to one host or relay. Each receiver has its own thread, so that
+//! a silent receiver does not delay the others.
 
 use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-/// An unchanged message is repeated, because the receiver may have been rolled back.
+/// An unchanged message is sent again after this time, because the receiver may have been rolled
+/// back.
 const REPETITION: Duration = Duration::from_secs(2);
-/// A restart takes less.
+/// How long a delivery may stay unconfirmed before that is reported. A restart takes less time.
 const TOLERATED: Duration = Duration::from_secs(4);
 
-/// The thread ends when this is dropped.
+/// The handle of a delivery thread. The thread ends when the handle is dropped.
 pub(super) struct DeliveryThread<Message, Answer> {
     messages: SyncSender<Message>,
     results: Receiver<io::Result<Answer>>,
@@ -30,6 +32,7 @@ impl<Message: Clone + PartialEq + Send + 'static, Answer: Default + Send + 'stat
         let ((messages, inbox), (outbox, results)) = (sync_channel(1), channel());
         let work = move || inbox.iter().for_each(|message| drop(outbox.send(deliver(&message))));
         std::thread::Builder::new().name("delivery".into()).spawn(work)?;
+
         Ok(Self {
             messages,
             results,
@@ -41,7 +44,8 @@ impl<Message: Clone + PartialEq + Send + 'static, Answer: Default + Send + 'stat
         })
     }
 
-    /// Delivers `message` if that is due. Returns the last answer, or why there has been none for a while.
+    /// Hands `message` to the thread if it is new or due again, without waiting. Returns the
+    /// receiver's last answer, or an error if no delivery has succeeded for a while.
     pub(super) fn offer(&mut self, message: &Message) -> Result<&Answer, String> {
         if let Ok(result) = self.results.try_recv() {
             self.is_busy = false;
@@ -52,6 +56,7 @@ impl<Message: Clone + PartialEq + Send + 'static, Answer: Default + Send + 'stat
                 Err(error) => (self.sent, self.error) = (None, Some(error.to_string())),
             }
         }
+
         let is_due =
             self.sent.as_ref().is_none_or(|(it, at)| it != message || at.elapsed() >= REPETITION);
         if is_due && !self.is_busy {
@@ -59,6 +64,7 @@ impl<Message: Clone + PartialEq + Send + 'static, Answer: Default + Send + 'stat
             self.sent = Some((message.clone(), Instant::now()));
             self.unconfirmed_since.get_or_insert_with(Instant::now);
         }
+
         if self.unconfirmed_since.is_some_and(|since| since.elapsed() > TOLERATED) {
             return Err(self.error.clone().unwrap_or_else(|| "it does not answer".into()));
         }

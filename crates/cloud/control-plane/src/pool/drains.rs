@@ -1,5 +1,5 @@
-//! The hosts that the operator wants emptied. The mark is stored as an allocation of the host's
-//! address, which also keeps the host from being handed out.
+//! Marks the hosts that the operator wants emptied. A mark is stored as an allocation of the host's
+//! address, which also keeps the host from getting a new daemon.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -12,7 +12,7 @@ pub(super) fn owner(host: Ipv4Addr) -> String {
     format!("drain/{host}")
 }
 
-/// Those of `hosts` that are marked.
+/// Returns the drained hosts among `hosts`.
 pub(crate) async fn among(database: &Database, hosts: Vec<Ipv4Addr>) -> Result<BTreeSet<Ipv4Addr>> {
     addresses_of(database, PROVIDER_POOL, hosts.into_iter().map(owner)).await
 }

@@ -15,7 +15,8 @@ use crate::context::credentials::current_passphrase;
 use crate::driver::{Addresses, Bootstrap, Driver, Inventory, Launch, PlacedHsm, Presence};
 use crate::network::{PROVIDER_POOL, allocations};
 
-/// A daemon finishes its requests, and its service manager starts the next process.
+/// How long a daemon may take to finish its requests, and its service manager to start the next
+/// process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 const STOP_POLL: Duration = Duration::from_millis(100);
 
@@ -37,14 +38,15 @@ impl PoolDriver {
         self.run(self.hosts.config.is_listed(&self.database, address))
     }
 
-    /// A host's answer, or `None` if it is silent and no front end lists it.
+    /// Asks a host to describe itself. `None` if the host is silent and no front end lists it.
     pub(super) fn ask(&self, address: Ipv4Addr) -> io::Result<Option<io::Result<Host>>> {
         let answer = self.hosts.describe(address);
         Ok((answer.is_ok() || self.is_listed(address)?).then_some(answer))
     }
 
-    /// The host that says it has a daemon, or else the one that was allocated to it, with its
-    /// answer. A silent host that no front end lists is gone, with its data.
+    /// Finds the host of the daemon `name`, and returns its address and answer. This is the host
+    /// that reports the daemon, or else the host that was allocated to the daemon. A silent host
+    /// that no front end lists counts as gone, with its data.
     fn locate(&self, name: &str) -> io::Result<Option<(Ipv4Addr, io::Result<Host>)>> {
         let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
         let recorded = match allocated.get(name) {
@@ -55,6 +57,7 @@ impl PoolDriver {
         if recorded.as_ref().is_some_and(|(_, host)| host.as_ref().is_ok_and(has_it)) {
             return Ok(recorded);
         }
+
         let survey = self.hosts.survey();
         let elsewhere = survey.iter().find(|(entry, host)| {
             host.as_ref().is_ok_and(has_it) && allocated.get(name) != Some(&entry.address)
@@ -63,7 +66,8 @@ impl PoolDriver {
         Ok(found.or(recorded))
     }
 
-    /// A silent host at an address that nothing is allocated to, which may be a daemon's new one.
+    /// Finds a silent host with an address that is allocated to nothing. A missing daemon may be on
+    /// that host, if its address has changed.
     fn unexplored_host(&self) -> io::Result<Option<Ipv4Addr>> {
         let allocated = self.run(allocations(&self.database, PROVIDER_POOL))?;
         let survey = self.hosts.survey();
@@ -71,7 +75,8 @@ impl PoolDriver {
         Ok(silent.find(|address| allocated.values().all(|it| it != address)))
     }
 
-    /// If its rules cannot be read, an HSM starts with those that it had, and a new one closed.
+    /// The admission with which a daemon starts. If the security groups cannot be read, an HSM
+    /// keeps its previous admission, and a new HSM gets none of its group's rules.
     fn first_admission(&self, launch: &Launch, host: &Host) -> io::Result<Admission> {
         let hsm = PlacedHsm {
             daemon: launch.name.clone(),
@@ -90,7 +95,7 @@ impl PoolDriver {
         })
     }
 
-    /// Succeeds also if the host no longer has the daemon.
+    /// Stops or zeroizes a daemon now. Also succeeds if the host no longer has the daemon.
     pub(super) fn carry_out(&self, order: &Order) -> io::Result<()> {
         let host = self.hosts.describe(order.address)?;
         let mut port = self.hosts.connect(order.address, &order.daemon)?;
@@ -101,7 +106,8 @@ impl PoolDriver {
         }
     }
 
-    /// Waits for the next process of a host that has obeyed, so that a claim can follow at once.
+    /// Waits until a host that has carried out an order runs its next process, so that a claim can
+    /// follow at once.
     pub(super) fn await_restart(&self, Order { task, daemon, address }: &Order) {
         let is_done =
             |it: Host| claim_named(&it, daemon).is_none() || (*task == Task::Stop && !it.running);
@@ -111,7 +117,7 @@ impl PoolDriver {
         }
     }
 
-    /// If the host does not obey, [`Inventory::catch_up`] tries again.
+    /// Stops or zeroizes a daemon. If that fails, stores the order for [`Inventory::catch_up`].
     fn order(&self, task: Task, name: &str) -> io::Result<()> {
         let Some((address, _)) = self.locate(name)? else { return Ok(()) };
         let order = Order { task, daemon: name.to_owned(), address };
@@ -137,27 +143,34 @@ impl Driver for PoolDriver {
         self.hosts.enforcement() == Some(true)
     }
 
-    /// The operator installs the hosts' software. A new front end restarts them in turn.
+    /// The front end's own version. The operator installs the hosts' software, and an upgraded
+    /// front end then restarts the hosts one at a time.
     fn release(&self) -> io::Result<&str> {
         Ok(env!("CARGO_PKG_VERSION"))
     }
 
     fn start(&self, launch: &Launch) -> io::Result<()> {
         let address = launch.provider_ip;
-        // The operator may have removed it because it was stolen, so it gets no passphrase.
+        // The operator may have removed the host from the list because it was stolen, so it must
+        // not get the passphrase.
         if !self.is_listed(address)? {
             return Err(io::Error::other(format!("{address} is not in `pool.hosts`")));
         }
+
         let stop = Order { task: Task::Stop, daemon: launch.name.clone(), address };
         self.run(stop.delete(&self.database))?;
+
         let host = self.hosts.describe(address)?;
         let passphrase = match host.needs_passphrase {
             true if takes_passphrase_lists(&host.version) => launch.passphrase.as_str(),
             true => current_passphrase(&launch.passphrase),
             false => "",
         };
-        // The record of an adopted cluster lacks its terms until an HSM runs.
+
+        // The record of an adopted cluster lacks the custody terms until an HSM runs, so fall back
+        // on those in the host's claim.
         let held = || claim_named(&host, &launch.name)?.custody.clone();
+
         // A witness or a service HSM may have got a host in another zone.
         let region = launch.zone.strip_suffix(char::is_alphabetic).unwrap_or(&launch.zone);
         let zone = match self.hosts.config.entry(address) {
@@ -165,12 +178,15 @@ impl Driver for PoolDriver {
             None => claim_named(&host, &launch.name).map_or(&launch.zone, |it| &it.zone).clone(),
         };
         let custody = launch.attested.clone().or_else(held);
-        // A daemon that has its data does not join again, and looks for its peers at these addresses.
+
+        // A daemon that has its data does not join again. It uses the addresses in `Start::Join`
+        // only to find its peers.
         let has_data =
             claim_named(&host, &launch.name).is_some() && (host.has_keys || launch.witness);
         let names_cluster = custody.as_ref().is_none_or(|it| !it.cluster_key_sha256.is_empty());
         let hints = (has_data && names_cluster && !launch.peer_hints.is_empty())
             .then(|| Start::Join(Join { addresses: launch.peer_hints.clone() }));
+
         let claim = Claim {
             name: launch.name.clone(),
             cluster: launch.cluster.clone(),
@@ -181,6 +197,7 @@ impl Driver for PoolDriver {
             start: start_of(&launch.bootstrap).or(hints),
             custody,
         };
+
         let admission = self.first_admission(launch, &host)?;
         let claimed =
             self.hosts.connect(address, &launch.name)?.claim_with_admission(claim, admission);
@@ -195,6 +212,7 @@ impl Driver for PoolDriver {
                 None => Ok(absent),
             };
         };
+
         let host = host?;
         if claim_named(&host, UNIDENTIFIED).is_some() {
             return Err(io::Error::other(format!("{address}: {}", host.failure)));
@@ -214,7 +232,7 @@ impl Driver for PoolDriver {
         self.order(Task::Zeroize, name)
     }
 
-    /// A silent host's daemon is missing here, and so is one that only awaits its zeroization.
+    /// Omits the daemons on silent hosts, and those that are only waiting to be zeroized.
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = self.hosts.daemons();
         let orders = self.run(Order::all(&self.database))?;

@@ -1,4 +1,4 @@
-//! Reaches the hosts of the inventory. It needs the credentials, but no database.
+//! Connects to the hosts of the inventory. This needs the credentials, but no database.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,13 +15,13 @@ use crate::context::credentials::LiveCredentials;
 use crate::context::error::{Result, invalid};
 use crate::driver::{CLIENT_PORT, PEER_PORT, PROVIDER_PORT, TlsFiles};
 
-/// However many callers need them, the hosts are asked at most this often.
+/// How long a survey is reused, so that many callers do not each ask every host.
 const SURVEY_AGE_MAX: Duration = Duration::from_millis(500);
-/// A login does not wait longer for a host that may be down.
+/// How long [`Hosts::introduce`] may delay a login, given that a host may be down.
 const INTRODUCTION_WAIT: Duration = Duration::from_millis(300);
 const DATA_DIRECTORY: &str = "/var/lib/casemate-standby";
 
-/// What each host said, or why it said nothing.
+/// Each host's description of itself, or why it did not answer.
 pub(super) type Survey = Vec<(HostEntry, std::result::Result<Host, String>)>;
 
 /// The hosts of a pool.
@@ -41,23 +41,23 @@ fn certificate_name(address: Ipv4Addr) -> String {
     format!("host-{address}").replace('.', "-")
 }
 
-/// Whether a host of this release can change its passphrase. An older one would take the whole
-/// list for one passphrase.
+/// Whether a host of this release accepts a list of passphrases, and so can change its passphrase.
+/// An older host would mistake the whole list for one passphrase.
 pub(crate) fn takes_passphrase_lists(version: &str) -> bool {
     !version.starts_with("0.4.")
 }
 
-/// Whether a host of this release takes an admission.
+/// Whether a host of this release accepts an admission, and so can filter its clients.
 pub(super) fn filters_sources(version: &str) -> bool {
     level_of_version(version) >= 5
 }
 
-/// The claim of a host, if it is `name`.
+/// The host's claim, if it is for the daemon `name`.
 pub(super) fn claim_named<'a>(host: &'a Host, name: &str) -> Option<&'a Claim> {
     host.claim.as_ref().filter(|claim| claim.name == name)
 }
 
-/// Asks the hosts at once, so that silent ones cost one timeout together.
+/// Asks all hosts in parallel, so that the timeouts of silent hosts do not add up.
 pub(super) fn ask_each<T: Send>(
     hosts: &[HostEntry],
     ask: impl Fn(Ipv4Addr) -> io::Result<T> + Sync,
@@ -68,6 +68,7 @@ pub(super) fn ask_each<T: Send>(
             let thread = std::thread::Builder::new().name("survey".into());
             threads.push((entry, thread.spawn_scoped(scope, move || ask(entry.address))));
         }
+
         let answers = threads.into_iter().map(|(entry, thread)| {
             let panicked = |_| Err(io::Error::other("the survey panicked"));
             let answer = thread.and_then(|it| it.join().unwrap_or_else(panicked));
@@ -153,16 +154,19 @@ impl Hosts {
 
     /// Prepares a connection for the claim `name`.
     pub(super) fn connect(&self, address: Ipv4Addr, name: &str) -> io::Result<Connection> {
-        // A host may already have a CA that these credentials only announce.
+        // Find out which CA the host has. It may already have a new CA that these credentials have
+        // announced but do not use yet.
         let has_several_authorities = self.credentials.trusted_authorities().end > 1;
         if has_several_authorities && self.ca_version(address).is_none() {
             drop(self.describe(address));
         }
+
         let ca_version = self.ca_version(address).unwrap_or_else(|| self.credentials.ca_version());
         Ok(self.open(address, ca_version)?.for_claim(name))
     }
 
-    /// Asks one host now. A host that has been seen under a CA is never trusted under an older one.
+    /// Asks one host to describe itself, trying the newest installation CA first. A host that has
+    /// answered under one CA is never trusted under an older one.
     pub(super) fn describe(&self, address: Ipv4Addr) -> io::Result<Host> {
         let mut failure = None;
         let oldest = self.ca_version(address).unwrap_or_default();
@@ -174,6 +178,7 @@ impl Hosts {
                 }
                 Err(error) => error,
             };
+
             let is_tls = matches!(&error, ProviderError::Unreachable { cause, .. } if cause.kind() == io::ErrorKind::InvalidData);
             failure.get_or_insert(error);
             if !is_tls {
@@ -183,12 +188,14 @@ impl Hosts {
         Err(failure.map_or_else(|| io::ErrorKind::NotFound.into(), io::Error::other))
     }
 
-    /// `None` if an installation from before 0.6.0 has not chosen.
+    /// Whether security groups are enforced. `None` for an installation from before 0.6.0 that has
+    /// not set `pool.security_groups`.
     pub(super) fn enforcement(&self) -> Option<bool> {
         self.config.security_groups.or_else(|| self.credentials.security_groups.then_some(true))
     }
 
-    /// `None` if the host, as it has just described itself, holds no admission for `daemon`.
+    /// Reads the admission that a host holds for `daemon`. `None` if the description `host` shows
+    /// that it has another daemon, or is too old for admissions.
     pub(super) fn admission(
         &self,
         address: Ipv4Addr,
@@ -201,7 +208,8 @@ impl Hosts {
         self.connect(address, daemon)?.admission().map(Some).map_err(io::Error::other)
     }
 
-    /// A host takes the source of any request on its provider port for a front end's address.
+    /// Sends a request to each host that this front end has not reached yet. A host treats the
+    /// source of any request on its provider port as a front end's address.
     pub(super) fn introduce(self: &Arc<Self>, addresses: &[Ipv4Addr]) {
         let (pending, done) = std::sync::mpsc::channel::<()>();
         for &address in addresses.iter().filter(|it| self.ca_version(**it).is_none()) {
@@ -209,6 +217,7 @@ impl Hosts {
             let thread = std::thread::Builder::new().name("survey".into());
             drop(thread.spawn(move || drop((hosts.describe(address), pending))));
         }
+
         drop(pending);
         let _all_ended_or_timed_out = done.recv_timeout(INTRODUCTION_WAIT);
     }
@@ -219,12 +228,13 @@ impl Hosts {
         std::thread::sleep(SURVEY_AGE_MAX.saturating_sub(age));
     }
 
-    /// Describes every host.
+    /// Describes every host. The result may be up to [`SURVEY_AGE_MAX`] old.
     pub(super) fn survey(&self) -> Arc<Survey> {
         let mut last = lock(&self.survey);
         if let Some((_, survey)) = last.as_ref().filter(|(at, _)| at.elapsed() < SURVEY_AGE_MAX) {
             return Arc::clone(survey);
         }
+
         let survey = Arc::new(ask_each(&self.config.hosts, |address| self.describe(address)));
         *last = Some((Instant::now(), Arc::clone(&survey)));
         survey

@@ -1,4 +1,5 @@
-//! The state of the pool as a whole.
+//! Implements [`Inventory`] for the pool: which hosts are free, what state each is in, and the
+//! orders that wait for silent hosts.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -16,7 +17,7 @@ use crate::driver::{Driver as _, HostReport, HostState, Inventory, Machines, Vac
 use crate::network::{PROVIDER_POOL, allocations};
 
 impl PoolDriver {
-    /// Why a host that answers gets no new claim.
+    /// Why a host gets no new daemon although it answers, if that is so.
     fn refusal_reason(&self, entry: &HostEntry, host: &Host) -> Option<String> {
         if host.attested != entry.attested {
             Some("its entry in `pool.hosts` has the wrong `attested`".into())
@@ -34,19 +35,21 @@ impl PoolDriver {
         }
     }
 
-    /// Has a host compare itself with an accept list. The cluster's members verify it later.
+    /// Asks a host whether it meets the accept list in `terms`. This is only the host's own word:
+    /// the cluster's members verify the host later.
     fn check(&self, address: Ipv4Addr, terms: &Custody) -> io::Result<()> {
         let [name, cluster, zone] = ["check"; 3].map(str::to_owned);
         let claim = Claim { name, cluster, zone, custody: Some(terms.clone()), ..Claim::default() };
         self.hosts.connect(address, "")?.check_claim(claim).map_err(io::Error::other)
     }
 
-    /// Returns whether the order is settled.
+    /// Tries to carry out a stored order. Returns whether the order is done or no longer needed.
     fn follow_up(&self, order: &Order, is_safe: &dyn Fn(&str) -> bool) -> io::Result<bool> {
         let survey = self.hosts.survey();
         let has_it = |(_, host): &&(HostEntry, Result<Host, String>)| {
             host.as_ref().is_ok_and(|host| claim_named(host, &order.daemon).is_some())
         };
+
         // The host may have a new address by now.
         let recorded = || survey.iter().find(|(entry, _)| entry.address == order.address);
         let (address, host) = match survey.iter().find(has_it).or_else(recorded) {
@@ -58,10 +61,12 @@ impl PoolDriver {
             Some((_, Err(_))) => return Ok(false),
             Some((entry, Ok(host))) => (entry.address, host.clone()),
         };
+
         let Some(claim) = claim_named(&host, &order.daemon) else { return Ok(true) };
         if order.task == Task::Zeroize && !is_safe(&claim.cluster) {
             return Ok(false);
         }
+
         self.carry_out(&Order { address, task: order.task, daemon: order.daemon.clone() })?;
         if order.task == Task::Zeroize {
             tracing::info!(cluster = %claim.cluster, instance = %claim.name, step = %"zeroize", "maintenance");
@@ -89,6 +94,7 @@ impl Inventory for PoolDriver {
             entry.attested == terms.is_some() && host.as_ref().is_ok_and(is_free)
         });
         let mut free: Vec<_> = free.map(|(entry, _)| entry.clone()).collect();
+
         if let Some(terms) = terms {
             let answers = ask_each(&free, |address| self.check(address, terms));
             free =
@@ -129,6 +135,7 @@ impl Inventory for PoolDriver {
         let orders = self.run(Order::all(&self.database))?;
         let is_retired =
             |name: &str| orders.iter().any(|it| it.task == Task::Zeroize && it.daemon == name);
+
         let report = |(entry, answer): &(HostEntry, Result<Host, String>)| {
             let HostEntry { address, zone, attested, .. } = *entry;
             let host = answer.as_ref().ok();
@@ -139,6 +146,7 @@ impl Inventory for PoolDriver {
                 }
                 Ok(Host { failure: cause, .. }) | Err(cause) => Some(cause.clone()),
             };
+
             let declined = host.filter(|_| daemon.is_none()).map(|it| it.failure.clone());
             let drained = allocated.contains_key(&drains::owner(address));
             let holders = allocated.values().filter(|it| **it == address).count();
@@ -151,6 +159,7 @@ impl Inventory for PoolDriver {
                 None if holders > 0 => HostState::Reserved,
                 None => HostState::Free,
             };
+
             let version = host.map(|it| it.version.clone());
             HostReport {
                 address,

@@ -1,5 +1,7 @@
-//! The hosts that the other front ends list. One with an older `pool.hosts` must not take a host
-//! for lost that it has never heard of.
+//! Shares each front end's `pool.hosts` with the others.
+//!
+//! A silent host that is no longer listed counts as lost, with its data. A front end with an older
+//! `pool.hosts` must not conclude that about a host that it has never heard of.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::PoolConfig;
 
-/// Precedes a front end's name in the lease that it holds while it runs.
+/// The prefix of the lease that each front end holds under its own name while it runs.
 pub const FRONT_END_LEASES: &str = "front-end/";
 const PREFIX: &str = "pool-hosts/";
 /// How long the list of a stopped front end is kept.
@@ -20,14 +22,15 @@ const TERM: Duration = Duration::from_secs(7 * 86_400);
 #[derive(Serialize, Deserialize)]
 struct Listing {
     hosts: BTreeSet<Ipv4Addr>,
-    /// Since when its front end has had these hosts, on the database's clock.
+    /// Since when the front end has listed these hosts, by the database's clock.
     since: UnixMillis,
     #[serde(skip)]
     is_running: bool,
 }
 
-/// A stopped front end counts only if its list is newer than `own`. Otherwise the front end of a
-/// machine that is gone for good would keep that machine's hosts listed.
+/// Whether any of `listings` has `host`. The list of a stopped front end counts only if it is newer
+/// than `own`. Otherwise the front end of a machine that is gone for good would keep that machine's
+/// hosts listed.
 fn lists(listings: &[Listing], own: &BTreeSet<Ipv4Addr>, host: Ipv4Addr) -> bool {
     let own_since = listings.iter().filter(|it| it.hosts == *own).map(|it| it.since).max();
     let counts = |it: &&Listing| it.is_running || own_since.is_some_and(|since| it.since > since);
@@ -41,7 +44,8 @@ impl PoolConfig {
 
     /// Tells the other front ends which hosts this one lists.
     pub async fn announce(&self, database: &Database, front_end: &str) -> Result<()> {
-        let (hosts, now) = (self.addresses(), database.now().await?);
+        let hosts = self.addresses();
+        let now = database.now().await?;
         let last = database.lease_holder(&format!("{PREFIX}{front_end}")).await?;
         let last = last.and_then(|text| serde_json::from_str::<Listing>(&text).ok());
         let since = last.filter(|it| it.hosts == hosts).map_or(now, |it| it.since);
@@ -54,7 +58,9 @@ impl PoolConfig {
         if self.entry(host).is_some() {
             return Ok(true);
         }
-        let (running, mut listings) = (database.leases(FRONT_END_LEASES).await?, Vec::new());
+
+        let running = database.leases(FRONT_END_LEASES).await?;
+        let mut listings = Vec::new();
         for (front_end, text) in database.leases(PREFIX).await? {
             let is_running = running.iter().any(|(name, _)| *name == front_end);
             listings.push(Listing { is_running, ..serde_json::from_str(&text)? });
@@ -81,7 +87,8 @@ mod tests {
             ];
             assert_eq!(lists(&listings, &[known].into(), other), counts);
             assert!(!lists(&listings, &[known].into(), unlisted));
-            // A list that no front end has announced was edited a moment ago.
+            // If nobody has announced the own list yet, it was edited a moment ago and is the
+            // newest.
             assert_eq!(lists(&listings, &[unlisted].into(), other), is_running);
         }
     }

@@ -1,5 +1,10 @@
-//! The `pool` driver: each daemon claims a host from the operator's inventory. It uses only the
-//! hosts' provider ports, and runs no command on them.
+//! The `pool` driver: each daemon runs on a host from the operator's inventory, `pool.hosts`. The
+//! driver uses only the hosts' provider ports, and runs no command on them.
+//!
+//! A host waits in standby until the driver sends it a *claim*, which names the daemon that the
+//! host is to run. A *survey* asks all hosts for their state. An *order* is a stop or zeroization
+//! that is stored until a silent host answers again. An *admission* tells a host which clients to
+//! accept, and a *relay* serves the HSMs' addresses in customers' subnets.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod admissions;
@@ -31,7 +36,7 @@ pub struct PoolDriver {
     hosts: Arc<Hosts>,
     seals: seals::Seals,
     key_stores: KeyStores,
-    /// Only a front end that has run the reconciler has one.
+    /// Created at first use, so only a front end that has run the reconciler has a publisher.
     publisher: Mutex<Option<publisher::Publisher>>,
     database: Database,
     runtime: Handle,

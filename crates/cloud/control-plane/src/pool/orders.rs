@@ -1,5 +1,6 @@
-//! What is still to be done on a host that did not answer. An order is stored as an allocation of
-//! the host's address, which also keeps the host from being handed out.
+//! Orders: the stops and zeroizations that are still to be done, because the host did not answer.
+//! An order is stored as an allocation of the host's address, which also keeps the host from
+//! getting a new daemon.
 
 use std::net::Ipv4Addr;
 

@@ -21,14 +21,14 @@ use super::relays::Tables;
 use crate::driver::{NetworkReport, PlacedHsm, Reachability, RelayReport};
 use crate::network::{NetworkInterface, SecurityGroup, Subnet};
 
-/// The records are read this often even if no change is announced.
+/// The records are read again after this time, even if the database has announced no change.
 const READING_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// What the database asks for.
+/// The admissions and relay tables that follow from the database's records.
 struct Reading {
     taken: Instant,
     hsms: Vec<PlacedHsm>,
-    /// In the order of `hsms`.
+    /// One entry for each of `hsms`, in the same order.
     admissions: Vec<Result<Wanted, String>>,
     tables: Result<Tables, String>,
 }
@@ -36,9 +36,10 @@ struct Reading {
 pub(super) struct Publisher {
     changes: [watch::Receiver<()>; 2],
     reading: Option<Reading>,
-    /// Each answers whether its host filters.
+    /// A thread for each daemon and host. Its answer is whether the host filters its clients.
     hosts: BTreeMap<(String, Ipv4Addr), DeliveryThread<Wanted, bool>>,
-    /// Each answers with its links' faults, and whether its CA is outdated.
+    /// A thread for each relay. Its answer is the faults of the relay's links, and whether the
+    /// relay's CA is outdated.
     relays: BTreeMap<Ipv4Addr, DeliveryThread<Table, (Faults, bool)>>,
 }
 
@@ -51,7 +52,8 @@ fn deliver_admissions(
         let mut port = match kept.take() {
             Some(port) => port,
             None => {
-                // A silent or older host has a finding of its own, and a claim brings its admission.
+                // Skip a host that is silent, too old or not yet claimed. The first two are
+                // reported elsewhere, and a claim includes its admission.
                 let takes_it =
                     |it| claim_named(&it, &daemon).is_some() && filters_sources(&it.version);
                 if !hosts.describe(host).is_ok_and(takes_it) {
@@ -60,12 +62,14 @@ fn deliver_admissions(
                 hosts.connect(host, &daemon)?
             }
         };
+
         let held = port.admission().map_err(io::Error::other)?;
         let next = wanted.over(Some(&held));
         let filters = !next.open;
         if next != held {
             port.set_admission(next).map_err(io::Error::other)?;
         }
+
         kept = Some(port);
         Ok(filters)
     }
@@ -98,7 +102,8 @@ impl Publisher {
         }
     }
 
-    /// One customer's unreadable records hold back no other's rules.
+    /// Reads the records, unless the last reading is still current. An unreadable record fails only
+    /// the entry that needs it, so that one customer cannot hold back another's rules.
     fn read(&mut self, driver: &PoolDriver, hsms: Vec<PlacedHsm>) -> io::Result<Reading> {
         let has_changed = self.changes.iter().any(|it| it.has_changed().unwrap_or(true));
         let is_current =
@@ -106,6 +111,7 @@ impl Publisher {
         if let Some(reading) = self.reading.take().filter(is_current) {
             return Ok(reading);
         }
+
         self.changes.iter_mut().for_each(watch::Receiver::mark_unchanged);
         driver.run(async {
             let mut admissions = Vec::new();
@@ -117,25 +123,29 @@ impl Publisher {
         })
     }
 
-    /// Returns the daemons that filter, and the faults.
+    /// Offers each daemon's admission to its host. Returns the daemons that filter their clients,
+    /// and the fault of each daemon that may lack its rules.
     fn tell_hosts(
         &mut self,
         hosts: &Arc<Hosts>,
         reading: &Reading,
     ) -> io::Result<(BTreeSet<String>, BTreeMap<String, String>)> {
         let mut filtering = BTreeSet::new();
-        let (mut former, mut faults) = (std::mem::take(&mut self.hosts), BTreeMap::new());
+        let mut former = std::mem::take(&mut self.hosts);
+        let mut faults = BTreeMap::new();
         for (hsm, wanted) in reading.hsms.iter().zip(&reading.admissions) {
             let key = (hsm.daemon.clone(), hsm.host);
             let start =
                 || DeliveryThread::start(deliver_admissions(Arc::clone(hosts), key.clone()));
             let mut thread = former.remove(&key).map_or_else(start, Ok)?;
+
             match wanted.as_ref().map_err(Clone::clone).and_then(|it| thread.offer(it)) {
                 Ok(filters) => filtering.extend(filters.then(|| hsm.daemon.clone())),
                 Err(fault) => drop(faults.insert(hsm.daemon.clone(), fault)),
             }
             self.hosts.insert(key, thread);
         }
+
         for daemon in reading.tables.iter().flat_map(|it| &it.unbound) {
             faults.insert(daemon.clone(), "its subnet is not bound to a link".into());
         }
@@ -154,6 +164,7 @@ impl Publisher {
                 entry.insert(DeliveryThread::start(deliver_tables(Arc::clone(hosts), address))?)
             }
         };
+
         let outdated = format!(
             "it trusts a former installation CA: give it a new `casemate-cloud pool relay-config {address}`"
         );
@@ -168,7 +179,8 @@ impl Publisher {
         hosts: &Arc<Hosts>,
         reading: &Reading,
     ) -> io::Result<BTreeMap<char, RelayReport>> {
-        let (mut reports, empty) = (BTreeMap::new(), Table::default());
+        let mut reports = BTreeMap::new();
+        let empty = Table::default();
         for zone in 'a'..='f' {
             let address = hosts.config.relay_in(&zone.to_string());
             let table = reading.tables.as_ref().map(|it| it.zones.get(&zone));
@@ -220,6 +232,7 @@ impl Reachability for PoolDriver {
         let mut publisher = self.publisher.lock().unwrap_or_else(PoisonError::into_inner);
         let publisher =
             publisher.get_or_insert_with(|| Publisher::new(&self.database, self.key_stores));
+
         let reading = publisher.read(self, hsms)?;
         let (filtering, unconfirmed) = publisher.tell_hosts(&self.hosts, &reading)?;
         let report = NetworkReport {
@@ -228,6 +241,7 @@ impl Reachability for PoolDriver {
             unconfirmed,
             relays: publisher.tell_relays(&self.hosts, &reading)?,
         };
+
         publisher.reading = Some(reading);
         Ok(report)
     }

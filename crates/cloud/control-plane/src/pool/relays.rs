@@ -31,7 +31,8 @@ impl Hosts {
         self.with_identity(&head, &certificate_name(address))
     }
 
-    /// Also returns the version of the installation CA that the relay has.
+    /// Connects to a relay, trying the newest installation CA first. Also returns the version of
+    /// the CA that the relay accepted.
     pub(super) fn connect_relay(&self, address: Ipv4Addr) -> io::Result<(Controller, usize)> {
         let mut result = Err(io::ErrorKind::InvalidData.into());
         for ca_version in self.credentials.trusted_authorities().rev() {
@@ -47,7 +48,8 @@ impl Hosts {
     }
 }
 
-/// The tables of the zones that have bound subnets, and the HSMs that none of them leads to.
+/// The relay table of each zone that has a bound subnet, and the daemons that no table leads to,
+/// because their subnet is not bound.
 #[derive(Default)]
 pub(super) struct Tables {
     pub(super) zones: BTreeMap<char, Table>,
@@ -75,6 +77,7 @@ impl Tables {
                     .insert(&interface.id, (zone, Attachment { link: link.clone(), address }));
             }
         }
+
         for (hsm, id) in hsms.iter().filter_map(|it| Some((it, &it.interface.as_ref()?.id))) {
             let Some((zone, attachment)) = attachments.get(id).cloned() else {
                 tables.unbound.push(hsm.daemon.clone());

@@ -11,17 +11,17 @@ use casemate_sdk::provider::ProviderError;
 use super::hosts::{Hosts, Survey, ask_each};
 use crate::seal_report::SealReport;
 
-/// A machine tests its bindings every few minutes.
+/// How long the reports are cached. A machine tests its seal's bindings only every few minutes.
 const AGE_MAX: Duration = Duration::from_secs(30);
 
-/// A machine without a seal has no entry.
+/// The report or failure of each sealed machine. A machine without a seal has no entry.
 type Reports = BTreeMap<Ipv4Addr, Result<SealReport, String>>;
 
 fn parse(reply: Result<Vec<u8>, ProviderError>) -> io::Result<Option<SealReport>> {
     match reply {
         Ok(report) if report.is_empty() => Ok(None),
         Ok(report) => Ok(Some(serde_json::from_slice(&report)?)),
-        // Machines had no report before release 0.8.0, whose hosts never refuse.
+        // Only a host from before release 0.8.0 refuses the request, and such a host has no report.
         Err(ProviderError::Refused(_)) => Ok(None),
         Err(error) => Err(io::Error::other(error)),
     }
@@ -31,7 +31,7 @@ fn parse(reply: Result<Vec<u8>, ProviderError>) -> io::Result<Option<SealReport>
 pub(super) struct Seals(Mutex<Option<(Instant, Reports)>>);
 
 impl Seals {
-    /// By the address of the host that has passed the report on.
+    /// Returns each machine's report, under the address of the host that delivered it.
     pub(super) fn reports(&self, hosts: &Hosts, survey: &Survey) -> Reports {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, reports)) = last.as_ref()
@@ -40,12 +40,14 @@ impl Seals {
         {
             return reports.clone();
         }
+
         let mut machines = BTreeSet::new();
         let answering = survey.iter().filter(|(_, host)| host.is_ok()).map(|(entry, _)| entry);
         let asked = answering.filter(|it| it.machine.as_ref().is_none_or(|it| machines.insert(it)));
         let answers = ask_each(&Vec::from_iter(asked.cloned()), |address| {
             parse(hosts.connect(address, "")?.seal_report())
         });
+
         let reports =
             answers.into_iter().filter_map(|(it, report)| Some((it.address, report.transpose()?)));
         last.insert((Instant::now(), reports.collect())).1.clone()

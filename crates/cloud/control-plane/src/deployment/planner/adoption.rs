@@ -1,5 +1,8 @@
-//! Heals a record that is older than the daemons. Nothing here loses data, and nothing rolls a
-//! cluster back: a daemon of another incarnation is left to the operator.
+//! Repairs a record that is older than the daemons, as it is after the database was restored.
+//!
+//! An unknown daemon that belongs to the cluster is *adopted* into the record. A daemon that is in
+//! the way is *set aside*: stopped, with its data kept. Nothing here loses data or rolls a cluster
+//! back, so a daemon of another incarnation is left to the operator.
 
 use casemate_aws_wire::UnixMillis;
 
@@ -9,9 +12,11 @@ use crate::deployment::plan::ClusterKind;
 use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::deployment::step::{Action, Step};
 
-/// Whether the cluster has a member that no record accounts for, and that looks like `daemon`.
+/// Whether the cluster has an unrecorded member with the addresses of `daemon`, and with its member
+/// id if that is known.
 fn is_listed(situation: &Situation<'_>, view: &View, daemon: &Unknown) -> bool {
-    let (addresses, id) = (&daemon.addresses, daemon.reading.member_id());
+    let addresses = &daemon.addresses;
+    let id = daemon.reading.member_id();
     view.unrecorded(situation.record).any(|member| {
         let client_ip = member.address.split(':').next().and_then(|ip| ip.parse().ok());
         peer_ip(member) == Some(addresses.provider_ip)
@@ -20,12 +25,14 @@ fn is_listed(situation: &Situation<'_>, view: &View, daemon: &Unknown) -> bool {
     })
 }
 
+/// Whether an unknown daemon should be adopted as a member of this cluster.
 fn belongs(situation: &Situation<'_>, daemon: &Unknown) -> bool {
     let (record, reading) = (situation.record, &daemon.reading);
     let is_foreign = daemon.addresses.cluster.as_ref().is_some_and(|it| *it != record.id);
     if is_foreign || !(daemon.is_witness() || reading.may_hold_keys()) {
         return false;
     }
+
     if let (Some(ours), Some(theirs)) = (&record.incarnation, reading.incarnation()) {
         return *ours == theirs
             && situation.majority_view().is_none_or(|it| is_listed(situation, it, daemon));
@@ -33,21 +40,22 @@ fn belongs(situation: &Situation<'_>, daemon: &Unknown) -> bool {
     if let Some(view) = situation.view {
         return is_listed(situation, view, daemon);
     }
-    // No HSM can vouch for it, so it has to be started and asked.
+
+    // No HSM can confirm that the daemon is a member, so it has to be started and asked.
     let is_candidate = |it: &Unknown| situation.is_related(it) && it.reading.may_hold_keys();
     let is_ambiguous = situation.unknown().any(|other| {
         other.name != daemon.name && other.slot_id() == daemon.slot_id() && is_candidate(other)
     });
-    let hope = situation.find(|it| situation.seen.reading(it).may_hold_keys()).is_some()
+    let may_recover = situation.find(|it| situation.seen.reading(it).may_hold_keys()).is_some()
         && !situation.seen.lacks_majority_for(situation.setting.grace);
     let can_be_checked = record.incarnation.is_some() || !is_ambiguous;
-    !daemon.is_witness() && is_candidate(daemon) && can_be_checked && !hope
+    !daemon.is_witness() && is_candidate(daemon) && can_be_checked && !may_recover
 }
 
 /// Whether a recorded daemon may give up its slot for an unknown one.
 fn yields(situation: &Situation<'_>, incumbent: &Instance) -> bool {
     let reading = situation.seen.reading(incumbent);
-    // An adopted daemon gets the time to prove itself.
+    // A daemon that was just adopted keeps its slot until it has shown whether it is a member.
     let on_trial = incumbent.phase == Phase::Member
         && incumbent.member_id.is_none()
         && reading.may_hold_keys();
@@ -57,6 +65,7 @@ fn yields(situation: &Situation<'_>, incumbent: &Instance) -> bool {
     !on_trial && !is_counted && (is_superseded || !reading.may_hold_keys())
 }
 
+/// Adopts the first unknown daemon that belongs to the cluster and can be given a slot.
 pub(super) fn adopt(situation: &Situation<'_>) -> Decision {
     if situation.plan.ending {
         return Decision::Idle;
@@ -65,6 +74,8 @@ pub(super) fn adopt(situation: &Situation<'_>) -> Decision {
     candidates.find_map(|daemon| adoption(situation, daemon)).into()
 }
 
+/// The step that adopts `daemon`, or `None` if a recorded daemon keeps the slot. If the customer's
+/// cluster does not list the daemon's HSM, the step only adds that HSM.
 fn adoption(situation: &Situation<'_>, daemon: &Unknown) -> Option<Step> {
     let mut actions = vec![Action::PrepareAdoption(daemon.name.clone())];
     let slot = match situation.slot_of(daemon) {
@@ -77,6 +88,7 @@ fn adoption(situation: &Situation<'_>, daemon: &Unknown) -> Option<Step> {
             return Some(Step::new("enlist", &daemon.name, actions));
         }
     };
+
     let adopted =
         Instance::adopted(daemon, slot, &situation.setting.release, situation.setting.now);
     let mut next = situation.draft();
@@ -87,8 +99,10 @@ fn adoption(situation: &Situation<'_>, daemon: &Unknown) -> Option<Step> {
         let clashes = old.uses(adopted.provider_ip)
             || !situation.setting.on_hosts && old.uses(adopted.client_ip());
         let founds = matches!(old.phase, Phase::Creating | Phase::Restoring);
+
         if is_replaced && !yields(situation, old) {
-            // On a pool a slot has two members while it moves. The one that is not needed retires.
+            // On a pool a slot has two members while it moves to another host. Both are kept here,
+            // and the redundant one is retired later.
             if !situation.setting.on_hosts || adopted.slot.witness || clashes {
                 return None;
             }
@@ -103,28 +117,32 @@ fn adoption(situation: &Situation<'_>, daemon: &Unknown) -> Option<Step> {
             next = next.with(Instance { phase: Phase::Member, ..old.clone() });
         }
     }
+
     actions.push(Action::Save(next.with(adopted)));
     Some(Step::new("adopt", &daemon.name, actions))
 }
 
-/// Stops a daemon that is in the way but is no member, and keeps its data.
+/// Stops a daemon that is in the way and is not a member, and keeps its data.
 pub(super) fn set_aside(situation: &Situation<'_>) -> Decision {
     let (record, seen) = (situation.record, situation.seen);
     let step = |name: &str, next| {
         Step::new("set-aside", name, vec![Action::Stop(name.to_owned()), Action::Save(next)])
     };
+
     let misfit = situation.find(|it| {
-        let (reading, is_new) =
-            (seen.reading(it), matches!(it.phase, Phase::Creating | Phase::Restoring));
+        let reading = seen.reading(it);
+        let is_new = matches!(it.phase, Phase::Creating | Phase::Restoring);
         let incarnations = record.incarnation.as_ref().zip(reading.incarnation());
         let unproven =
             it.member_id.is_none() && reading.status().is_none() && reading.may_hold_keys();
         !is_new && incarnations.is_some_and(|(ours, theirs)| *ours != theirs)
             || unproven && seen.dead_for(it, situation.setting.grace)
     });
+
     if let Some(instance) = misfit {
         let mut next = situation.draft().abandoning(&instance.name);
-        // An empty member keeps the slot, because a cluster without daemons restores its backup.
+        // Fill the slot with an empty member, because a cluster without any daemon would restore
+        // its backup.
         if situation.majority_view().is_none() {
             next = next.with(situation.new_instance(
                 &instance.slot,
@@ -134,6 +152,7 @@ pub(super) fn set_aside(situation: &Situation<'_>) -> Decision {
         }
         return step(&instance.name, next).into();
     }
+
     let Some(view) = situation.majority_view() else { return Decision::Idle };
     let blocks = |daemon: &Unknown| {
         let wanted = situation.plan.slots.iter().any(|slot| slot.id == daemon.slot_id());
@@ -145,6 +164,7 @@ pub(super) fn set_aside(situation: &Situation<'_>) -> Decision {
         wanted && situation.find(|it| it.slot.id == daemon.slot_id()).is_none()
             || situation.find(waits).is_some()
     };
+
     let obstacle = situation.unknown().find(|it| {
         let is_in_service = it.reading.has_majority() || is_listed(situation, view, it);
         situation.is_related(it) && it.matters() && !is_in_service && blocks(it)
@@ -165,7 +185,8 @@ impl Slot {
 }
 
 impl Deployment {
-    /// The record after the operator's `cluster adopt`: `members` are all its daemons, and the others are set aside.
+    /// The record after the operator's `cluster adopt`. `members` become its only daemons, and the
+    /// former daemons are set aside.
     pub(crate) fn taken_over_by(&self, members: Vec<Instance>) -> Self {
         let fresh = Self { incarnation: None, revision: self.revision + 1, ..self.clone() };
         let mut next = self.instances.iter().fold(fresh, |next, it| next.abandoning(&it.name));
@@ -175,7 +196,8 @@ impl Deployment {
 }
 
 impl Instance {
-    /// What a running daemon runs is not known, so it counts as outdated and is restarted in turn.
+    /// The instance for an adopted daemon. The release of a running daemon is not known, so the
+    /// daemon counts as outdated, and the rolling upgrade restarts it.
     pub(crate) fn adopted(daemon: &Unknown, slot: Slot, release: &str, now: UnixMillis) -> Self {
         Self {
             name: daemon.name.clone(),

@@ -14,6 +14,7 @@ pub(super) fn take_if_due(situation: &Situation<'_>) -> Decision {
     if view.status.backup_recipients.is_empty() {
         return Reason::NeedsRecipient.into();
     }
+
     let due = situation.record.backup.as_ref().is_none_or(|last| {
         let age = situation.setting.now.abs_diff(last.taken);
         age >= situation.plan.backup_interval || last.covers != view.coverage()
@@ -21,6 +22,7 @@ pub(super) fn take_if_due(situation: &Situation<'_>) -> Decision {
     due.then(|| Step::new("back-up", &view.from.name, vec![Action::BackUp])).into()
 }
 
+/// Restores the last backup onto the cluster's first HSM, once that HSM runs and is empty.
 pub(super) fn restore(situation: &Situation<'_>) -> Decision {
     let restoring =
         situation.find(|it| it.phase == Phase::Restoring && situation.plan.wants(&it.slot));
@@ -34,12 +36,12 @@ pub(super) fn restore(situation: &Situation<'_>) -> Decision {
 
             let identity = Box::new(empty.identity.clone()?);
             let restore = Action::Restore { target: instance.clone(), identity };
-            Some(Step::new("restore", &instance.name, vec![restore]).without_haste().into())
+            Some(Step::new("restore", &instance.name, vec![restore]).continuing_pass().into())
         })
         .unwrap_or(Decision::Idle)
 }
 
-/// Follows a rotation of the recovery key or the escrow key.
+/// Makes the cluster encrypt its backups to the new recovery key or escrow key after a rotation.
 pub(super) fn rotate_recipient(situation: &Situation<'_>) -> Decision {
     let view =
         situation.working_view().filter(|it| it.status.feature_level >= Recipient::ROTATION_LEVEL);

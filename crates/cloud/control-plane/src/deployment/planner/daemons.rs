@@ -9,17 +9,21 @@ use crate::deployment::reason::Reason;
 use crate::deployment::record::{Instance, Phase};
 use crate::deployment::step::{Action, Step};
 
-/// Raises the revision, so that the previous holder of the lease cannot finish its step.
+/// Saves the record unchanged, once for each reconciler. This raises the revision, so that the
+/// previous holder of the lease cannot finish its step.
 pub(super) fn fence(situation: &Situation<'_>) -> Decision {
     let is_due = !situation.seen.is_fenced() && !situation.record.instances.is_empty();
     is_due
-        .then(|| Step::bookkeeping(vec![Action::Save(situation.draft())]).without_haste())
+        .then(|| Step::bookkeeping(vec![Action::Save(situation.draft())]).continuing_pass())
         .into()
 }
 
-/// Records the new addresses of pool hosts. Their daemons restart, to learn where the others are.
+/// Records the new addresses of pool hosts. Stops the daemons on those hosts, so that they learn
+/// their peers' addresses at the next start.
 pub(super) fn follow(situation: &Situation<'_>) -> Decision {
-    let (mut next, mut actions, mut first) = (situation.draft(), Vec::new(), None);
+    let mut next = situation.draft();
+    let mut actions = Vec::new();
+    let mut first = None;
     for instance in &situation.record.instances {
         if let Some(provider_ip) = situation.seen.reading(instance).moved_to {
             first.get_or_insert(&instance.name);
@@ -27,11 +31,12 @@ pub(super) fn follow(situation: &Situation<'_>) -> Decision {
             next = next.with(Instance { provider_ip, moved: true, ..instance.clone() });
         }
     }
+
     actions.push(Action::Save(next));
     first.map(|name| Step::new("follow", name, actions)).into()
 }
 
-/// Stores what the daemons have achieved since the last pass.
+/// Records what the daemons have achieved since the last pass, such as joining the cluster.
 pub(super) fn record_progress(situation: &Situation<'_>) -> Decision {
     situation
         .record
@@ -43,11 +48,14 @@ pub(super) fn record_progress(situation: &Situation<'_>) -> Decision {
 
 fn progress(situation: &Situation<'_>, instance: &Instance) -> Option<Step> {
     let reading = situation.seen.reading(instance);
-    let (reported, is_member) =
-        (Some(reading.member_id()?), reading.stage() == Some(Stage::Member));
-    let (mut record, mut next) = (situation.draft(), instance.clone());
+    let reported = Some(reading.member_id()?);
+    let is_member = reading.stage() == Some(Stage::Member);
+    let mut record = situation.draft();
+    let mut next = instance.clone();
+
     match instance.phase {
-        // It lost its disk while joining, and its former identity may have been admitted.
+        // The daemon lost its disk while joining and has a new id. Its former id may have been
+        // admitted, and must be removed.
         Phase::Joining if next.member_id.is_some() && next.member_id != reported => {
             next.phase = Phase::Leaving;
         }
@@ -65,12 +73,14 @@ fn progress(situation: &Situation<'_>, instance: &Instance) -> Option<Step> {
         }
         _ => {}
     }
+
     if situation.seen.is_healthy(instance) && !situation.is_outdated(instance) {
         next.upgrading = false;
     }
     if situation.view.is_some_and(|view| situation.is_steady(view)) {
         next.moved = false;
     }
+
     let joined = next.phase == Phase::Member && instance.phase != Phase::Member;
     if joined {
         record.incarnation = record.incarnation.or_else(|| reading.incarnation());
@@ -82,17 +92,21 @@ fn progress(situation: &Situation<'_>, instance: &Instance) -> Option<Step> {
     })
 }
 
-/// Whether a running daemon can get anywhere only through a restart.
+/// Whether a running daemon needs a restart to make progress.
 fn is_stuck(situation: &Situation<'_>, instance: &Instance, peers: &[Ipv4Addr]) -> bool {
     let seen = situation.seen;
     if seen.health(instance).is_some() {
-        // All the HSMs that it asks have left while it waited for approval.
+        // A joining daemon asks only the peers that it was started with. All of those may have left
+        // while it waited for approval.
         let knows_a_peer = instance.peers.iter().any(|peer| peers.contains(peer));
         return instance.phase == Phase::Joining && !knows_a_peer && !peers.is_empty();
     }
-    // It never came up, and the operator has since corrected the release, such as an image's name.
+
+    // A new daemon may never have come up on a release that the operator has since corrected, for
+    // example a wrong image name.
     let is_new = matches!(instance.phase, Phase::Creating | Phase::Restoring | Phase::Joining);
-    // A wrong clock issued its certificate. It may be serving clients, so one restarts at a time.
+    // An untrusted certificate was issued under a wrong clock. Such a daemon may still serve
+    // clients, so only one restarts at a time.
     let is_untrusted = seen.reading(instance).is_untrusted;
     let is_busy = |it: &Instance| {
         let reading = seen.reading(it);
@@ -103,8 +117,10 @@ fn is_stuck(situation: &Situation<'_>, instance: &Instance, peers: &[Ipv4Addr]) 
         || is_untrusted && situation.find(is_busy).is_none()
 }
 
-/// Whether a daemon that keeps exiting can be replaced now. If it runs for longer than its backoff,
-/// a start is due whenever it is down, and would always come first.
+/// Whether a daemon that keeps exiting can be replaced now, and so should not be started again.
+///
+/// The `start` rule comes before `retire`. If the daemon runs for longer than its backoff, a start
+/// is due whenever it is down, so without this check it would never be retired.
 fn is_beyond_restarts(situation: &Situation<'_>, instance: &Instance) -> bool {
     let retires_it =
         |step: &Step| step.label.as_ref().is_some_and(|(_, name)| *name == instance.name);
@@ -118,6 +134,7 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
     let members = instances.iter().filter(|it| it.phase == Phase::Member && !it.slot.witness);
     let peers: Vec<_> = members.map(|it| it.provider_ip).collect();
     let mut obstacle = None;
+
     for instance in instances.iter().filter(|it| it.phase != Phase::Destroying) {
         let (reading, name) = (situation.seen.reading(instance), &instance.name);
         let is_elsewhere = reading.moved_to.is_some();
@@ -131,10 +148,12 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
             obstacle = Some(Reason::Stuck(situation.faulty(instance)));
             continue;
         }
+
         let restart = reading.may_run();
         if restart && !is_stuck(situation, instance, &peers) {
             continue;
         }
+
         let is_empty = !reading.may_hold_keys();
         let founds = matches!(instance.phase, Phase::Creating | Phase::Restoring);
         let heir = situation.unknown_copies().next().filter(|_| founds);
@@ -145,12 +164,15 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
             obstacle = Some(situation.adoption_of(daemon));
             continue;
         }
+
         if !situation.seen.may_start(instance) || is_beyond_restarts(situation, instance) {
             continue;
         }
+
         let is_upgrade = instance.phase == Phase::Member && instance.release != setting.release;
         let next = Instance {
-            // A lost disk is not the release's fault.
+            // If an HSM has lost its disk, the release is not at fault, so the upgrade need not
+            // halt.
             upgrading: (instance.upgrading || is_upgrade) && (!is_empty || instance.slot.witness),
             release: setting.release.clone(),
             authority: setting.ca_version,
@@ -158,6 +180,7 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
             peers,
             ..instance.clone()
         };
+
         let stop = restart.then(|| Action::Stop(name.clone()));
         let save = Action::Save(situation.draft().with(next.clone()));
         let actions = stop.into_iter().chain([save, Action::Start(next)]).collect();
@@ -166,14 +189,16 @@ pub(super) fn start(situation: &Situation<'_>) -> Decision {
     obstacle.map_or(Decision::Idle, Decision::Blocked)
 }
 
-/// Zeroizes a daemon. If its slot is still wanted, a successor inherits its addresses,
-/// except on a pool of hosts, where `provision` finds it one that is free.
+/// Destroys a daemon whose data is no longer needed. If its slot is still wanted, a successor
+/// inherits its addresses. On a pool of hosts, `provision` finds a free host for the successor
+/// instead.
 pub(super) fn destroy(situation: &Situation<'_>) -> Decision {
     let goes_on = situation.find(|it| it.phase != Phase::Destroying).is_some();
     for instance in situation.record.instances.iter().filter(|it| it.phase == Phase::Destroying) {
         let (name, slot) = (&instance.name, &instance.slot);
         let has_copy = !slot.witness && situation.seen.reading(instance).may_hold_keys();
-        // The others have failed since its release, so its copy may matter again.
+        // The other members have lost their majority since this daemon was marked for destruction,
+        // so its copy may be needed again.
         if has_copy && goes_on && situation.majority_view().is_none() {
             if situation.seen.lacks_majority_for(situation.setting.grace) {
                 let keep = situation.set_phase(instance, Phase::Removed);
@@ -181,6 +206,7 @@ pub(super) fn destroy(situation: &Situation<'_>) -> Decision {
             }
             continue;
         }
+
         let mut next = situation.draft().without(name);
         let is_vacant = next.instances.iter().all(|it| it.slot.id != slot.id);
         let has_members = situation.find(|it| it.phase == Phase::Member).is_some();
@@ -193,6 +219,7 @@ pub(super) fn destroy(situation: &Situation<'_>) -> Decision {
         if next.instances.is_empty() {
             next.incarnation = None;
         }
+
         let actions = vec![Action::Destroy(instance.clone()), Action::Save(next)];
         return Step::new("destroy", name, actions).into();
     }

@@ -1,4 +1,4 @@
-//! Rules that take no step. They name what the other rules are waiting for, once that has lasted.
+//! Rules that take no step. Once the other rules have waited for too long, these report the reason.
 
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ impl Situation<'_> {
             Some(complaint) => complaint,
             None => format!("the other members do not accept or cannot reach {name}"),
         };
+
         FaultyDaemon {
             label: instance.slot.label().to_owned(),
             daemon: name.clone(),
@@ -33,7 +34,9 @@ impl Situation<'_> {
         }
     }
 
-    /// Names the daemons that `cluster adopt` would accept together with `daemon`.
+    /// The reason that asks the operator to run `cluster adopt`. It names a set of unknown daemons
+    /// of the same cluster as `daemon` that the command would accept together, the best copies
+    /// first.
     pub(super) fn adoption_of(&self, daemon: &Unknown) -> Reason {
         let cluster = daemon.addresses.cluster.as_ref().unwrap_or(&self.plan.id);
         let is_kin = |it: &&Unknown| it.addresses.cluster == daemon.addresses.cluster;
@@ -43,6 +46,7 @@ impl Situation<'_> {
             let index = it.reading.status().map(|status| status.index);
             std::cmp::Reverse((!it.is_witness(), it.reading.has_majority(), index))
         });
+
         let mut chosen: Vec<&Unknown> = Vec::new();
         for candidate in kin {
             let clashes = |it: &&Unknown| {
@@ -55,6 +59,7 @@ impl Situation<'_> {
                 chosen.push(candidate);
             }
         }
+
         if chosen.iter().all(|it| it.is_witness()) {
             return Reason::AddressTaken(daemon.name.clone());
         }
@@ -69,11 +74,13 @@ pub(super) fn majority(situation: &Situation<'_>) -> Decision {
     if !seen.lacks_majority_for(grace) {
         return Decision::Idle;
     }
+
     let may_vote = |it: &&Instance| {
         let reading = seen.reading(it);
         let is_silent = seen.silent_for(it, grace)
             || reading.stage() == Some(Stage::Starting) && seen.unhealthy_for(it, grace);
-        // One that was started a moment ago may be about to exit for lack of data.
+        // A daemon that was started a moment ago does not count, because it may be about to exit
+        // for lack of data.
         let runs = reading.may_run() && seen.may_start(it);
         it.phase != Phase::Destroying && is_silent && (reading.may_hold_keys() || runs)
     };
@@ -82,6 +89,7 @@ pub(super) fn majority(situation: &Situation<'_>) -> Decision {
     if !faulty_daemons.is_empty() {
         return Reason::MembersSilent(faulty_daemons).into();
     }
+
     if !seen.is_deadlocked_for(grace.max(ELECTION_TIME)) {
         return Decision::Idle;
     }
@@ -101,9 +109,11 @@ pub(super) fn stuck(situation: &Situation<'_>) -> Decision {
     if let Some(halted) = situation.find(|it| it.upgrading && seen.unhealthy_for(it, grace)) {
         return Reason::UpgradeHalted(situation.faulty(halted)).into();
     }
+
     let limit = grace.saturating_add(TRANSITION_TIME);
     let is_stuck = |it: &Instance| {
-        // It waits for a successor's host, the customer's key or the customer's approval.
+        // Another rule already reports a daemon that waits for a successor's host, the customer's
+        // key or the customer's approval.
         let is_explained = it.phase == Phase::Member
             && seen.dead_for(it, Duration::ZERO)
             && situation.is_host_down(it)
@@ -115,6 +125,7 @@ pub(super) fn stuck(situation: &Situation<'_>) -> Decision {
     if let Some(instance) = situation.find(is_stuck) {
         return Reason::Stuck(situation.faulty(instance)).into();
     }
+
     let mut unrecorded = situation.view.into_iter().flat_map(|it| it.unrecorded(situation.record));
     let lost = unrecorded.find(|it| seen.lost_for(it, limit));
     lost.map_or(Decision::Idle, |it| Reason::ForeignMember(member_id(&it.hsm)).into())

@@ -12,7 +12,7 @@ use crate::deployment::record::{Deployment, Instance, Phase, Slot};
 use crate::deployment::step::{Action, Step};
 
 impl<'a> Situation<'a> {
-    /// The slots that have no daemon. The witness comes after all HSMs.
+    /// The slots that have no daemon. The witness's slot is left out while an HSM's slot is vacant.
     pub(super) fn vacant_slots(&self) -> Vec<&'a Slot> {
         let is_vacant = |slot: &&Slot| self.find(|it| it.slot.id == slot.id).is_none();
         let mut slots: Vec<_> = self.plan.slots.iter().filter(is_vacant).collect();
@@ -22,7 +22,8 @@ impl<'a> Situation<'a> {
         slots
     }
 
-    /// Whether `slot` has reserved the host of a witness that works, and so can be expected to free it.
+    /// Whether `slot` has reserved the host of a witness that is no longer wanted, and the cluster
+    /// is healthy enough for that witness to leave.
     fn awaits_witness_host(&self, slot: &Slot) -> bool {
         let reserved = self.setting.pool.allocated.get(&slot.id);
         let holds_it = |it: &Instance| {
@@ -42,9 +43,10 @@ impl<'a> Situation<'a> {
     }
 }
 
-/// Records a daemon for an empty slot. Only the first can start before activation.
+/// Records a daemon for an empty slot. Only a cluster's first daemon can start before activation.
 pub(super) fn provision(situation: &Situation<'_>) -> Decision {
-    let (record, slots) = (situation.record, situation.vacant_slots());
+    let record = situation.record;
+    let slots = situation.vacant_slots();
     let Some(first) = slots.first() else { return Decision::Idle };
     let (phase, incarnation) = match (record.instances.is_empty(), &record.backup) {
         (true, None) => (Phase::Creating, None),
@@ -57,6 +59,7 @@ pub(super) fn provision(situation: &Situation<'_>) -> Decision {
         }
         (false, _) => return Decision::Idle,
     };
+
     if situation.plan.attested.is_some() && !situation.setting.on_hosts {
         return Reason::NeedsAttestedHosts.into();
     }
@@ -105,12 +108,14 @@ pub(super) fn bind(situation: &Situation<'_>) -> Decision {
         .into()
 }
 
-/// Signs for the keys that a joining daemon reported on its own authenticated port.
+/// Admits a joining daemon to a managed cluster, by signing the keys that the daemon reported on
+/// its own authenticated port. Under customer custody, reports the approval that is missing.
 pub(super) fn admit(situation: &Situation<'_>) -> Decision {
     let Some(view) = situation.working_view().filter(|it| it.health.managed) else {
         let approval = situation.record.instances.iter().find_map(|it| situation.approval(it));
         return approval.map_or(Decision::Idle, Decision::Blocked);
     };
+
     situation
         .record
         .instances
@@ -127,9 +132,10 @@ pub(super) fn admit(situation: &Situation<'_>) -> Decision {
         .into()
 }
 
-/// Removes a lost member that a stale record never knew and whose daemon no longer exists.
+/// Removes a lost member that is missing from a stale record, and has no daemon any more.
 pub(super) fn expel(situation: &Situation<'_>) -> Decision {
     let Some(view) = situation.working_view() else { return Decision::Idle };
+
     let is_gone = |member: &&HsmStatus| {
         let Some(address) = peer_ip(member) else { return false };
         let may_be_it = |it: &Instance| {
@@ -142,6 +148,7 @@ pub(super) fn expel(situation: &Situation<'_>) -> Decision {
             && situation.seen.lost_for(member, situation.setting.grace)
             && situation.find(may_be_it).is_none()
     };
+
     view.unrecorded(situation.record)
         .find(is_gone)
         .map(|member| {
@@ -153,8 +160,8 @@ pub(super) fn expel(situation: &Situation<'_>) -> Decision {
         .into()
 }
 
-/// Whether a healthy HSM would remain without `instance`. One that the customer has deleted counts
-/// only for replacing a member that has failed, which it must outlast.
+/// Whether a healthy HSM would remain without `instance`. An HSM that the customer has deleted
+/// counts only if `instance` has failed: the deleted HSM then stays until `instance` is replaced.
 fn has_survivor(situation: &Situation<'_>, instance: &Instance) -> bool {
     let is_repair = !situation.plan.slots.is_empty() && !situation.seen.is_healthy(instance);
     situation.record.instances.iter().any(|other| {
@@ -175,17 +182,20 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
     {
         return Decision::Idle;
     }
+
     let may_leave = |it: &Instance| {
-        // It may be a member under an id that the record lacks.
+        // A daemon without a recorded id may be a member under an id that the record lacks.
         let is_unidentified =
             it.phase == Phase::Member && it.member_id.is_none() && seen.reading(it).may_hold_keys();
         matches!(it.phase, Phase::Joining | Phase::Member)
             && !is_unidentified
             && has_survivor(situation, it)
     };
+
     let grace = situation.setting.grace;
-    // A failed upgrade replaces no HSM that could still come back. A witness has no keys, and may have
-    // lost its disk unnoticed. If the release is at fault, its successor halts the upgrade too.
+    // If an HSM fails in an upgrade and could still come back, the upgrade halts and the HSM is not
+    // replaced. A witness is replaced, because it has no keys and may have lost its disk unnoticed.
+    // If the release is at fault, the witness's successor halts the upgrade too.
     let halts_upgrade = |it: &Instance| {
         let is_fenced = |member| member_health(member) == MemberHealth::Fenced;
         let is_out = it.member_id.is_some()
@@ -199,9 +209,10 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
         }
         _ => !halts_upgrade(it) && seen.dead_for(it, grace),
     };
+
     // A witness stays until the HSM that makes it redundant has joined.
     let hsm_joins = situation.find(|it| it.phase == Phase::Joining && !it.slot.witness).is_some();
-    // An older dump can bring back an HSM whose address has since gone to the witness.
+    // A restored database can bring back an HSM with an address that the witness has taken since.
     let blocks_an_hsm = |it: &Instance| {
         let waits = |hsm: &Instance| {
             hsm.phase == Phase::Joining && !hsm.slot.witness && hsm.uses(it.provider_ip)
@@ -213,9 +224,11 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
             || situation.is_superseded(it)
             || blocks_an_hsm(it)
     };
+
     // Removing a healthy member while another is down could cost the majority.
     let one_is_down = situation.find(|it| it.phase == Phase::Member && !seen.is_healthy(it));
     let safe = |it: &Instance| one_is_down.is_none() || !seen.is_healthy(it);
+
     let chosen = situation
         .find(|it| may_leave(it) && dead(it))
         .or_else(|| situation.find(|it| may_leave(it) && unwanted(it) && safe(it)));
@@ -224,16 +237,19 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
         .into()
 }
 
+/// Removes the leaving member from the cluster's membership.
 pub(super) fn remove(situation: &Situation<'_>) -> Decision {
     let leaving = situation.find(|it| it.phase == Phase::Leaving);
     let (Some(view), Some(instance)) = (situation.working_view(), leaving) else {
         return Decision::Idle;
     };
+
     // Another member failed meanwhile, and must be dealt with first.
     if !has_survivor(situation, instance) && view.member(instance).is_some() {
         let stay = situation.set_phase(instance, Phase::Member);
         return Step::new("keep", &instance.name, vec![stay]).into();
     }
+
     let remove = instance.member_id.clone().map(|member| Action::Remove {
         via: view.from.clone(),
         member,
@@ -243,12 +259,13 @@ pub(super) fn remove(situation: &Situation<'_>) -> Decision {
     Step::new("remove", &instance.name, actions.collect()).into()
 }
 
-/// Gives up a removed member's data once the others have a majority without it.
+/// Marks a removed member for destruction, once the others have a majority without it.
 pub(super) fn release(situation: &Situation<'_>) -> Decision {
     let removed = situation.find(|it| it.phase == Phase::Removed);
     let (Some(view), Some(instance)) = (situation.working_view(), removed) else {
         return Decision::Idle;
     };
+
     let settled = view.member(instance).is_none() && !view.status.voters_change;
     let release = situation.set_phase(instance, Phase::Destroying);
     (settled && situation.seen.is_healthy(&view.from))

@@ -1,9 +1,12 @@
 //! Chooses the next step from the record, the plan, an observation and the time. It does no I/O.
 //!
+//! Each rule looks at the [`Situation`] and returns a [`Decision`]. A pass asks the [`RULES`] in
+//! order.
+//!
 //! Data is destroyed in two cases only: a majority has committed the member's removal while a
 //! healthy HSM remains ([`membership::release`]), or the whole cluster ends after a verified backup
-//! of its most advanced copy ([`dissolution::dissolve`]). A daemon that may hold anything else is
-//! stopped and kept ([`adoption::set_aside`]).
+//! of its most advanced copy ([`dissolution::dissolve`]). In any other case, a daemon that may hold
+//! data is only stopped, and its data is kept ([`adoption::set_aside`]).
 
 mod adoption;
 mod backups;
@@ -28,7 +31,7 @@ use super::reason::Reason;
 use super::record::{Deployment, Instance, Phase, Slot};
 use super::step::{Action, Step};
 
-/// What one rule makes of a situation.
+/// The result of one rule.
 pub(super) enum Decision {
     Step(Step),
     /// Nothing is due, or a rule that comes earlier has yet to finish.
@@ -57,7 +60,7 @@ impl From<Reason> for Decision {
 
 type Rule = fn(&Situation<'_>) -> Decision;
 
-/// In order of urgency.
+/// The rules with their names, in order of urgency.
 pub(super) const RULES: &[(&str, Rule)] = &[
     ("fence", daemons::fence),
     ("follow", daemons::follow),
@@ -84,7 +87,7 @@ pub(super) const RULES: &[(&str, Rule)] = &[
     ("stuck", diagnosis::stuck),
 ];
 
-/// What this front end brings to a pass.
+/// The inputs of a pass that come from this front end: its configuration, credentials and clock.
 #[derive(Clone)]
 pub(super) struct Setting {
     /// The driver's release.
@@ -101,10 +104,11 @@ pub(super) struct Setting {
     pub(super) now: UnixMillis,
     /// The time on which the installation's clocks agree.
     pub(super) agreed_time: Option<UnixMillis>,
-    /// Random, for the name of a new daemon.
+    /// A random suffix for the name of a new daemon.
     pub(super) suffix: String,
 }
 
+/// Everything that a rule may base its decision on.
 pub(super) struct Situation<'a> {
     pub(super) plan: &'a Plan,
     pub(super) record: &'a Deployment,

@@ -1,7 +1,7 @@
 //! Replaces members on a pool of hosts, where the successor needs another host.
 //!
-//! The successor is recorded first, in the same slot. Without a free host, the member stays and may
-//! come back with its data.
+//! The successor is recorded first, in the same slot as the member that it replaces. If no host is
+//! free, the old member stays in the record and may come back with its data.
 
 use std::net::Ipv4Addr;
 
@@ -13,7 +13,7 @@ use crate::deployment::step::{Action, Step};
 use crate::driver::Vacancy;
 
 impl<'a> Situation<'a> {
-    /// Whether not even the daemon's host answers.
+    /// Whether neither the daemon nor its pool host answers.
     pub(super) fn is_host_down(&self, instance: &Instance) -> bool {
         let reading = self.seen.reading(instance);
         self.setting.on_hosts && reading.health.is_none() && reading.presence.is_none()
@@ -52,7 +52,8 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// Whether every slot has one healthy member, so that one of them may move.
+    /// Whether every slot has exactly one healthy member. Only then may a member move to another
+    /// host.
     pub(super) fn is_settled(&self) -> bool {
         let instances = &self.record.instances;
         instances.len() <= self.plan.slots.len()
@@ -71,8 +72,9 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// A cluster's first daemon that has not come up in the grace period, and certainly has no keys.
-    fn unborn(&self) -> Option<&'a Instance> {
+    /// The cluster's first daemon, if it has not come up in the grace period and certainly has no
+    /// keys.
+    fn never_started(&self) -> Option<&'a Instance> {
         self.find(|it| {
             let reading = self.seen.reading(it);
             matches!(it.phase, Phase::Creating | Phase::Restoring)
@@ -90,12 +92,12 @@ impl<'a> Situation<'a> {
 
         may_add && !self.vacant_slots().is_empty()
             || self.stranded().next().is_some()
-            || self.unborn().is_some()
+            || self.never_started().is_some()
             || self.is_settled() && may_move()
             || may_need_recovery
     }
 
-    /// Adds a daemon on `host` to `next`.
+    /// The step that saves `next` with a new daemon on `host`.
     pub(super) fn place(
         &self,
         next: Deployment,
@@ -109,10 +111,11 @@ impl<'a> Situation<'a> {
     }
 }
 
-/// Gives up a first daemon whose host has left the pool or has another daemon.
+/// Gives up a cluster's first daemon if it never started, and its host has left the pool or has
+/// another daemon.
 pub(super) fn displace(situation: &Situation<'_>) -> Decision {
     let standby = &situation.setting.pool.standby;
-    let displaced = situation.unborn().filter(|it| {
+    let displaced = situation.never_started().filter(|it| {
         let has_failed = situation.seen.reading(it).failure().is_some();
         let has_host = standby.iter().any(|host| host.address == it.provider_ip);
         situation.setting.on_hosts && !has_host && !has_failed
@@ -121,8 +124,9 @@ pub(super) fn displace(situation: &Situation<'_>) -> Decision {
     displaced.map(|it| Step::new("displace", &it.name, give_up(it))).into()
 }
 
-/// Records a successor for a member whose host is down. In a healthy cluster it moves one member at
-/// a time: first those that must leave their host, then those that crowd a zone.
+/// Records a successor for a member on a host that is down. In a healthy cluster, this rule also
+/// moves one member at a time: first the members that must leave their hosts, then those in a zone
+/// that has too many.
 pub(super) fn succeed(situation: &Situation<'_>) -> Decision {
     let Some(view) = situation.working_view() else { return Decision::Idle };
     let is_settled = situation.setting.on_hosts && situation.is_settled();
@@ -136,7 +140,8 @@ pub(super) fn succeed(situation: &Situation<'_>) -> Decision {
         .chain(evicted.map(|it| (it, situation.crowd_around(it) + 1)))
         .collect();
 
-    // The cluster would be without a witness until the customer approves the new one.
+    // A witness that needs approval is not moved to spread the zones, because the cluster would be
+    // without a witness until the customer approves the new one.
     let may_spread = is_settled && situation.is_crowded() && !view.needs_approval();
     let possible =
         due.iter().find_map(|&(it, limit)| Some((it, situation.host_for(&it.slot, limit)?)));

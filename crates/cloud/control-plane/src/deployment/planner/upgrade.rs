@@ -8,6 +8,7 @@ use crate::deployment::observation::{View, is_serving};
 use crate::deployment::record::{Deployment, Instance, Phase};
 use crate::deployment::step::{Action, Step};
 
+/// How long all daemons must have run a release before the feature level is raised.
 const ROLLBACK_WINDOW: Duration = Duration::from_hours(24);
 
 impl Situation<'_> {
@@ -18,7 +19,7 @@ impl Situation<'_> {
             || age > DAEMON_VALIDITY / 2
     }
 
-    /// Whether every admitted member is healthy, by its own account and by the cluster's.
+    /// Whether every admitted member is healthy, both by its own report and by the cluster's.
     pub(in crate::deployment) fn is_steady(&self, view: &View) -> bool {
         let steady = |it: &Instance| match view.member(it) {
             Some(member) => {
@@ -32,12 +33,15 @@ impl Situation<'_> {
     }
 }
 
-/// Stops one outdated daemon, the leader last; the next pass starts it. Then raises the feature level.
+/// Stops one outdated daemon, which the next pass starts again. The leader is stopped last. When no
+/// daemon is outdated any more, raises the feature level.
 pub(super) fn roll(situation: &Situation<'_>) -> Decision {
-    // After a rollback, the daemon that hangs on the withdrawn release must not wait for itself.
+    // After a rollback, the daemon that hangs on the withdrawn release is stopped at once. Waiting
+    // for a healthy cluster would mean waiting for that very daemon.
     if let Some(stuck) = situation.find(|it| it.upgrading && situation.is_outdated(it)) {
-        return Step::bookkeeping(vec![Action::Stop(stuck.name.clone())]).without_haste().into();
+        return Step::bookkeeping(vec![Action::Stop(stuck.name.clone())]).continuing_pass().into();
     }
+
     let view = situation.view.filter(|it| situation.plan.may_upgrade && situation.is_steady(it));
     let Some(view) = view else { return Decision::Idle };
     let outdated = situation.record.instances.iter().filter(|it| situation.is_outdated(it));
@@ -47,22 +51,27 @@ pub(super) fn roll(situation: &Situation<'_>) -> Decision {
         let stop = Action::Stop(next.name.clone());
         return Step::new("upgrade", &next.name, vec![Action::Save(save), stop]).into();
     }
+
     raise_feature_level(situation, view).into()
 }
 
-/// Raising the level rules out a downgrade, so the release first has to prove itself.
+/// Raises the feature level once it has been possible for [`ROLLBACK_WINDOW`]. The delay lets the
+/// operator go back to the old release, which a raised level rules out.
 fn raise_feature_level(situation: &Situation<'_>, view: &View) -> Option<Step> {
     let (level, recorded) = (view.status.possible_feature_level, situation.record.upgraded);
     let save = |upgraded| {
         Step::bookkeeping(vec![Action::Save(Deployment { upgraded, ..situation.draft() })])
     };
+
     if level <= view.status.feature_level {
         return recorded.map(|_| save(None));
     }
+
     let now = situation.setting.agreed_time?;
     let Some(upgraded) = recorded.filter(|it| it.since(now) < ROLLBACK_WINDOW) else {
         return Some(save(Some(now)));
     };
+
     let raise = Action::RaiseFeatureLevel { via: view.from.clone(), level };
     (now.since(upgraded) >= ROLLBACK_WINDOW)
         .then(|| Step::new("raise-feature-level", &view.from.name, vec![raise]))

@@ -17,32 +17,35 @@ use crate::driver::{Machines, Vacancy};
 pub(in crate::deployment) struct Pool {
     /// The zones of this cluster's hosts, as far as the inventory lists them.
     pub(in crate::deployment) zones: BTreeMap<Ipv4Addr, char>,
-    /// Those of them that the operator wants emptied.
+    /// This cluster's hosts that the operator wants emptied.
     pub(in crate::deployment) drained: BTreeSet<Ipv4Addr>,
     pub(in crate::deployment) machines: Machines,
-    /// The hosts in standby that suit this cluster. Asking takes time, so this and `allocated` are
-    /// filled in only if [`Situation::needs_vacancies`].
+    /// The hosts in standby that suit this cluster. Finding them takes time, so this field and
+    /// `allocated` are filled in only if [`Situation::needs_vacancies`] is true.
     pub(in crate::deployment) standby: Vec<Vacancy>,
-    /// The hosts in standby that get no daemon, because they trust a former installation CA. They
-    /// are filled in with `standby`.
+    /// The hosts in standby that get no daemon, because they trust a former installation CA. Filled
+    /// in together with `standby`.
     pub(in crate::deployment) outdated: Vec<Vacancy>,
-    /// The addresses that are spoken for, by owner. `CreateHsm` reserves a host for its slot.
+    /// The addresses that are taken, by owner. `CreateHsm` reserves a host for its slot.
     pub(in crate::deployment) allocated: BTreeMap<String, Ipv4Addr>,
 }
 
-/// A customer's HSM stays in the zone that the API shows. A service HSM's zone names no region.
+/// Whether a slot's daemon may run in another zone than planned. A customer's HSM must stay in the
+/// zone that the API shows, while a witness or a service HSM may move.
 fn may_change_zone(kind: ClusterKind, slot: &Slot) -> bool {
     slot.witness || kind == ClusterKind::Service
 }
 
-/// A machine gets only a minority of a cluster. With more, its loss would stop the cluster, even
-/// after the machine whose member moved there has come back.
+/// The most members of one cluster that may share a machine, which is a minority. With more, the
+/// loss of that machine would stop the cluster, even after the machine from which a member moved
+/// there has come back.
 fn members_per_machine(members: usize) -> usize {
     (members.saturating_sub(1) / 2).max(1)
 }
 
-/// Whether members in these zones keep a majority without any one of them. The HSMs spread their
-/// voters as evenly as they can.
+/// Whether a cluster with one member in each entry of `zones` keeps its majority after the loss of
+/// any one zone. This assumes that the HSMs spread their voters over the zones as evenly as they
+/// can.
 fn survives_any_zone(zones: &[char], has_witness: bool) -> bool {
     let voters = voters_among(zones.len().saturating_sub(has_witness.into()), has_witness);
     let minority = voters.saturating_sub(1) / 2;
@@ -52,13 +55,13 @@ fn survives_any_zone(zones: &[char], has_witness: bool) -> bool {
 }
 
 impl<'a> Situation<'a> {
-    /// Where a daemon runs, which need not be the zone of its slot.
+    /// The zone in which a daemon runs, which need not be the zone of its slot.
     pub(super) fn zone_of(&self, instance: &Instance) -> char {
         let host = self.setting.pool.zones.get(&instance.provider_ip);
         host.copied().unwrap_or_else(|| letter(&instance.slot.zone))
     }
 
-    /// The members that are wanted, besides those of `slot`.
+    /// The daemons that stay in the cluster, except those in `slot`.
     fn others(&self, slot: &Slot) -> impl Iterator<Item = &'a Instance> {
         self.record.instances.iter().filter(move |it| {
             let stays = !matches!(it.phase, Phase::Leaving | Phase::Removed | Phase::Destroying);
@@ -76,7 +79,8 @@ impl<'a> Situation<'a> {
         self.best_host(standby, standby, slot, limit)
     }
 
-    /// The best host that only a former installation CA keeps from `slot`, besides those `named`.
+    /// The best host for `slot` among those that still trust a former installation CA, except the
+    /// hosts in `named`.
     fn outdated_host_for(&self, slot: &Slot, limit: usize, named: &[Ipv4Addr]) -> Option<Ipv4Addr> {
         let Pool { standby, outdated, .. } = &self.setting.pool;
         let all = [&standby[..], outdated].concat();
@@ -85,8 +89,8 @@ impl<'a> Situation<'a> {
         self.best_host(&left, &all, slot, limit).map(|host| host.address)
     }
 
-    /// One outdated host for each of the slots that no free host suits. Each slot comes with its
-    /// limit for [`Self::host_for`].
+    /// The hosts that the operator should give the current installation CA: one for each slot that
+    /// no free host suits. Each slot comes with its limit for [`Self::host_for`].
     pub(super) fn hosts_to_configure<'s>(
         &self,
         slots: impl IntoIterator<Item = (&'s Slot, usize)>,
@@ -100,7 +104,8 @@ impl<'a> Situation<'a> {
         named
     }
 
-    /// The same for a recovery, which replaces every member of a service cluster.
+    /// Like [`Self::hosts_to_configure`], for a recovery, which replaces every member of a service
+    /// cluster.
     pub(super) fn hosts_to_configure_for_recovery(&self) -> Vec<Ipv4Addr> {
         // A member that has lost its disk leaves an empty host, which the recovery can take.
         let mut setting = self.setting.clone();
@@ -111,7 +116,9 @@ impl<'a> Situation<'a> {
         Situation { record: &record, setting: &setting, ..*self }.hosts_to_configure(slots)
     }
 
-    /// Chooses among `candidates`. `standby` decides which hosts are the service clusters' spares.
+    /// Chooses the best host for `slot` among `candidates`: the host reserved for the slot, or else
+    /// one in the zone and on the machine with the fewest other members. `standby` is used to tell
+    /// which hosts are kept as spares for the service clusters.
     fn best_host<'h>(
         &self,
         candidates: &'h [Vacancy],
@@ -127,6 +134,7 @@ impl<'a> Situation<'a> {
                 .filter(|it| machines.are_together(it.provider_ip, host.address))
                 .count()
         };
+
         let is_free = |host: &&Vacancy| {
             let may_be_spare = self.plan.kind == ClusterKind::Service || is_reserved(host);
             allocated.iter().all(|(owner, it)| *it != host.address || *owner == slot.id)
@@ -140,12 +148,13 @@ impl<'a> Situation<'a> {
                 is_home(host)
             }
         };
+
         candidates.iter().filter(suits).filter(is_free).min_by_key(|host| {
             (!is_reserved(host), self.others_in(host.zone, slot), neighbors(host), !is_home(host))
         })
     }
 
-    /// The number of further members in the zone of `member`.
+    /// The number of other members in the zone of `member`.
     pub(super) fn crowd_around(&self, member: &Instance) -> usize {
         self.others_in(self.zone_of(member), &member.slot)
     }
@@ -160,7 +169,8 @@ impl<'a> Situation<'a> {
         format!("{region}{}", self.zone_of(member))
     }
 
-    /// Whether a member must leave its host, although it serves.
+    /// Whether a member must leave its host although it serves: the host is drained, is in the
+    /// wrong zone, or is no longer on the accept list.
     pub(super) fn is_evicted(&self, member: &Instance) -> bool {
         let is_fixed = !may_change_zone(self.plan.kind, &member.slot);
         self.setting.pool.drained.contains(&member.provider_ip)
@@ -172,13 +182,15 @@ impl<'a> Situation<'a> {
         self.plan.slots.iter().any(|slot| slot.witness)
     }
 
-    /// Whether the plan's own zones would do. If not, that is the customer's choice.
+    /// Whether the cluster would survive the loss of any zone if each member ran in its planned
+    /// zone. If not, the customer has chosen the zones that way.
     fn plan_survives_any_zone(&self) -> bool {
         let zones: Vec<_> = self.plan.slots.iter().map(|slot| letter(&slot.zone)).collect();
         survives_any_zone(&zones, self.has_witness())
     }
 
-    /// Whether the hosts fall short of the plan's zones.
+    /// Whether the planned zones would survive the loss of any one zone, but the actual hosts would
+    /// not.
     pub(super) fn is_crowded(&self) -> bool {
         let zones: Vec<_> = self.record.instances.iter().map(|it| self.zone_of(it)).collect();
         self.setting.on_hosts
@@ -190,7 +202,7 @@ impl<'a> Situation<'a> {
         self.record.instances.iter().filter(|it| may_change_zone(self.plan.kind, &it.slot))
     }
 
-    /// An outdated host in an emptier zone than that of some member.
+    /// A host with a former installation CA that lies in an emptier zone than some movable member.
     fn better_outdated_host(&self) -> Option<Ipv4Addr> {
         self.movable().find_map(|it| self.outdated_host_for(&it.slot, self.crowd_around(it), &[]))
     }
@@ -207,7 +219,7 @@ impl<'a> Situation<'a> {
         best.map(|(member, host, _)| (member, host))
     }
 
-    /// A zone without which the healthy voters would be no majority, as they stand now.
+    /// A zone that holds so many of the healthy voters that the rest would not be a majority.
     fn vital_zone(&self, view: &View) -> Option<char> {
         let voters = view.status.hsms.iter().filter(|member| member.votes).count();
         let healthy =
@@ -215,16 +227,18 @@ impl<'a> Situation<'a> {
                 view.member(it).is_some_and(|member| member.votes && is_serving(member))
             });
         let zones: Vec<_> = healthy.map(|it| self.zone_of(it)).collect();
+
         zones
             .iter()
             .copied()
             .find(|zone| zones.iter().filter(|it| *it != zone).count() * 2 <= voters)
     }
 
-    /// Says so if the loss of one zone would stop a cluster that should survive it.
+    /// Reports a zone, with a remedy, if its loss would stop a cluster that should survive that.
     pub(in crate::deployment) fn exposure(&self) -> Option<Reason> {
         let view = self.working_view().filter(|_| self.setting.on_hosts)?;
         let zone = self.vital_zone(view)?;
+
         let zone_remedy = if !self.plan_survives_any_zone() {
             (self.plan.kind == ClusterKind::Service).then_some(ZoneRemedy::MoreHsms)?
         } else if !self.is_settled() || !self.is_crowded() {
@@ -243,6 +257,7 @@ impl<'a> Situation<'a> {
             };
             ZoneRemedy::AddHost(('a'..='c').min_by_key(members)?)
         };
+
         Some(Reason::Exposed { zone, zone_remedy })
     }
 }

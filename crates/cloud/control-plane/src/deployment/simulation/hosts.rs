@@ -1,4 +1,4 @@
-//! A model of the pool: its inventory, and the orders that wait for a silent host.
+//! A model of the pool: its hosts, and the zeroizations that wait for a silent host to come back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -10,9 +10,9 @@ use crate::driver::Vacancy;
 #[derive(Default)]
 pub(super) struct Hosts {
     pub(super) zones: BTreeMap<Ipv4Addr, char>,
-    /// Whether other clusters have every host that this one does not.
+    /// Whether other clusters have taken every host that this cluster does not use.
     pub(super) is_full: bool,
-    /// Those that trust a former installation CA.
+    /// The hosts that trust a former installation CA.
     pub(super) outdated: BTreeSet<Ipv4Addr>,
     serial: u32,
 }
@@ -34,11 +34,13 @@ impl World {
             drained: database.drained.clone(),
             ..Pool::default()
         };
+
         if with_vacancies {
             let recorded =
                 database.record.instances.iter().map(|it| (it.name.clone(), it.provider_ip));
             let drained = database.drained.iter().map(|it| (format!("drain/{it}"), *it));
             pool.allocated = recorded.chain(drained).collect();
+
             let taken = self.hsms.addresses();
             let is_free = |address: &Ipv4Addr| {
                 let is_ours = pool.allocated.values().any(|it| it == address);
@@ -71,7 +73,8 @@ impl World {
         }
     }
 
-    /// Zeroizes the hosts that have come back, while their cluster can do without them.
+    /// Zeroizes the retired daemons on hosts that have come back, if the cluster can do without
+    /// them.
     pub(super) fn catch_up(&mut self) {
         let instances = &self.database.record.instances;
         let is_safe = instances.is_empty()

@@ -26,7 +26,8 @@ pub(super) struct State {
     members: Vec<Member>,
     /// One bit per acknowledged key.
     pub(super) keys: u128,
-    /// The public key of the installation CA that it has pinned. It is empty until it is bound.
+    /// The public key of the installation CA that the cluster has pinned. Empty until the cluster
+    /// is bound.
     pub(super) authority: Vec<u8>,
     pub(super) closed: bool,
 }
@@ -50,17 +51,19 @@ pub(super) struct Position {
 }
 
 pub(super) struct Daemon {
-    /// As it was last started.
+    /// The daemon's record at its last start.
     pub(super) instance: Instance,
     pub(super) running: bool,
-    /// Whether the control plane's packets reach it.
+    /// Whether the control plane can reach the daemon.
     pub(super) reachable: bool,
     pub(super) disk: Option<Position>,
-    /// Lost with its disk.
+    /// The member id, which is lost together with the disk.
     pub(super) id: Option<u64>,
-    /// Set if its peers refuse it: for how many milliseconds it answers after a start, until it exits.
+    /// Set if the daemon's peers refuse it. The value is the number of milliseconds for which it
+    /// answers after a start, before it exits.
     pub(super) fenced: Option<i64>,
-    /// The issuer's clock. As in release 0.3.0, the certificate is valid from a day before.
+    /// When the daemon's certificate was issued, by the issuer's clock. As in release 0.3.0, the
+    /// certificate is valid from a day before.
     certified: i64,
 }
 
@@ -70,7 +73,7 @@ pub(super) struct Hsms {
     /// The log of each incarnation.
     logs: Vec<Vec<State>>,
     next_id: u64,
-    /// Whether each daemon has a pool host. A partition then hides it from the driver too.
+    /// Whether each daemon has a pool host. A partition then hides the daemon from the driver too.
     pub(super) on_hosts: bool,
     /// The accept list has dropped the members up to this id.
     unlisted_up_to: u64,
@@ -121,7 +124,7 @@ impl Hsms {
         self.has_quorum(self.state(head), head, |it| it.running)
     }
 
-    /// Whether starting these daemons would give it a majority.
+    /// Whether starting the daemons in `among` would give the incarnation a majority.
     pub(super) fn is_viable(&self, incarnation: usize, among: &[Instance]) -> bool {
         let head = self.head(incarnation);
         self.has_quorum(self.state(head), head, |it| {
@@ -150,6 +153,7 @@ impl Hsms {
         if !change(&mut next) || !self.has_quorum(&next, head, |it| it.running) {
             return false;
         }
+
         self.logs[head.incarnation].push(next);
         let committed = self.head(head.incarnation);
         for daemon in self.daemons.values_mut().filter(|it| it.running && it.disk == Some(head)) {
@@ -168,6 +172,7 @@ impl Hsms {
             let mut next = self.state(head).clone();
             let is_up = |it: &Member| self.daemon_of(it).is_some_and(|it| it.running);
             let up: Vec<_> = next.members.iter().filter(|it| is_up(it)).cloned().collect();
+
             // A member that has moved announces its address.
             let mut has_moved = false;
             for member in next.members.iter_mut().filter(|it| is_up(it)) {
@@ -175,12 +180,14 @@ impl Hsms {
                 has_moved |=
                     std::mem::replace(&mut member.instance.provider_ip, address) != address;
             }
+
             if let Some(new) = next.members.iter_mut().find(|it| !it.caught_up && is_up(it)) {
                 new.caught_up = true;
                 self.logs[incarnation].push(next);
             } else if has_moved {
                 self.logs[incarnation].push(next);
             }
+
             let head = self.head(incarnation);
             for member in up {
                 self.daemons.get_mut(&member.instance.name).unwrap().disk = Some(head);
@@ -192,6 +199,7 @@ impl Hsms {
         if self.daemons.get(&instance.name).is_some_and(|it| it.running) {
             return;
         }
+
         let clashes = |it: &Daemon| {
             it.instance.provider_ip == instance.provider_ip
                 || it.instance.client_ip() == instance.client_ip()
@@ -201,6 +209,7 @@ impl Hsms {
         if self.on_hosts && self.daemons.iter().any(holds_host) {
             return;
         }
+
         let before = self.daemons.get(&instance.name);
         let (disk, id, fenced) =
             before.map_or((None, None, None), |it| (it.disk, it.id, it.fenced));
@@ -209,6 +218,7 @@ impl Hsms {
         if self.on_hosts && before.is_none() && !is_new {
             return;
         }
+
         let running = !is_taken && fenced.is_none() && (disk.is_some() || is_new);
         self.next_id += 1;
         let id = id.or_else(|| running.then_some(self.next_id));
@@ -221,6 +231,7 @@ impl Hsms {
             fenced,
             certified: clock,
         };
+
         self.daemons.insert(instance.name.clone(), daemon);
         if running && disk.is_none() && instance.phase == Phase::Creating {
             self.found(&instance.name, &State::default());
@@ -242,6 +253,7 @@ impl Hsms {
         let Some(Daemon { instance, id: Some(id), .. }) = joiner else { return false };
         let member = Member { id: *id, instance: instance.clone(), caught_up: false };
         let on_hosts = self.on_hosts;
+
         self.write(via, |state| {
             let is_taken = state
                 .members
@@ -277,11 +289,13 @@ impl Hsms {
         }
     }
 
-    /// What a front end sees whose clock shows `clock`, at the true time `now`.
+    /// The reading of a daemon at the true time `now`, for a front end with a clock that shows
+    /// `clock`.
     pub(super) fn read(&self, name: &str, clock: i64, now: i64) -> Reading {
         if self.is_hidden(name) {
             return Reading::default();
         }
+
         let daemon = self.daemons.get(name);
         if let Some(doomed) =
             daemon.filter(|it| it.fenced.is_some_and(|ms| now - it.certified < ms))
@@ -296,6 +310,7 @@ impl Hsms {
                 ..Reading::default()
             };
         }
+
         let is_trusted = |it: &Daemon| (-DAY..730 * DAY).contains(&(clock - it.certified));
         let listening = daemon.filter(|it| it.running && it.reachable);
         let answering = listening.filter(|it| is_trusted(it));
@@ -319,10 +334,12 @@ impl Hsms {
             (None, _) => Stage::Joining,
         };
         let health = Health { stage: stage.into(), identity, ..Health::default() };
+
         let Some(at) = daemon.disk.filter(|_| !daemon.instance.slot.witness) else { return health };
-        let (state, has_majority) =
-            (self.state(at), self.writable(&daemon.instance.name).is_some());
+        let state = self.state(at);
+        let has_majority = self.writable(&daemon.instance.name).is_some();
         let voters = state.voters();
+
         let status = |member: &Member| {
             let Member { id, instance, .. } = member;
             let health = match self.daemon_of(member) {
@@ -343,6 +360,7 @@ impl Hsms {
                 ..HsmStatus::default()
             }
         };
+
         let status = Status {
             lifecycle: if state.is_bound() { Lifecycle::Active } else { Lifecycle::Uninitialized }
                 as u32,
@@ -354,6 +372,7 @@ impl Hsms {
             possible_feature_level: 3,
             ..Status::default()
         };
+
         Health {
             status: Some(status),
             authority: state.authority.clone(),

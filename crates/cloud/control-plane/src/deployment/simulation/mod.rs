@@ -1,6 +1,8 @@
-//! Drives the planner through seeded faults. It never destroys the last or most advanced copy, and
-//! when the faults stop it converges, or names a remedy that makes it converge. `SEED` replays one
-//! run, and `SEEDS` sets their number.
+//! Runs the real planner against modelled HSMs, with faults drawn from a seed.
+//!
+//! The tests check that the planner never destroys the last or most advanced copy of a cluster.
+//! When the faults stop, the cluster must converge, or name a remedy that makes it converge. The
+//! environment variable `SEED` replays one run, and `SEEDS` sets the number of runs.
 
 mod hosts;
 mod hsms;
@@ -52,7 +54,7 @@ impl Run {
         run
     }
 
-    /// SplitMix64.
+    /// A random number below `limit`, from SplitMix64.
     fn below(&mut self, limit: usize) -> usize {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -165,13 +167,14 @@ impl Run {
         }
     }
 
-    /// Faults fall between any two actions.
+    /// Runs the front end, and injects a fault between two actions with a chance of 1 in `rarity`.
     fn suffer(&mut self, rarity: usize) {
         for _ in 0..FAULTY_SECONDS * 6 {
             if self.below(rarity) == 0 {
                 self.disturb();
             }
-            // The executor checks its lease before each action, so one more can slip through.
+            // The executor checks its lease before each action, so a front end can still perform
+            // one action after losing the lease.
             if self.below(12) == 0
                 && let Some(mut deposed) = self.deposed.take()
             {
@@ -181,6 +184,7 @@ impl Run {
                 self.world.elapsed += Duration::from_millis(500);
             }
         }
+
         self.note("the faults stop");
         self.world.hosts.is_full = false;
         self.world.hsms.daemons.values_mut().for_each(|it| it.reachable = true);
@@ -236,16 +240,20 @@ fn simulate(on_hosts: bool, seeds: Range<u64>) {
         for _ in 0..=run.below(3) {
             run.create_hsm();
         }
+
         let rarity = 2 + run.below(8);
         run.suffer(rarity);
         run.heal();
+
         let Database { record, drained, .. } = &run.world.database;
         assert!(!run.world.hsms.has_unlisted_member(&record.instances), "one is still unlisted");
         assert!(record.instances.iter().all(|it| !drained.contains(&it.provider_ip)));
+
         steps.extend(
             run.world.trace.iter().filter_map(|line| Some(line.split(' ').nth(1)?.to_owned())),
         );
     }
+
     for step in "adopt enlist set-aside expel release close dissolve restore upgrade".split(' ') {
         assert!(
             steps.contains(step) || seeds.end - seeds.start < SEEDS,

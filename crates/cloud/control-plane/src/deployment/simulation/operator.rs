@@ -1,4 +1,5 @@
-//! A model of the operator and the customer, who do what a blocked cluster names and nothing else.
+//! A model of the operator and the customer, who follow the remedies that a blocked cluster names
+//! and do nothing else.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::deployment::record::{Instance, Phase, Slot};
 use crate::deployment::remedy::Remedy;
 use crate::deployment::report::ServiceEnding;
 
-/// One remedy can uncover the next: a host returns, its daemon is adopted, and is found to be alone.
+/// The most remedies that a run may need. One remedy can uncover the next: a host returns, its
+/// daemon is adopted, and that daemon then turns out to have no majority.
 const ROUNDS_MAX: usize = 8;
 
 impl Run {
@@ -85,7 +87,8 @@ impl Run {
         }
     }
 
-    /// `casemate-cloud cluster recover` or `restore all`. The command is killed after `passes`.
+    /// Models `casemate-cloud cluster recover` or `restore all`. The command is killed after
+    /// `passes`.
     pub(super) fn recover(&mut self, passes: usize) -> Option<ServiceEnding> {
         let instances = &self.world.database.record.instances;
         if instances.iter().all(|it| it.phase != Phase::Restoring) {
@@ -109,7 +112,7 @@ impl Run {
         incarnation.is_some_and(|it| self.world.hsms.is_viable(it, &record.instances))
     }
 
-    /// `casemate-cloud cluster adopt`, which refuses a cluster that has its majority.
+    /// Models `casemate-cloud cluster adopt`, which refuses a cluster that has its majority.
     fn adopt(&mut self, names: &[&str]) {
         let world = &mut self.world;
         let old = world.database.record.clone();
@@ -118,6 +121,7 @@ impl Run {
             incarnation.is_some() && incarnation == old.incarnation
         });
         assert!(!has_majority, "`cluster adopt` refuses");
+
         let daemons = world.census(world.now());
         let mut members = Vec::new();
         for name in names {
@@ -127,6 +131,7 @@ impl Run {
             let slot = slot.map_or_else(|| Slot::without_interface(daemon), |it| it.0.clone());
             members.push(Instance::adopted(daemon, slot, "release", UnixMillis(world.now())));
         }
+
         world.database.record = old.taken_over_by(members);
         old.instances.iter().for_each(|it| world.hsms.stop(&it.name));
         self.front_end = FrontEnd::default();

@@ -1,4 +1,4 @@
-//! Each stage of a rotation of the credentials, against each kind of loss.
+//! Tests each stage of a rotation of the credentials against each kind of loss.
 //!
 //! The planner sees a rotation only as a new installation CA, which the cluster, the daemons and
 //! the hosts take over in turn. So these stages are finer than those of the credentials file.
@@ -7,20 +7,20 @@ use super::Run;
 use super::world::FrontEnd;
 use crate::deployment::report::ServiceEnding;
 
-/// Three hosts in each zone, so no remedy needs a further one.
+/// Three hosts in each zone, so that no remedy needs to add a host.
 const HOSTS: &str = "abcabcabc";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     /// The new CA is not in use yet.
     Announced,
-    /// The front ends use it.
+    /// The front ends use the new CA.
     Moving,
-    /// The cluster has pinned it, and one daemon is stopped for its restart.
+    /// The cluster has pinned the new CA, and one daemon is stopped for its restart.
     Restarting,
-    /// Only the hosts lack it.
+    /// Only the hosts lack the new CA.
     Retired,
-    /// The hosts of one zone have it.
+    /// The hosts of one zone have the new CA.
     OneZoneConfigured,
     Finished,
 }

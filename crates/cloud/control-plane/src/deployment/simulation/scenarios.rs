@@ -1,4 +1,4 @@
-//! Awkward situations, each as a script. The random runs found most of them.
+//! Scripted tests of the planner in awkward situations. The random runs found most of them.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,8 +14,8 @@ use crate::deployment::record::Phase;
 const BY_ITSELF: [&str; 0] = [];
 
 impl Run {
-    /// A cluster with a key and an HSM in each of `zones`, on a pool with a host in each of `hosts`
-    /// unless that is empty.
+    /// A cluster that holds one key and has an HSM in each of `zones`. Unless `hosts` is empty, the
+    /// cluster runs on a pool with one host for each zone letter in `hosts`.
     fn with(zones: &str, hosts: &str) -> Self {
         Self::new(0, hosts).brought_up(zones)
     }
@@ -27,7 +27,7 @@ impl Run {
         self
     }
 
-    /// The name of the daemon in a slot: the HSMs by age, and then the witness.
+    /// The name of the daemon in slot `index`. The HSMs come first, by age, and then the witness.
     fn daemon(&self, index: usize) -> String {
         let slot = self.world.plan().slots[index].id.clone();
         let mut instances = self.world.database.record.instances.iter();
@@ -87,7 +87,7 @@ impl Run {
         assert_eq!(self.world.hsms.state(at).keys.count_ones(), self.world.keys);
     }
 
-    /// Ends with the pass that takes `step`.
+    /// Runs passes until one of them takes `step`.
     pub(super) fn run_until(&mut self, step: &str) {
         self.world.trace.clear();
         for _ in 0..super::CALM_SECONDS {
@@ -110,6 +110,7 @@ fn a_daemon_that_exits_after_each_start_is_dead_and_one_that_starts_slowly_is_no
     let name = run.hit("crash", 0);
     let record = &run.world.database.record;
     let instance = record.instances.iter().find(|it| it.name == name).unwrap();
+
     let second_of_death = |start_seconds| {
         let (mut timers, mut exit) = (ConditionTimers::default(), 0);
         (0..600).find(|&second| {
@@ -119,16 +120,18 @@ fn a_daemon_that_exits_after_each_start_is_dead_and_one_that_starts_slowly_is_no
             let mut readings = BTreeMap::from_iter(run.world.hsms.daemons.keys().map(read));
             let starting = Health { stage: Stage::Starting.into(), ..Health::default() };
             readings.get_mut(&name).unwrap().health = (second < exit).then_some(starting);
+
             let now = Duration::from_secs(second);
             let seen = timers.observe(record, readings, Vec::new(), now);
             if second >= exit && seen.may_start(instance) {
                 timers.note_start(&name, now);
                 exit = second + start_seconds;
             }
-            // The default, which is longer than any pause between two starts.
+            // The default grace period, which is longer than any pause between two starts.
             seen.dead_for(instance, Duration::from_secs(60))
         })
     };
+
     assert_eq!([3, 1000].map(second_of_death), [Some(60), None]);
 }
 
@@ -273,6 +276,7 @@ fn a_cluster_that_was_restored_after_the_dump_names_its_daemon_for_adoption() {
     run.world.create_hsm_in("b");
     assert!(run.converges());
     run.world.create_key();
+
     (run.world.database, run.front_end) = (dump, FrontEnd::default());
     assert_eq!(run.heal(), ["needs_adoption"]);
     run.assert_has_all_keys();
@@ -286,6 +290,7 @@ fn a_member_that_moved_after_the_dump_is_adopted_beside_its_predecessor() {
     run.run_until("retire");
     let successor = run.world.database.record.instances[1].name.clone();
     run.strike("crash", &successor);
+
     (run.world.database, run.front_end) = (dump, FrontEnd::default());
     assert_eq!(run.heal(), BY_ITSELF);
     assert!(!run.took("restore"));
@@ -307,6 +312,7 @@ fn a_majority_that_needs_a_daemon_that_was_set_aside_is_reported_as_lost() {
 fn a_stopped_member_that_no_survivor_has_heard_of_is_not_rolled_back() {
     let mut run = Run::with("abc", "aabbcc");
     let dump = run.world.database.clone();
+
     let lagging = run.hit("host failure", 0);
     run.world.create_key();
     run.world.create_hsm_in("b");
@@ -316,8 +322,10 @@ fn a_stopped_member_that_no_survivor_has_heard_of_is_not_rolled_back() {
     run.hit("lost disk", 1);
     run.hit("lost disk", 2);
     run.bring_back(&lagging);
+
     (run.world.database, run.front_end) = (dump, FrontEnd::default());
-    // The member is adopted once the lagging survivor is gone, and is then alone in its turn.
+    // The stopped member is adopted once the lagging survivor is gone. It then lacks a majority
+    // too, so the remedy is needed twice.
     assert_eq!(run.heal(), ["majority_lost"; 2]);
     run.assert_has_all_keys();
 }

@@ -31,7 +31,7 @@ pub(super) struct Database {
     pub(super) retired: Vec<String>,
 }
 
-/// A pass in progress. It keeps what it saw, however long it is delayed.
+/// A pass in progress. It keeps its observation, however long it is delayed.
 struct Pass {
     plan: Plan,
     record: Deployment,
@@ -41,14 +41,14 @@ struct Pass {
     actions: VecDeque<Action>,
     blocked: Vec<Reason>,
     ends: bool,
-    /// [`World::losses`] when it looked.
+    /// The value of [`World::losses`] when the pass made its observation.
     losses: usize,
 }
 
 #[derive(Default)]
 pub(super) struct FrontEnd {
     timers: ConditionTimers,
-    /// How far its wall clock is off.
+    /// How far the front end's wall clock is off, in milliseconds.
     pub(super) skew: i64,
     pass: Option<Pass>,
     /// Whether the cluster matches its plan, and the operator is told nothing.
@@ -56,7 +56,7 @@ pub(super) struct FrontEnd {
     pub(super) obstacle: Option<Obstacle>,
     /// Set for `cluster recover` and `restore`, which take the front ends' place.
     pub(super) has_recovery_key: bool,
-    /// What such a command makes of the last pass.
+    /// How the last pass would end such a command, or `None` if the command would go on.
     pub(super) ending: Option<ServiceEnding>,
 }
 
@@ -67,7 +67,8 @@ pub(super) struct World {
     pub(super) elapsed: Duration,
     /// Replaces [`GRACE`].
     pub(super) grace: Option<Duration>,
-    /// Counts lost disks and databases. No plan can foresee one that comes after its observation.
+    /// Counts lost disks and databases. A pass is not to blame for a loss that came after its
+    /// observation.
     pub(super) losses: usize,
     pub(super) hosts: Hosts,
     pub(super) is_service: bool,
@@ -150,10 +151,11 @@ impl World {
         self.hsms.daemons.keys().filter(|name| !is_known(name)).cloned().collect()
     }
 
-    /// The unknown daemons, as a front end sees them whose clock shows `clock`.
+    /// The unknown daemons, as seen by a front end with a clock that shows `clock`.
     pub(super) fn census(&self, clock: i64) -> Vec<Unknown> {
         let mut names = self.unknown_names();
         names.retain(|it| !self.hsms.is_hidden(it) && !self.database.retired.contains(it));
+
         let examine = |name: String| {
             let instance = &self.hsms.daemons[&name].instance;
             let zone = self.hosts.zones.get(&instance.provider_ip).map(char::to_string);
@@ -195,8 +197,10 @@ impl World {
     fn begin(&mut self, front_end: &mut FrontEnd) -> Pass {
         self.hsms.replicate();
         self.catch_up();
-        let (now, clock, record) =
-            (self.now(), self.now() + front_end.skew, self.database.record.clone());
+
+        let now = self.now();
+        let clock = self.now() + front_end.skew;
+        let record = self.database.record.clone();
         let read = |it: &Instance| {
             let mut reading = self.hsms.read(&it.name, clock, now);
             let host = self.hsms.daemons.get(&it.name).map(|daemon| daemon.instance.provider_ip);
@@ -213,6 +217,7 @@ impl World {
         };
         let readings = record.instances.iter().map(read).collect();
         let seen = front_end.timers.observe(&record, readings, self.census(clock), self.elapsed);
+
         let mut plan = self.plan();
         plan.lacks_recovery_key &= !front_end.has_recovery_key;
         let mut setting = Setting {
@@ -230,6 +235,7 @@ impl World {
         if setting.on_hosts && Situation::new(&plan, &record, &seen, &setting).needs_vacancies() {
             setting.pool = self.pool(true);
         }
+
         Pass {
             plan,
             record,
@@ -259,16 +265,19 @@ impl World {
                 front_end.converged =
                     is_clean && (report.overall == Overall::Converged || is_empty);
                 front_end.ending = report.ending_of_service();
+
                 if !pass.ends {
                     front_end.obstacle =
                         report.obstacle.or_else(|| report.exposure.filter(|_| !is_pending));
                 }
+
                 let record = &self.database.record;
                 let has_daemon =
                     |slot: &Slot| record.instances.iter().any(|it| it.slot.id == slot.id);
                 self.database.hsms.retain(|(slot, wanted)| *wanted || has_daemon(slot));
                 return false;
             };
+
             pass.next_rule += 1;
             match rule(&situation) {
                 Decision::Step(step) => {
@@ -279,11 +288,13 @@ impl World {
                 Decision::Blocked(reason) => pass.blocked.push(reason),
             }
         }
+
         let action = pass.actions.pop_front().unwrap();
         let is_save = matches!(action, Action::Save(_) | Action::Place(..) | Action::BackUp);
         if is_save && self.database.record != pass.record {
             return false;
         }
+
         if self.act(action, &mut pass, front_end).is_none() {
             (pass.actions, pass.ends) = (VecDeque::new(), false);
         }
@@ -392,6 +403,7 @@ impl World {
         if let Some(last) = self.last_backup().filter(|it| it.incarnation == at.incarnation) {
             assert!(last.index <= at.index, "an older copy replaced the last backup");
         }
+
         self.backups.push(at);
         let backup = LastBackup {
             content: (self.backups.len() - 1).to_string(),
@@ -404,8 +416,9 @@ impl World {
         Some(())
     }
 
-    /// What a recovery stores: the most advanced copy as the backup, and no daemon. It sets the old
-    /// daemons aside. The backup store follows the cluster, so it is as advanced as any survivor.
+    /// Models what a recovery stores: a record without daemons, with the most advanced copy as its
+    /// backup. The old daemons are set aside. The backup store follows the cluster, so it is as
+    /// advanced as any survivor.
     pub(super) fn start_over(&mut self) {
         let old = self.database.record.clone();
         let newest = self.hsms.head(self.last_backup().unwrap().incarnation);
@@ -426,10 +439,11 @@ impl World {
         Some(self.backups[self.database.record.backup.as_ref()?.content.parse::<usize>().unwrap()])
     }
 
-    /// The property: some other copy has every key of the one that is destroyed.
+    /// Destroys a daemon, and asserts that some other copy has every key that the daemon had.
     fn destroy(&mut self, name: &str, pass: &Pass) {
         let is_hidden = self.hsms.is_hidden(name);
         let Some(daemon) = self.hsms.daemons.remove(name) else { return };
+
         let disk = daemon.disk.filter(|_| !daemon.instance.slot.witness);
         let keys = disk.map_or(0, |at| self.hsms.state(at).keys);
         let others = self.hsms.daemons.values().filter(|it| {
@@ -441,6 +455,7 @@ impl World {
             is_covered || pass.losses != self.losses,
             "{name} was the last or most advanced copy"
         );
+
         if is_hidden {
             self.hsms.daemons.insert(name.to_owned(), daemon);
             self.database.retired.push(name.to_owned());

@@ -19,10 +19,11 @@ pub struct KubernetesConfig {
     /// Names of Secrets for pulling the image.
     #[serde(default)]
     pub image_pull_secrets: Vec<String>,
-    /// The nodes' zones for availability zones `a`, `b` and so on. They repeat if there are fewer.
+    /// The nodes' zones that stand for the availability zones `a`, `b` and so on. The list is
+    /// repeated if it is shorter than the availability zones.
     #[serde(default)]
     pub zones: Vec<String>,
-    /// The class of the HSMs' volumes; by default the cluster's.
+    /// The storage class of the HSMs' volumes. The default is the Kubernetes cluster's.
     pub storage_class: Option<String>,
     /// The size of a new HSM's volume.
     #[serde(default = "default_volume_size")]
@@ -42,7 +43,7 @@ pub struct KubernetesConfig {
     /// Admits an account's pods only as the cluster's security group allows.
     #[serde(default)]
     pub security_groups: bool,
-    /// The size of each front end's volume, by the name of its claim. Smaller ones are expanded.
+    /// The size of each front end's volume, by the name of its claim. A smaller volume is expanded.
     #[serde(default)]
     pub front_end_volumes: BTreeMap<String, String>,
 }

@@ -1,4 +1,5 @@
-//! The `kubernetes` driver. A build without that feature still reads its configuration.
+//! The `kubernetes` driver. A build without the `kubernetes` feature can still parse the driver's
+//! configuration.
 #![cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "only `pods` uses some items"))]
 
 mod config;

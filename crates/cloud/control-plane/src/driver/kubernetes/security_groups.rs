@@ -10,7 +10,8 @@ use crate::network::{Peer, Rule, SecurityGroup};
 
 const GROUP_LABEL: &str = "casemate/security-group";
 
-/// Why a rule cannot be enforced. An `ipBlock` would also admit other accounts' pods.
+/// Why a rule cannot be enforced, if that is so. A rule for an address block would need an
+/// `ipBlock`, which would also admit other accounts' pods.
 pub(crate) fn refusal_reason(rule: &Rule) -> Option<String> {
     let Peer::Block(block) = &rule.peer else { return None };
     let direction = if rule.egress { "egress rule to" } else { "ingress rule from" };
@@ -28,8 +29,9 @@ fn is_anywhere(peer: &Peer) -> bool {
     matches!(peer, Peer::Block(block) if block.0.prefix_len() == 0)
 }
 
-/// Selects the pods that may connect to HSMs in the group `target`, by its ingress rules and the
-/// egress rules of their own groups. `groups` are those of its VPC. `None` means no pod.
+/// The selector of the pods that may connect to HSMs in the group `target`, or `None` if no pod
+/// may. A pod needs an ingress rule in `target` and an egress rule in its own group. `groups` are
+/// all groups of the VPC.
 pub(super) fn client_selector(target: &str, groups: &[SecurityGroup]) -> Option<Value> {
     let names = |peer: &Peer, id: &str| matches!(peer, Peer::Group(group) if group == id);
     let hsms = groups.iter().find(|group| group.id == target)?;
@@ -39,6 +41,7 @@ pub(super) fn client_selector(target: &str, groups: &[SecurityGroup]) -> Option<
     let may_enter =
         |group: &SecurityGroup| hsms.client_peers(false).any(|peer| names(peer, &group.id));
     let is_open = hsms.client_peers(false).any(is_anywhere);
+
     let listed = groups.iter().filter(|&group| {
         if is_open { !may_leave(group) } else { may_leave(group) && may_enter(group) }
     });
@@ -46,6 +49,7 @@ pub(super) fn client_selector(target: &str, groups: &[SecurityGroup]) -> Option<
     if ids.is_empty() {
         return is_open.then(|| json!({}));
     }
+
     let operator = if is_open { "NotIn" } else { "In" };
     Some(
         json!({ "matchExpressions": [{ "key": GROUP_LABEL, "operator": operator, "values": ids }] }),
@@ -72,7 +76,7 @@ mod tests {
         SecurityGroup { id: id.into(), rules, ..SecurityGroup::new(&vpc, id, id) }
     }
 
-    /// The selector, if `hsms` admits `traffic` from `sources`.
+    /// The selector as text, when the group `hsms` admits `traffic` from `sources`.
     fn selected(traffic: Traffic, sources: &[&str]) -> Option<String> {
         let mut rules: Vec<_> = sources.iter().map(|it| rule(false, traffic, it)).collect();
         rules.push(rule(true, HSM_PORTS, "hsms"));

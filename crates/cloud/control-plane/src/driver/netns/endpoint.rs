@@ -1,4 +1,5 @@
-//! A client's place in a VPC: a namespace with one network interface.
+//! Connects a client to a VPC. An *endpoint* is a network namespace with one network interface in
+//! that VPC.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -12,11 +13,12 @@ use super::namespace::Namespace;
 use crate::files;
 use crate::network::{self, InterfaceRequest, Subnet};
 
-/// A network interface that exists until this is dropped or its process dies. Dropping it blocks.
+/// A network interface that exists until this value is dropped or its process dies. Dropping the
+/// value blocks.
 pub struct Endpoint {
     fabric: Arc<Fabric>,
     namespace: Namespace,
-    /// Named after the interface, and locked while the endpoint is in use.
+    /// A file that is named after the interface, and locked while the endpoint is in use.
     claim: File,
 }
 
@@ -42,7 +44,8 @@ impl Drop for Endpoint {
 }
 
 impl Fabric {
-    /// Creates a network interface in `subnet` as a member of `groups`, which must be of its VPC.
+    /// Creates a network interface in `subnet` as a member of `groups`, which must be in the
+    /// subnet's VPC.
     pub fn attach_endpoint(
         self: &Arc<Self>,
         subnet: &Subnet,
@@ -53,13 +56,16 @@ impl Fabric {
         let description = description.into();
         let request =
             InterfaceRequest { subnet, groups, description, address: None, shared_network: None };
+
         let (interface, claim) = self.query(async {
             let mut transaction = self.database.begin().await?;
             let Some(interface) = network::create_interface(&mut transaction, request).await?
             else {
                 return Ok(Err(io::Error::other(format!("{} has no free address", subnet.id))));
             };
-            // The claim precedes the commit, so that a sweep finds whatever a crash leaves.
+
+            // Create the claim file before the commit, so that a sweep finds whatever a crash
+            // leaves.
             let claim = File::create(self.directory.join(&interface.id));
             if claim.is_ok() {
                 transaction.commit().await?;
@@ -67,13 +73,14 @@ impl Fabric {
             Ok(claim.map(|claim| (interface, claim)))
         })??;
         claim.lock()?;
+
         let namespace = self.namespace(&interface.id);
         namespace.create()?;
         self.plug(&namespace, &interface)?;
         Ok(Endpoint { fabric: Arc::clone(self), namespace, claim })
     }
 
-    /// Deletes the endpoints that no process claims.
+    /// Deletes the endpoints that are no longer in use, because no process locks their claim file.
     pub(super) fn sweep_endpoints(&self) -> io::Result<()> {
         let _lock = self.lock()?;
         for id in files::list(&self.directory)?.iter().filter(|name| name.starts_with("eni-")) {

@@ -1,4 +1,5 @@
-//! Builds the provider's network and the VPCs. A file lock orders the processes that change them.
+//! Builds the provider's network and the VPCs out of Linux bridges, namespaces and veth pairs. A
+//! file lock serializes the processes that change them.
 
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -18,14 +19,14 @@ use crate::driver::Launch;
 use crate::files;
 use crate::network::{NetworkInterface, SecurityGroup, Subnet, Vpc};
 
-/// Also the delay before a failed update is tried again.
+/// How often unused endpoints are deleted, and how soon a failed update is tried again.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The networks of one installation on this machine. Methods block unless they are `async`.
 pub struct Fabric {
     /// Holds the lock files.
     pub(super) directory: PathBuf,
-    /// Names the bridge and begins the names of namespaces.
+    /// The bridge's name, which is also the prefix of every namespace's name.
     prefix: String,
     network: Ipv4Net,
     pub(super) database: Database,
@@ -33,7 +34,8 @@ pub struct Fabric {
 }
 
 impl Fabric {
-    /// Networks are built when their first member is connected.
+    /// Creates the directory for the lock files. A network is built only when its first member is
+    /// connected.
     pub fn new(config: &HostingConfig, database: Database, runtime: Handle) -> io::Result<Self> {
         let directory = config.directory.join("networks");
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
@@ -64,21 +66,25 @@ impl Fabric {
 
     /// The daemons, endpoints and VPCs that have a namespace.
     fn owners(&self) -> io::Result<Vec<String>> {
-        let (names, prefix) =
-            (files::list(namespace::DIRECTORY.as_ref())?, self.namespace("").name);
+        let names = files::list(namespace::DIRECTORY.as_ref())?;
+        let prefix = self.namespace("").name;
         Ok(names.iter().filter_map(|name| name.strip_prefix(&prefix)).map(Into::into).collect())
     }
 
     /// Gives a daemon a fresh namespace with a link to the provider's network, and one to its VPC.
     pub(super) fn connect_daemon(&self, launch: &Launch) -> io::Result<Namespace> {
         let _lock = self.lock()?;
-        let (host, own, bridge) = (Namespace::HOST, self.namespace(&launch.name), &self.prefix);
+        let host = Namespace::HOST;
+        let own = self.namespace(&launch.name);
+        let bridge = &self.prefix;
         let (address, length) = (launch.provider_ip, self.network.prefix_len());
         let gateway = self.network.broadcast().saturating_sub(1);
         let port = format!("cmv{:08x}", address.to_bits());
+
         own.delete()?;
         own.create()?;
         own.set_rules(&firewall::hsm_chains())?;
+
         if !host.links("type bridge")?.contains(bridge) {
             host.ip(&format!("link add name {bridge} address {} type bridge", mac(gateway)))?;
         }
@@ -94,6 +100,7 @@ impl Fabric {
         own.ip(&format!(
             "address add {address}/{length} dev provider0\nlink set dev provider0 up"
         ))?;
+
         if let Some(interface) = &launch.interface {
             self.plug(&own, &self.record(&interface.id)?)?;
         }
@@ -105,12 +112,14 @@ impl Fabric {
     pub(super) fn plug(&self, own: &Namespace, interface: &NetworkInterface) -> io::Result<()> {
         let (vpc, subnet): (Vpc, Subnet) =
             (self.record(&interface.vpc_id)?, self.record(&interface.subnet_id)?);
+
         let router = self.namespace(&vpc.id);
         if !router.path().exists() {
             router.create()?;
         }
         router.set_rules(&self.chains(&vpc)?)?;
         router.enable_forwarding()?;
+
         let (port, address) = (firewall::port_name(interface), interface.address);
         let gateway = subnet.cidr.0.network().saturating_add(1);
         router.delete_link(&port)?;
@@ -120,6 +129,7 @@ impl Fabric {
              link set dev {port} up",
             own.name
         ))?;
+
         own.ip(&format!(
             "address add {address} peer {gateway} dev eni0
              link set dev eni0 up
@@ -129,7 +139,8 @@ impl Fabric {
         .map(drop)
     }
 
-    /// Deletes a daemon's namespace, and all networks when their last member is gone.
+    /// Deletes a daemon's namespace. If no daemon or endpoint is left, also deletes the VPCs'
+    /// routers and the bridge.
     pub(super) fn disconnect(&self, name: &str) -> io::Result<()> {
         let _lock = self.lock()?;
         self.namespace(name).delete()?;
@@ -147,15 +158,17 @@ impl Fabric {
         Ok(firewall::router_chains(&interfaces, &self.query(self.database.list(&vpc.scope()))?))
     }
 
-    /// Updates every router, and continues after a failure.
+    /// Applies the current security groups to every VPC's router, even if one of them fails.
     fn update_routers(&self) -> io::Result<()> {
         let update = |id: &String| {
-            let (_lock, router) = (self.lock()?, self.namespace(id));
+            let _lock = self.lock()?;
+            let router = self.namespace(id);
             match self.query(self.database.get(id))? {
                 Some(vpc) => router.set_rules(&self.chains(&vpc)?),
                 None => router.delete(),
             }
         };
+
         let mut result = Ok(());
         for id in self.owners()?.iter().filter(|owner| owner.starts_with("vpc-")) {
             result = update(id).and(result);
@@ -176,13 +189,15 @@ impl Fabric {
             });
             let result = pass.await.unwrap_or_else(|panic| Err(panic.into()));
             casemate_events::tasks::note("apply the security groups", &result);
+
             let changed = tokio::time::timeout(SWEEP_INTERVAL, changes.changed()).await.is_ok();
             outdated = changed || result.is_err();
         }
     }
 }
 
-/// Derived from the IP address, so that neighbours' ARP entries stay valid when a link is rebuilt.
+/// Derives a MAC address from the IP address, so that neighbours' ARP entries stay valid when a
+/// link is rebuilt.
 fn mac(address: std::net::Ipv4Addr) -> String {
     format!("02:00{}", address.octets().map(|octet| format!(":{octet:02x}")).concat())
 }

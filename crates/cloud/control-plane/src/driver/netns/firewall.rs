@@ -3,7 +3,8 @@
 use crate::driver::CLIENT_PORT;
 use crate::network::{NetworkInterface, Peer, Rule, SecurityGroup, Traffic};
 
-/// The router's end of an interface's veth pair. Addresses are unique within a VPC.
+/// The name of the router's end of an interface's veth pair. It is derived from the interface's
+/// address, which is unique within a VPC.
 pub(super) fn port_name(interface: &NetworkInterface) -> String {
     format!("eni{:08x}", interface.address.to_bits())
 }
@@ -29,6 +30,7 @@ pub(super) fn router_chains(interfaces: &[NetworkInterface], groups: &[SecurityG
     for interface in interfaces {
         let (port, address) = (port_name(interface), interface.address);
         source_checks += &format!("iifname {port} ip saddr {address} goto leaving\n");
+
         let own = groups.iter().filter(|group| interface.groups.contains(&group.id));
         for rule in own.flat_map(|group| &group.rules) {
             let Some(peers) = peer_addresses(rule, interfaces) else { continue };
@@ -40,6 +42,7 @@ pub(super) fn router_chains(interfaces: &[NetworkInterface], groups: &[SecurityG
             }
         }
     }
+
     format!(
         "chain arriving {{\n{ingress}}}
         chain leaving {{\nct state established,related accept\n{egress}}}
@@ -48,7 +51,8 @@ pub(super) fn router_chains(interfaces: &[NetworkInterface], groups: &[SecurityG
     )
 }
 
-/// `None` if the peer has no address in the VPC.
+/// The addresses of a rule's peer in nftables syntax, or `None` if the peer has no address in the
+/// VPC.
 fn peer_addresses(rule: &Rule, interfaces: &[NetworkInterface]) -> Option<String> {
     match &rule.peer {
         Peer::Block(cidr) => Some(cidr.0.to_string()),

@@ -38,12 +38,13 @@ impl NetnsDriver {
     }
 }
 
-/// Gives the daemon its data, keys and configuration. The directory and the files that the driver
-/// reads back, such as the pid, stay root's.
+/// Gives the daemon's user access to its data, keys and configuration. The directory and the files
+/// that the driver reads back, such as the pid, stay owned by root.
 fn grant_files(directory: &Path, uid: u32) -> io::Result<()> {
     let data = directory.join("data");
     fs::create_dir_all(&data)?;
     fs::set_permissions(&data, Permissions::from_mode(0o700))?;
+
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let extension = path.extension().and_then(|it| it.to_str());
@@ -53,9 +54,11 @@ fn grant_files(directory: &Path, uid: u32) -> io::Result<()> {
             fs::set_permissions(&path, Permissions::from_mode(0o644))?;
         }
     }
+
     lchown(directory, None, Some(uid))?;
     fs::set_permissions(directory, Permissions::from_mode(0o750))?;
-    // `instances` and the installation's directory.
+
+    // The daemon must be able to traverse `instances` and the installation's directory.
     for parent in directory.ancestors().skip(1).take(2) {
         let mode = fs::metadata(parent)?.permissions().mode();
         fs::set_permissions(parent, Permissions::from_mode(mode | 0o011))?;
@@ -80,6 +83,7 @@ impl Driver for NetnsDriver {
         self.process.start_with(launch, Ipv4Addr::UNSPECIFIED, |directory, program| {
             let uid = FIRST_UID | (launch.provider_ip.to_bits() & 0x00ff_ffff);
             grant_files(directory, uid)?;
+
             let mut command = self.fabric.connect_daemon(launch)?.command("setpriv");
             command.args([format!("--reuid={uid}"), format!("--regid={uid}")]);
             command.args(["--clear-groups", "--no-new-privs", "--inh-caps=-all"]).arg(program);
@@ -95,13 +99,14 @@ impl Driver for NetnsDriver {
 
     fn stop(&self, name: &str) -> io::Result<()> {
         self.process.stop(name)?;
-        // A stopped front end leaves its custom key stores' endpoints behind.
+        // A front end that has stopped leaves the endpoints of its custom key stores behind.
         self.fabric.sweep_endpoints()?;
         self.fabric.disconnect(name)
     }
 
     fn destroy(&self, name: &str) -> io::Result<()> {
-        // The directory goes last: `list` must name a daemon while anything is left of it.
+        // Delete the directory last, because `list` must name a daemon while anything is left of
+        // it.
         self.fabric.disconnect(name)?;
         self.process.destroy(name)
     }

@@ -60,7 +60,7 @@ impl Namespace {
         run(self.command("tee").arg("/proc/sys/net/ipv4/ip_forward"), "1").map(drop)
     }
 
-    /// The names of the links that a selector of `ip link show` matches.
+    /// The names of the links that `ip link show` lists for `selector`.
     pub(super) fn links(&self, selector: &str) -> io::Result<Vec<String>> {
         let listing = self.ip(&format!("link show {selector}"))?;
         Ok(listing
@@ -88,8 +88,8 @@ impl Namespace {
         if !self.path().exists() {
             return Ok(());
         }
-        // A process that is still inside would keep the links alive. Listing fails if a crash left
-        // the name without a namespace.
+        // Delete the links first, because a process that is still inside the namespace would keep
+        // them alive. The listing fails if a crash left the name without a namespace.
         for link in self.links("type veth").unwrap_or_default() {
             self.delete_link(&link)?;
         }

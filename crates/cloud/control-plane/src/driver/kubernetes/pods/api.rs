@@ -18,7 +18,8 @@ use super::KubernetesConfig;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const FIELD_MANAGER: &str = "casemate-cloud";
 
-/// What the driver manages or reads. The chart's Role must allow the same.
+/// The kinds of objects that the driver manages or reads. The Helm chart's Role must allow the same
+/// kinds.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     ConfigMap,
@@ -61,7 +62,8 @@ impl Api {
             let kubeconfig = Kubeconfig::read_from(&config.kubeconfig)?;
             let options = KubeConfigOptions::default();
             let mut settings = Config::from_custom_kubeconfig(kubeconfig, &options).await?;
-            // HTTPS_PROXY is meant for issuers and stores. This client would refuse to start with it.
+            // HTTPS_PROXY is meant for OIDC issuers and backup stores. This client would refuse to
+            // start with a proxy.
             settings.proxy_url = None;
             Ok(Client::try_from(settings)?)
         };
@@ -89,7 +91,7 @@ impl Api {
         Err(io::Error::other(format!("Kubernetes {kind:?} {name}: {cause}")))
     }
 
-    /// An object that is being deleted counts as absent.
+    /// Reads an object. One that is being deleted counts as absent.
     pub(super) fn get(&self, kind: Kind, name: &str) -> io::Result<Option<DynamicObject>> {
         Ok(self.call(kind, name, async |api| api.get_opt(name).await)?.filter(stays))
     }
@@ -100,7 +102,7 @@ impl Api {
         Ok(found.into_iter().filter(stays).filter_map(|object| object.metadata.name).collect())
     }
 
-    /// The warnings about the objects that have a field such as `name=NAME`.
+    /// The warning events about the objects that match `subject`, such as `name=NAME`.
     pub(super) fn warnings(&self, subject: &str) -> io::Result<Vec<Value>> {
         let fields = format!("type=Warning,involvedObject.{subject}");
         let selected = ListParams::default().fields(&fields);
@@ -108,7 +110,7 @@ impl Api {
         Ok(found.into_iter().map(|event| event.data).collect())
     }
 
-    /// Creates or updates an object, whose `apiVersion` and `kind` are filled in.
+    /// Creates or updates an object. This method fills in `apiVersion` and `kind`.
     pub(super) fn apply(&self, kind: Kind, mut object: Value) -> io::Result<()> {
         let ApiResource { api_version, kind: kind_name, .. } = kind.resource();
         (object["apiVersion"], object["kind"]) = (json!(api_version), json!(kind_name));

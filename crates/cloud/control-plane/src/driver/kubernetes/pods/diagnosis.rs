@@ -1,4 +1,4 @@
-//! Why a daemon's pod does not run.
+//! Finds out why a daemon's pod does not run, from the pod's status and from events.
 
 use std::io;
 
@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::api::{Api, Kind};
 
-/// `None` if the container runs, or if nothing has gone wrong so far.
+/// Describes what is wrong with a daemon's pod. `None` if the container runs, or if nothing has
+/// gone wrong so far.
 pub(super) fn diagnose(api: &Api, name: &str) -> io::Result<Option<String>> {
     let pod_name = format!("{name}-0");
     let mut subjects = Vec::new();
@@ -20,7 +21,8 @@ pub(super) fn diagnose(api: &Api, name: &str) -> io::Result<Option<String>> {
         }
         subjects.extend(pod.metadata.uid.map(|uid| format!("uid={uid}")));
     }
-    // The StatefulSet and the claim have this name.
+
+    // Also check the events of the StatefulSet and the volume claim, which both have this name.
     subjects.push(format!("name={name}"));
     for subject in subjects {
         if let Some(cause) = from_events(&api.warnings(&subject)?) {
@@ -30,7 +32,8 @@ pub(super) fn diagnose(api: &Api, name: &str) -> io::Result<Option<String>> {
     Ok(None)
 }
 
-/// The reason, and the last line of the message, which for an exit is the end of the log.
+/// Formats a state's reason and the last line of its message. After an exit, that line is the end
+/// of the container's log.
 fn explain(state: &Value) -> String {
     let reason = state["reason"].as_str().unwrap_or("Unknown");
     match state["message"].as_str().and_then(|message| message.trim().lines().last()) {
@@ -45,6 +48,7 @@ fn from_status(status: &Value) -> Option<String> {
     if let Some(condition) = unscheduled {
         return Some(explain(condition));
     }
+
     let container = &status["containerStatuses"][0];
     let waiting = &container["state"]["waiting"];
     let exit = match waiting["reason"].as_str() {
@@ -56,7 +60,8 @@ fn from_status(status: &Value) -> Option<String> {
     Some(format!("exit code {}, {}", exit["exitCode"], explain(exit)))
 }
 
-/// The newest warning. The pod's status says whether it still cannot be scheduled.
+/// Describes the newest warning. Scheduling failures are skipped, because they may be over: the
+/// pod's status shows whether one persists.
 fn from_events(events: &[Value]) -> Option<String> {
     let current = events.iter().filter(|event| event["reason"] != "FailedScheduling");
     current.max_by_key(|event| event["lastTimestamp"].as_str()).map(explain)

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 pub(super) const INSTANCE_LABEL: &str = "casemate/instance";
 pub(super) const CLUSTER_LABEL: &str = "casemate/cluster";
-/// On a tenant's objects, and on the namespaces whose pods may reach that tenant's HSMs.
+/// The label on a tenant's objects, and on the namespaces from which pods may reach that tenant's
+/// HSMs.
 pub(super) const ACCOUNT_LABEL: &str = "casemate/account";
 /// `hsm`, `witness`, or the chart's `front-end`.
 pub(super) const ROLE_LABEL: &str = "casemate/role";

@@ -15,7 +15,7 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 pub(super) const CONFIG_FILE: &str = "hsmd.toml";
 const CONFIG_DIRECTORY: &str = "/etc/casemate";
-/// Not below `/etc`, which the daemon's resolver process may read.
+/// The secrets are kept out of `/etc`, because the daemon's resolver process may read that.
 const SECRET_DIRECTORY: &str = "/run/secrets/casemate";
 const PROBE_DIRECTORY: &str = "/run/casemate";
 const VOLUME_DIRECTORY: &str = "/var/lib/casemate";
@@ -69,8 +69,10 @@ impl Manifests<'_> {
         let [ca, certificate, key, passphrase] = ["ca.crt", "tls.crt", "tls.key", "passphrase"]
             .map(|file| format!("{SECRET_DIRECTORY}/{file}"));
         let any = |port| format!("{}:{port}", Ipv4Addr::UNSPECIFIED);
-        let (provider, peer) = (any(PROVIDER_PORT), format!("{}:{PEER_PORT}", launch.provider_ip));
+        let provider = any(PROVIDER_PORT);
+        let peer = format!("{}:{PEER_PORT}", launch.provider_ip);
         let probe = format!("{PROBE_DIRECTORY}/probe");
+
         let mut extra = toml::toml! {
             peer_advertise = peer
             probe_socket = probe
@@ -81,6 +83,7 @@ impl Manifests<'_> {
             extra
                 .insert("advertise".into(), format!("{}:{CLIENT_PORT}", launch.client_ip()).into());
         }
+
         let config = DaemonConfig {
             listen: (!launch.witness).then(|| any(CLIENT_PORT)),
             peer_listen: Some(any(PEER_PORT)),
@@ -89,17 +92,19 @@ impl Manifests<'_> {
             bootstrap: launch.bootstrap.clone(),
             extra,
         };
-        // The volume's root may hold `lost+found`.
+
+        // Use a subdirectory, because the volume's root may hold `lost+found`.
         let table = config.to_table(&Path::new(VOLUME_DIRECTORY).join("data"));
         let text = table.map_err(io::Error::other)?.to_string();
         Ok(json!({ "metadata": self.metadata(), "data": { CONFIG_FILE: text } }))
     }
 
-    /// One Service has the provider's address, and another the address of the ENI, if there is one.
+    /// The daemon's Services: one with its address in the provider's network, and one with the
+    /// address of its network interface, if it has an interface.
     pub(super) fn services(&self) -> Vec<Value> {
         let Launch { name, provider_ip, interface, witness, .. } = self.launch;
-        let (client, mut ports) =
-            (("client", CLIENT_PORT), vec![("peer", PEER_PORT), ("provider", PROVIDER_PORT)]);
+        let client = ("client", CLIENT_PORT);
+        let mut ports = vec![("peer", PEER_PORT), ("provider", PROVIDER_PORT)];
         ports.extend((interface.is_none() && !witness).then_some(client));
         let eni =
             interface.iter().map(|it| self.service(&client_service_name(name), it.ip, &[client]));
@@ -120,7 +125,8 @@ impl Manifests<'_> {
         json!({ "metadata": { "name": name, "labels": self.labels() }, "spec": spec })
     }
 
-    /// Unlike a bare pod, a set of one comes back after an eviction while no front end runs.
+    /// A StatefulSet with one replica. Unlike a bare pod, it comes back after an eviction even
+    /// while no front end runs.
     pub(super) fn stateful_set(&self) -> Value {
         let spec = json!({
             "replicas": 1,
@@ -141,6 +147,7 @@ impl Manifests<'_> {
         let members = labels::members(&self.launch.cluster);
         let apart = json!({ "labelSelector": members, "topologyKey": "kubernetes.io/hostname" });
         let pull_secrets = config.image_pull_secrets.iter().map(|name| json!({ "name": name }));
+
         json!({
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
@@ -177,7 +184,8 @@ pub(super) fn security_context(config: &KubernetesConfig) -> Value {
 }
 
 pub(super) fn container(config: &KubernetesConfig) -> Value {
-    let (program, file) = ("/usr/bin/casemate-hsmd", format!("{CONFIG_DIRECTORY}/{CONFIG_FILE}"));
+    let program = "/usr/bin/casemate-hsmd";
+    let file = format!("{CONFIG_DIRECTORY}/{CONFIG_FILE}");
     let probe = |kind: &str, period: u8, failures: u8| {
         json!({
             "exec": { "command": [program, "--config", file, "--probe", kind] },

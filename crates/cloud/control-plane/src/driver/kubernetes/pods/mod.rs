@@ -36,12 +36,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_POLL: Duration = Duration::from_millis(250);
 const CLUSTERS_CACHED: usize = 10_000;
 
-/// The driver for many machines.
+/// Runs daemons through the Kubernetes API, in one namespace.
 pub(super) struct KubernetesDriver {
     api: Api,
     config: KubernetesConfig,
     database: Database,
-    /// With `groups`, what each pass derives a cluster's NetworkPolicy from.
+    /// Caches of the clusters and security groups, from which each pass derives a cluster's
+    /// NetworkPolicy.
     clusters: Cache<Cluster>,
     groups: Views<Sorted<SecurityGroup>>,
     runtime: Handle,
@@ -74,16 +75,19 @@ impl KubernetesDriver {
         if !self.config.security_groups || shared.account.is_none() {
             return Ok((shared.network_policy(Some(json!({}))), Vec::new()));
         }
+
         let read = || self.database.get::<Cluster>(shared.cluster);
         let cluster = self.runtime.block_on(self.clusters.get_or_load(shared.cluster, read));
         let Some(cluster) = cluster.map_err(io::Error::other)? else {
             return Ok((shared.network_policy(None), Vec::new()));
         };
+
         let all = self.runtime.block_on(self.groups.get(&cluster.scope()));
         let all = all.map_err(io::Error::other)?;
         let groups =
             Vec::from_iter(all.records().filter(|it| it.vpc_id == cluster.vpc_id).cloned());
         let clients = security_groups::client_selector(&cluster.security_group, &groups);
+
         let ignored = groups.iter().flat_map(|group| {
             let name = |rule: &Rule| {
                 Some(format!(
@@ -98,7 +102,8 @@ impl KubernetesDriver {
         Ok((shared.network_policy(clients), ignored.collect()))
     }
 
-    /// Kubernetes cannot change the size in a StatefulSet's claim template.
+    /// Resizes the front ends' volume claims directly, because Kubernetes cannot change the size in
+    /// a StatefulSet's claim template.
     fn expand_front_end_volumes(&self) {
         for (claim, size) in &self.config.front_end_volumes {
             let fields = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
@@ -126,6 +131,7 @@ impl KubernetesDriver {
         let claim = self.api.get(Kind::PersistentVolumeClaim, name)?;
         let cluster = claim.and_then(|claim| claim.metadata.labels?.remove(CLUSTER_LABEL));
         let Some(cluster) = cluster else { return Ok(()) };
+
         let others = format!("{CLUSTER_LABEL}={cluster},{INSTANCE_LABEL}!={name}");
         if self.api.names(Kind::PersistentVolumeClaim, &others)?.is_empty() {
             self.updates.forget(&cluster);
@@ -144,7 +150,8 @@ fn parse_config(map: &DynamicObject) -> io::Result<Option<toml::Table>> {
         .map_err(io::Error::other)
 }
 
-/// The status counts a terminating pod, but only once the controller has seen the latest spec.
+/// Whether a StatefulSet has a pod or will get one. Its status counts a terminating pod too, but is
+/// reliable only once the controller has seen the latest spec.
 fn may_have_pod(set: &DynamicObject) -> bool {
     let (spec, status) = (&set.data["spec"], &set.data["status"]);
     spec["replicas"] != 0
@@ -167,13 +174,16 @@ impl Driver for KubernetesDriver {
 
     fn start(&self, launch: &Launch) -> io::Result<()> {
         let manifests = Manifests { config: &self.config, launch };
-        // A claim's class and size cannot follow the configuration.
+        // An existing claim is left alone, because its class and size cannot follow the
+        // configuration.
         if self.api.get(Kind::PersistentVolumeClaim, &launch.name)?.is_none() {
             self.api.apply(Kind::PersistentVolumeClaim, manifests.volume_claim())?;
         }
+
         let shared = Shared { cluster: &launch.cluster, account: launch.account.as_ref() };
         self.updates.forget(shared.cluster);
         self.api.apply(Kind::NetworkPolicy, self.network_policy(&shared)?.0)?;
+
         self.api.apply(Kind::Secret, manifests.secret())?;
         self.api.apply(Kind::ConfigMap, manifests.config_map()?)?;
         for service in manifests.services() {
@@ -191,6 +201,7 @@ impl Driver for KubernetesDriver {
         let shared = Shared { cluster, account };
         let budget = shared.disruption_budget(members);
         let (policy, ignored) = self.network_policy(&shared)?;
+
         self.updates.run(cluster, json!([budget, policy]), || {
             for rule in ignored {
                 tracing::warn!(%cluster, rule, "a security group's rule admits nothing");
@@ -198,6 +209,7 @@ impl Driver for KubernetesDriver {
             self.api.apply(Kind::NetworkPolicy, policy)?;
             self.api.apply(Kind::PodDisruptionBudget, budget)
         })?;
+
         self.updates.run("front ends", Value::Null, || {
             self.expand_front_end_volumes();
             Ok(())
@@ -229,7 +241,8 @@ impl Driver for KubernetesDriver {
         )
     }
 
-    /// A volume cannot be inspected, so it is taken to hold keys unless it awaits a backup.
+    /// The driver cannot look inside a volume, so it assumes that the volume holds keys unless the
+    /// daemon is waiting for a backup.
     fn find(&self, name: &str) -> io::Result<Presence> {
         let has_keys = self.api.get(Kind::PersistentVolumeClaim, name)?.is_some()
             && self.daemon_config(name)?.is_none_or(|config| !config.contains_key("restore"));
@@ -244,6 +257,7 @@ impl Driver for KubernetesDriver {
         if self.is_running(name)? {
             self.api.merge(Kind::StatefulSet, name, json!({ "spec": { "replicas": 0 } }))?;
         }
+
         let deadline = Instant::now() + STOP_TIMEOUT;
         while self.is_running(name)? {
             if Instant::now() > deadline {
@@ -252,7 +266,8 @@ impl Driver for KubernetesDriver {
             }
             std::thread::sleep(STOP_POLL);
         }
-        // Disaster recovery gives the addresses to other daemons.
+
+        // Free the addresses, because disaster recovery gives them to other daemons.
         self.delete_services(name)
     }
 

@@ -17,13 +17,15 @@ impl Shared<'_> {
         json!({ "metadata": { "name": self.cluster, "labels": labels }, "spec": spec })
     }
 
-    /// Allows one member to be down, if the rest are a majority. `maxUnavailable` or a percentage
-    /// would not count a member that has no pod.
+    /// A PodDisruptionBudget that allows one member to be down, if the rest are a majority. It sets
+    /// an absolute `minAvailable`, because `maxUnavailable` or a percentage would not count a
+    /// member that has no pod.
     pub(super) fn disruption_budget(&self, members: usize) -> Value {
         let (available, unready) = match members {
             // A budget cannot keep a single HSM available, and would block every drain.
             0 | 1 => (0, "AlwaysAllow"),
-            // Members are not ready during an election, or while they sign without a majority.
+            // An unready pod is protected too, because members are not ready during an election, or
+            // while they sign without a majority.
             _ => ((members - 1).max(members / 2 + 1), "IfHealthyBudget"),
         };
         self.object(json!({
@@ -33,10 +35,12 @@ impl Shared<'_> {
         }))
     }
 
-    /// `clients` selects the pods of the account's namespaces that may connect, if any may.
+    /// The cluster's NetworkPolicy. `clients` selects the pods in the account's namespaces that may
+    /// connect; `None` admits none.
     pub(super) fn network_policy(&self, clients: Option<Value>) -> Value {
         let members = json!([{ "podSelector": labels::members(self.cluster) }]);
         let front_ends = json!([{ "podSelector": { "matchLabels": { ROLE_LABEL: "front-end" } } }]);
+
         let mut ingress = vec![
             json!({ "from": members, "ports": [{ "port": PEER_PORT }] }),
             json!({ "from": front_ends, "ports": [{ "port": CLIENT_PORT }, { "port": PROVIDER_PORT }] }),
@@ -46,6 +50,7 @@ impl Shared<'_> {
             let tenant = json!({ "namespaceSelector": namespaces, "podSelector": pods });
             json!({ "from": [tenant], "ports": [{ "port": CLIENT_PORT }] })
         }));
+
         self.object(json!({
             "podSelector": labels::members(self.cluster),
             "policyTypes": ["Ingress", "Egress"],

@@ -1,4 +1,4 @@
-//! Spares the API server the same update on every pass of the reconciler.
+//! Avoids sending the same update to the API server on every pass of the reconciler.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// After this time, an update is repeated, which undoes changes by others.
+/// After this time an unchanged update is sent again, which undoes any edits by others.
 const REFRESH: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -38,6 +38,7 @@ impl Throttle {
             return recent.error.clone().map_or(Ok(()), |error| Err(io::Error::other(error)));
         }
         drop(attempts);
+
         let result = update();
         let error = result.as_ref().err().map(ToString::to_string);
         let expires = Instant::now() + if error.is_some() { RETRY } else { REFRESH };
