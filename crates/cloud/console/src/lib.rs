@@ -8,6 +8,7 @@
 //! pages                one module per page, with its actions; the markup is in templates/
 //! action, context      an API call that a form asks for; the principal and input of a request
 //! request, response    the cookie and the CSRF check; headers and error statuses
+//! csv                  tables to download, in which every cell stays text
 //! sessions             sign-ins, shared by all front ends through the database
 //! ```
 #![forbid(unsafe_code)]
@@ -16,6 +17,7 @@
 mod action;
 mod assets;
 mod context;
+mod csv;
 mod fields;
 mod format;
 mod pages;
