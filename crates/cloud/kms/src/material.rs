@@ -38,8 +38,8 @@ pub(crate) fn material_id(key: &Key, identity: &[u8]) -> String {
 impl Kms {
     /// Records how many more objects a service cluster can hold, which decides where new material
     /// goes.
-    pub fn note_room(&self, service_cluster: &str, objects: u64) {
-        self.hsms.room().0.insert(service_cluster.into(), objects);
+    pub fn set_free_space(&self, service_cluster: &str, objects: u64) {
+        self.hsms.free_space().0.insert(service_cluster.into(), objects);
     }
 
     /// Creates an HSM object for `key` by calling `create`.
@@ -57,7 +57,7 @@ impl Kms {
         + Send
         + 'static,
     ) -> Result<Material> {
-        ensure(self.hsms.room().of(&location) > 0, cluster_full)?;
+        ensure(self.hsms.free_space().of(&location) > 0, cluster_full)?;
 
         let id = ids::hex("kms-", 32);
         let expires = Some(UnixMillis::now() + CREATION_TIMEOUT);

@@ -152,7 +152,7 @@ fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
 pub(crate) fn report_room(monitor: &Monitor, seen: &Observation) {
     let Some(kms) = monitor.kms.get() else { return };
     for (name, it) in seen.service_clusters.iter().filter(|(_, it)| it.objects_max > 0) {
-        kms.note_room(name, it.objects_max.saturating_sub(it.objects));
+        kms.set_free_space(name, it.objects_max.saturating_sub(it.objects));
     }
 }
 

@@ -7,7 +7,7 @@ use casemate_database::{Reads, Record as _, Transaction};
 use casemate_iam::Quota;
 use serde_json::json;
 
-use super::given::{Given, NewTag};
+use super::localstack_tags::{LocalStackTags, NewTag};
 use super::store_requests::StoreId;
 use super::tags;
 use super::{external_stores, metadata, policies, stores};
@@ -47,8 +47,8 @@ input! {
 }
 
 pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<Output> {
-    let given = Given::take(request.kms, input.tags.as_mut());
-    if given.has_material() {
+    let localstack_tags = LocalStackTags::take(request.kms, input.tags.as_mut());
+    if localstack_tags.has_material() {
         request.call.record_parameters(&input);
     }
 
@@ -56,7 +56,7 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
     let policy_given = input.policy.is_some();
     let xks_key_id = input.xks_key_id.as_deref().map(str::to_owned);
     let mut key = requested_key(request, input)?;
-    let material = given.apply(&mut key)?;
+    let material = localstack_tags.apply(&mut key)?;
     request.call.record_defaults(json!({
         "bypassPolicyLockoutSafetyCheck": false,
         "customerMasterKeySpec": key.spec,
@@ -97,7 +97,7 @@ pub(super) async fn create(request: &Request<'_>, mut input: Create) -> Result<O
     request.call.record_result(&result);
 
     let object = key.materials.first().and_then(|it| it.object.clone());
-    let store = Box::pin(store(request, key, outer, quota, given.has_id()));
+    let store = Box::pin(store(request, key, outer, quota, localstack_tags.has_id()));
     kms.storing(request.account(), object, store).await?;
     request.reply(result)
 }

@@ -11,11 +11,11 @@ mod data_keys;
 mod deadlines;
 mod encryption;
 mod external_stores;
-mod given;
 mod grants;
 mod import;
 mod keys;
 mod lifecycle;
+mod localstack_tags;
 mod metadata;
 mod policies;
 #[cfg(test)]

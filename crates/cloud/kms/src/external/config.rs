@@ -97,8 +97,8 @@ impl EndpointConfig {
             addresses,
             tls,
             timeout,
-            rotation: Mutex::default(),
-            probe_rotation: Mutex::default(),
+            proxy_order: Mutex::default(),
+            probe_order: Mutex::default(),
             chains: Mutex::default(),
         })
     }

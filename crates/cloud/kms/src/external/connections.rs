@@ -23,7 +23,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
 
-use super::rotation::{Attempt, Outcome, Rotation};
+use super::proxy_order::{Attempt, Outcome, ProxyOrder};
 use crate::limits::{XKS_CONNECTIONS_MAX, XKS_IDLE_SECONDS, XKS_RESPONSE_BYTES_MAX};
 
 type Request = http::Request<Full<Bytes>>;
@@ -38,10 +38,10 @@ pub(super) struct Server {
     pub(super) tls: TlsConnector,
     /// The time limit for a whole call, including the wait for a connection.
     pub(super) timeout: Duration,
-    pub(super) rotation: Mutex<Rotation>,
+    pub(super) proxy_order: Mutex<ProxyOrder>,
     /// The separate state for health checks, because a proxy that passes its health check may still
     /// fail other calls.
-    pub(super) probe_rotation: Mutex<Rotation>,
+    pub(super) probe_order: Mutex<ProxyOrder>,
     /// The certificate chain that each address has presented since monitoring last collected the
     /// chains.
     pub(super) chains: Mutex<BTreeMap<SocketAddr, Vec<Vec<u8>>>>,
@@ -52,8 +52,8 @@ impl Server {
         self.chains.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn rotation(&self) -> MutexGuard<'_, Rotation> {
-        self.rotation.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn proxy_order(&self) -> MutexGuard<'_, ProxyOrder> {
+        self.proxy_order.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -153,9 +153,9 @@ impl Connections {
             return Err(Failure::TimedOut);
         };
 
-        let rotation = if is_probe { &server.probe_rotation } else { &server.rotation };
-        let rotation = || rotation.lock().unwrap_or_else(PoisonError::into_inner);
-        let order = rotation().order(&server.addresses, Instant::now());
+        let proxy_order = if is_probe { &server.probe_order } else { &server.proxy_order };
+        let proxy_order = || proxy_order.lock().unwrap_or_else(PoisonError::into_inner);
+        let order = proxy_order().order(&server.addresses, Instant::now());
 
         let mut attempts = Vec::new();
         let mut running = FuturesUnordered::new();
@@ -188,7 +188,7 @@ impl Connections {
             }
         };
 
-        rotation().note(&attempts, Instant::now());
+        proxy_order().note(&attempts, Instant::now());
         answer.unwrap_or_else(|| {
             let closest = attempts.into_iter().max_by_key(|it| it.outcome);
             Err(closest.map_or(Failure::TimedOut, |it| it.failure))

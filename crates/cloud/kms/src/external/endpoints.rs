@@ -69,7 +69,7 @@ impl Endpoints {
     pub(crate) fn failures(&self) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         for Endpoint { config, server, .. } in &self.0 {
-            let failures = server.rotation().failures(Instant::now());
+            let failures = server.proxy_order().failures(Instant::now());
             for (address, failure) in failures {
                 all.insert(format!("{} at {address}", config.url), failure.to_string());
             }

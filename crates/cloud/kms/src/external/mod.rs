@@ -7,7 +7,7 @@
 //! stores        cached records and credentials; one call to a store's proxy
 //! endpoints     the operator's list, and each account's share of an endpoint
 //! connections   HTTPS to fixed addresses, bounded in number, time and size
-//! rotation      which address is tried first, and which ones fail
+//! proxy_order   which address is tried first, and which ones fail
 //! config        an entry of the list
 //! errors        what KMS's callers see of a failure
 //! ```
@@ -16,7 +16,7 @@ mod config;
 mod connections;
 mod endpoints;
 pub(crate) mod errors;
-mod rotation;
+mod proxy_order;
 mod stores;
 mod summary;
 

@@ -5,11 +5,11 @@
 
 pub(crate) mod cluster_state;
 mod clusters;
+mod free_space;
 pub(crate) mod identity;
 pub(crate) mod keys;
 pub(crate) mod mechanisms;
 mod pool;
-mod room;
 
 pub use clusters::{Clusters, CustomerCluster};
 pub(crate) use pool::{Pool, kmsuser};

@@ -12,8 +12,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::clusters::Clusters;
+use super::free_space::FreeSpace;
 use super::identity;
-use super::room::Room;
 use crate::errors::{cluster_full, invalid_ciphertext, invalid_state};
 use crate::limits::STORES_CACHED;
 use crate::model::records::{ConnectionState, HsmObject, Location, Store};
@@ -58,7 +58,7 @@ pub(crate) struct Pool {
     pub(crate) stores: Cache<Store>,
     /// The names of the service clusters, and when they were read.
     services: Mutex<Option<(Instant, Vec<String>)>>,
-    room: Mutex<Room>,
+    free_space: Mutex<FreeSpace>,
     connections: Mutex<BTreeMap<Location, Arc<Connection>>>,
 }
 
@@ -82,7 +82,7 @@ impl Pool {
             secrets,
             stores,
             services: Mutex::default(),
-            room: Mutex::default(),
+            free_space: Mutex::default(),
             connections: Mutex::default(),
         }
     }
@@ -126,15 +126,15 @@ impl Pool {
         Ok(names.into_iter().map(Location::Service).collect())
     }
 
-    pub(crate) fn room(&self) -> MutexGuard<'_, Room> {
-        self.room.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn free_space(&self) -> MutexGuard<'_, FreeSpace> {
+        self.free_space.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The service clusters to try for a new object.
     pub(crate) async fn locations_with_room(&self) -> Result<Vec<Location>> {
         let (all, mut random) = (self.service_locations().await?, [0; 8]);
         casemate_crypto::random::fill(&mut random);
-        Ok(self.room().order(all, u64::from_le_bytes(random)))
+        Ok(self.free_space().order(all, u64::from_le_bytes(random)))
     }
 
     pub(crate) async fn store(&self, id: &str) -> Result<Option<Arc<Store>>> {

@@ -48,13 +48,13 @@ impl Kms {
 
 /// The id and the material that the tags of one request specify.
 #[derive(Default)]
-pub(super) struct Given {
+pub(super) struct LocalStackTags {
     id: Option<String>,
     /// The key material, in Base64.
     material: Option<Secret>,
 }
 
-impl Given {
+impl LocalStackTags {
     /// Extracts the special tags from a request. As in LocalStack, the id's tag stays on the key,
     /// and the material's tag is removed.
     pub(super) fn take(kms: &Kms, tags: Option<&mut Vec<NewTag>>) -> Self {

@@ -50,13 +50,13 @@ pub(super) struct Attempt {
 }
 
 #[derive(Default)]
-pub(super) struct Rotation {
+pub(super) struct ProxyOrder {
     calls: usize,
     /// The last failure of each proxy that has not answered since, and when it was last tried.
     failing: BTreeMap<SocketAddr, (Instant, Failure)>,
 }
 
-impl Rotation {
+impl ProxyOrder {
     /// Returns the order in which the next call tries the proxies: round-robin, with failing
     /// proxies last. Every `XKS_RETRY_SECONDS`, one call tries a failing proxy first, to see if it
     /// has recovered.
@@ -128,18 +128,18 @@ mod tests {
 
     #[test]
     fn a_failing_proxy_gets_one_trial_at_a_time_until_it_answers() {
-        let mut rotation = Rotation::default();
+        let mut proxy_order = ProxyOrder::default();
         let start = Instant::now();
         let later = start + Duration::from_secs(XKS_RETRY_SECONDS);
-        let firsts = |rotation: &mut Rotation, now| {
-            [(); 4].map(|()| rotation.order(&[1, 2].map(address), now)[0].port())
+        let firsts = |proxy_order: &mut ProxyOrder, now| {
+            [(); 4].map(|()| proxy_order.order(&[1, 2].map(address), now)[0].port())
         };
 
-        rotation.note(&attempts(&[Broken, Answered]), start);
-        assert_eq!(firsts(&mut rotation, start), [2; 4]);
-        assert_eq!(firsts(&mut rotation, later), [1, 2, 2, 2]);
-        rotation.note(&attempts(&[Answered]), later);
-        assert_eq!(firsts(&mut rotation, later), [1, 2, 1, 2]);
+        proxy_order.note(&attempts(&[Broken, Answered]), start);
+        assert_eq!(firsts(&mut proxy_order, start), [2; 4]);
+        assert_eq!(firsts(&mut proxy_order, later), [1, 2, 2, 2]);
+        proxy_order.note(&attempts(&[Answered]), later);
+        assert_eq!(firsts(&mut proxy_order, later), [1, 2, 1, 2]);
     }
 
     #[test]
@@ -152,11 +152,11 @@ mod tests {
             ([Refused, Answered], vec![1]),
             ([Refused, Refused], vec![]),
         ] {
-            let mut rotation = Rotation::default();
-            rotation.note(&attempts(&outcomes), now);
-            let ports = Vec::from_iter(rotation.failures(now).iter().map(|it| it.0.port()));
+            let mut proxy_order = ProxyOrder::default();
+            proxy_order.note(&attempts(&outcomes), now);
+            let ports = Vec::from_iter(proxy_order.failures(now).iter().map(|it| it.0.port()));
             assert_eq!(ports, expected, "{outcomes:?}");
-            assert!(rotation.failures(now + Duration::from_secs(XKS_REPORT_SECONDS)).is_empty());
+            assert!(proxy_order.failures(now + Duration::from_secs(XKS_REPORT_SECONDS)).is_empty());
         }
     }
 }

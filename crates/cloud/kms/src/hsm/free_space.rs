@@ -6,9 +6,9 @@ use crate::model::records::Location;
 
 /// How many more objects each service cluster can hold, as of the last poll that it answered.
 #[derive(Default)]
-pub(crate) struct Room(pub(crate) BTreeMap<String, u64>);
+pub(crate) struct FreeSpace(pub(crate) BTreeMap<String, u64>);
 
-impl Room {
+impl FreeSpace {
     /// The free capacity of `location`. Returns 1 if that is unknown, as for a custom key store or
     /// a cluster that has not been polled yet.
     pub(crate) fn of(&self, location: &Location) -> u64 {
@@ -41,12 +41,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clusters_are_chosen_in_proportion_to_their_room() {
-        let room = Room([("a".into(), 3), ("b".into(), 0), ("c".into(), 6)].into());
+    fn clusters_are_chosen_in_proportion_to_their_free_space() {
+        let free_space = FreeSpace([("a".into(), 3), ("b".into(), 0), ("c".into(), 6)].into());
         let all = ["a", "b", "c", "new"].map(|it| Location::Service(it.into()));
-        let orders = Vec::from_iter((0..100).map(|random| room.order(all.to_vec(), random)));
+        let orders = Vec::from_iter((0..100).map(|random| free_space.order(all.to_vec(), random)));
         assert!(orders.iter().all(|it| it.len() == 3));
-        assert!(room.order(vec![all[1].clone()], 7).is_empty());
+        assert!(free_space.order(vec![all[1].clone()], 7).is_empty());
         assert_eq!(all.map(|one| orders.iter().filter(|it| it[0] == one).count()), [30, 0, 60, 10]);
     }
 }
