@@ -1,4 +1,5 @@
-//! An opened installation: what the server and the operator's commands work on.
+//! Opens an installation: its configuration, its database and the driver of its HSMs. The front end
+//! and the operator's commands all work on the resulting [`Backend`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,9 +18,11 @@ use crate::config::{Config, DriverKind};
 use crate::error::{Context as _, Exit, Result};
 use crate::parent_death::end_with_parent;
 
-/// How long a command waits for the service cluster.
+/// How long a command waits for the first service cluster to become ready.
 pub const START_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Lets the pool driver find the clusters that back KMS's custom key stores. The control plane does
+/// not depend on the KMS crate, so the lookup is passed in.
 const KEY_STORES: KeyStores = KeyStores {
     tables: casemate_kms::STORE_TABLES,
     clusters: |database, account, region| {
@@ -29,9 +32,9 @@ const KEY_STORES: KeyStores = KeyStores {
 
 /// An installation's configuration, database and HSMs, as one process has opened them.
 pub struct Backend {
-    /// `cloud.toml`.
+    /// The contents of `cloud.toml`.
     pub config: Config,
-    /// Its records.
+    /// The database with the installation's records.
     pub database: Database,
     /// Starts and stops the HSMs.
     pub driver: Arc<dyn Driver>,
@@ -41,20 +44,24 @@ pub struct Backend {
     pub installation: Installation,
     /// Accounts, principals and policies.
     pub iam: Arc<Iam>,
-    /// Runs the database's connections. It is dropped last.
+    /// The runtime of the database's connections. It is the last field, so that it is dropped last.
     pub runtime: Runtime,
 }
 
 impl Backend {
-    /// Opens and migrates the database. It contacts no HSM.
+    /// Opens and migrates the database, without contacting any HSM. Fails if the installation has
+    /// been handed over.
     pub fn open(config_file: &Path) -> Result<Self> {
         let backend = Self::open_even_if_handed_over(config_file)?;
         backend.check_not_handed_over()?;
         Ok(backend)
     }
 
-    /// A change after a hand-over would never reach the new installation. A record that cannot be
-    /// read must not block the commands that repair the database.
+    /// Fails if `installation hand-over` has retired this installation in favor of a restored one,
+    /// which later changes would never reach.
+    ///
+    /// A hand-over record that is permanently unreadable is ignored, so that it does not block the
+    /// commands that repair the database.
     pub fn check_not_handed_over(&self) -> Result<()> {
         let refusal = "this installation has been handed over: use the new one, or run \
                        `casemate-cloud installation hand-over --cancel`";
@@ -65,7 +72,7 @@ impl Backend {
         }
     }
 
-    /// Like [`Self::open`], for the commands that finish or cancel a hand-over.
+    /// Like [`Self::open`], but also opens an installation that has been handed over.
     pub fn open_even_if_handed_over(config_file: &Path) -> Result<Self> {
         let config = Self::load_config(config_file)?;
         let runtime = Runtime::new()?;
@@ -74,7 +81,8 @@ impl Backend {
         Self::with_database(config, runtime, database)
     }
 
-    /// The configuration of an installation that exists.
+    /// Loads the configuration. Fails with advice for the operator if the credentials file is
+    /// missing or empty.
     pub fn load_config(config_file: &Path) -> Result<Config> {
         let config = Config::load(config_file)?;
         let file = config.hsms.credentials_file();
@@ -93,22 +101,26 @@ impl Backend {
                     .into(),
             }));
         }
+
         Ok(config)
     }
 
-    /// Like [`Self::open`], on a database that `runtime` has opened.
+    /// Builds the backend on a database that `runtime` has already opened, and migrates that
+    /// database. It does not check for a hand-over.
     pub fn with_database(config: Config, runtime: Runtime, database: Database) -> Result<Self> {
         let handle = runtime.handle();
         if let Some(file) = config.database_file.clone() {
             database.follow_login(move || config::read_database_url(&file).ok());
         }
+
         database.on_refusal(|refusal| {
             let details = json!({ "table": refusal.table, "id": refusal.id });
             Activity::service("casemate", "RefuseRecord").details(details).failed(refusal).record();
         });
 
         runtime.block_on(database.migrate(&model::SCHEMA))?;
-        // A running front end needs it again after the database has returned to an older dump.
+        // The history's table is created at every start, because the database may have been
+        // restored from an older dump that lacks it.
         runtime.block_on(database.migrate_history())?;
 
         let process = || {
@@ -142,7 +154,7 @@ impl Backend {
         );
         let installation = installation.map_err(|error| match error {
             HostingError::Database(error) => error.into(),
-            // The `[hsms]` table or the credentials file.
+            // The fault is in the `[hsms]` table or in the credentials file.
             other => Exit::Configuration.because(other),
         })?;
 
@@ -151,23 +163,27 @@ impl Backend {
         Ok(Self { config, database, driver, fabric, installation, iam, runtime })
     }
 
-    /// Encrypts and decrypts the secrets in the database.
+    /// Returns the helper that encrypts and decrypts the secrets stored in the database.
     pub fn secrets(&self) -> Secrets {
         Secrets::new(self.installation.secrets_key.clone())
     }
 
-    /// The lease holder's name is stable, so that a restarted front end resumes its lease at once.
-    /// The caller must have bound the listen address, which makes the name unique.
+    /// Starts the reconciler, which creates and repairs the HSM clusters.
+    ///
+    /// The caller must have bound the listen address. The lease holder's name contains that
+    /// address, so binding it ensures that no other process uses the same name.
     pub fn start_reconciler(&self) -> Result<Reconciler> {
         Ok(self.installation.start_reconciler(self.lease_holder()?)?)
     }
 
-    /// Stable across restarts, so that a front end resumes its leases at once.
+    /// The name under which this process holds leases in the database. The name is stable across
+    /// restarts, so that a restarted front end resumes its leases at once.
     pub fn lease_holder(&self) -> Result<String> {
         self.config.front_end_name()
     }
 
-    /// The streams of the backup store whose lost writes await a merge.
+    /// Lists the backup streams for which the store has writes that the running installation has
+    /// lost, and that `restore merge` has not brought back yet.
     pub fn diverged_streams(&self) -> Result<Vec<String>> {
         let lost = self.runtime.block_on(self.database.lost_writes())?;
         let chains = self.installation.chains.open()?.into_iter().map(|it| it.stream);

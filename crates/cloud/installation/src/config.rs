@@ -1,4 +1,5 @@
-//! `cloud.toml`. Relative paths in it are relative to the file.
+//! Reads and validates `cloud.toml`. Relative paths in it are resolved against the file's
+//! directory.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,36 +20,39 @@ use serde::Deserialize;
 use crate::error::{Context as _, Exit, Result};
 use crate::{files, shared_settings};
 
-/// In `hsms.directory`, so that the original's `cloud.toml` cannot connect a copy again.
+/// The file that marks an installation as a staging copy. It is in `hsms.directory` and is no
+/// setting, so the copy stays isolated even if it is started with the original's `cloud.toml`.
 const COPY_MARKER: &str = "staging-copy";
-/// Beside the configuration of a local cloud.
+/// The file beside `cloud.toml` that marks a local cloud, which is an installation that `dev` has
+/// created.
 pub const DEV_MARKER: &str = "created-by-dev-up";
 
-/// Names the file in place of `--config`.
+/// The environment variable that names the configuration file if `--config` is absent.
 pub const VARIABLE: &str = "CASEMATE_CLOUD_CONFIG";
-/// The file of the packaged service.
+/// The configuration file of the packaged service.
 pub const INSTALLED: &str = "/etc/casemate/cloud.toml";
 const SQLITE_FILE: &str = "metadata.sqlite";
 const LOCAL: &str = "cloud.toml";
 const PLAYBOOK_MARK: &str = "# Written by Casemate's playbook";
 
-/// The file that a command uses if nothing names one.
+/// The configuration file that a command uses if neither `--config` nor the variable names one.
 pub fn default_file() -> &'static str {
     if !Path::new(LOCAL).exists() && Path::new(INSTALLED).exists() { INSTALLED } else { LOCAL }
 }
 
-/// Whether a command that needs no installation should go on without the file.
+/// Whether `path` is a default path at which the file is missing (`./cloud.toml`) or unreadable
+/// (the packaged file). A command that needs no installation then continues without it.
 pub fn is_unavailable_default(path: &Path) -> bool {
     path == Path::new(LOCAL) && !path.exists()
         || path == Path::new(INSTALLED) && path.exists() && std::fs::File::open(path).is_err()
 }
 
-/// Whether the playbook has written this file.
+/// Whether the Ansible playbook has written the file at `path`.
 pub fn is_from_playbook(path: &Path) -> bool {
     casemate_keyfile::read_text(path).is_ok_and(|text| text.starts_with(PLAYBOOK_MARK))
 }
 
-/// The host of `HOST:PORT`.
+/// Returns the host of a `HOST:PORT` address, or `None` if the address is invalid.
 pub fn host_of(address: &str) -> Option<&str> {
     let (host, port) = address.rsplit_once(':')?;
     let is_name = !host.contains(':') && ServerName::try_from(host).is_ok();
@@ -60,6 +64,7 @@ pub(crate) fn read_database_url(file: &Path) -> Result<String> {
     Ok(casemate_keyfile::read_text(file)?.trim().to_owned())
 }
 
+/// Whether a database URL contains a password, in its login or as a query parameter.
 fn has_password(url: &str) -> bool {
     let Some((_, rest)) = url.split_once("://") else { return false };
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -68,16 +73,17 @@ fn has_password(url: &str) -> bool {
     login.map(|(_, password)| password).into_iter().chain(parameters).any(|it| !it.is_empty())
 }
 
-/// The settings of one front end, which its commands share.
+/// The contents of `cloud.toml`: the settings of one front end and of the commands on its machine.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct Config {
-    /// The API's address.
+    /// The address on which the API listens.
     pub listen: SocketAddr,
-    /// `HOST:PORT` of a balancer, or of an address that moves among the front ends.
+    /// The `HOST:PORT` that clients connect to: a load balancer, or an address that moves among the
+    /// front ends.
     pub clients_address: Option<String>,
-    /// The operator's word that all disks of this machine are encrypted, with the swap.
+    /// The operator's declaration that all disks of this machine, including swap, are encrypted.
     #[serde(default)]
     pub disk_encrypted: bool,
     /// Whether `restore key` may bring back a key that its owner has deleted.
@@ -90,12 +96,12 @@ pub struct Config {
     pub http_listen: Option<SocketAddr>,
     /// A PostgreSQL URL. The default is an SQLite file in `hsms.directory`.
     database: Option<String>,
-    /// A file that holds that URL, and so keeps its password out of the configuration.
+    /// A file that holds the database's URL, which keeps the password out of the configuration.
     pub database_file: Option<PathBuf>,
-    /// The report on Patroni and etcd that the playbook's service writes.
+    /// The file in which the playbook's database service reports the state of Patroni and etcd.
     pub database_machines_file: Option<PathBuf>,
     events: Option<PathBuf>,
-    /// The event log and the history.
+    /// The settings of the event log and of the event history.
     #[serde(default)]
     pub event_log: casemate_events::EventSettings,
     /// Where the signed trail is delivered.
@@ -109,7 +115,7 @@ pub struct Config {
     /// The API's certificate.
     #[serde(default)]
     pub tls: Tls,
-    /// What accounts and caches may use.
+    /// Limits on accounts, connections and caches.
     #[serde(default)]
     pub limits: Limits,
     #[serde(default)]
@@ -129,22 +135,22 @@ pub struct Config {
     /// The XKS proxies that tenants may use.
     #[serde(default)]
     pub xks_endpoints: Vec<casemate_kms::EndpointConfig>,
-    /// Whether `restore copy` made this installation.
+    /// Whether this installation is a staging copy, which `restore copy` creates.
     #[serde(skip)]
     pub is_copy: bool,
-    /// Whether `dev` made this installation.
+    /// Whether this installation is a local cloud, which `dev` creates.
     #[serde(skip)]
     pub is_dev: bool,
     /// Whether this process is `dev run`, and so the only front end and the owner of the HSMs.
     #[serde(skip)]
     pub is_foreground: bool,
-    /// Where this was read from.
+    /// The absolute path of the file that this configuration was read from.
     #[serde(skip)]
     pub file: PathBuf,
     /// Whether the file begins with the playbook's mark. Only the advice of `status` depends on it.
     #[serde(skip)]
     pub is_from_playbook: bool,
-    /// A digest of each setting in which all front ends should agree, by its key.
+    /// A digest of each setting on which all front ends should agree, by the setting's name.
     #[serde(skip)]
     pub shared: BTreeMap<String, String>,
 }
@@ -168,11 +174,11 @@ pub enum DriverKind {
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tls {
-    /// The chain's file. Without it, a certificate is generated.
+    /// The file with the certificate chain. If it is not set, a certificate is generated.
     pub certificate: Option<PathBuf>,
     /// The private key's file.
     pub key: Option<PathBuf>,
-    /// The names that clients use. A generated certificate gets them.
+    /// The host names that clients use. A generated certificate includes them.
     pub names: Vec<String>,
 }
 
@@ -180,21 +186,22 @@ pub struct Tls {
 #[derive(Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Per account and service. Zero means no limit.
+    /// The request rate that each account may send to each service. Zero means no limit.
     pub requests_per_second: u32,
     /// An account's share of all processors, for expensive calls. Zero means no limit.
     pub cpu_percent: u8,
-    /// How many may be open at once.
+    /// How many client connections may be open at once.
     pub connections: NonZeroU16,
-    /// How long cached records serve without the database.
+    /// How long cached records may still be used while the database is unreachable.
     pub cache_staleness_seconds: NonZeroU32,
-    /// The memory of the records that are cached ahead of use.
+    /// The memory limit for records that are cached before they are used.
     pub preload_mib: u16,
-    /// The memory of those that are cached on use.
+    /// The memory limit for records that are cached when they are first used.
     pub on_use_mib: NonZeroU16,
-    /// Up to which KMS fills a service cluster.
+    /// The number of objects at which KMS considers a service cluster full.
     pub service_cluster_objects: u64,
-    /// [`crate::usage_quotas`] has the defaults of these three. Zero means no limit.
+    /// This and the next two fields are per-account quotas, for which [`crate::usage_quotas`] has
+    /// the defaults. Zero means no limit.
     pub(crate) objects_per_account: Option<u32>,
     pub(crate) kib_per_second: Option<u32>,
     pub(crate) stored_mib: Option<u32>,
@@ -209,7 +216,8 @@ impl Default for Limits {
             cache_staleness_seconds: const { NonZeroU32::new(30).unwrap() },
             preload_mib: 576,
             on_use_mib: const { NonZeroU16::new(casemate_database::ON_USE_MIB).unwrap() },
-            // The rest is for merges and for the installation's own keys.
+            // A cluster holds a million objects. The remainder is reserved for merges and for the
+            // installation's own keys.
             service_cluster_objects: 990_000,
             objects_per_account: None,
             kib_per_second: None,
@@ -219,7 +227,8 @@ impl Default for Limits {
 }
 
 impl Config {
-    /// The rules of the shared issuers in `oidc_issuers`.
+    /// Returns the rules that identify a customer of each shared issuer in `oidc_issuers`. A shared
+    /// issuer also gives tokens to people outside this installation.
     pub fn customer_rules(&self) -> Result<Vec<casemate_oidc::CustomerRule>> {
         let rules = self.oidc_issuers.iter().filter_map(|it| it.customer_rule().transpose());
         rules.map(|it| it.exit(Exit::Configuration)).collect()
@@ -243,6 +252,7 @@ impl Config {
         let base = config.file.with_file_name("");
         config.is_dev = base.join(DEV_MARKER).exists();
 
+        // Resolve relative paths against the file's directory.
         let Self { database_file, database_machines_file, events, tls, hsms, kubernetes, .. } =
             &mut config;
         let kubeconfig = kubernetes.as_mut().map(|table| &mut table.kubeconfig);
@@ -258,12 +268,14 @@ impl Config {
         for path in optional.into_iter().flatten().chain([&mut hsms.directory]).chain(kubeconfig) {
             *path = base.join(&*path).components().collect();
         }
+
         config.oidc_issuers.iter_mut().for_each(|issuer| issuer.resolve_paths(&base));
         config.xks_endpoints.iter_mut().for_each(|endpoint| endpoint.resolve_paths(&base));
 
         if let Some(backup) = &mut config.backup {
             backup.resolve_paths(&base);
-            // Its messages also serve `--from`, so that about the URL names no key.
+            // `check` also validates `--from`, so its message about the URL names no configuration
+            // key. The URL is checked alone first, to add that key.
             StoreConfig::new(&backup.url)
                 .check()
                 .context("`backup.url`")
@@ -286,7 +298,8 @@ impl Config {
         Ok(config)
     }
 
-    /// Makes the installation a staging copy, also for later processes.
+    /// Turns the installation into a staging copy, and writes a marker file so that later processes
+    /// treat it as one too.
     pub fn mark_as_copy(&mut self) -> Result<()> {
         let text =
             "This installation is a staging copy. Without this file, it can damage the original.\n";
@@ -294,7 +307,10 @@ impl Config {
         self.isolate()
     }
 
-    /// A pool's hosts would obey a copy, and the original's front ends would read its files.
+    /// Fails unless the configuration keeps all state in `hsms.directory`, as a staging copy must.
+    ///
+    /// A copy has the original's credentials, so the original's pool hosts would obey it. And the
+    /// original's front ends would read any files that the two share.
     pub fn check_copy(&self) -> Result<()> {
         let is_local = self.driver == DriverKind::Process
             && self.database.is_none()
@@ -306,6 +322,8 @@ impl Config {
         if is_local { Ok(()) } else { Err(fault.into()) }
     }
 
+    /// Removes the settings through which a staging copy would reach the original's stores, address
+    /// or XKS proxies.
     fn isolate(&mut self) -> Result<()> {
         self.is_copy = true;
         self.backup = None;
@@ -315,9 +333,10 @@ impl Config {
         self.check_copy()
     }
 
-    /// This front end's name among the others.
+    /// The name that identifies this front end among those of the installation.
     pub fn front_end_name(&self) -> Result<String> {
-        // Its port and its container's host name can change with each start.
+        // `dev run` has a fixed name, because its port and its container's host name can change
+        // with each start.
         if self.is_foreground {
             return Ok("dev-run".into());
         }
@@ -327,6 +346,7 @@ impl Config {
     fn check(&self) -> std::result::Result<(), &'static str> {
         let require = |satisfied: bool, fault| satisfied.then_some(()).ok_or(fault);
         let network = self.hsms.network;
+
         require(
             self.http_listen.is_none_or(|address| address.ip().is_loopback()),
             "`http_listen` must be a loopback address",
@@ -355,11 +375,13 @@ impl Config {
             self.database.is_none() || self.database_file.is_none(),
             "`database` and `database_file` exclude each other",
         )?;
+
         let schemes = ["sqlite:", "postgres://", "postgresql://"];
         require(
             self.database.as_ref().is_none_or(|url| schemes.iter().any(|it| url.starts_with(it))),
             "`database` must be a URL that begins with sqlite: or postgres://",
         )?;
+
         require(
             self.kubernetes.is_some() == (self.driver == DriverKind::Kubernetes),
             "`[kubernetes]` and `driver = \"kubernetes\"` must be set together",
@@ -369,7 +391,7 @@ impl Config {
             "`[pool]` and `driver = \"pool\"` must be set together",
         )?;
 
-        // The hosts' addresses are the operator's choice.
+        // The operator chooses the addresses of a pool's hosts, so the rules below do not apply.
         if self.driver == DriverKind::Pool {
             return Ok(());
         }
@@ -383,7 +405,7 @@ impl Config {
         )
     }
 
-    /// The database, unless a URL names another.
+    /// The path of the default SQLite database, or `None` if a database URL is configured.
     pub fn sqlite_file(&self) -> Option<PathBuf> {
         let is_default = self.database.is_none() && self.database_file.is_none();
         is_default.then(|| self.hsms.directory.join(SQLITE_FILE))
@@ -394,7 +416,8 @@ impl Config {
         self.database.as_deref().is_some_and(has_password)
     }
 
-    /// Creates the default SQLite file, which SQLite itself would leave readable by everyone.
+    /// Returns the database's URL. If that is the default SQLite file, it first creates the file
+    /// with private permissions, because SQLite would make it readable by everyone.
     pub fn prepare_database_url(&self) -> Result<String> {
         if let Some(url) = &self.database {
             return Ok(url.clone());
@@ -402,8 +425,10 @@ impl Config {
         if let Some(file) = &self.database_file {
             return read_database_url(file);
         }
+
         let path = self.hsms.directory.join(SQLITE_FILE);
-        // Closing any descriptor of the file releases all of this process's locks on it.
+        // An existing file must not be opened here: closing any descriptor of it would release all
+        // of this process's SQLite locks on it.
         if !path.exists() {
             files::append(&path, files::PRIVATE)?;
         }
@@ -430,7 +455,7 @@ impl Config {
         self.events.clone().unwrap_or_else(|| self.hsms.directory.join("events"))
     }
 
-    /// What the control plane's APIs need of this.
+    /// The settings that the control plane's APIs need.
     pub fn api_settings(&self) -> ApiSettings {
         ApiSettings {
             quotas: self.quotas,
@@ -452,10 +477,11 @@ mod tests {
     #[test]
     fn every_key_is_named_with_its_form() {
         let keys = survey::<Config>().unwrap();
-        // The trail repeats the keys that reach a store.
+        // `[trail]` must accept every key with which `[backup]` reaches a store.
         for key in keys.iter().filter_map(|key| key.strip_prefix("backup.")).chain(["url"]) {
             assert!(keys.contains(&format!("trail.{key}")), "{key}");
         }
+
         let keys = survey::<casemate_relay::RelayConfig>().unwrap();
         assert!(keys.contains(&"provider.key".to_owned()));
     }

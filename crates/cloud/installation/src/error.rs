@@ -1,22 +1,23 @@
-//! The exit codes of the cloud's failures.
+//! Maps the cloud's errors to exit codes.
 
 use casemate_control_plane::HostingError;
 use casemate_database::Error as DatabaseError;
 use casemate_service::{Cause, causes};
 pub use casemate_service::{Context, Error, Exit, Result, reword};
 
-/// The code with which the process exits after `error`: that of its outermost cause that has one.
+/// Returns the exit code for `error`. The outermost cause that implies a code decides.
 pub fn exit_of(error: &Error) -> Exit {
     let own_exit = |cause| Exit::given_to(cause).or_else(|| as_database(cause).map(database_exit));
     causes(error).find_map(own_exit).unwrap_or(Exit::Failed)
 }
 
-/// The failure of the database that has caused `error`.
+/// Returns the database error among the causes of `error`, if there is one.
 pub fn database_cause(error: &Error) -> Option<&DatabaseError> {
     causes(error).find_map(as_database)
 }
 
-/// A transparent variant does not list the error that it wraps among its causes.
+/// Returns `cause` as a database error. `HostingError::Database` needs its own case, because it is
+/// transparent: the error that it wraps does not appear in the chain of causes.
 fn as_database(cause: &Cause) -> Option<&DatabaseError> {
     match cause.downcast_ref() {
         Some(HostingError::Database(error)) => Some(error),

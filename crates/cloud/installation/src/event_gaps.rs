@@ -1,4 +1,10 @@
-//! Tells every account and the operator when events may be missing.
+//! Records an `EventGap` event for every account and for the operator when audit events may be
+//! missing.
+//!
+//! A *run* is the life of one front end process. Each run registers in the database, and
+//! deregisters after its events are stored. A run that ends while still registered may have lost
+//! events, so another front end records a gap for it. A run also records its own gap when it drops
+//! events.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,14 +24,16 @@ const DROPPED: &str = "A front end had no room for events. Events of reads, cryp
     and failed calls are missing.";
 const OVERFLOWED: &str = "Too many changes wait for the trail, so further ones wait only on a front \
     end's disk. If that disk is lost, the trail lacks them.";
-/// The time between two gaps for a loss that continues.
+/// How often the gap is recorded again while events keep being lost.
 const REPETITION: Duration = Duration::from_secs(600);
 
-/// The value that a counter of affected events had at its last gap, and when that was recorded.
+/// The value that a counter of affected events had when its last gap was recorded, and the time of
+/// that gap.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Reported(Option<(u64, Instant)>);
 
 impl Reported {
+    /// Whether the last gap already accounts for `count` affected events.
     fn covers(self, count: u64) -> bool {
         count <= self.0.map_or(0, |(reported, _)| reported)
     }
@@ -35,38 +43,44 @@ impl Reported {
     }
 }
 
+/// Records the gaps of this run, and of other runs that have ended without deregistering.
 pub(crate) struct Gaps {
-    /// This run of this front end.
+    /// The registration of this run.
     pub(crate) own: Writer,
     pub(crate) database: Database,
     pub(crate) iam: Arc<Iam>,
     pub(crate) log: Arc<EventLog>,
     pub(crate) relay: Arc<Relay>,
     pub(crate) trail: Option<Arc<DeliveryQueue>>,
-    /// One for each of the counters.
+    /// What has been reported for each entry of [`Self::counters`].
     pub(crate) reported: Mutex<[Reported; 2]>,
 }
 
 impl Gaps {
-    /// How many events of this run were affected, with the message of their gap.
+    /// Returns the numbers of this run's events that were dropped and that overflowed the trail's
+    /// queue, each with the message for its gap.
     fn counters(&self) -> [(u64, &'static str); 2] {
         let dropped_for_trail = self.trail.as_ref().map_or(0, |it| it.state().dropped);
         let dropped = self.log.state().dropped + dropped_for_trail;
         [(dropped, DROPPED), (self.relay.overflowed(), OVERFLOWED)]
     }
 
-    /// One for every account, and one for the operator.
+    /// Builds the gap events for `run`: one for each account, and one for the operator. Only the
+    /// operator's event names the front end.
     async fn events(&self, run: &Writer, message: &str) -> Result<Vec<PendingEvent>> {
         let gap = Activity::service("casemate", "EventGap").failed(&message);
         let started = Timestamp(run.started).iso8601();
         let for_tenants = gap.clone().details(json!({ "frontEndStartTime": started }));
         let for_operator =
             gap.details(json!({ "frontEnd": run.name, "frontEndStartTime": started }));
+
         let accounts = self.iam.accounts().await?;
-        let events = accounts.iter().map(|it| for_tenants.clone().account(&it.id).pending());
+        let events =
+            accounts.iter().map(|account| for_tenants.clone().account(&account.id).pending());
         Ok(events.chain([for_operator.pending()]).collect())
     }
 
+    /// Renews this run's registration, and records the gaps that are due.
     async fn record(&self) -> Result<()> {
         for ended in self.own.renew(&self.database).await? {
             let events = self.events(&ended, STOPPED).await?;
@@ -94,8 +108,8 @@ impl Gaps {
         }
     }
 
-    /// Ends this run, with the gaps that are still unrecorded. Call it only once its events are
-    /// stored and delivered.
+    /// Removes this run's registration, and records any gap that is still unreported. Call it only
+    /// after the run's events are stored and delivered.
     pub(crate) async fn deregister(&self) -> Result<()> {
         let reported = *self.reported.lock().await;
         let mut events = Vec::new();

@@ -1,4 +1,9 @@
-//! Connects the event log to the history, the backup store and the trail, and starts their background work.
+//! Starts and stops the background work that stores a front end's audit events.
+//!
+//! Events go to the *log* on the front end's disk and to the *history* in the database, which
+//! `LookupEvents` reads. The event of a change commits with that change, and the *relay* then moves
+//! it from the database to the log. The *archive* ships the log's files to the backup store, and
+//! passes events on to the signed *trail*.
 
 use std::io;
 use std::sync::Arc;
@@ -25,9 +30,10 @@ use crate::{Backend, local_events};
 
 const LOG_TARGET: &str = "casemate_cloud::events";
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many rounds of the relay can wait for the trail in the database.
+/// How many of the relay's batches of events may wait in the database for delivery to the trail.
 const UNDELIVERED_MAX: usize = 100_000;
 
+/// Lets the archive keep its files in the backup store.
 struct BackupStore(Store, Handle);
 
 impl EventStore for BackupStore {
@@ -44,6 +50,7 @@ impl EventStore for BackupStore {
     }
 }
 
+/// Signs the trail's digests with a key in the service cluster.
 struct ServiceClusterSigner(Arc<TrailKey>);
 
 impl Signer for ServiceClusterSigner {
@@ -60,6 +67,7 @@ impl Signer for ServiceClusterSigner {
     }
 }
 
+/// Starts the delivery of the trail, if one is configured. Its tables are created in either case.
 fn start_trail(backend: &Backend) -> Result<Option<Trail>> {
     let Backend { config, database, installation, runtime, .. } = backend;
     runtime.block_on(database.migrate(&casemate_trail::SCHEMA))?;
@@ -84,7 +92,7 @@ async fn keep_storing_counts(log: Arc<EventLog>, database: Database) {
 
 /// A front end's events, and the background work that stores them.
 pub struct Events {
-    /// The log on this disk.
+    /// The event log on this machine's disk.
     pub log: Arc<EventLog>,
     /// The history in the database.
     pub history: Arc<EventHistory>,
@@ -92,14 +100,16 @@ pub struct Events {
     relay: Arc<Relay>,
     trail: Option<Trail>,
     gaps: Arc<Gaps>,
+    /// This front end's entry in the list of disks that may have unsent events.
     local: local_events::Entry,
     /// The tasks that keep this front end registered in the database.
     renewals: [AbortHandle; 2],
-    /// The members that the configuration decides.
+    /// The fields of the health observation that depend only on the configuration.
     configured: observation::Events,
 }
 
-/// An upgrade must not change the codes on which an operator's rules match.
+/// Returns the event settings. An installation that was created before events used CloudTrail's
+/// error codes keeps the API's codes by default, because an operator's rules may match on them.
 fn event_settings(backend: &Backend) -> EventSettings {
     let is_earlier = !backend.installation.credentials.began_with_cloudtrail_error_codes();
     let configured = &backend.config.event_log;
@@ -113,6 +123,7 @@ impl Events {
         let Backend { config, database, runtime, .. } = backend;
         let settings = &event_settings(backend);
         let directory = config.events_directory();
+
         let history = runtime.block_on(EventHistory::open(database.clone()))?;
         let log = EventLog::open_with_history(&directory, settings, Arc::clone(&history));
         let log = log.context(directory.display()).exit(Exit::Configuration)?;
@@ -141,6 +152,7 @@ impl Events {
             Arc::new(move || deletions.time().unwrap_or_default().map(Timestamp));
         let archive =
             Archive::new(Arc::clone(&log), settings.clone(), store, Arc::clone(&clock), handle);
+
         let trail = start_trail(backend)?;
         let archive = Arc::new(archive.with_trail(trail.as_ref().map(Trail::queue)));
 
@@ -186,7 +198,7 @@ impl Events {
         }))
     }
 
-    /// The state that `status` judges.
+    /// Returns the state of the event pipeline, for the health checks.
     pub fn observe(&self) -> observation::Events {
         observation::Events {
             log: self.log.state(),
@@ -198,8 +210,11 @@ impl Events {
         }
     }
 
-    /// Stores what is still in memory, and gives the trail what only this disk has. If either
-    /// fails, this run stays registered, so that the next front end records a gap. Then it ships.
+    /// Saves this front end's last events at shutdown.
+    ///
+    /// It writes the events that are still in memory, and delivers to the trail those that only
+    /// this disk has. If either step fails, this run stays registered in the database, so that the
+    /// next front end records a gap. Finally it ships the log to the backup store.
     pub async fn finish(&self) {
         self.renewals.iter().for_each(AbortHandle::abort);
 
@@ -209,13 +224,15 @@ impl Events {
             log.sync().or_else(|error| archive.ship_backlog().and(Err(error)))
         });
         let store = async {
-            // What the relay leaves is safe in the database.
+            // The relay's result is ignored, because events that it fails to move stay in the
+            // database.
             let (written, published, _) =
                 tokio::join!(write, self.history.publish(), self.relay.drain());
             written??;
             Ok(published?)
         };
         let count = async { Ok(self.log.requests().store(&self.gaps.database).await?) };
+
         let (is_stored, is_counted) = tokio::join!(succeeds(store), succeeds(count));
         if !is_counted {
             tracing::warn!(target: LOG_TARGET, "the last requests may be missing from the accounts' usage");
@@ -241,7 +258,8 @@ impl Events {
             succeeds(end).await;
         }
 
-        // Last, because it keeps the directory locked while it waits for the store.
+        // Shipping comes last, because it keeps the log's directory locked while it waits for the
+        // store.
         let archive = Arc::clone(&self.archive);
         if !succeeds(async { Ok(spawn_blocking(move || archive.ship_now()).await??) }).await {
             tracing::warn!(target: LOG_TARGET, "the last events are shipped when a front end next uses this disk");

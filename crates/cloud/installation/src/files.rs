@@ -1,4 +1,4 @@
-//! Files that the commands write.
+//! Helpers for the files that commands write, including pid files.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
@@ -9,8 +9,10 @@ use nix::unistd::Pid;
 
 use crate::error::{Context as _, Exit, Result};
 
-/// Writes this process's id. The file is locked while it is open, so a stale id is never trusted.
-/// `remedy` says what to do if another process holds it.
+/// Locks a pid file and writes this process's id to it. The lock lasts as long as the returned file
+/// is open, so a stale id is never trusted.
+///
+/// If another process holds the lock, the error includes `remedy` as advice.
 pub fn hold_pid_file(path: &Path, remedy: &str) -> Result<File> {
     let mut file = append(path, PUBLIC)?;
     match file.try_lock() {
@@ -30,7 +32,7 @@ pub fn hold_pid_file(path: &Path, remedy: &str) -> Result<File> {
     Ok(file)
 }
 
-/// The process that holds a pid file, if any does.
+/// Returns the process that holds the lock on a pid file, if any does.
 pub fn pid_file_holder(path: &Path) -> Option<Pid> {
     let file = File::open(path).ok()?;
     let held = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));

@@ -1,4 +1,9 @@
-//! Compares the database's keys with the clusters, for a command.
+//! Compares the KMS keys in the database with the key material in the clusters, for `check keys`
+//! and for restores.
+//!
+//! An `Inventory` is the result for one *location*, which is a service cluster or a custom key
+//! store. Material is *missing* if a key names it and the cluster lacks it, and *unknown* if the
+//! cluster has it and no key names it.
 
 use std::sync::Arc;
 
@@ -19,7 +24,7 @@ pub fn inventories(
     let secrets = backend.secrets();
     let clusters = Arc::new(KmsClusters::new(backend));
 
-    // The inventory asks this just before it examines a location.
+    // `Inventory::take` calls this just before it examines a location, so it can show the progress.
     let is_next = |name: &str| {
         let is_next = is_wanted(name);
         if is_next {
@@ -34,7 +39,7 @@ pub fn inventories(
     Ok(inventories?)
 }
 
-/// Compares all keys, lets `act` deal with the differences, and shows the result in `status`.
+/// Compares all keys, lets `act` handle the differences, and publishes the result for `status`.
 pub fn review(
     backend: &Backend,
     progress: &Progress,
@@ -43,13 +48,15 @@ pub fn review(
     let Backend { database, runtime, .. } = backend;
     let mut found = inventories(backend, progress, |_| true)?;
     act(&mut found)?;
-    // A front end's check that began before `act` had ended is outdated.
+
+    // The time is read after `act`, so that this result supersedes any check that a front end began
+    // before `act` had finished.
     let now = runtime.block_on(database.now())?;
     runtime.block_on(KeyCheck::publish(database, now, &found))?;
     Ok(found)
 }
 
-/// Ends the findings about the present differences.
+/// Marks all current differences as acknowledged, so that `status` no longer reports them.
 pub fn acknowledge(backend: &Backend, progress: &Progress) -> Result<Vec<Inventory>> {
     let Backend { database, runtime, .. } = backend;
     let remark = Some(Remark::Acknowledged);
@@ -60,11 +67,12 @@ pub fn acknowledge(backend: &Backend, progress: &Progress) -> Result<Vec<Invento
     })
 }
 
-/// Has a front end destroy the material with these `ids`, each of which no key may name.
+/// Marks the material with these `ids` for a front end to destroy. Fails without a change unless
+/// every id is that of unknown material.
 pub fn release(backend: &Backend, progress: &Progress, ids: &[String]) -> Result<()> {
     review(backend, progress, |found| {
         let is_unknown =
-            |id: &String| found.iter().flat_map(|it| &it.unknown).any(|it| it.id == *id);
+            |id: &String| found.iter().flat_map(|it| &it.unknown).any(|entry| entry.id == *id);
         if let Some(id) = ids.iter().find(|id| !is_unknown(id)) {
             return Err(format!("{id} is not listed as unknown, so nothing was released").into());
         }
@@ -77,7 +85,8 @@ pub fn release(backend: &Backend, progress: &Progress, ids: &[String]) -> Result
     Ok(())
 }
 
-/// The keys for which an earlier release uses another key's material, each with the other's id.
+/// Lists the keys for which a release before 0.6.0 would use another key's material. Each comes
+/// with the ARN of that other key.
 pub fn collisions(
     backend: &Backend,
     inventory: &Inventory,
@@ -90,7 +99,7 @@ pub fn collisions(
     Ok(collisions?)
 }
 
-/// One for each key material.
+/// Returns one fact for each key material that is unknown, missing or could not be checked.
 pub fn differences(inventory: &Inventory) -> impl Iterator<Item = Fact<'_>> {
     let Inventory { location, unknown, missing, unchecked, failure, .. } = inventory;
     let missing = missing.iter().map(|it| match it.remark {
@@ -98,18 +107,20 @@ pub fn differences(inventory: &Inventory) -> impl Iterator<Item = Fact<'_>> {
         Some(Remark::NotFound) | None => (Difference::Missing, it),
     });
     let unreachable = unchecked.iter().filter(|_| failure.is_some());
+
     (unknown.iter().map(|it| (Difference::Unknown, it)))
         .chain(missing)
         .chain(unreachable.map(|it| (Difference::Unreachable, it)))
         .map(|(difference, it)| Fact::Material { difference, location, id: &it.id, arn: &it.arn })
 }
 
-/// Lists the KMS keys of each external key store.
+/// Lists the external key stores, each with the number of its KMS keys.
 pub fn external_keys(backend: &Backend) -> Result<Vec<ExternalKeys>> {
     Ok(backend.runtime.block_on(ExternalKeys::list(&backend.database))?)
 }
 
-/// One line for each external key store that has keys.
+/// Returns a line for each external key store that has keys, to say that backups do not cover the
+/// keys behind its XKS proxy.
 pub fn outer_key_notes(backend: &Backend) -> Result<Vec<String>> {
     let note = |ExternalKeys { store, account, endpoint, keys }| {
         format!(
@@ -120,7 +131,8 @@ pub fn outer_key_notes(backend: &Backend) -> Result<Vec<String>> {
     Ok(external_keys(backend)?.into_iter().filter(|it| it.keys > 0).map(note).collect())
 }
 
-/// Those lines, and one for each external key store that cannot work with this configuration.
+/// Returns the lines of [`outer_key_notes`], and a warning for each external key store whose
+/// endpoint the configuration does not permit.
 pub fn external_store_notes(backend: &Backend) -> Result<Vec<String>> {
     let mut notes = outer_key_notes(backend)?;
     for ExternalKeys { store, account, endpoint, .. } in external_keys(backend)? {

@@ -1,4 +1,5 @@
-//! Connects KMS to the control plane's clusters.
+//! Implements KMS's `Clusters` trait with the control plane. Through it, KMS reaches the service
+//! clusters and the customers' clusters that back custom key stores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +18,7 @@ use tokio::runtime::Handle;
 use crate::Backend;
 use crate::store_interface::StoreInterface;
 
-/// The service clusters and the custom key stores' clusters, as KMS reaches them.
+/// Gives KMS access to the service clusters and to the clusters of custom key stores.
 pub struct KmsClusters {
     service_access: Arc<ServiceAccess>,
     tenant_access: Arc<TenantAccess>,
@@ -25,15 +26,17 @@ pub struct KmsClusters {
     deletions: Arc<Deletions>,
     settings: ApiSettings,
     database: Database,
+    /// The last record that was read of each cluster, for use while the database is down.
     known: LastKnown<Option<Cluster>>,
     runtime: Handle,
     fabric: Option<Arc<Fabric>>,
-    /// By store id. An interface is deleted once it has left this map and its clients are gone.
+    /// The network interface of each custom key store, by the store's id. An interface is deleted
+    /// after it has been removed from this map and the clients that use it have been dropped.
     interfaces: Mutex<BTreeMap<String, Arc<StoreInterface>>>,
 }
 
 impl KmsClusters {
-    /// It connects to a cluster when KMS first needs it.
+    /// Opens no connection. Each cluster is contacted when KMS first needs it.
     pub fn new(backend: &Backend) -> Self {
         Self {
             service_access: Arc::clone(&backend.installation.service_access),
@@ -49,8 +52,8 @@ impl KmsClusters {
         }
     }
 
-    /// Deletes the stores' interfaces now. A command must not leave that to a runtime that is
-    /// about to shut down.
+    /// Deletes the key stores' network interfaces now. A command must call this, because dropping
+    /// an interface leaves the deletion to a runtime that is about to shut down.
     pub fn close(&self) {
         let interfaces = std::mem::take(&mut *self.interfaces());
         interfaces.values().for_each(|interface| drop(interface.take_endpoint()));
@@ -60,7 +63,8 @@ impl KmsClusters {
         self.interfaces.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The store's interface. A new one goes into the first of the cluster's subnets that has room.
+    /// Returns the key store's network interface. If there is none for this cluster yet, it is
+    /// created in the first of the cluster's subnets where that succeeds.
     fn interface(
         &self,
         fabric: &Arc<Fabric>,
@@ -128,6 +132,7 @@ impl Clusters for KmsClusters {
         use ClusterState::{Active, Degraded, UpdateInProgress};
         let cluster = self.runtime.block_on(self.cluster(id))?;
         let cluster = cluster.filter(|it| it.account == account && it.region == region);
+
         Ok(cluster.map(|cluster| {
             let hsms = cluster.hsms.iter().filter(|hsm| hsm.state == HsmState::Active);
             CustomerCluster {
@@ -144,12 +149,15 @@ impl Clusters for KmsClusters {
         let cluster = self.last_known(cluster_id)?.ok_or_else(no_hsm)?;
         let config =
             cluster.client_config().filter(|it| !it.addresses.is_empty()).ok_or_else(no_hsm)?;
+
         let identity = self.tenant_access.kms_identity(store_id).map_err(Error::internal)?;
         let client = Client::new(Config { identity: Some(Arc::new(identity)), ..config });
         let Some(fabric) = &self.fabric else {
             return Ok(self.tenant_access.through_provider_network(&cluster, client));
         };
-        // A VPC address must never be dialed from the provider's network.
+
+        // The HSMs have addresses in the customer's VPC, which must never be dialed from the
+        // provider's network. So the sockets are created in the interface's namespace.
         let interface = self.interface(fabric, store_id, &cluster)?;
         Ok(client.with_sockets(Arc::new(move |_| interface.socket())))
     }

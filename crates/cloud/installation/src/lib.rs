@@ -1,10 +1,22 @@
-//! An installation as one machine has it: `cloud.toml`, the [`Backend`] that it opens, and what
-//! connects the services to that. The front end and the operator's commands both start here.
+//! An installation as one machine sees it: the configuration `cloud.toml`, the [`Backend`] that is
+//! opened from it, and the code that connects the services to that backend.
 //!
-//! The only `unsafe` is the call of `capset` in `service_user.rs`, and of `pre_exec` in `parent_death.rs`.
+//! In docs/internals/backup-and-restore.md, this crate is the start of "The path of a write":
+//! `backup/` starts the shipper and gives it the installation's files, database and clusters. It
+//! also has what a restore and a merge build on: `recovery_key/` writes and reads the files of the
+//! key that decrypts backups, `keys` compares the database's KMS keys with the clusters, and
+//! `report` collects the outcome.
+//!
+//! An *installation* is one deployment of the cloud: a database, a credentials file and the HSM
+//! clusters. A *front end* is a `casemate-cloud serve` process, and several can serve one
+//! installation. The *service clusters* are the installation's own HSM clusters, which hold KMS's
+//! key material. Front ends and the operator's commands both begin by opening a [`Backend`].
+//!
+//! The only `unsafe` is the call of `capset` in `service_user.rs`, and of `pre_exec` in
+//! `parent_death.rs`.
 //!
 //! The crates of `casemate-cloud` log under targets that begin with `casemate_cloud`, because
-//! operators' filters name those. So each module that logs has a `LOG_TARGET`.
+//! operators' log filters use that prefix. Each module that logs therefore has a `LOG_TARGET`.
 #![deny(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 

@@ -1,7 +1,7 @@
-//! Lists the front ends whose disks may have events that no store has.
+//! Tracks the front ends whose disks may hold events that have not reached any store.
 //!
-//! A front end is on the list from its start until it stops with all its events sent, so the list
-//! also has those that crashed.
+//! A front end is listed from its start until it stops with all its events sent, so a front end
+//! that crashed stays listed. Each entry is a long lease in the database.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ const TERM: Duration = Duration::from_hours(30 * 24);
 const RENEWAL: Duration = Duration::from_hours(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The name of each such front end, and its event directory.
+/// Returns the name and the event directory of each listed front end.
 pub async fn list(database: &Database) -> Result<Vec<(String, String)>> {
     database.leases(PREFIX).await
 }
 
-/// One front end's entry.
+/// One front end's entry in the list.
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) database: Database,

@@ -1,4 +1,4 @@
-//! Makes the HSMs of `dev run` die with it, also when it is killed.
+//! Makes the HSM daemons that `dev run` starts exit with it, even if it is killed.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -6,7 +6,10 @@ use std::process::Command;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 
-/// A daemon whose parent dies before this call gets no passphrase, and exits by itself.
+/// Asks the kernel to kill the child process when its parent dies.
+///
+/// If the parent dies before the request takes effect, the daemon never receives its passphrase,
+/// and exits by itself.
 #[expect(unsafe_code, reason = "the standard library has no option for a parent-death signal")]
 pub(crate) fn end_with_parent(command: &mut Command) {
     // SAFETY: the closure makes one system call, and neither allocates nor takes a lock.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 const REDRAW_PAUSE: Duration = Duration::from_secs(1);
-/// A line that wraps on a terminal of 80 columns could not be erased.
+/// Steps are truncated to fit into 80 columns, because a line that wraps could not be erased.
 const STEP_CHARACTERS_MAX: usize = 68;
 const ERASE: &str = "\r\x1b[K";
 
@@ -16,7 +16,7 @@ struct Line {
 }
 
 impl Line {
-    /// It leaves the cursor at the start, so that a line of the log overwrites it.
+    /// Leaves the cursor at the start of the line, so that a log message overwrites the progress.
     fn draw(&self) {
         if let Some(step) = &self.step {
             let seconds = self.began.elapsed().as_secs();
@@ -39,7 +39,7 @@ fn lock(line: &Mutex<Line>) -> MutexGuard<'_, Line> {
     line.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Dropping it erases the line.
+/// The progress line of a command. Dropping it erases the line.
 pub struct Progress(Option<Arc<Mutex<Line>>>);
 
 impl Progress {
@@ -48,6 +48,7 @@ impl Progress {
         if !stderr().is_terminal() || std::env::var_os("TERM").is_some_and(|it| it == "dumb") {
             return Self(None);
         }
+
         let line = Arc::new(Mutex::new(Line { began: Instant::now(), step: None }));
         let shared = Arc::downgrade(&line);
         std::thread::spawn(move || {
@@ -61,7 +62,9 @@ impl Progress {
     /// Replaces the line's text.
     pub fn step(&self, text: &str) {
         let Some(line) = &self.0 else { return };
-        // A step may name something whose name another party has chosen.
+
+        // Control characters are replaced, because a step may include a name that another party
+        // chose.
         let mut line = lock(line);
         let step = Some(text.replace(char::is_control, "?"));
         if line.step != step {
@@ -70,7 +73,8 @@ impl Progress {
         }
     }
 
-    /// A step that counts bytes.
+    /// Begins a step that transfers data. Returns a callback that takes the bytes done and the
+    /// total, and shows the percentage.
     pub fn bytes(&self, step: &str) -> impl Fn(u64, u64) {
         self.step(step);
         move |done, total| {
@@ -82,7 +86,8 @@ impl Progress {
         }
     }
 
-    /// Lets `print` write whole lines.
+    /// Erases the progress line while `print` writes whole lines, and then draws it again below
+    /// them.
     pub fn above<T>(&self, print: impl FnOnce() -> T) -> T {
         let line = self.0.as_deref().map(lock);
         line.iter().for_each(|line| line.erase());

@@ -1,4 +1,6 @@
-//! Shows a procedure's facts as they arrive, and adds them up.
+//! Collects the outcome of a restore, merge, drill or rotation. Such a procedure reports *facts*,
+//! such as a restored copy or a lost write. Each fact is printed at once, and together they decide
+//! the command's exit code.
 
 use std::cell::Cell;
 
@@ -9,11 +11,11 @@ use casemate_restore_rules::{Ending, Fact, Operation, Outcome};
 
 use crate::progress::Progress;
 
-/// The note of each procedure that suspends deletions.
+/// The message that a procedure prints after it has suspended deletions.
 pub const SUSPENDED: &str =
     "Scheduled deletions are suspended until `casemate-cloud deletions resume`.";
 
-/// The facts of one command.
+/// Prints the facts of one command, and accumulates them into its outcome.
 pub struct Report {
     outcome: Cell<Outcome>,
     ending_on_failure: Cell<Ending>,
@@ -23,7 +25,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// `show` prints a fact.
+    /// Begins a report. `show` is called to print each fact.
     pub fn new(operation: Operation, show: impl Fn(Fact<'_>) + 'static) -> Self {
         let outcome = Cell::new(Outcome::new(operation));
         Self {
@@ -34,7 +36,7 @@ impl Report {
         }
     }
 
-    /// Ends the display of progress.
+    /// Erases the progress line, and returns the outcome.
     pub fn finish(self) -> Outcome {
         self.outcome()
     }
@@ -44,12 +46,12 @@ impl Report {
         self.ending_on_failure.get()
     }
 
-    /// Declares that, until further notice, a failure ends the command in this way.
+    /// Sets how the command is reported to have ended if it fails from now on.
     pub fn failure_means(&self, ending: Ending) {
         self.ending_on_failure.set(ending);
     }
 
-    /// The sum of the facts so far.
+    /// The outcome of the facts so far.
     pub const fn outcome(&self) -> Outcome {
         self.outcome.get()
     }
@@ -65,7 +67,7 @@ impl Report {
         self.add(Fact::Note(text.as_ref()));
     }
 
-    /// Shows a line that still matters after the end.
+    /// Shows advice, which the operator still needs after the command has ended.
     pub fn advise(&self, text: impl AsRef<str>) {
         self.add(Fact::Advice(text.as_ref()));
     }
@@ -76,12 +78,12 @@ impl Report {
         losses.iter().for_each(|what| self.add(Fact::Loss { stream, what }));
     }
 
-    /// Says from which copy a cluster returns, and what that lacks.
+    /// Says from which copy a cluster was restored, and what that copy lacks.
     pub fn recovered(&self, Recovered { cluster, time, source, losses, .. }: &Recovered) {
         self.copy(cluster, *time, *source, losses);
     }
 
-    /// Lists the hosts that need a new configuration, if those are the cause of `error`.
+    /// Lists the pool's hosts that need a new configuration, if they are the cause of `error`.
     pub fn list_outdated_hosts(&self, error: &HostingError) {
         let HostingError::OutdatedHosts { first, others, .. } = error else { return };
         for &host in [first].into_iter().chain(others) {
@@ -90,7 +92,7 @@ impl Report {
         }
     }
 
-    /// Notes what the procedure does next, and shows it as its progress.
+    /// Announces the procedure's next step, both as a note and on the progress line.
     pub fn step(&self, text: &str) {
         self.note(format!("{text}."));
         self.progress.step(text);

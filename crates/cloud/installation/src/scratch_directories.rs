@@ -1,9 +1,11 @@
-//! Recognizes the directories of scratch installations. A running command holds a lock on its own.
+//! Recognizes the directories of scratch installations, the temporary ones into which a drill or a
+//! merge restores a backup. The command holds a lock on its directory while it runs.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-/// Also marks the directory, so that `backup remove-drill` deletes no other.
+/// The configuration file of a scratch installation. It also marks the directory, so that
+/// `backup remove-drill` deletes no other directory.
 pub const CONFIG: &str = "drill.toml";
 
 /// The scratch installations that killed merges have left in `hsms.directory`.

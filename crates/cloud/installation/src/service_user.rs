@@ -1,5 +1,5 @@
-//! Turns a command that root has started into the service's user, so that the service can read
-//! what the command writes, and so that no HSM runs as root.
+//! Switches a command that root has started to the service's user. That way the service can read
+//! the files that the command writes, and no HSM runs as root.
 
 use std::ffi::CString;
 use std::fs::{self, DirBuilder, Permissions};
@@ -28,23 +28,26 @@ const NO_GROUP: u32 = 65_534;
 /// The capabilities that this process has kept for [`Access::OperatorsFiles`].
 static KEPT: OnceLock<u32> = OnceLock::new();
 
-/// The files that a command still reaches as that user.
+/// The files that a command can still access after it has become the service's user.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Only those that the service reaches.
+    /// Only the files that the service itself can access.
     ServicesFiles,
-    /// It reads all that root does, because its arguments name files such as the recovery key, and
-    /// writes them inside [`with_operators_files`]. The programs that it starts do not inherit this.
+    /// Also the operator's files, for a command whose arguments name files such as the recovery
+    /// key. The command can read everything that root can, and can write inside
+    /// [`with_operators_files`]. Programs that it starts do not inherit this access.
     OperatorsFiles,
 }
 
-/// Only a service that runs as root can have used such a file. Another user's link to one proves nothing.
+/// Whether only root can read `file`, which shows that the service runs as root. A symbolic link
+/// must belong to root too, because any user can create a link to such a file.
 fn is_only_for_root(file: &Path) -> bool {
     file.symlink_metadata().is_ok_and(|it| it.uid() == 0)
         && file.metadata().is_ok_and(|it| it.uid() == 0 && it.mode() & 0o044 == 0)
 }
 
-/// The service's user and group, or `None` if this process is not root or the service is.
+/// Returns the user and group to switch to, which are those of `hsms.directory`. Returns `None` if
+/// this process is not root, or if the service itself runs as root.
 fn owner(config_file: &Path, config: &Config) -> Result<Option<(Uid, Gid)>> {
     if !Uid::effective().is_root() || config.driver == DriverKind::Netns {
         return Ok(None);
@@ -76,7 +79,8 @@ fn owner(config_file: &Path, config: &Config) -> Result<Option<(Uid, Gid)>> {
     Ok(found.map(|it| (it.uid().into(), group_of(&it))))
 }
 
-/// The directory's group, unless that is root's, as it is after `chown USER`.
+/// Returns the directory's group. If that is root's, as it is after `chown USER`, it returns the
+/// owner's primary group instead, or else `nogroup`.
 fn group_of(directory: &fs::Metadata) -> Gid {
     let primary = User::from_uid(directory.uid().into()).ok().flatten().map(|it| it.gid.as_raw());
     [directory.gid()]
@@ -87,12 +91,13 @@ fn group_of(directory: &fs::Metadata) -> Gid {
         .into()
 }
 
-/// Keeps this process's memory out of core dumps, whatever its limits, until its next change of user.
+/// Keeps this process's memory out of core dumps, regardless of resource limits. The kernel resets
+/// this when the user changes, so it must be called again then.
 pub fn forbid_core_dumps() -> nix::Result<()> {
     prctl::set_dumpable(false)
 }
 
-/// Gives up root for good. Call it before any thread starts.
+/// Permanently switches from root to the service's user. Call it before any thread starts.
 pub fn assume(config_file: &Path, config: &Config, access: Access) -> Result<()> {
     let Some((user, group)) = owner(config_file, config)? else { return Ok(()) };
     let change = || -> Result<()> {
@@ -112,9 +117,12 @@ pub fn assume(config_file: &Path, config: &Config, access: Access) -> Result<()>
         }
         Ok(())
     };
+
     change().context(format!("cannot become user {user}, who owns `hsms.directory`"))
 }
 
+/// Drops all capabilities except those needed for the operator's files. Only the one for reading
+/// stays effective outside [`with_operators_files`].
 fn keep_only_file_access() -> nix::Result<()> {
     let keep = |kept| set_capabilities(kept & CAP_DAC_READ_SEARCH, kept).map(|()| kept);
     let needed = CAP_DAC_OVERRIDE | CAP_SETUID;
@@ -126,8 +134,9 @@ fn keep_only_file_access() -> nix::Result<()> {
 
 /// Lets this thread bypass file permissions during `work`. Calls must not be nested.
 ///
-/// The service's user can plant links in its own directories. So `work` may use only paths that the
-/// operator has chosen, and must not write through a link at the end of one.
+/// The service's user can create symbolic links in its own directories. So `work` may use only
+/// paths that the operator has chosen, and must not write through a link in a path's last
+/// component.
 pub fn with_operators_files<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     let Some(&kept) = KEPT.get() else { return work() };
     set_capabilities(kept, kept)?;
@@ -136,17 +145,20 @@ pub fn with_operators_files<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     result
 }
 
-/// Like [`with_operators_files`], but new files belong to root from the start, so the service can never open them.
+/// Like [`with_operators_files`], but new files belong to root from the start, so the service can
+/// never open them.
 pub fn with_roots_files<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     if KEPT.get().is_none() {
         return work();
     }
+
     with_operators_files(|| {
         let service = unistd::setfsuid(unistd::ROOT);
         // setfsuid(2) reports no error, so a second call reads the result of the first.
         if !unistd::setfsuid(unistd::ROOT).is_root() {
             return Err("cannot create files as root".into());
         }
+
         let result = forbid_core_dumps().map_err(Into::into).and_then(|()| work());
         unistd::setfsuid(service);
         forbid_core_dumps()?;
@@ -154,7 +166,7 @@ pub fn with_roots_files<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     })
 }
 
-/// Applies to this thread, and to those that it starts.
+/// Sets the capabilities of this thread. Threads that it starts later inherit them.
 #[expect(unsafe_code, reason = "nix does not wrap capset")]
 fn set_capabilities(effective: u32, permitted: u32) -> nix::Result<()> {
     const VERSION_3: u32 = 0x2008_0522;
@@ -172,7 +184,8 @@ pub fn check_root() -> Result<()> {
     if Uid::current().is_root() { Ok(()) } else { Err("run this command as root".into()) }
 }
 
-/// Makes root act as the service's user, except inside [`as_root`].
+/// Sets the effective user to the service's user. Unlike [`assume`], this is reversible:
+/// [`as_root`] returns to root.
 pub fn act_as_owner(config_file: &Path, config: &Config) -> Result<()> {
     Ok(owner(config_file, config)?.map_or(Ok(()), act_as)?)
 }

@@ -1,4 +1,5 @@
-//! The settings in which all front ends of an installation should agree.
+//! Computes digests of the settings on which all front ends of an installation should agree. Each
+//! front end announces its digests, so that `status` can report a difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use crate::config::Config;
 
 const DIGEST_DIGITS: usize = 16;
 
-/// A digest of each setting's value, by its key. `file` is what `config` was read from.
+/// Returns a digest of each shared setting's value, by the setting's name. `file` is the TOML from
+/// which `config` was parsed.
 pub(crate) fn digests(config: &Config, file: &toml::Table) -> BTreeMap<String, String> {
     let Config { limits, hsms, .. } = config;
     let api = config.api_settings();
@@ -53,7 +55,8 @@ pub(crate) fn digests(config: &Config, file: &toml::Table) -> BTreeMap<String, S
     settings.into_iter().map(|(key, value)| (key.into(), digest(value))).collect()
 }
 
-/// It ignores order, and the paths of files, which are each machine's own.
+/// Formats a value for hashing. The result ignores the order of items, and omits file paths, which
+/// may differ between machines.
 fn canonical(value: &Value) -> String {
     let parts: BTreeSet<_> = match value {
         Value::Array(items) => items.iter().map(canonical).collect(),

@@ -1,4 +1,5 @@
-//! A custom key store's network interface in the customer's VPC.
+//! The network interface in a customer's VPC through which KMS reaches the cluster of a custom key
+//! store. Only the netns driver has these.
 
 use std::fs::File;
 use std::io;
@@ -11,7 +12,8 @@ use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use tokio::runtime::Handle;
 
-/// Unlike its endpoint, it may be dropped in a task.
+/// Owns an `Endpoint`. Dropping an endpoint blocks, but this wrapper may be dropped in an async
+/// task, because it moves that work to a blocking thread.
 pub(crate) struct StoreInterface {
     pub(crate) cluster_id: String,
     namespace: File,
@@ -25,13 +27,16 @@ impl StoreInterface {
         Ok(Self { cluster_id, namespace, endpoint: Mutex::new(Some(endpoint)), runtime })
     }
 
-    /// Dropping the endpoint deletes the interface, and blocks.
+    /// Takes the endpoint out. Dropping the result deletes the interface, which blocks.
     pub(crate) fn take_endpoint(&self) -> Option<Endpoint> {
         self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// A socket stays in the namespace that it was created in. A short-lived thread creates it, so
-    /// that nothing else of the front end ever runs in a customer's network.
+    /// Creates a socket in the interface's network namespace.
+    ///
+    /// A socket stays in the namespace in which it was created. A short-lived thread enters the
+    /// namespace to create it, so that no other code of the front end ever runs in a customer's
+    /// network.
     pub(crate) fn socket(&self) -> io::Result<TcpStream> {
         let create = || {
             setns(&self.namespace, CloneFlags::CLONE_NEWNET)?;
@@ -47,7 +52,8 @@ impl StoreInterface {
 impl Drop for StoreInterface {
     fn drop(&mut self) {
         let Some(endpoint) = self.take_endpoint() else { return };
-        // A runtime that is shutting down discards the closure. The next sweep then cleans up.
+        // A runtime that is shutting down drops the closure without running it. `ManuallyDrop` then
+        // leaks the endpoint instead of blocking, and the next sweep removes the interface.
         let endpoint = ManuallyDrop::new(endpoint);
         self.runtime.spawn_blocking(move || drop(ManuallyDrop::into_inner(endpoint)));
     }

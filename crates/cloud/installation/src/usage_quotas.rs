@@ -1,18 +1,19 @@
 //! The installation's quotas on each account's objects and bytes.
 //!
-//! A default must not refuse what an earlier release served, so an older installation enforces only
-//! the values that its operator has set. A local cloud has no defaults.
+//! An upgrade must not start to refuse calls that an earlier release served. So an installation
+//! that was created before a quota existed enforces it only if the operator has set a value;
+//! exceeding the default is only reported. A local cloud has no defaults.
 
 use casemate_iam::DefaultQuota;
 
 use crate::Backend;
 
-/// An account gets this part of the service clusters by default.
+/// By default, one account may use a quarter of the service clusters' capacity.
 const OBJECTS_DIVISOR: u64 = 4;
 const KIB_PER_SECOND: u32 = 1024;
 const STORED_MIB: u32 = 1024;
 
-/// `None` means no limit.
+/// The quotas that apply to an account without values of its own. `None` means no limit.
 #[derive(Clone, Copy)]
 pub struct UsageQuotas {
     /// How many objects an account may keep in the service clusters.
@@ -24,7 +25,7 @@ pub struct UsageQuotas {
 }
 
 impl UsageQuotas {
-    /// The configured values, or else this installation's defaults.
+    /// Returns the configured quotas, with this installation's defaults for those that are not set.
     pub fn of(Backend { config, installation, .. }: &Backend) -> Self {
         let quota = |configured: Option<u32>, value, is_enforced| match configured {
             Some(0) => None,
@@ -33,8 +34,9 @@ impl UsageQuotas {
             None => Some(DefaultQuota { value, is_enforced }),
         };
 
-        let room = config.limits.service_cluster_objects * u64::from(config.hsms.service_clusters);
-        let share = room.div_ceil(OBJECTS_DIVISOR).try_into().unwrap_or(u32::MAX);
+        let capacity =
+            config.limits.service_cluster_objects * u64::from(config.hsms.service_clusters);
+        let share = capacity.div_ceil(OBJECTS_DIVISOR).try_into().unwrap_or(u32::MAX);
         let (limits, credentials) = (&config.limits, &installation.credentials);
         Self {
             objects: quota(limits.objects_per_account, share, credentials.has_usage_quotas()),

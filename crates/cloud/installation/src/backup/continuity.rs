@@ -1,4 +1,9 @@
-//! Compares a cluster or the credentials with the chain that their next backup supersedes.
+//! Detects that a cluster or the credentials have lost writes which the backup store still has.
+//!
+//! A restore uses the newest backup chain, so a new chain hides the previous one. Before a new
+//! chain begins, the current state is therefore compared with the end of the previous chain. If the
+//! state lacks some of that chain's writes, the chain is recorded as *abandoned*, which keeps it
+//! available for `restore merge`.
 
 use crate::error::Result;
 use casemate_backup::{FILES, Files, Tip};
@@ -10,23 +15,24 @@ use casemate_sdk::backup_chain::Link;
 
 use crate::backup::installation_files::CREDENTIALS;
 
-/// The point of a cluster's history at which a chain's cursor stands.
+/// Decodes the cursor of a cluster's chain. The cursor is a backup's header in hex, and identifies
+/// a point in the cluster's history.
 pub fn link_at(cursor: &str) -> Result<Link> {
     Ok(Link::from_header(hex::decode(cursor)?)?)
 }
 
-/// The credentials among a backup's files.
+/// Parses the credentials file in a backup of the installation's files.
 pub fn credentials_in(files: &Files) -> Result<RestoredCredentials> {
     let content = files.0.get(CREDENTIALS).ok_or("the backup has no credentials")?;
     Ok(RestoredCredentials::parse(content)?)
 }
 
-/// How far the credentials among a backup's files have been rotated.
+/// Returns the version of the credentials in `files`, which tells how far they have been rotated.
 pub fn version_of(files: &Files) -> Result<CredentialsVersion> {
     Ok(CredentialsVersion(credentials_in(files)?.rotations()?))
 }
 
-/// The record that keeps a superseded chain open for a merge.
+/// Builds the record that marks the chain ending at `tip` as abandoned and awaiting a merge.
 pub fn record_of(tip: &Tip) -> AbandonedChain {
     AbandonedChain {
         stream: tip.stream.clone(),
@@ -39,6 +45,7 @@ pub fn record_of(tip: &Tip) -> AbandonedChain {
     }
 }
 
+/// Whether `chain` has a rotation that credentials of version `own` lack.
 fn lacks(own: CredentialsVersion, chain: &AbandonedChain) -> bool {
     chain
         .version
@@ -47,7 +54,8 @@ fn lacks(own: CredentialsVersion, chain: &AbandonedChain) -> bool {
         .is_some_and(|it| own.lacks(it))
 }
 
-/// Closes the chains of the files with which these credentials have caught up.
+/// Settles each abandoned chain of the files stream that has no rotation beyond version `own`.
+/// Nothing is left to merge from such a chain.
 pub fn settle_credentials(chains: &AbandonedChains, own: CredentialsVersion) -> Result<()> {
     for chain in chains.open()?.iter().filter(|it| it.stream == FILES && !lacks(own, it)) {
         chains.settle(chain, ChainState::Settled)?;
@@ -55,7 +63,8 @@ pub fn settle_credentials(chains: &AbandonedChains, own: CredentialsVersion) -> 
     Ok(())
 }
 
-/// See [`casemate_backup::Host::supersede`].
+/// Records the chain that ends at `tip` as abandoned, unless `state` continues that chain. `state`
+/// is the credentials' version or a cluster's cursor. See [`casemate_backup::Host::supersede`].
 pub(crate) fn supersede(
     chains: &AbandonedChains,
     histories: &Histories,
@@ -72,6 +81,7 @@ pub(crate) fn supersede(
         let newest = link_at(state)?;
         histories.continuity(&tip.stream, &copy, Some(&newest))? == Continuity::Diverged
     };
+
     if has_diverged {
         chains.abandon(&chain)?;
     }

@@ -1,4 +1,8 @@
-//! What drills and restores have proved. These are notes, so a restored database starts without them.
+//! Records the result of the last drill (a trial restore), and whether the current recovery key has
+//! ever decrypted a backup. `status` reports both.
+//!
+//! The results are stored as notes of the database. Backups omit those, so a restored database
+//! starts without any result.
 
 use crate::Backend;
 use crate::config::Config;
@@ -11,7 +15,8 @@ use casemate_sdk::admin::backup::RecoveryKey;
 use tokio::runtime::Runtime;
 
 const LOG_TARGET: &str = "casemate_cloud::health::drills";
-/// By the database's clock, in Unix milliseconds.
+/// The note with the time of the last successful drill, in Unix milliseconds by the database's
+/// clock.
 const PASSED: &str = "backup/last-drill";
 const FAILURE: &str = "backup/drill-failure";
 const TESTED_KEY: &str = "backup/tested-key";
@@ -20,12 +25,15 @@ fn fingerprint(public_key: &[u8]) -> String {
     hex::encode(&sha256(&[public_key])[..16])
 }
 
-/// Identifies each key by its public half.
+/// Returns a short fingerprint of each key's public half.
 pub fn fingerprints(keys: &[RecoveryKey]) -> Vec<String> {
     keys.iter().map(|key| fingerprint(&key.recipient("").key)).collect()
 }
 
-/// A retired key can still open the newest backup, but proves nothing about the next one.
+/// Returns the current recovery key's fingerprint if it is among `fingerprints`.
+///
+/// Only the current key counts. A retired key may still decrypt the newest backup, but that proves
+/// nothing about the next backup.
 pub fn current_among(config: &Config, fingerprints: &[String]) -> Result<Option<String>> {
     let current =
         fingerprint(&CredentialsFile::read(&config.hsms)?.backup_keys()?.recovery_public_key);
@@ -39,8 +47,8 @@ async fn record_keys(database: &Database, config: &Config, fingerprints: &[Strin
     Ok(())
 }
 
-/// Records a drill of the installation's newest backup: the [`fingerprints`] with which it passed, or
-/// its failure.
+/// Records the outcome of a drill of the installation's newest backup. On success, `outcome` has
+/// the [`fingerprints`] of the recovery keys that the drill used.
 pub fn record_drill(config: &Config, outcome: &Result<Vec<String>>) -> Result<()> {
     let url = config.prepare_database_url()?;
     Runtime::new()?.block_on(async {
@@ -49,13 +57,15 @@ pub fn record_drill(config: &Config, outcome: &Result<Vec<String>>) -> Result<()
             record_keys(&database, config, fingerprints).await?;
             database.set_note(PASSED, Some(&database.now().await?.to_string())).await?;
         }
+
         let failure =
             outcome.as_ref().err().map(|it| format!("{:.500}", it.to_string().replace('\n', " ")));
         Ok(database.set_note(FAILURE, failure.as_deref()).await?)
     })
 }
 
-/// A restore tests the recovery key as a drill does. Failing to record that does not fail the restore.
+/// Records that a restore has tested the recovery key, as a drill would. An error is only logged,
+/// because it must not fail the restore.
 pub fn record_restore(backend: &Backend, keys: Result<Vec<RecoveryKey>>) {
     let Backend { config, database, runtime, .. } = backend;
     let record =
@@ -65,7 +75,8 @@ pub fn record_restore(backend: &Backend, keys: Result<Vec<RecoveryKey>>) {
     }
 }
 
-/// Returns the members that concern drills. `public_key` is the current recovery key's.
+/// Returns [`Checks`] with only the fields about drills set. `public_key` is the public half of the
+/// current recovery key.
 pub async fn read(database: &Database, public_key: &[u8]) -> Result<Checks> {
     Ok(Checks {
         last_drill: database.note(PASSED).await?.and_then(|text| text.parse().ok()),

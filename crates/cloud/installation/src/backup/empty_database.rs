@@ -1,4 +1,5 @@
-//! Notices a database that is empty although its installation has a history.
+//! Detects that the database is empty although the installation is not new. A front end must then
+//! ask for a restore instead of setting up a new installation.
 
 use crate::Backend;
 use crate::error::Result;
@@ -6,9 +7,14 @@ use crate::recovery_key;
 use casemate_backup::{Archive, METADATA, Store};
 use casemate_control_plane::Remedy;
 
-/// The restore that such a database needs. HSMs or their local backups prove that the installation
-/// is not new, also if the store is down or only an empty mount point. Without those it then starts,
-/// and the shipper later reports any history in the store as lost writes.
+/// Returns the restore command to run if the database has been lost, and otherwise `None`.
+///
+/// A database without clusters counts as lost if the backup store has backups of the database and
+/// of a cluster. It also counts as lost if there are HSMs or local backups of them, which works
+/// even if the store is down or is an empty mount point.
+///
+/// Without any such evidence, the front end starts as a new installation. If the store turns out to
+/// have backups after all, the shipper reports them as lost writes.
 pub fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
     let Backend { config, driver, installation, runtime, .. } = backend;
     let Some(store) = &config.backup else { return Ok(None) };
@@ -24,6 +30,7 @@ pub fn needed_restore(backend: &Backend) -> Result<Option<Remedy>> {
     let has_history = |it: Archive| {
         casemate_backup::Result::Ok(!it.tips(METADATA, 1)?.is_empty() && !it.clusters()?.is_empty())
     };
+
     let daemons = driver.list();
     let has_run = daemons.as_ref().is_ok_and(|it| !it.is_empty())
         || config.hsms.directory.join("backups").exists();

@@ -1,4 +1,5 @@
-//! The files that a restore needs besides `cloud.toml`, and where the configuration puts them.
+//! Reads and writes the files that the backup store holds beside the database and the clusters: the
+//! credentials, the certificates and the API's private key. `cloud.toml` is not among them.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use casemate_secrets::Kind;
 /// The name of the credentials in a backup.
 pub const CREDENTIALS: &str = "credentials.json";
 const API_IDENTITY: &str = "api.pem";
-/// The files in `hsms.directory`.
+/// The files that the installation generates in `hsms.directory`.
 const GENERATED: [&str; 6] = [
     API_IDENTITY,
     "api-ca.crt",
@@ -24,13 +25,15 @@ const GENERATED: [&str; 6] = [
 const TLS_CERTIFICATE: &str = "tls.crt";
 const TLS_KEY: &str = "tls.key";
 
-/// Each file's name in the backup, and its path. The credentials come last, because they mark an
-/// installation as existing.
+/// Maps each file's name in the backup to its path on this machine.
+///
+/// The credentials come last, and so are written last, because their presence marks an installation
+/// as existing.
 #[derive(Clone)]
 pub struct Locations(Vec<(&'static str, PathBuf)>);
 
 impl Locations {
-    /// Where this installation keeps the files.
+    /// The paths at which the installation with this configuration keeps the files.
     pub fn of(config: &Config) -> Self {
         let generated = GENERATED.map(|name| (name, config.hsms.directory.join(name)));
         let tls = [(TLS_KEY, &config.tls.key), (TLS_CERTIFICATE, &config.tls.certificate)];
@@ -39,18 +42,19 @@ impl Locations {
         Self(generated.into_iter().chain(tls).chain([credentials]).collect())
     }
 
-    /// All files under their names in the backup.
+    /// Places every file in `directory`, under the name that it has in the backup.
     pub fn inside(directory: &Path) -> Self {
         let names = GENERATED.into_iter().chain([TLS_KEY, TLS_CERTIFICATE, CREDENTIALS]);
         Self(names.map(|name| (name, directory.join(name))).collect())
     }
 
-    /// Only the credentials, which a sealed host writes sealed, unlike a TLS key.
+    /// Places only the credentials in `directory`. A sealed host encrypts them when it writes them,
+    /// which it does not do for a TLS key.
     pub fn credentials_inside(directory: &Path) -> Self {
         Self(vec![(CREDENTIALS, directory.join(CREDENTIALS))])
     }
 
-    /// Reads those that exist. The credentials must.
+    /// Reads the files that exist. Only missing credentials are an error.
     pub fn read(&self) -> Result<Files> {
         let mut found = Files::default();
         for (name, path) in &self.0 {
@@ -65,7 +69,7 @@ impl Locations {
         Ok(found)
     }
 
-    /// Fails if other credentials than the backup's are in place.
+    /// Fails if a credentials file exists and differs from the one in `backup`.
     pub fn check_free(&self, backup: &Files) -> Result<()> {
         let paths = self.0.iter().filter(|(name, path)| *name == CREDENTIALS && path.exists());
         for (name, path) in paths {
@@ -81,7 +85,7 @@ impl Locations {
         Ok(())
     }
 
-    /// Writes the files that are absent.
+    /// Writes the files of `backup` that do not exist yet. It replaces no file.
     pub fn write(&self, backup: &Files) -> Result<()> {
         for (name, path) in self.0.iter().filter(|(_, path)| !path.exists()) {
             let Some(content) = backup.0.get(*name) else { continue };
@@ -96,7 +100,8 @@ impl Locations {
     }
 }
 
-/// Leaves out what would let a copy pass for the original's API.
+/// Removes the API's private keys and certificates from `backup`, so that a staging copy cannot
+/// impersonate the original installation.
 pub fn remove_api_identity(backup: &mut Files) {
     backup.0.retain(|name, _| {
         ![API_IDENTITY, "api-ca.crt", TLS_KEY, TLS_CERTIFICATE].contains(&name.as_str())

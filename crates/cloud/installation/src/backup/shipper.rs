@@ -1,4 +1,5 @@
-//! Starts the shipper of a front end, and lets its reconciler read the store.
+//! Starts a front end's shipper, the background threads that continuously upload backups to the
+//! store. It also connects the control plane to that store.
 
 use std::sync::Arc;
 
@@ -19,16 +20,21 @@ use crate::backup::continuity;
 use crate::backup::installation_files::Locations;
 use crate::backup::stored_copies::StoredCopies;
 
-/// The feature level of release 0.7.0.
+/// The clusters' feature level that release 0.7.0 introduced. Once it is reached, no earlier
+/// release can run, and those cannot read blobs that several chains share.
 const SHARED_CONTENTS_LEVEL: u32 = 6;
-/// The note with the time at which the shipper last missed an object.
+/// The database note with the time at which the shipper last found an object missing from the
+/// store. The monitor then reads the store again.
 pub const READING_REQUEST: &str = "backup/oldest-requested";
 
-/// Does nothing without `[backup]`. Call it before the reconciler starts, with the listen address
-/// bound and the API's certificate in place.
+/// Starts the shipper, or returns `None` if the configuration has no `[backup]` table.
+///
+/// Call it before the reconciler starts, with the listen address bound and the API's certificate in
+/// place.
 pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
     let Some(config) = &backend.config.backup else { return Ok(None) };
 
+    // From now on, key material is destroyed only after the store has the deletion.
     let database = backend.database.clone();
     let runtime = backend.runtime.handle().clone();
     backend
@@ -36,6 +42,7 @@ pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
         .deletions
         .require_shipping(move || runtime.block_on(casemate_backup::metadata_lag(&database)));
 
+    // The reconciler can then restore a lost cluster from the store.
     let store = config.clone();
     let hsms = backend.config.hsms.clone();
     let database = backend.database.clone();
@@ -65,6 +72,7 @@ pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
     })?))
 }
 
+/// Answers the shipper's questions about the installation.
 struct InstallationHost {
     credentials: Arc<ActiveCredentials>,
     clusters: Arc<Clusters>,
@@ -87,7 +95,8 @@ impl Host for InstallationHost {
         Ok(files)
     }
 
-    /// A service cluster counts as one once it is set up, because the metadata then waits for it.
+    /// A service cluster is marked as one only after it is set up, because backups of the database
+    /// wait for the clusters that are marked.
     fn clusters(&self) -> casemate_backup::Result<Vec<HostedCluster>> {
         let services = self.clusters.service_clusters().map_err(Error::other)?;
         let hosted = self.clusters.hosted().map_err(Error::other)?;
@@ -126,7 +135,8 @@ impl Host for InstallationHost {
             .collect())
     }
 
-    /// An older chain may be the only copy of material that a service cluster lacks, whatever the cause.
+    /// Returns `None`, which stops retention, unless the check of the keys has passed. If a service
+    /// cluster lacks key material, an older chain may be the only copy of that material.
     fn deletion_time(&self) -> Option<UnixMillis> {
         let time = self.deletions.time().ok().flatten()?;
         let check = self.runtime.block_on(KeyCheck::read(&self.database)).ok()?;
@@ -143,7 +153,7 @@ impl Host for InstallationHost {
     }
 }
 
-/// Has the monitor read the store again soon.
+/// Asks the monitor to read the store again soon, to find the oldest time that is still restorable.
 async fn request_reading(database: &Database) -> Result<()> {
     Ok(database.set_note(READING_REQUEST, Some(&database.now().await?.to_string())).await?)
 }

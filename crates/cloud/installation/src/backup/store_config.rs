@@ -1,4 +1,5 @@
-//! Reads `[backup]` alone, for commands that run where there is no installation.
+//! Reads only the `[backup]` table of `cloud.toml`, for commands that run on a machine without an
+//! installation.
 
 use std::path::Path;
 
@@ -11,11 +12,13 @@ struct Document {
     backup: Option<StoreConfig>,
 }
 
-/// The default file need not exist.
+/// Returns `None` if the file has no `[backup]` table, or if `path` is a default path and the file
+/// is unavailable.
 pub fn load(path: &Path) -> Result<Option<StoreConfig>> {
     if config::is_unavailable_default(path) {
         return Ok(None);
     }
+
     let Document { mut backup } = config::parse(path)?;
     if let Some(backup) = &mut backup {
         backup.resolve_paths(&std::path::absolute(path)?.with_file_name(""));

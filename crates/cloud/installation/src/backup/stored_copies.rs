@@ -1,4 +1,5 @@
-//! Offers the backup store to the control plane's catalog of copies.
+//! Lets the control plane list and download the clusters' backups in the backup store. To restore a
+//! cluster, it chooses the best *copy* among these and the local ones.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -14,11 +15,12 @@ use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_sdk::backup_chain::Link;
 use tokio::runtime::Handle;
 
-/// The clusters' copies in a backup store.
+/// The clusters' backups in a backup store.
 pub struct StoredCopies {
     archive: RefCell<Archive>,
     selection: Selection,
-    /// Whether the operator has given up what the selection leaves out.
+    /// Whether the operator has chosen a time or a generation, and so has given up all later
+    /// writes.
     is_rollback: bool,
 }
 
@@ -28,14 +30,14 @@ fn link_of(copy: &StoredCopy) -> io::Result<Link> {
 }
 
 impl StoredCopies {
-    /// The copies that a restore with this selection may use.
+    /// Offers the copies that a restore with this `selection` may use.
     pub const fn selected(archive: Archive, selection: Selection) -> Self {
         let is_rollback = selection.at.is_some() || selection.generation.is_some();
         Self { archive: RefCell::new(archive), selection, is_rollback }
     }
 
-    /// The newest copies of an installation that has its database. Without `keys`, only those of
-    /// customers' clusters open.
+    /// Offers the newest copies, for an installation that still has its database. Without recovery
+    /// `keys`, only the copies of customers' clusters can be read.
     pub fn open(
         (store, hsms): (&StoreConfig, &HostingConfig),
         database: &Database,
@@ -47,7 +49,8 @@ impl StoredCopies {
             Archive::new(Store::open(store)?, runtime.clone(), identity.signer(), keys)?;
         archive.read_as(&identity);
 
-        // A later generation is then the other installation's.
+        // If a second installation writes to this store, any later generation belongs to that
+        // installation, so only our own generation is used.
         let status = runtime.block_on(Status::read(database))?;
         let is_shared = status.is_some_and(|status| status.second_writer.is_some());
         let generation = runtime.block_on(own_generation(database))?.filter(|_| is_shared);
@@ -83,6 +86,7 @@ impl CopyStore for StoredCopies {
         let list =
             |selection| self.archive.borrow().copies(cluster, selection).map_err(io::Error::other);
         let newest = || list(Selection::default())?.copies.iter().map(link_of).collect();
+
         let found = list(self.selection)?;
         let left_out = self.is_rollback.then(newest);
         Ok(StoreListing {

@@ -1,5 +1,7 @@
-//! The recovery keys of a command. They are kept offline, so no message can know their paths: a
-//! command that was pasted asks for them.
+//! Reads, decrypts and combines the recovery keys that the operator gives to a command.
+//!
+//! The keys are kept offline, so a command that `status` suggests cannot include their paths. If no
+//! path is given, the command therefore asks for them on the terminal.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
@@ -18,21 +20,23 @@ const LOG_TARGET: &str = "casemate_cloud::recovery::key_files";
 #[derive(Default)]
 pub struct KeyFiles {
     passphrase_file: Vec<PathBuf>,
-    /// Each file, and its share unless it names only a signer.
+    /// Each given file with its share. A `NAME.signer` file has no share.
     given: Vec<(PathBuf, Option<Share>)>,
     keys: Vec<RecoveryKey>,
     unprotected: Vec<PathBuf>,
 }
 
-/// The shares that are not decrypted yet.
+/// Shares that have been read but not yet decrypted, with their files.
 type Locked = Vec<(PathBuf, Share, StoredShare)>;
 
 impl KeyFiles {
-    /// Reads the keys, and asks for what the options lack. A command calls it before it changes anything.
+    /// Reads and decrypts the keys, and prompts for paths and passphrases that the options omit. A
+    /// command calls this before it changes anything.
     pub fn unlock(files: &[PathBuf], passphrase_files: &[PathBuf]) -> Result<Self> {
         let passphrase_file = passphrase_files.to_vec();
         let mut this = Self { passphrase_file, ..Self::default() };
         let locked = this.collect(files)?;
+
         if locked.is_empty() {
             return Err(
                 Exit::Configuration.because("name the recovery key's file with --recovery-key")
@@ -48,7 +52,7 @@ impl KeyFiles {
         Ok(this)
     }
 
-    /// Reads the files. If there are none, it asks for their paths on a terminal.
+    /// Reads the files. If `files` is empty, it asks for paths on the terminal.
     fn collect(&mut self, files: &[PathBuf]) -> Result<Locked> {
         let mut locked = Locked::new();
         for file in files {
@@ -72,7 +76,7 @@ impl KeyFiles {
         for (file, share, stored) in locked {
             let (unlocked, is_protected) = self.decrypt(&file, stored, &mut encrypted)?;
             if !is_protected {
-                // A record that cannot be written must not prevent a restore.
+                // Failing to record the exposure must not prevent a restore.
                 if let Err(error) = recovery_key::note(&file, share) {
                     tracing::warn!(target: LOG_TARGET, %error, "the host's status will not show this");
                 }
@@ -81,15 +85,21 @@ impl KeyFiles {
             if unlocked.has_lossy_passphrase() {
                 tracing::warn!(target: LOG_TARGET, file = %file.display(), "other passphrases may open it too: run `casemate cluster backup-key re-encrypt`");
             }
-            // The keys keep the order in which they were given.
-            let first = self.given.iter().position(|it| it.1.is_some_and(|it| it.key == share.key));
+
+            // Grouping by the position of a key's first share keeps the keys in the order in which
+            // they were given.
+            let first =
+                self.given.iter().position(|it| it.1.is_some_and(|other| other.key == share.key));
             by_key.entry((first, share.threshold)).or_default().push(unlocked);
         }
         by_key.into_values().map(|shares| Ok(RecoveryKey::combine(shares)?)).collect()
     }
 
-    /// Tries every passphrase file, the one in the share's own place first. `encrypted` counts the places.
-    /// Also returns whether the passphrase [`passphrases::protects`] the file.
+    /// Decrypts one share. Also returns whether the passphrase [`passphrases::protects`] the file.
+    ///
+    /// `encrypted` counts the encrypted shares so far. The nth encrypted share tries the nth
+    /// passphrase file first, and then the others. A share that has no passphrase file of its own
+    /// falls back to a prompt.
     fn decrypt(
         &self,
         file: &Path,
@@ -137,12 +147,13 @@ impl KeyFiles {
         Ok(())
     }
 
-    /// The files that a thief of their disk could use.
+    /// The key files that no effective passphrase protects, so that anyone who steals their disk
+    /// could use them.
     pub fn unprotected(&self) -> &[PathBuf] {
         &self.unprotected
     }
 
-    /// Copies of the keys that [`Self::unlock`] has read.
+    /// Returns copies of the keys that [`Self::unlock`] has read.
     pub fn read(&self) -> Result<Vec<RecoveryKey>> {
         self.keys
             .iter()
@@ -150,7 +161,7 @@ impl KeyFiles {
             .collect()
     }
 
-    /// The signer of the newest credentials that the files name.
+    /// Returns the newest of the signers that the files name.
     pub fn newest_signer(&self) -> Result<Option<Signer>> {
         let read = |(file, share): &(PathBuf, _)| Ok((*share, recovery_key::read_signer(file)?));
         let files = self.given.iter().map(read).collect::<Result<Vec<_>>>()?;
@@ -165,7 +176,8 @@ impl KeyFiles {
     }
 }
 
-/// How many shares each incomplete key lacks, if there is one.
+/// Returns a message that says how many shares each incomplete key lacks, or `None` if all keys are
+/// complete.
 fn shortfall(locked: &Locked) -> Option<String> {
     let mut incomplete = BTreeMap::<_, (usize, &Path)>::new();
     for (file, share, _) in locked {
@@ -193,7 +205,7 @@ fn question(locked: &Locked) -> String {
     }
 }
 
-/// `None` for an empty answer.
+/// Asks for a path on the terminal. Returns `None` for an empty answer.
 fn ask(question: &str) -> Result<Option<PathBuf>> {
     write!(stderr(), "{question}: ")?;
     let mut answer = String::new();

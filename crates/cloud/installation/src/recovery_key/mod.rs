@@ -1,4 +1,9 @@
-//! The recovery key's files, which also name the signer of the installation's backups.
+//! Writes and reads the files of the recovery key.
+//!
+//! Backups are encrypted for the recovery key's public half, and the operator keeps the private
+//! half offline. The key can be split into *shares*, of which a threshold is needed to decrypt. The
+//! files also name the *signer*: the fingerprint of the key with which the installation signs its
+//! backups. A restore needs the signer to reject forged backups.
 //!
 //! ```text
 //! NAME.key, or NAME-1.key and so on   the key or its shares, each followed by the signer
@@ -6,7 +11,8 @@
 //! NAME.signer                         only the signer, for a key that was made elsewhere
 //! ```
 //!
-//! `NAME.key` stands for all of them.
+//! Functions here take the path `NAME.key` and derive the other paths from it. `new_key` creates a
+//! key, and `key_files` reads the keys that an operator gives to a command.
 
 pub mod key_files;
 pub mod new_key;
@@ -30,11 +36,11 @@ use casemate_secrets::exposures::{self, Exposed};
 use casemate_usage::secrets::SHARES_MAX;
 
 pub(crate) const SIGNER_EXTENSION: &str = "signer";
-/// Readers of PEM ignore text outside a block.
+/// Begins the line that follows the key's PEM block. PEM readers ignore text outside a block.
 const SIGNER_LINE: &str = "Backup signer:";
 const ROTATIONS_LINE: &str = "Rotations of the credentials:";
 
-/// The keys that sign and encrypt backups, according to the credentials file.
+/// Reads the keys that sign and encrypt backups from the credentials file.
 pub fn identity(config: &HostingConfig) -> Result<Identity> {
     Ok(identity_of(&CredentialsFile::read(config)?.backup_keys()?))
 }
@@ -51,7 +57,7 @@ fn share_file(file: &Path, number: u8) -> PathBuf {
     path.into()
 }
 
-/// The files that the operator must keep of a key in this form.
+/// The files that the operator must keep for a key that is held in this `form`.
 pub(crate) fn kept_files(file: &Path, form: KeyForm) -> Vec<PathBuf> {
     match form {
         KeyForm::External => vec![file.with_extension(SIGNER_EXTENSION)],
@@ -60,13 +66,14 @@ pub(crate) fn kept_files(file: &Path, form: KeyForm) -> Vec<PathBuf> {
     }
 }
 
-/// The files of a key in any form, the public key first.
+/// Every path that a key named `file` could occupy, in any form. The public key is first.
 pub fn possible_files(file: &Path) -> Vec<PathBuf> {
     let single = ["pub", SIGNER_EXTENSION, "key"].map(|it| file.with_extension(it));
     single.into_iter().chain((1..=SHARES_MAX).map(|it| share_file(file, it))).collect()
 }
 
-/// Tells the operator what was written. `key` is the message's name for the key.
+/// Returns the message that tells the operator which files were written. `key` is what the message
+/// calls the key, such as "the recovery key".
 pub fn describe(key: &str, file: &Path, form: KeyForm) -> String {
     let files = kept_files(file, form);
     let is_volatile = files.iter().any(|it| is_in_memory(it));
@@ -90,29 +97,35 @@ pub fn describe(key: &str, file: &Path, form: KeyForm) -> String {
     written + warning
 }
 
-/// Reports a share that is on a sealed host's disk, or is about to be.
+/// Records that an unprotected share is on a sealed host's disk, or is about to be written there,
+/// so that `status` can report the exposure.
 pub fn note(file: &Path, Share { key, threshold, number }: Share) -> Result<()> {
     let secret = Exposed::RecoveryKey { key, number, threshold };
     with_operators_files(|| Ok(exposures::note(file, secret)?))
 }
 
+/// Appends the signer's fingerprint to a key file, with the number of rotations if there were any.
 pub(crate) fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
     let mut options = File::options();
     options.append(true).custom_flags(nix::libc::O_NOFOLLOW);
     let mut opened = with_operators_files(|| options.open(file).context(file.display()))?;
+
     let mut lines = format!("{SIGNER_LINE} {}\n", identity_of(keys).signer());
     if !keys.retired_seeds.is_empty() {
         lines += &format!("{ROTATIONS_LINE} {}\n", keys.retired_seeds.len());
     }
+
     opened
         .write_all(lines.as_bytes())
         .and_then(|()| opened.sync_all())
         .context(file.display())
 }
 
+/// Reads the lines that `add_signer` has appended. Returns `None` if the file names no signer.
 pub(crate) fn read_signer(file: &Path) -> Result<Option<Anchor<Signer>>> {
     let text = with_operators_files(|| Ok(casemate_keyfile::read_text(file)?))?;
     let text = zeroize::Zeroizing::new(text);
+
     let value = |name| text.split(['\n', '\r']).find_map(|line| line.trim().strip_prefix(name));
     let Some(signer) = value(SIGNER_LINE) else { return Ok(None) };
     let rotations = value(ROTATIONS_LINE).map_or(Ok(0), |it| it.trim().parse());
@@ -120,6 +133,7 @@ pub(crate) fn read_signer(file: &Path) -> Result<Option<Anchor<Signer>>> {
     Ok(Some(Anchor { signer: signer.parse().context(file.display())?, rotations }))
 }
 
+/// Reads a share's file without decrypting it.
 pub(crate) fn read(file: &Path) -> Result<(Share, StoredShare)> {
     let stored = with_operators_files(|| Ok(StoredShare::read(file)?))?;
     let key = stored.key_fingerprint();
@@ -128,7 +142,8 @@ pub(crate) fn read(file: &Path) -> Result<(Share, StoredShare)> {
     Ok((Share { key, threshold, number }, stored))
 }
 
-/// The intact shares of this key among the files that `file` stands for. It needs no passphrase.
+/// Finds the intact shares of the key `public_key` among the possible files of `file`. It needs no
+/// passphrase.
 pub fn shares_at(file: &Path, public_key: &[u8]) -> Vec<(PathBuf, Share)> {
     let key = sha256(&[public_key]);
     let files = possible_files(file).into_iter().chain([file.into()]);

@@ -1,4 +1,5 @@
-//! The options of every command that gives the installation a recovery key, and writing that key.
+//! Creates a recovery key and writes its files, for every command that gives the installation a new
+//! key.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -17,23 +18,27 @@ use casemate_usage::secrets::check_shares;
 
 use crate::recovery_key::{self, passphrases};
 
-/// How the operator wants a new recovery key to be held. Each member is the option of that name.
+/// How the operator wants a new recovery key to be held. Each field is the command-line option of
+/// the same name.
 #[derive(Default)]
 pub struct KeyOptions {
     /// Into how many shares the key is split.
     pub shares: Option<u8>,
-    /// How many of them decrypt a backup.
+    /// How many shares are needed to decrypt a backup.
     pub threshold: Option<u8>,
     /// Whether to ask for a passphrase for each file.
     pub passphrase: bool,
-    /// One file for all shares, or one for each.
+    /// The files with the passphrases: one for all shares, or one for each share.
     pub passphrase_file: Vec<PathBuf>,
     /// A public key to use instead of generating a key.
     pub recipient: Option<PathBuf>,
 }
 
 impl KeyOptions {
-    /// How the new key is held. Only `--shares` or `--recipient` gives up any protection of the `current` key.
+    /// Decides how the new key is held.
+    ///
+    /// By default the new key inherits the shares, the threshold and the encryption of the
+    /// `current` key. Only `--shares` or `--recipient` can weaken that protection.
     pub fn form(&self, current: KeyForm) -> Result<KeyForm> {
         if !self.is_generated() {
             return Ok(KeyForm::External);
@@ -69,7 +74,8 @@ impl KeyOptions {
         self.passphrase || !self.passphrase_file.is_empty()
     }
 
-    /// The same choice as words for another machine's command line, each after a space.
+    /// Formats these options for a command line on another machine. Each option begins with a
+    /// space.
     pub fn words(&self) -> String {
         let recipient = self.recipient.as_ref().map(|it| quoted(&it.to_string_lossy()));
         let words = [
@@ -81,7 +87,8 @@ impl KeyOptions {
         words.into_iter().flatten().collect()
     }
 
-    /// For a run that makes no key: fails if the options ask for another than the one in use.
+    /// Fails if the options describe a different key from the one in use. A run that creates no key
+    /// calls this, so that the options are not silently ignored.
     pub fn check_fulfilled(&self, keys: &BackupKeys) -> Result<()> {
         let current = keys.recovery_key_form;
         let is_fulfilled = match &self.recipient {
@@ -91,6 +98,7 @@ impl KeyOptions {
         if is_fulfilled {
             return Ok(());
         }
+
         Err(Exit::Configuration.because(format!(
             "this run makes no recovery key, and the one in use is {current}: repeat it without{}, \
              and change the key afterwards",
@@ -98,7 +106,10 @@ impl KeyOptions {
         )))
     }
 
-    /// Makes the key in memory, and asks for its passphrases. `file` is its name unless it has a recipient's.
+    /// Creates the key in memory and obtains its passphrases, but writes nothing.
+    ///
+    /// `file` names the key's files. With `--recipient`, they are named after the recipient's file
+    /// instead.
     pub fn prepare(&self, file: &Path, current: Option<&BackupKeys>) -> Result<NewKey> {
         let form = self.form(current.map_or(KeyForm::PLAIN, |it| it.recovery_key_form))?;
         if let Some(recipient) = &self.recipient {
@@ -113,6 +124,7 @@ impl KeyOptions {
         if file.extension().is_none_or(|extension| extension != "key") {
             return Err("the recovery key's file name must end in .key".into());
         }
+
         let passphrases: Result<Vec<_>> = match form {
             KeyForm::Files { shares, encrypted: true, .. } if self.passphrase_file.is_empty() => {
                 (1..=shares).map(passphrases::ask_new).collect()
@@ -129,7 +141,8 @@ impl KeyOptions {
         Ok(NewKey { file: file.into(), form, public_key, private, unprotected })
     }
 
-    /// The numbers of the shares that a thief of their disk could use.
+    /// Returns the numbers of the shares that no effective passphrase protects. `all` has one
+    /// passphrase for all shares, or one for each.
     fn unprotected_shares(&self, file: &Path, form: KeyForm, all: &[Passphrase]) -> Vec<u8> {
         let KeyForm::Files { shares, .. } = form else { return Vec::new() };
         let is_protected = |number: u8| {
@@ -140,8 +153,10 @@ impl KeyOptions {
         (1..=shares).filter(|it| !is_protected(*it)).collect()
     }
 
-    /// Creates an installation's credentials, after the whole of its recovery key is durable. Returns
-    /// what to tell the operator.
+    /// Creates an installation's credentials and its first recovery key. Returns the message for
+    /// the operator.
+    ///
+    /// The credentials are committed only after all of the key's files are durable.
     pub fn init(&self, config: &HostingConfig, file: &Path, fips_mode: bool) -> Result<String> {
         if CredentialsFile::exists(config) {
             return Err(HostingError::AlreadyInitialized.into());
@@ -155,7 +170,8 @@ impl KeyOptions {
         Ok(key.describe("the recovery key"))
     }
 
-    /// Gives the credentials a new recovery key, after the whole of that key is durable.
+    /// Replaces the recovery key in the credentials. They change only after all of the new key's
+    /// files are durable.
     pub fn rotate(&self, config: &HostingConfig, file: &Path) -> Result<NewKey> {
         let keys = CredentialsFile::read(config)?.backup_keys()?;
         let key = self.prepare(file, Some(&keys))?;
@@ -171,25 +187,27 @@ impl KeyOptions {
 
 fn read_public_key(file: &Path) -> Result<Vec<u8>> {
     let key = with_operators_files(|| Ok(Recipient::read(file)?))?.key;
+    // A trial encryption rejects a key that could not be used.
     hybrid::seal(&key, &[], &[]).context(file.display())?;
     Ok(key)
 }
 
-/// A recovery key that the credentials do not have yet.
+/// A new recovery key, which is not in the credentials yet.
 pub struct NewKey {
-    /// Stands for all its files.
+    /// The path `NAME.key`, from which the paths of all the key's files derive.
     pub file: PathBuf,
-    /// How it is held.
+    /// How the key is held.
     pub form: KeyForm,
     /// The key for which backups are encrypted.
     pub public_key: Vec<u8>,
+    /// The private key and its passphrases, or `None` if the key was generated elsewhere.
     private: Option<(RecoveryKey, Vec<Passphrase>)>,
     /// The numbers of the shares that no passphrase protects.
     unprotected: Vec<u8>,
 }
 
 impl NewKey {
-    /// One of the files that it would write, if that exists.
+    /// Returns a file that already exists where this key would be written, if there is one.
     pub fn obstacle(&self) -> Option<PathBuf> {
         let public = self.private.as_ref().map(|_| self.file.with_extension("pub"));
         recovery_key::kept_files(&self.file, self.form)
@@ -198,7 +216,7 @@ impl NewKey {
             .find(|it| it.exists())
     }
 
-    /// Writes the files that `file` stands for, durably. It replaces none.
+    /// Durably writes the key's files under the name `file`. It replaces no existing file.
     pub fn write_as(&self, file: &Path, keys: &BackupKeys) -> Result<()> {
         self.note_shares()?;
 
@@ -219,11 +237,13 @@ impl NewKey {
         })
     }
 
+    /// Records the unprotected shares as exposed, before they are written.
     fn note_shares(&self) -> Result<()> {
-        // Nothing is written beside an obstacle.
+        // If one of the files exists already, no share will be written.
         let (KeyForm::Files { threshold, .. }, None) = (self.form, self.obstacle()) else {
             return Ok(());
         };
+
         let key = sha256(&[&self.public_key]);
         let files = (1..).zip(recovery_key::kept_files(&self.file, self.form));
         for (number, file) in files.filter(|(number, _)| self.unprotected.contains(number)) {
@@ -232,7 +252,8 @@ impl NewKey {
         Ok(())
     }
 
-    /// `key` is the message's name for it.
+    /// Returns the message that tells the operator what was written and what to do with it. `key`
+    /// is what the message calls the key.
     pub fn describe(&self, key: &str) -> String {
         let advice = match self.form {
             KeyForm::Files { shares: 1, .. } => " Move it offline.",

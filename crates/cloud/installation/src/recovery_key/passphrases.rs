@@ -1,4 +1,5 @@
-//! The passphrases of a recovery key's files and of a machine, from files or from the terminal.
+//! Reads passphrases from files or from the terminal. They protect a recovery key's files or a
+//! sealed machine.
 
 use std::path::{Path, PathBuf};
 
@@ -17,15 +18,17 @@ fn ask(prompt: &str) -> Result<Zeroizing<String>> {
     })
 }
 
-/// Reads a file that the operator has named.
+/// Reads a passphrase from a file that the operator has named.
 pub fn read(file: &Path) -> Result<Passphrase> {
     with_operators_files(|| Ok(Passphrase::read(file)?))
 }
 
-/// Whether the passphrase keeps `file` from a thief of its disk. `source` is the file that it came from.
+/// Whether the passphrase protects `file` against someone who steals its disk. It does not if it is
+/// trivial, or if `source`, the file that it came from, is on the same disk.
 pub(crate) fn protects(file: &Path, passphrase: &Passphrase, source: Option<&PathBuf>) -> bool {
     let is_beside = |source| with_operators_files(|| Ok(disks::share_a_disk(file, source)));
-    !is_trivial(passphrase.expose()) && source.is_none_or(|it| is_beside(it).is_ok_and(|it| !it))
+    !is_trivial(passphrase.expose())
+        && source.is_none_or(|path| is_beside(path).is_ok_and(|beside| !beside))
 }
 
 pub(crate) fn ask_existing(key_file: &Path) -> Result<Passphrase> {

@@ -1,29 +1,32 @@
-//! What the files of several recovery keys amount to, when a command is given them together.
+//! Decides whether the given shares make up complete recovery keys, and which signer of backups to
+//! trust. This module does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// What a share's file says without its passphrase. A key that is not split has one share.
+/// The part of a share's file that can be read without its passphrase. A key that is not split has
+/// one share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// Identifies the key.
     pub key: [u8; 32],
     /// How many different shares make up the key.
     pub threshold: u8,
-    /// Tells it from the key's other shares.
+    /// Distinguishes this share from the key's other shares.
     pub number: u8,
 }
 
-/// The signer of an installation's backups, as a file names it.
+/// The trust anchor for backups, as a key file names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Anchor<Signer> {
-    /// Whose backups a restore accepts.
+    /// The fingerprint of the key whose signatures a restore accepts.
     pub signer: Signer,
-    /// How often the credentials had been rotated. It tells which signer is the newest.
+    /// How often the credentials had been rotated when the file was written. The highest count
+    /// identifies the newest signer.
     pub rotations: u32,
 }
 
-/// How many more shares `share`'s key needs, beside those of it in `given`.
+/// Returns how many more shares the key of `share` needs, in addition to those in `given`.
 #[must_use]
 pub fn missing(share: Share, given: impl IntoIterator<Item = Share>) -> usize {
     let own = given.into_iter().filter(|it| (it.key, it.threshold) == (share.key, share.threshold));
@@ -31,14 +34,14 @@ pub fn missing(share: Share, given: impl IntoIterator<Item = Share>) -> usize {
         .saturating_sub(own.map(|it| it.number).collect::<BTreeSet<_>>().len())
 }
 
-/// The newest signer, because a retired one must not be trusted by itself. A file without a share
-/// names only a signer.
+/// Returns the newest signer that `files` name, because a retired signer must not be trusted by
+/// itself. An entry without a share is a file that names only a signer.
 ///
-/// The holder of one share must not choose the signer, and with it a forged backup. So a split key
-/// names a signer only if enough of its shares do.
+/// The holder of one share must not be able to choose the signer, and so to pass off a forged
+/// backup. A split key's signer therefore counts only if a threshold of its shares agree on it.
 ///
 /// # Errors
-/// The index of a share whose signer too few of its key's shares name.
+/// Returns the index of a share if too few shares of the same key name its signer.
 pub fn newest_signer<Signer: Copy + PartialEq>(
     files: &[(Option<Share>, Option<Anchor<Signer>>)],
 ) -> Result<Option<Signer>, usize> {
@@ -48,6 +51,7 @@ pub fn newest_signer<Signer: Copy + PartialEq>(
             return Err(index);
         }
     }
+
     let anchors = files.iter().filter_map(|it| it.1);
     Ok(anchors.min_by_key(|it| Reverse(it.rotations)).map(|it| it.signer))
 }
