@@ -1,4 +1,6 @@
-//! What each running front end tells the others about itself.
+//! Publishes each front end's version, settings and state in the database, so that the others can
+//! compare them with their own. An announcement is JSON in a lease, so it expires if the front end
+//! stops.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +22,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 const RENEWAL: Duration = Duration::from_secs(10);
 const TERM: Duration = Duration::from_secs(60);
 
-/// Keeps announcing this front end. `authority` returns the CA that its clients must trust.
+/// Starts a task that keeps announcing this front end. `authority` returns the CA that the front
+/// end's clients must trust.
 pub fn start(
     backend: &Backend,
     authority: impl Fn() -> String + Send + 'static,
@@ -41,7 +44,8 @@ pub fn start(
         loop {
             let secrets = monitor.secrets();
             let served = monitor.observe().served_clusters();
-            // The others' findings about this machine end soon after their cause.
+            // A change is announced at once, so that the other front ends' findings about this
+            // machine end soon after their cause does.
             let is_unchanged = secrets == own.secrets && served == own.served_clusters;
             if is_unchanged && announced.is_some_and(|at| at.elapsed() < RENEWAL) {
                 tokio::time::sleep(PAUSE).await;
@@ -52,6 +56,7 @@ pub fn start(
             own.zone = pool.as_ref().and_then(zone::own);
             own.secrets = secrets;
             own.served_clusters = served;
+
             let announce = async {
                 if let Some(pool) = &pool {
                     pool.announce(&database, &name).await?;
@@ -67,7 +72,8 @@ pub fn start(
     Ok(())
 }
 
-/// Those of the running front ends, by name.
+/// Returns the announcement of each running front end, by name. A front end without a readable
+/// announcement gets an empty one.
 pub async fn read(database: &Database) -> Result<BTreeMap<String, Announcement>> {
     let announced = BTreeMap::from_iter(database.leases(PREFIX).await?);
     let running = database.leases(FRONT_END_LEASES).await?.into_iter().map(|(name, _)| {

@@ -1,4 +1,5 @@
-//! Counts how real calls end.
+//! Counts the successes and failures of clients' API calls, which can show a fault that no probe
+//! finds.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,7 +13,7 @@ pub struct CallCounter {
 }
 
 impl CallCounter {
-    /// A client's error counts as neither.
+    /// Counts a response. A client error (4xx) is neither a success nor a failure.
     #[inline]
     pub fn count(&self, http_status: u16) {
         match http_status {
@@ -22,7 +23,7 @@ impl CallCounter {
         };
     }
 
-    /// The calls since it was last asked.
+    /// Returns the counts since the previous call, and resets them.
     pub(crate) fn take(&self) -> CallCounts {
         CallCounts {
             succeeded: self.succeeded.swap(0, Ordering::Relaxed),

@@ -1,4 +1,5 @@
-//! Reads the validity of the certificates that the configuration names, and of the servers' own.
+//! Tracks when certificates expire: those in the files that the configuration names, and those that
+//! the database and the object stores present.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,14 +26,17 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const OWN_ROOTS: [&str; 4] =
     ["provider-root.crt", "manufacturer-root.crt", "service-root.crt", "kms-client-root.crt"];
 
+/// Decides which certificate of several determines the expiry.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
-    /// It works until its first certificate expires.
+    /// A chain stops working when the first of its certificates expires.
     Chain,
-    /// A list of CAs may keep an old one beside its successor, so the last to expire counts.
+    /// A list of trusted CAs may keep an old CA beside its successor, so the last to expire counts.
     Roots,
 }
 
+/// Records the validity of `certificates` under `name`. If none can be parsed, the previous entry
+/// stays.
 pub(crate) fn enter(monitor: &Monitor, name: &str, kind: Kind, certificates: &[Vec<u8>]) {
     let periods = certificates.iter().filter_map(|it| casemate_service::tls::period(it).ok());
     let period = match kind {
@@ -43,11 +47,13 @@ pub(crate) fn enter(monitor: &Monitor, name: &str, kind: Kind, certificates: &[V
     monitor.update(|seen| seen.other_certificates.extend(entry));
 }
 
+/// Returns the decoded value of a URL's query parameter.
 fn parameter(url: &str, name: &str) -> Option<String> {
     let value = url.split(['?', '&']).find_map(|it| it.strip_prefix(name)?.strip_prefix('='))?;
     Some(percent_decode_str(value).decode_utf8_lossy().into())
 }
 
+/// Lists the certificate files to watch, each with the name under which `status` reports it.
 fn files(config: &Config, database_url: &str) -> Vec<(String, Kind, PathBuf)> {
     let mut files = Vec::new();
     let mut add = |name: &str, kind, file: Option<PathBuf>| {
@@ -60,16 +66,22 @@ fn files(config: &Config, database_url: &str) -> Vec<(String, Kind, PathBuf)> {
     for (name, kind) in [("sslrootcert", Kind::Roots), ("sslcert", Kind::Chain)] {
         add(&format!("database.{name}"), kind, parameter(database_url, name).map(Into::into));
     }
+
     let trail = config.trail.as_ref().map(TrailConfig::store);
     for (name, store) in [("backup.ca_file", config.backup.as_ref()), ("trail.ca_file", trail)] {
         add(name, Kind::Roots, store.and_then(|it| it.ca_file.clone()));
     }
-    for (number, it) in (1..).zip(&config.xks_endpoints) {
-        add(&format!("xks_endpoints.{number}.ca_file"), Kind::Roots, Some(it.ca_file.clone()));
+    for (number, endpoint) in (1..).zip(&config.xks_endpoints) {
+        add(
+            &format!("xks_endpoints.{number}.ca_file"),
+            Kind::Roots,
+            Some(endpoint.ca_file.clone()),
+        );
     }
-    for (number, it) in (1..).zip(&config.oidc_issuers) {
-        add(&format!("oidc_issuers.{number}.ca_file"), Kind::Roots, it.ca_file.clone());
+    for (number, issuer) in (1..).zip(&config.oidc_issuers) {
+        add(&format!("oidc_issuers.{number}.ca_file"), Kind::Roots, issuer.ca_file.clone());
     }
+
     files
 }
 
@@ -80,7 +92,8 @@ fn read(monitor: &Monitor, files: &[(String, Kind, PathBuf)]) {
     }
 }
 
-/// It needs no database, so it can explain why there is none.
+/// Reads the certificate files once. This needs no database, so it can show that an expired
+/// certificate is why the database is unreachable.
 pub fn read_files(monitor: &Monitor, config: &Config, database_url: &str) {
     read(monitor, &files(config, database_url));
 }
@@ -113,7 +126,8 @@ impl Server {
     async fn keep_reading(self, name: String, monitor: Arc<Monitor>) {
         let mut due = Instant::now();
         loop {
-            // A certificate is read again before it becomes a finding, and for as long as it is one.
+            // The server is asked again shortly before the known certificate would cause a finding,
+            // and for as long as it does, so that a renewal is noticed.
             let known = lock(&monitor.polled).other_certificates.get(&name).copied();
             let soon = UnixSeconds::now() + 2 * PAUSE;
             if Instant::now() >= due || known.is_none_or(|it| it.is_due(soon)) {
@@ -126,7 +140,8 @@ impl Server {
     }
 }
 
-/// A certificate that cannot be read keeps its last entry. What uses it reports that failure.
+/// Starts to read the certificates periodically. A certificate that cannot be read keeps its last
+/// entry, because the code that uses the certificate reports that failure.
 pub(crate) fn follow(monitor: Arc<Monitor>, backend: &Backend) -> Result<()> {
     let config = &backend.config;
     let url = backend.config.prepare_database_url()?;

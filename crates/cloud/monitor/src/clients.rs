@@ -1,4 +1,5 @@
-//! Asks `clients_address` whether keys are served there, over a new connection as a client would.
+//! Probes `clients_address`, the load balancer or floating address that clients use. Each probe
+//! requests `/healthz` over a new connection, as a new client would.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +19,8 @@ use crate::monitor::{Monitor, lock};
 const PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// An ordinary move of the address takes less.
+/// A failure is reported only after it has lasted this long. An ordinary move of the address to
+/// another front end takes less time.
 const GRACE: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: u64 = 8192;
 
@@ -26,9 +28,11 @@ async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin, address: &str) -> 
     let request = format!("GET /healthz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
+
     let mut line = String::new();
     BufReader::new((&mut stream).take(ANSWER_BYTES_MAX)).read_line(&mut line).await?;
     drop(stream.shutdown().await);
+
     match line.strip_prefix("HTTP/1.").and_then(|it| it.split(' ').nth(1)?.trim().parse().ok()) {
         Some(200_u16) => Ok(()),
         Some(status) => Err(format!("/healthz answers with status {status}").into()),
@@ -48,7 +52,7 @@ async fn probe(address: &str, has_tls: bool) -> Result<()> {
 
 /// Probes `address` until the runtime ends.
 pub async fn keep_probing(address: String, has_tls: bool, monitor: Arc<Monitor>) {
-    // While the first front ends start, none may hold the address.
+    // Until this front end serves, it is normal that no front end answers at the address.
     while lock(&monitor.polled).phase != Phase::Serving {
         sleep(PAUSE_AFTER_FAILURE).await;
     }

@@ -1,4 +1,4 @@
-//! An observation as Prometheus metrics. No label names a tenant or one of its clusters.
+//! Exports an observation as Prometheus metrics. No label names a tenant or a tenant's cluster.
 
 use std::collections::BTreeMap;
 use std::fmt::Result;
@@ -16,7 +16,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::monitor::Monitor;
 
-/// Observes the front end at each scrape.
+/// A Prometheus collector that takes a new observation at each scrape.
 pub struct Gauges(pub Arc<Monitor>);
 
 impl std::fmt::Debug for Gauges {
@@ -50,6 +50,7 @@ impl Output<'_> {
         ConstCounter::new(value).encode(metric)
     }
 
+    /// Writes a gauge with one label, which has a sample for each of `values`.
     fn family(
         &mut self,
         (name, label): (&str, &str),
@@ -64,6 +65,7 @@ impl Output<'_> {
     }
 }
 
+/// Writes the metrics that come from the health report: its claims and the counts of findings.
 fn judgement(seen: &Observation, out: &mut Output<'_>) -> Result {
     let report = Report::of(seen);
     out.gauge("healthy", "Whether /healthz answers 200", report.is_healthy())?;
@@ -133,9 +135,11 @@ fn database(seen: &Observation, out: &mut Output<'_>) -> Result {
     out.gauge("database_warnings", "Weaknesses of the connection", database.warnings.len())?;
     out.counter("database_reconnects", "Replacements of all connections", database.reconnects)?;
     out.counter("database_timeouts", "Statements past their deadline", database.timeouts)?;
+
     let records = &seen.records;
     out.gauge("database_refused_records", "Records that are not authentic", records.refused.len())?;
     out.counter("database_refusals", "Reads of such records", records.refusals)?;
+
     let name = "cache_staleness_seconds";
     let help = "Age of the last poll";
     let metric = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -159,6 +163,7 @@ fn service_clusters(seen: &Observation, out: &mut Output<'_>) -> Result {
     let clusters = || seen.service_clusters.iter();
     let serving = clusters().filter_map(|(name, it)| Some((name, it.serving?)));
     out.family(("service_cluster_up", "cluster"), "Whether KMS can use its keys", serving)?;
+
     let counted = || clusters().filter(|(_, it)| it.objects_max > 0);
     let objects = counted().map(|(name, it)| (name, it.objects));
     out.family(("service_cluster_objects", "cluster"), "Its objects", objects)?;
@@ -241,6 +246,7 @@ fn pool(seen: &Observation, out: &mut Output<'_>) -> Result {
         let labels = (host.zone.to_string(), host.attested.to_string());
         *free.entry(labels).or_default() += i64::from(host.state == HostState::Free);
     }
+
     let name = "pool_free_hosts";
     let help = "The hosts that a new HSM can take";
     let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -255,6 +261,7 @@ fn backup(seen: &Observation, out: &mut Output<'_>) -> Result {
     let Some(backup) = &seen.backup else { return Ok(()) };
     let second = backup.second_writer.is_some();
     out.gauge("backup_second_writer", "Whether another installation uses the store", second)?;
+
     if let Some(oldest) = seen.restorable.oldest {
         out.gauge(
             "backup_oldest_timestamp_seconds",
@@ -268,6 +275,7 @@ fn backup(seen: &Observation, out: &mut Output<'_>) -> Result {
         let lag = lags.entry(if is_customers(name) { "customers" } else { name }).or_insert(0.0);
         *lag = stream.lag().max(*lag);
     }
+
     let name = "backup_lag_seconds";
     let help = "The store holds every older write";
     let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;

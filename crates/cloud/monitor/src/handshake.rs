@@ -1,4 +1,5 @@
-//! TLS connections for probes. They send no secret, so the server is not authenticated.
+//! Opens TLS connections for probes. A probe sends no secret, so it does not authenticate the
+//! server. That also lets it read a certificate that has expired.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Checks only that the server has its certificate's key.
+/// Accepts any certificate. It checks only that the server has the certificate's private key.
 #[derive(Debug)]
 struct AnyIssuer(WebPkiSupportedAlgorithms);
 
@@ -54,6 +55,7 @@ impl ServerCertVerifier for AnyIssuer {
     }
 }
 
+/// Fails if `work` takes longer than [`TIMEOUT`].
 pub(crate) async fn in_time<T>(
     work: impl Future<Output = casemate_installation::error::Result<T>>,
 ) -> casemate_installation::error::Result<T> {

@@ -1,10 +1,17 @@
-//! Collects the evidence that `casemate-health` judges.
+//! Collects the facts about an installation's health. The `casemate-health` crate turns them into
+//! the findings that `casemate-cloud status` prints.
+//!
+//! A *probe* or *poll* examines one thing periodically, and stores its result in the [`Monitor`].
+//! An *observation* is a snapshot of all results. For most probes, the monitor also records when
+//! they last succeeded. That record is called *evidence*, and keeps an old result from passing for
+//! a current one.
 //!
 //! ```text
 //! polls, serving, listener, clients, stores ─▶ monitor ─▶ observation ─▶ /healthz, /readyz, gauges, socket
 //! ```
 //!
-//! Background threads do everything that can wait, so the endpoints answer from memory.
+//! Everything that can block runs in the background, so the health endpoints answer from memory. If
+//! no front end runs, `offline` runs the polls once for `status`.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 

@@ -1,4 +1,4 @@
-//! Connects to this front end's own listener, as a client does.
+//! Probes this front end's own listener by connecting to it as a client would.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -18,9 +18,9 @@ const PAUSE: Duration = Duration::from_secs(15);
 
 /// A listener of this front end.
 pub struct Target {
-    /// Where it is bound.
+    /// The address to which the listener is bound.
     pub address: SocketAddr,
-    /// Whether it expects a TLS handshake.
+    /// Whether the listener expects a TLS handshake.
     pub has_tls: bool,
     /// The sources that must send a PROXY protocol header.
     pub balancers: Vec<IpNet>,
@@ -52,9 +52,11 @@ impl Target {
         loop {
             let began = Instant::now();
             let mut result = in_time(Box::pin(self.connect())).await;
+            // One failure is retried before it is reported.
             if result.is_err() {
                 result = in_time(Box::pin(self.connect())).await;
             }
+
             let failure = result.as_ref().err().map(ToString::to_string);
             monitor.update(|seen| seen.listener_failure = failure);
             monitor.note(&evidence::LISTENER, began, &result);

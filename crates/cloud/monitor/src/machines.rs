@@ -1,4 +1,5 @@
-//! Reads the report on Patroni and etcd. It needs no database, so it can explain why there is none.
+//! Reads the report on Patroni and etcd that the playbook's database service writes to a file.
+//! Reading it needs no database, so the report can explain why the database is down.
 
 use std::fs::File;
 use std::io::{self, Read as _};

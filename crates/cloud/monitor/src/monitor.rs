@@ -1,4 +1,4 @@
-//! Holds the probes' results, and makes an observation of them.
+//! Stores the probes' results, and combines them into an observation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -29,16 +29,18 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// What one front end knows of its health.
 #[derive(Default)]
 pub struct Monitor {
-    /// The calls that only read.
+    /// Counts the API calls that only read.
     pub reads: CallCounter,
-    /// The calls that write.
+    /// Counts the API calls that write.
     pub writes: CallCounter,
+    /// The fields of the observation that the probes write.
     pub(crate) polled: Mutex<Observation>,
-    /// When the last successful probe began, by the id of its evidence.
+    /// When each probe's last successful run began, by the id of the probe's evidence.
     renewed: Mutex<BTreeMap<&'static str, Instant>>,
     /// When KMS last used a key on each service cluster.
     pub(crate) key_uses: Mutex<BTreeMap<String, Option<Instant>>>,
-    /// With the time when it was read, so that the lag grows while it cannot be read.
+    /// The backup's status and the time at which it was read. The time lets the reported lag keep
+    /// growing while the status cannot be read.
     pub(crate) backup: Mutex<Option<(Instant, Backup)>>,
     pub(crate) sources: OnceLock<Sources>,
     pub(crate) events: OnceLock<Arc<Events>>,
@@ -48,7 +50,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// No probe has run yet.
+    /// Creates a monitor that has no results yet.
     pub fn new(config: &Config, phase: Phase) -> Arc<Self> {
         let streams = [("metadata".to_owned(), Stream::default())].into();
         let backup = (Instant::now(), Backup { streams, ..Backup::default() });
@@ -77,9 +79,10 @@ impl Monitor {
         })
     }
 
-    /// It never waits for I/O.
+    /// Returns a snapshot of the front end's health. It never waits for I/O.
     pub fn observe(&self) -> Observation {
-        // The times are read first, so that no result counts as newer than it is.
+        // The probes' times are read before their results, so that no result appears newer than it
+        // is.
         let mut renewed = lock(&self.renewed).clone();
         let mut seen = lock(&self.polled).clone();
         seen.time = Timestamp::now().seconds();
@@ -137,19 +140,22 @@ impl Monitor {
         seen
     }
 
-    /// What this front end announces of its disk. `None` unless that is recent.
+    /// Returns how this machine stores its secrets, for the front end's announcement. Returns
+    /// `None` unless that was examined recently.
     pub(crate) fn secrets(&self) -> Option<Secrets> {
         let examined = lock(&self.renewed).get(evidence::CREDENTIALS.id).copied();
         let is_recent = examined.is_some_and(|at| at.elapsed() < SECRETS_AGE_MAX);
         lock(&self.polled).secrets.clone().filter(|_| is_recent)
     }
 
-    /// `change` must not wait.
+    /// Changes the stored results. `change` runs under a lock that every observation needs, so it
+    /// must not block.
     pub fn update(&self, change: impl FnOnce(&mut Observation)) {
         change(&mut lock(&self.polled));
     }
 
-    /// Records the end of a probe, after its result has been entered.
+    /// Records that a probe has succeeded or failed. Call it after storing the probe's result, so
+    /// that an old result never appears fresh.
     pub(crate) fn note(&self, evidence: &Evidence, began: Instant, result: &Result<()>) {
         let failure = result.as_ref().err().map(ToString::to_string);
         self.update(|seen| seen.evidence.entry(evidence.id.into()).or_default().failure = failure);
@@ -158,6 +164,7 @@ impl Monitor {
         }
     }
 
+    /// Gives the probes access to the installation, once its database is open.
     pub(crate) fn attach(&self, backend: &Backend) {
         self.sources.get_or_init(|| Sources::of(backend));
         self.update(|seen| {

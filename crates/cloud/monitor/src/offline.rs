@@ -1,4 +1,5 @@
-//! Observes an installation for which no front end answers. A failure to open it is evidence too.
+//! Builds the observation for `status` when no front end answers. It opens the installation itself
+//! and runs each poll once. If the installation does not open, the observation says why.
 
 use std::path::Path;
 
@@ -17,7 +18,7 @@ use tokio::runtime::Runtime;
 use crate::monitor::Monitor;
 use crate::{machines, polls};
 
-/// An observation that holds nothing but this failure.
+/// Returns an observation that has nothing but this failure to open the installation.
 pub fn failure(fault: OpenFault, cause: &impl ToString) -> Observation {
     let failure = OpenFailure {
         fault,
@@ -32,7 +33,7 @@ pub fn failure(fault: OpenFault, cause: &impl ToString) -> Observation {
     }
 }
 
-/// Those that exist of the default SQLite database's files.
+/// Lists the existing files of the default SQLite database.
 pub fn database_files(config: &Config) -> Vec<String> {
     let Some(file) = config.sqlite_file() else { return Vec::new() };
     let names = ["", "-wal"].map(|suffix| format!("{}{suffix}", file.display()));
@@ -43,7 +44,8 @@ fn has_backups(store: &StoreConfig) -> Result<bool> {
     Ok(Runtime::new()?.block_on(Store::open(store)?.has_backups())?)
 }
 
-/// Says what the loss of the credentials means here. `None` unless they are lost.
+/// Diagnoses a missing or damaged credentials file: the file was lost, the whole installation was
+/// lost, or nothing was ever installed. Returns `None` if the file is not the problem.
 fn lost_credentials(config: &Config) -> Option<OpenFailure> {
     let file = config.hsms.credentials_file();
     let directory = &config.hsms.directory;
@@ -72,7 +74,8 @@ fn lost_credentials(config: &Config) -> Option<OpenFailure> {
     Some(OpenFailure { fault, cause: Some(cause), damaged_file, outdated_hosts: Vec::new() })
 }
 
-/// A pool's hosts answer without the database, and the restore may have stopped for them.
+/// Describes a restore that has not finished. Outdated pool hosts may be what stopped it, so they
+/// are listed too. Asking the hosts needs no database.
 fn unfinished_restore(config: &Config, error: &Error) -> OpenFailure {
     let pool = config.pool().ok().filter(|_| config.driver == DriverKind::Pool);
     let hosts = pool.and_then(|it| Hosts::new(it, &config.hsms).ok());
@@ -86,6 +89,7 @@ fn unfinished_restore(config: &Config, error: &Error) -> OpenFailure {
     }
 }
 
+/// Records in `seen` why the installation did not open.
 fn enter_error(seen: &mut Observation, config: &Config, error: &Error) {
     match (exit_of(error), database_cause(error)) {
         (Exit::Corrupt, Some(DatabaseError::Engine(_))) => {
@@ -102,7 +106,8 @@ fn enter_error(seen: &mut Observation, config: &Config, error: &Error) {
     }
 }
 
-/// Also returns the exit code with which other commands fail to open the installation.
+/// Observes the installation from this process. If the installation does not open, it also returns
+/// the exit code with which other commands would fail.
 pub fn observe(file: &Path, config: &Config) -> (Observation, Option<Exit>) {
     let monitor = Monitor::new(config, Phase::NotRunning);
     let opened = Backend::open_even_if_handed_over(file);

@@ -1,4 +1,7 @@
-//! Asks the HSMs for their majority while the database fails, which stops the regular survey.
+//! Detects that this front end's zone is partitioned from the other zones.
+//!
+//! The regular poll of the clusters needs the database. While the database fails, this poll asks
+//! the HSMs directly whether they are part of a majority.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +12,11 @@ use crate::monitor::{Monitor, lock};
 use crate::sources::Sources;
 
 const LOG_TARGET: &str = "casemate_cloud::health::partition";
-/// A front end renews its lease more often. An isolated primary still answers reads, and a commit
-/// that waits for a standby counts as failed only after 10 seconds.
+/// Commits are considered to hang if the last one is older than this. A healthy front end commits
+/// more often, to renew its lease.
+///
+/// Waiting for an error would be too slow: an isolated primary still answers reads, and a commit
+/// that waits for a standby fails only after 10 seconds.
 const COMMIT_AGE_MAX: Duration = Duration::from_secs(4);
 
 #[expect(clippy::unnecessary_wraps, reason = "all polls have this type")]
@@ -33,6 +39,7 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
         tracing::warn!(target: LOG_TARGET, "this front end has neither its database nor a majority of HSMs");
     }
     seen.is_cut_off = is_cut_off;
+
     for (name, count) in counts {
         if let Some(members) =
             seen.service_clusters.get_mut(&name).and_then(|it| it.members.as_mut())

@@ -1,4 +1,5 @@
-//! Lists the front ends, and remembers them, so that one that disappears is noticed.
+//! Lists the running front ends, and remembers them in the database, so that `status` can report a
+//! front end that has disappeared.
 
 use casemate_control_plane::pool::FRONT_END_LEASES;
 use casemate_database::Database;
@@ -22,11 +23,14 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let running = runtime.block_on(announcement::read(database))?;
     let expired = runtime.block_on(database.expired_leases(FRONT_END_LEASES, LEASE_TERM))?;
     let now = runtime.block_on(database.now())?;
+
     let known: Roster = sources.note(NOTE)?.unwrap_or_default();
     let roster = known.with(&Vec::from_iter(running.keys()), now);
+
     let missing = roster.missing(expired).into_iter();
     let missing = missing.map(|(name, renewed)| (name, now.millis_since(renewed) / 1000));
     monitor
         .update(|seen| (seen.front_ends, seen.missing_front_ends) = (running, missing.collect()));
+
     if roster == known { Ok(()) } else { sources.set_note(NOTE, &roster) }
 }

@@ -1,4 +1,5 @@
-//! The probes of the database, the HSMs and the disks, and how often each runs.
+//! The periodic polls of the database, the HSMs and the disks. Each poll is a function that stores
+//! its result in the monitor, and `POLLS` says how often it runs.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -37,9 +38,9 @@ type Poll = fn(&Monitor, &Sources) -> Result<()>;
 
 /// How `status` shows that a poll keeps failing.
 enum Purpose {
-    /// This evidence ages.
+    /// The poll supports a claim of `status`. While the poll fails, this evidence grows stale.
     Claim(Evidence),
-    /// As work that the front end cannot do.
+    /// The failure is reported as a background task that fails. The text describes the task.
     Task(&'static str),
 }
 
@@ -64,15 +65,15 @@ const POLLS: &[(Poll, u64, Purpose)] = &[
     (damaged_backups, 10, Task("list the damaged backups")),
     (usage::poll_local, 10, Task("measure its own usage")),
     (usage::poll_stored, 30, Task("measure the accounts' usage")),
-    // Listing the daemons is a call to the Kubernetes API.
+    // This poll is rare, because listing the daemons can be a call to the Kubernetes API.
     (daemons, 60, Task("list the daemons")),
-    // With a shared issuer, it reads all of IAM's entities.
+    // This poll is rare because, with a shared OIDC issuer, it reads all of IAM's entities.
     (open_trusts, 600, Task("check the trust policies")),
-    // It is last, so that a command sees what the other polls have refused.
+    // This poll is last, so that a single run also sees the records that the other polls refused.
     (refusals, 3, Claim(evidence::RECORDS)),
 ];
 
-/// A poll that fails leaves its last result.
+/// Runs a poll and records whether it succeeded. After a failure, the previous result stays.
 fn run(monitor: &Monitor, poll: Poll, purpose: &Purpose) -> Result<()> {
     let Some(sources) = monitor.sources.get() else { return Ok(()) };
     let began = Instant::now();
@@ -84,7 +85,7 @@ fn run(monitor: &Monitor, poll: Poll, purpose: &Purpose) -> Result<()> {
     result.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "a health poll failed"))
 }
 
-/// For a command, which has no background threads.
+/// Runs each poll once, for a command, which has no background threads.
 pub(crate) fn run_once(monitor: &Monitor, backend: &Backend) {
     monitor.attach(backend);
     for (poll, _, purpose) in POLLS {
@@ -92,13 +93,13 @@ pub(crate) fn run_once(monitor: &Monitor, backend: &Backend) {
     }
 }
 
-/// Replaces what was seen while the first service cluster was being set up.
+/// Repeats the polls whose results are outdated once the first service cluster is set up.
 pub fn note_set_up(monitor: &Monitor) {
     drop(run(monitor, service_clusters, &Claim(evidence::MEMBERS)));
     drop(run(monitor, reconciler, &Claim(evidence::HISTORIES)));
 }
 
-/// Starts a thread for each poll, so that one that waits delays no other.
+/// Starts a thread for each poll, so that a poll that blocks delays no other.
 pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, events: &Arc<Events>) -> Result<()> {
     monitor.attach(backend);
     monitor.events.get_or_init(|| Arc::clone(events));
@@ -120,6 +121,7 @@ pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, events: &Arc<Events>) -
 fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let _polling = lock(&sources.polling_clusters);
     let clusters = sources.installation.clusters.health()?;
+
     let seen = &mut *lock(&monitor.polled);
     for cluster in clusters {
         if let Some(expires) = cluster.certificate_expires {
@@ -144,15 +146,16 @@ fn service_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
             cause: cluster.cause,
         });
     }
-    report_room(monitor, seen);
+
+    report_free_space(monitor, seen);
     Ok(())
 }
 
-/// Tells KMS where there is room for new keys.
-pub(crate) fn report_room(monitor: &Monitor, seen: &Observation) {
+/// Tells KMS how many more objects each service cluster can hold.
+pub(crate) fn report_free_space(monitor: &Monitor, seen: &Observation) {
     let Some(kms) = monitor.kms.get() else { return };
-    for (name, it) in seen.service_clusters.iter().filter(|(_, it)| it.objects_max > 0) {
-        kms.set_free_space(name, it.objects_max.saturating_sub(it.objects));
+    for (name, cluster) in seen.service_clusters.iter().filter(|(_, it)| it.objects_max > 0) {
+        kms.set_free_space(name, cluster.objects_max.saturating_sub(cluster.objects));
     }
 }
 
@@ -190,6 +193,8 @@ fn reconciler(monitor: &Monitor, sources: &Sources) -> Result<()> {
     merges(monitor, sources)
 }
 
+/// Collects what merges have left for the operator: conflicts, unexplained generations and scratch
+/// directories.
 fn merges(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let Sources { database, runtime, .. } = sources;
     let conflicts = runtime.block_on(database.count::<Conflict>(""))?;
@@ -212,7 +217,8 @@ fn merges(monitor: &Monitor, sources: &Sources) -> Result<()> {
 
 fn damaged_backups(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let damaged = sources.installation.backups.damaged()?;
-    // Until its own poll has run, an empty state would say that no reconciler runs.
+    // The reconciler's state is not created here. Until the `reconciler` poll has filled it, an
+    // empty state would say that no reconciler runs.
     monitor.update(|seen| {
         if let Some(reconciler) = &mut seen.reconciler {
             reconciler.damaged_backups = damaged;
@@ -221,6 +227,7 @@ fn damaged_backups(monitor: &Monitor, sources: &Sources) -> Result<()> {
     Ok(())
 }
 
+/// Finds the HSM daemons that the database does not know.
 fn daemons(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let unknown = sources.installation.census.unknown_daemons()?;
     let remedy = sources.installation.census.remedies(&unknown)?;
@@ -240,7 +247,8 @@ fn hosts(monitor: &Monitor, sources: &Sources) -> Result<()> {
         if down.is_empty() { Vec::new() } else { sources.installation.clusters.placements()? };
     stranded.retain(|daemon| down.iter().any(|host| host.address == daemon.address));
     monitor.update(|seen| (seen.hosts, seen.stranded) = (hosts, stranded));
-    // The hosts have just named their daemons.
+
+    // A pool's hosts have just reported their daemons, so the list of unknown ones is updated too.
     if is_pool { daemons(monitor, sources) } else { Ok(()) }
 }
 
@@ -261,15 +269,18 @@ fn count_clusters(monitor: &Monitor, sources: &Sources) -> Result<()> {
             *hsms.entry(label(json!(hsm.state))).or_default() += 1;
         }
     }
+
     monitor.update(|seen| (seen.clusters, seen.hsms) = (clusters, hsms));
     Ok(())
 }
 
+/// Reads the clusters' recoveries, and counts the clusters again if their table has changed.
 fn records(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let mut changes = lock(&sources.cluster_changes);
     if changes.borrow_and_update().has_changed() {
         count_clusters(monitor, sources).inspect_err(|_| changes.mark_changed())?;
     }
+
     let recoveries = sources.installation.histories.recoveries()?;
     monitor.update(|seen| seen.recoveries = recoveries);
     Ok(())
@@ -292,6 +303,7 @@ fn credentials(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let recovery_keys = sources.installation.credentials.recovery_keys()?;
     let secrets = secrets::examine(&sources.config, sealing, &recovery_keys);
     let need_restart = sources.installation.credentials.need_restart();
+
     monitor.update(|seen| {
         seen.credentials_sealing = sealing.filter(|_| sources.driver != DriverKind::Kubernetes);
         seen.secrets = Some(secrets);
@@ -301,6 +313,8 @@ fn credentials(monitor: &Monitor, sources: &Sources) -> Result<()> {
     Ok(need_restart.map(drop)?)
 }
 
+/// Measures the free space, and checks whether the credentials or the backup store share a disk
+/// with the HSMs.
 fn disks(monitor: &Monitor, sources: &Sources) -> Result<()> {
     for (name, path) in [("state", &sources.state_directory), ("events", &sources.events_directory)]
     {
@@ -324,15 +338,18 @@ fn database_space(_: &Monitor, Sources { database, runtime, .. }: &Sources) -> R
     Ok(runtime.block_on(database.retry_after_lack_of_space())?)
 }
 
+/// Measures how long the oldest item of each queue has been due, in seconds.
 fn queues(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {
     let age = |due: Option<UnixMillis>| {
         due.map_or(0, |due| UnixMillis::now().millis_since(due).max(0) / 1000)
     };
     let [event_relay, trail] =
         runtime.block_on(casemate_events::oldest_waiting(database))?.map(age);
+
     // KMS creates its tables when it starts, and its queues move only while it runs.
     let due = monitor.kms.get().map(|kms| runtime.block_on(kms.first_due_times()));
     let [key_timers, key_disposals] = due.transpose()?.unwrap_or_default().map(age);
+
     let queues = Queues { event_relay, trail, key_timers, key_disposals, ..Queues::default() };
     monitor.update(|seen| seen.queues = queues);
     Ok(())
@@ -347,6 +364,7 @@ fn keys_at_risk(monitor: &Monitor, Sources { database, runtime, .. }: &Sources) 
     Ok(())
 }
 
+/// Counts the trust statements that name no customer of a shared OIDC issuer.
 fn open_trusts(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let Sources { database, runtime, customer_rules, .. } = sources;
     let mut open = OpenTrusts::default();
@@ -360,6 +378,7 @@ fn open_trusts(monitor: &Monitor, sources: &Sources) -> Result<()> {
     Ok(())
 }
 
+/// Lists the records that the database has refused because they are not authentic.
 fn refusals(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let refused = sources.runtime.block_on(sources.database.refused_records())?;
     monitor.update(|seen| seen.records.refused = refused.iter().map(ToString::to_string).collect());

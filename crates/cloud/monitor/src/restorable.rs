@@ -1,5 +1,6 @@
-//! Follows the oldest time that the backup store can restore. If that advances into the retention
-//! period, something else than retention has deleted backups.
+//! Tracks the oldest time that the backup store can restore. If that time advances into the
+//! retention period, something other than retention has deleted backups, and `status` reports the
+//! loss.
 
 use std::time::Duration;
 
@@ -15,14 +16,17 @@ use serde::{Deserialize, Serialize};
 use crate::monitor::Monitor;
 use crate::sources::Sources;
 
+/// The database note with the last [`Reading`].
 const READING: &str = "backup/oldest";
+/// The database note with the period whose backups were lost, until the operator acknowledges it.
 const ERASED: &str = "backup/erased";
-/// No restore can do without these.
+/// The streams that every restore needs.
 const STREAMS: [&str; 3] = [FILES, METADATA, "service-1"];
 const DAY: Duration = Duration::from_hours(24);
 const INTERVAL: Duration = Duration::from_hours(8);
 
-/// Times are the database's.
+/// One reading of the store. `time` is when it was taken, by the database's clock, and `oldest` is
+/// the oldest restorable time.
 #[derive(Serialize, Deserialize)]
 struct Reading {
     time: UnixMillis,
@@ -33,7 +37,8 @@ struct Reading {
 }
 
 impl Reading {
-    /// Retention always keeps one backup from before its period.
+    /// Whether the oldest restorable time has advanced further since `last` than retention
+    /// explains. Retention always keeps one backup from before its period.
     fn has_lost_since(&self, last: &Self) -> bool {
         let may_expire = |days: u16| days > 0 && self.oldest <= self.time - DAY * days.into();
         self.url == last.url
@@ -43,7 +48,7 @@ impl Reading {
     }
 }
 
-/// Returns whether there was a loss.
+/// Clears the record of lost backups. Returns whether there was one.
 pub async fn acknowledge_loss(database: &Database) -> Result<bool> {
     let was_lost = database.note(ERASED).await?.is_some();
     Ok(database.set_note(ERASED, None).await.map(|()| was_lost)?)
@@ -78,12 +83,16 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let last = sources.note::<Reading>(READING)?;
     let now = sources.runtime.block_on(sources.database.now())?;
 
+    // The store is read once after this front end's start, then every `INTERVAL`, and whenever the
+    // shipper has asked for it.
     let period = Duration::from_secs(seen.age(seen.started).try_into().unwrap_or(0)).min(INTERVAL);
     let since = sources
         .note::<UnixMillis>(READING_REQUEST)?
         .filter(|it| *it <= now)
         .max(Some(now - period));
-    // A shipper whose claim was erased can begin a new generation before it misses any backup.
+
+    // A new generation also triggers a reading. If the store was erased, the shipper can begin a
+    // new generation without noticing that any backup is missing.
     let generation = sources.runtime.block_on(own_generation(&sources.database))?;
     let is_due = last
         .as_ref()

@@ -1,4 +1,6 @@
-//! Examines how this machine keeps its secrets.
+//! Examines whether this machine's disk holds secrets in plaintext, and reads the state of its
+//! seal. A sealed host keeps its secrets encrypted under a key that a TPM, a Tang server or a
+//! passphrase releases.
 
 use casemate_aws_wire::Timestamp;
 use casemate_control_plane::seal_report::SealReport;
@@ -19,14 +21,14 @@ fn read_seal(recovery_keys: &[Vec<u8>]) -> Seal {
     }
 }
 
-/// `sealing` is that of the credentials, if they can be read.
+/// `sealing` says how the credentials file is protected, and is `None` if the file is unreadable.
 pub(crate) fn examine(
     config: &Config,
     sealing: Option<Sealing>,
     recovery_keys: &[Vec<u8>],
 ) -> Secrets {
     let declared = Secrets { is_disk_encrypted: config.disk_encrypted, ..Secrets::default() };
-    // A pod sees neither where its Secrets are stored nor its node's disks.
+    // A pod cannot see where Kubernetes stores its Secrets, nor the disks of its node.
     if config.driver == DriverKind::Kubernetes {
         return declared;
     }

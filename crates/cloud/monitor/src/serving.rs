@@ -1,4 +1,5 @@
-//! The probes that need KMS: of the service clusters, the custom key stores and real calls.
+//! The probes that start once KMS is running. They use keys in the service clusters and the custom
+//! key stores, collect other servers' certificates, and sample the results of clients' calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +20,11 @@ use crate::{certificates, polls};
 const CLUSTER_PAUSE: Duration = Duration::from_secs(1);
 const LIST_PAUSE: Duration = Duration::from_secs(3);
 const STORES_PAUSE: Duration = Duration::from_secs(20);
-/// A proxy that no store uses any more can renew its certificate unseen.
+/// How long an XKS proxy's certificate is remembered after it was last seen. A proxy that is no
+/// longer used may renew its certificate without our noticing.
 const PROXY_MEMORY: Duration = Duration::from_secs(600);
-/// An issuer is contacted only when somebody signs in.
+/// The same for an OIDC issuer. It is longer, because an issuer is contacted only when somebody
+/// signs in.
 const ISSUER_MEMORY: Duration = Duration::from_secs(86_400);
 const CERTIFICATES_PAUSE: Duration = Duration::from_secs(5);
 const CALLS_PAUSE: Duration = Duration::from_secs(1);
@@ -29,7 +32,7 @@ const CALLS_PAUSE: Duration = Duration::from_secs(1);
 /// Probes the service clusters in `names`, and those that are set up later.
 pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, kms: Arc<Kms>, names: Vec<String>) {
     monitor.kms.get_or_init(|| Arc::clone(&kms));
-    polls::report_room(monitor, &lock(&monitor.polled));
+    polls::report_free_space(monitor, &lock(&monitor.polled));
 
     backend.runtime.spawn(probe_stores(Arc::clone(monitor), Arc::clone(&kms)));
     let iam = Arc::clone(&backend.iam);
@@ -39,6 +42,7 @@ pub fn follow(monitor: &Arc<Monitor>, backend: &Backend, kms: Arc<Kms>, names: V
     let monitor = Arc::clone(monitor);
     let access = Arc::clone(&backend.installation.service_access);
     let runtime = backend.runtime.handle().clone();
+    // Starts a probe for each cluster that does not have one yet.
     let start = move |names: Vec<String>| {
         let mut uses = lock(&monitor.key_uses);
         for name in names {
@@ -71,7 +75,8 @@ async fn probe_cluster(
     name: String,
 ) {
     loop {
-        // Callers' credentials are decrypted over a login of their own.
+        // Callers' secret access keys are decrypted in the first service cluster, over a separate
+        // login. That cluster is up only if this login works too.
         let access = Arc::clone(&access);
         let secrets = async {
             let ready = spawn_blocking(move || access.wait_until_ready(Duration::ZERO));
@@ -89,15 +94,18 @@ async fn probe_stores(monitor: Arc<Monitor>, kms: Arc<Kms>) {
     loop {
         let began = Instant::now();
         let listed = kms.stores_in_use().await.map(|listed| {
-            // A cluster whose certificate has expired can no longer be asked for it.
+            // Keep the last known certificate of each store, because a cluster whose certificate
+            // has expired can no longer be asked for it.
             let known = BTreeMap::from_iter(stores.drain(..).map(|it| (it.id, it.certificate)));
             for store in listed {
                 let certificate = known.get(&store.id).copied().flatten();
                 stores.push(StoreHealth { certificate, ..store });
             }
         });
+
         kms.probe_stores(&mut stores).await;
         monitor.update(|seen| seen.key_stores.clone_from(&stores));
+
         // While the database is down, no store changes, so the last list is still complete.
         let is_complete = listed.is_ok() || monitor.observe().database.failure.is_some();
         let result = if is_complete { Ok(()) } else { listed.map_err(Into::into) };
@@ -106,7 +114,7 @@ async fn probe_stores(monitor: Arc<Monitor>, kms: Arc<Kms>) {
     }
 }
 
-/// Collects the certificates of the servers that calls have reached.
+/// Records the certificates that XKS proxies and OIDC issuers have presented during real calls.
 async fn collect_certificates(monitor: Arc<Monitor>, kms: Arc<Kms>, iam: Arc<Iam>) {
     let mut known_until = BTreeMap::new();
     loop {
@@ -130,6 +138,8 @@ async fn collect_certificates(monitor: Arc<Monitor>, kms: Arc<Kms>, iam: Arc<Iam
     }
 }
 
+/// Keeps the counts of recent failed calls, but discards the failures that another finding
+/// explains.
 async fn sample_calls(monitor: Arc<Monitor>) {
     let started = Instant::now();
     let [mut reads, mut writes] = <[CallWindow; 2]>::default();
@@ -145,7 +155,8 @@ async fn sample_calls(monitor: Arc<Monitor>) {
         if is_explained {
             (calls.writes, writes) = Default::default();
         } else if was_explained {
-            // Reads count until now, because the explanation may claim that only writes fail.
+            // The explanation has ended, so its failed reads are discarded too. They were counted
+            // until now, because the explanation may claim that only writes fail.
             (calls, reads, writes) = Default::default();
         }
         was_explained = is_explained;

@@ -1,5 +1,7 @@
-//! Passes a front end's observation to `status`. The socket is abstract, so it works on a full
-//! disk, and it is named after the listen address, which is unique in the same network namespace.
+//! The Unix socket over which `status` gets a running front end's observation.
+//!
+//! The socket is abstract, so it works even if the disk is full. It is named after the listen
+//! address, which is unique within a network namespace.
 
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
@@ -24,7 +26,8 @@ fn address(listen: SocketAddr) -> io::Result<net::SocketAddr> {
     net::SocketAddr::from_abstract_name(format!("casemate-cloud/{listen}"))
 }
 
-/// An abstract socket has no permissions, so each side checks the other's user.
+/// Fails unless the peer is root, this process's user or the user `also`. An abstract socket has no
+/// file permissions, so each side must check the other.
 fn check_peer(stream: &UnixStream, also: Option<u32>) -> io::Result<()> {
     let peer = getsockopt(stream, PeerCredentials)?.uid();
     if peer == 0 || peer == nix::unistd::geteuid().as_raw() || Some(peer) == also {
@@ -55,13 +58,14 @@ pub fn serve(listen: SocketAddr, monitor: Arc<Monitor>) -> io::Result<()> {
     thread.map(drop)
 }
 
-/// Returns `None` if no front end runs.
+/// Asks the front end on this machine for its observation. Returns `None` if no front end runs.
 pub fn ask(config: &Config) -> io::Result<Option<Observation>> {
     let stream = match UnixStream::connect_addr(&address(config.listen)?) {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(None),
         stream => stream?,
     };
     check_peer(&stream, config.hsms.directory.metadata().ok().map(|it| it.uid()))?;
+
     stream.set_read_timeout(Some(TIMEOUT))?;
     let reply = io::read_to_string(stream.take(REPLY_BYTES_MAX))?;
     if reply.is_empty() {

@@ -1,4 +1,5 @@
-//! What the probes need of a [`Backend`].
+//! The parts of a [`Backend`] that the polls use, cloned for their threads, and the state that some
+//! polls keep between runs.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -35,10 +36,13 @@ pub(crate) struct Sources {
     pub(crate) service_cluster_objects: u64,
     /// Whether the customers' clusters must be counted again.
     pub(crate) cluster_changes: Mutex<watch::Receiver<()>>,
-    /// Held while the service clusters are polled, so that an older result never replaces a newer one.
+    /// Held while the service clusters are polled, so that an older result never replaces a newer
+    /// one.
     pub(crate) polling_clusters: Mutex<()>,
+    /// The previous reading of PostgreSQL's replication, against which the standbys' progress is
+    /// measured.
     pub(crate) last_replication: Mutex<Option<Replication>>,
-    /// Since when the database has failed, and what the HSMs have answered since.
+    /// During a database outage: when it began, and what the HSMs have answered since then.
     pub(crate) database_outage: Mutex<Option<(Instant, PartitionWatch)>>,
 }
 
@@ -69,7 +73,7 @@ impl Sources {
         }
     }
 
-    /// A note in JSON. One that is malformed counts as absent.
+    /// Reads a database note as JSON. A malformed note counts as absent.
     pub(crate) fn note<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
         let text = self.runtime.block_on(self.database.note(name))?;
         Ok(text.and_then(|text| serde_json::from_str(&text).ok()))

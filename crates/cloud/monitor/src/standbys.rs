@@ -1,4 +1,5 @@
-//! Remembers the database's standbys, so that one that disappears is noticed.
+//! Polls PostgreSQL's standbys, and remembers them in the database, so that `status` can report a
+//! standby that has disappeared.
 
 use casemate_database::Database;
 use casemate_health::observation::Standbys;
@@ -31,6 +32,7 @@ pub(crate) fn poll(monitor: &Monitor, sources: &Sources) -> Result<()> {
     *last = Some(now);
     let streaming = streaming.ok_or("a standby's progress shows only in a second reading")?;
 
+    // The expected set follows additions and replacements, but shrinks only through `forget`.
     let mut expected: Vec<String> = sources.note(NOTE)?.unwrap_or_default();
     if streaming.len() >= expected.len() && streaming != expected {
         sources.set_note(NOTE, &streaming)?;

@@ -1,4 +1,5 @@
-//! Tests that the object stores support conditional writes.
+//! Checks periodically that the object stores support conditional writes, which keep one upload
+//! from replacing another.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ async fn keep_testing(monitor: Arc<Monitor>, name: &str, store: Store) {
     loop {
         let result = store.conditional_write_fault().await;
         let pause = if matches!(result, Ok(None)) { PASSED_PAUSE } else { RETRY_PAUSE };
-        // An outage has a finding of its own.
+        // An unreachable store keeps its last result. Another finding reports the outage.
         if let Ok(fault) = result {
             monitor.update(|seen| {
                 seen.unsupported_stores.remove(name);
@@ -31,7 +32,7 @@ async fn keep_testing(monitor: Arc<Monitor>, name: &str, store: Store) {
 pub(crate) fn follow(monitor: &Arc<Monitor>, Backend { config, runtime, .. }: &Backend) {
     let trail = config.trail.as_ref().map(TrailConfig::store);
     for (name, table) in [("backup", config.backup.as_ref()), ("trail", trail)] {
-        // Settings that do not open stop the front end elsewhere.
+        // A store with invalid settings is skipped, because other code refuses to start with them.
         if let Some(Ok(store)) = table.map(Store::open) {
             runtime.spawn(keep_testing(Arc::clone(monitor), name, store));
         }

@@ -1,4 +1,5 @@
-//! Finds the largest user of each resource, and the accounts beyond a quota that is not enforced.
+//! Finds the account that uses the most of each resource, and the accounts that exceed a default
+//! quota which this installation does not enforce.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +16,13 @@ fn note_excess(usage: &mut Usage, quota: Quota, account: Option<AccountId>) {
     usage.unenforced.extend(account.map(|it| (quota.name().into(), it)));
 }
 
-/// What this front end knows by itself.
+/// Polls the usage that this front end tracks in memory.
 pub(crate) fn poll_local(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let on_use = sources.database.on_use();
     let mut bytes = BTreeMap::new();
     on_use.add_up(&mut bytes);
     monitor.preloader.get().inspect(|it| it.add_up(&mut bytes));
-    // The outer keys of an external key store are charged to that store.
+    // Keep only accounts. The cached outer keys of an external key store are charged to the store.
     bytes.retain(|owner, _| casemate_aws_wire::validate::is_account(owner));
     let bytes = bytes.into_iter().map(|(owner, bytes)| (AccountId::new(&owner), bytes)).collect();
 
@@ -35,7 +36,8 @@ pub(crate) fn poll_local(monitor: &Monitor, sources: &Sources) -> Result<()> {
     Ok(())
 }
 
-/// The largest of the accounts that exceed a default which is not enforced, in multiples of `unit`.
+/// Returns the account that exceeds an unenforced default quota the most. Accounts with their own
+/// value for the quota are skipped. `unit` converts the quota to the unit of `amounts`.
 fn beyond_default(
     Sources { runtime, iam, .. }: &Sources,
     (quota, default, unit): (Quota, Option<DefaultQuota>, u64),
@@ -47,6 +49,7 @@ fn beyond_default(
     Ok(User::largest(&amounts).map(|it| it.account))
 }
 
+/// Polls the usage that the database records.
 pub(crate) fn poll_stored(monitor: &Monitor, sources: &Sources) -> Result<()> {
     let Sources { database, runtime, quotas, .. } = sources;
     let month = format!("{:.7}", Timestamp::now().iso8601());

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use casemate_control_plane::pool::PoolConfig;
 
-/// The zone of the pool's hosts that have an address of this machine, or name it as theirs.
+/// Returns the zone of the pool hosts that are on this machine, going by their address or their
+/// `machine` setting. Returns `None` if there are none, or if their zones differ.
 pub(crate) fn own(pool: &PoolConfig) -> Option<char> {
     let name = nix::unistd::gethostname().ok()?;
     let interfaces = nix::ifaddrs::getifaddrs().ok()?;
