@@ -1,12 +1,14 @@
-//! The allocator, which wipes what it frees, and the settings of glibc's beneath it.
+//! Installs the global allocator, which wipes memory when it is freed, and tunes glibc's `malloc`
+//! underneath it.
 
 #[global_allocator]
 static ALLOCATOR: casemate_crypto::wipe::Allocator = casemate_crypto::wipe::Allocator;
 
-/// Has large buffers mapped separately, so that freeing one returns its memory.
+/// Makes glibc map each buffer of 128 KiB or more separately, so that freeing it returns the memory
+/// to the system.
 ///
-/// By default glibc raises this threshold to the largest buffer freed so far. The buffers of events
-/// then stay behind in each of its arenas, which triples the memory of a busy front end.
+/// By default, glibc raises that threshold to the largest buffer freed so far. Freed event buffers
+/// then stay in each of its arenas, which triples the memory of a busy front end.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "no library wraps mallopt")]
 pub(crate) fn release_large_buffers() {

@@ -1,5 +1,5 @@
-//! Deletes what closed accounts own, once their waiting period is over. Every step is safe to
-//! repeat, so all front ends do this.
+//! Deletes the resources of closed accounts once their waiting period is over. Every step is safe
+//! to repeat, so all front ends run this task without a lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl ClosedAccounts {
     pub(crate) async fn keep_deleting(self) {
         loop {
             tokio::time::sleep(PAUSE).await;
-            // The monitor reports a database that cannot be read.
+            // A read error is ignored here, because the monitor reports a failing database.
             for account in self.iam.accounts_to_delete().await.unwrap_or_default() {
                 let advanced = self.advance(&account).await;
                 tasks::note(&format!("delete the closed account {account}"), &advanced);
@@ -32,16 +32,19 @@ impl ClosedAccounts {
         }
     }
 
-    /// Does nothing while deletions are suspended or the clocks disagree.
+    /// Takes the account's deletion as far as is possible now. It does nothing while deletions are
+    /// suspended or the clocks disagree.
     async fn advance(&self, account: &AccountId) -> Result<()> {
         let deletions = Arc::clone(&self.deletions);
         let time = tokio::task::spawn_blocking(move || deletions.time()).await;
         let Some(now) = time.map_err(Error::internal)?.map_err(Error::internal)? else {
             return Ok(());
         };
+
         if !self.iam.begin_account_deletion(account, now).await? {
             return Ok(());
         }
+
         self.kms.delete_account(account).await?;
         if casemate_control_plane::delete_account(&self.database, account, now).await? {
             self.iam.finish_account_deletion(account).await?;

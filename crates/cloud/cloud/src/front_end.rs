@@ -1,4 +1,7 @@
-//! The life of a front end. It listens first, so that it can say what it is waiting for.
+//! Starts, runs and stops a front end, the server process of an installation.
+//!
+//! It listens before it opens the database, so that the health endpoints and `status` can say what
+//! it is waiting for. API calls are admitted once a service cluster is set up.
 
 use std::mem::ManuallyDrop;
 use std::net::TcpListener;
@@ -34,10 +37,11 @@ use crate::{first_start, signals};
 
 const DATABASE_PAUSE: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Kubernetes replaces a certificate's files without a signal.
+/// How often the TLS certificate is read again. Kubernetes replaces its files without sending a
+/// signal.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How clients reach `listen`.
+/// Whether the `listen` address uses TLS.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
     Tls,
@@ -49,13 +53,16 @@ struct FrontEnd {
     monitor: Arc<Monitor>,
     certificate: Arc<Certificate>,
     router: Arc<Router>,
-    /// Each listener and connection holds a receiver.
+    /// Tells the listeners and connections to stop. Each holds a receiver, so the channel closes
+    /// when the last one has finished.
     open: watch::Sender<()>,
     stopping: watch::Receiver<bool>,
 }
 
-/// Serves until SIGTERM or SIGINT. `prepare` runs before the first call is admitted, and `finish`
-/// after the reconciler has stopped. `bound` is the socket of `listen`, if the caller has one.
+/// Serves until SIGTERM or SIGINT.
+///
+/// `prepare` runs before the first call is admitted, and `finish` runs after the reconciler has
+/// stopped. `bound` is a socket for `listen`, if the caller has already bound one.
 pub(crate) fn run(
     config: Config,
     transport: Transport,
@@ -66,38 +73,46 @@ pub(crate) fn run(
     set_resource_limits()?;
     let integrity = casemate_crypto::self_test::run_at_start()?;
     tracing::info!("{integrity}");
+
     let runtime = Runtime::new()?;
     let mut front_end = FrontEnd::listen(&config, transport, bound, &runtime)?;
     machines::follow(Arc::clone(&front_end.monitor), config.database_machines_file.clone())?;
     let url = config.prepare_database_url().exit(Exit::Configuration)?;
     certificates::read_files(&front_end.monitor, &config, &url);
+
     signals::notify("READY=1\nSTATUS=Waiting for the database");
     let Some(database) = runtime.block_on(front_end.wait_for_database(&config, url))? else {
         return Ok(());
     };
+
     // The runtime lasts as long as the process: background threads use it, and shutting it down
     // would wait for calls to unreachable HSMs.
     let backend = ManuallyDrop::new(Backend::with_database(config, runtime, database)?);
     backend.check_not_handed_over()?;
-    // A database that cannot be read is reported by the health checks.
+    // An error is ignored here, because the health checks report an unreadable database.
     if let Ok(Some(restore)) = empty_database::needed_restore(&backend) {
         return Err(Exit::Configuration.because(format!(
             "the database is empty, but this installation is not new: put the database back, or run `{restore}`"
         )));
     }
+
     backend.runtime.block_on(Box::pin(schemas::prepare_for_backup(&backend.database)))?;
     if let Err(error) = first_start::stop_hsms_of_init(&backend) {
         tracing::warn!(%error, "HSMs that run outside this service stay there");
     }
+
     let events = Events::start(&backend)?;
     front_end.monitor.update(|seen| seen.phase = Phase::WaitingForSetUp);
     polls::follow(&front_end.monitor, &backend, &events)?;
     let certificate = Arc::clone(&front_end.certificate);
     announcement::start(&backend, move || certificate.authority(), Arc::clone(&front_end.monitor))?;
+
     let presence = Presence::start(&backend)?;
     let shipper = shipper::start(&backend)?;
     let reconciler = backend.start_reconciler()?;
+
     let served = front_end.serve(&backend, &events, prepare);
+
     shipper.into_iter().for_each(Shipper::stop);
     reconciler.stop();
     presence.stop();
@@ -108,6 +123,8 @@ pub(crate) fn run(
 }
 
 impl FrontEnd {
+    /// Binds the listeners and starts their probes. At this point, only the health endpoints
+    /// answer.
     fn listen(
         config: &Config,
         transport: Transport,
@@ -118,6 +135,7 @@ impl FrontEnd {
         let certificate = Arc::new(Certificate::load(config).exit(Exit::Configuration)?);
         let tls = (transport == Transport::Tls).then(|| Arc::clone(&certificate));
         let listeners = Listener::bind(config, runtime, tls, bound)?;
+
         if let Err(error) = socket::serve(config.listen, Arc::clone(&monitor)) {
             tracing::warn!(%error, "`casemate-cloud status` cannot reach this front end");
         }
@@ -146,6 +164,7 @@ impl FrontEnd {
         for listener in listeners {
             runtime.spawn(listener.run(Arc::clone(&router), open.subscribe()));
         }
+
         let own = listener::Target {
             address: config.listen,
             has_tls: transport == Transport::Tls,
@@ -159,7 +178,8 @@ impl FrontEnd {
         Ok(Self { monitor, certificate, router, open, stopping })
     }
 
-    /// Returns `None` if the front end must stop first.
+    /// Retries until the database opens or fails permanently. Returns `None` if the front end is
+    /// told to stop first.
     async fn wait_for_database(
         &mut self,
         config: &Config,
@@ -181,14 +201,18 @@ impl FrontEnd {
                 url = config.prepare_database_url().unwrap_or(url);
             }
         };
+
         tokio::select! {
             opened = Box::pin(open) => Ok(Some(opened?)),
             _ = self.stopping.wait_for(|stopping| *stopping) => Ok(None),
         }
     }
 
-    /// The service clusters, once there are any. They need not answer, because the health check
-    /// says so. Only `dev run` waits for that, because its `prepare` uses them.
+    /// Waits until a service cluster is set up, and returns the names of all service clusters.
+    /// Returns `None` if the front end is told to stop first.
+    ///
+    /// The clusters need not be reachable, because the health checks report that. Only `dev run`
+    /// also waits for their majority, because its `prepare` uses them.
     fn wait_for_set_up(&self, backend: &Backend) -> Option<Vec<String>> {
         let began = Instant::now();
         let (mut logged, mut has_waited) = (began, false);
@@ -197,6 +221,7 @@ impl FrontEnd {
             !backend.config.is_foreground
                 || backend.installation.clusters.health().is_ok_and(answer)
         };
+
         while !*self.stopping.borrow() {
             match backend.installation.clusters.service_clusters() {
                 Ok(names) if !names.is_empty() && may_use() => {
@@ -216,6 +241,8 @@ impl FrontEnd {
         None
     }
 
+    /// Starts the services and admits calls. After the signal to stop, it waits for the requests in
+    /// progress.
     fn serve(
         &mut self,
         backend: &Backend,
@@ -224,9 +251,11 @@ impl FrontEnd {
     ) -> Result<()> {
         signals::notify("STATUS=Waiting for the first service cluster");
         let Some(service_clusters) = self.wait_for_set_up(backend) else { return Ok(()) };
+
         let services = services::start(backend, events)?;
         serving::follow(&self.monitor, backend, Arc::clone(&services.kms), service_clusters);
         self.monitor.follow_caches(services.preload(backend));
+
         let reset = prepare(backend, &services)?;
         self.router.admit_calls(backend, &services.gateway, reset)?;
         self.monitor.update(|seen| seen.phase = Phase::Serving);
@@ -246,7 +275,8 @@ impl FrontEnd {
     }
 }
 
-/// The HSMs and other programs that a front end starts inherit them.
+/// Raises the limit on open files and disables core dumps. The HSMs and other programs that a front
+/// end starts inherit these limits.
 fn set_resource_limits() -> nix::Result<()> {
     let (_, most_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most_files, most_files)?;

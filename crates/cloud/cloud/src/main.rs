@@ -1,4 +1,9 @@
-//! `casemate-cloud`: the provider's side, which serves AWS's APIs over Casemate clusters.
+//! `casemate-cloud`, the program that serves AWS's KMS, CloudHSM and related APIs over Casemate
+//! clusters, and that has the operator's commands.
+//!
+//! `commands` parses the command line. `serve` runs a *front end*, one of the server processes of
+//! an installation: `front_end` starts and stops it, `services` assembles the APIs, and `server`
+//! handles HTTP. The other commands mostly call into the other cloud crates and print the result.
 //!
 //! The only `unsafe` is the call of `mallopt` in `allocator.rs`.
 #![deny(unsafe_code)]

@@ -1,4 +1,5 @@
-//! Assembles the services and starts their background work.
+//! Assembles the AWS services behind the gateway, which dispatches each authenticated call to its
+//! service, and starts their background tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,8 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    /// Starts loading what calls need while the database is down, credentials first.
+    /// Starts to fill the caches that keep calls working during a database outage. Callers'
+    /// credentials are loaded first.
     pub(crate) fn preload(&self, backend: &Backend) -> Arc<Preloader> {
         let _runtime = backend.runtime.enter();
         let bytes_max = usize::from(backend.config.limits.preload_mib) << 20;
@@ -52,6 +54,7 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     iam.limit_storage(usage.stored_mib, &tables);
     database.on_use().set_limit(usize::from(config.limits.on_use_mib.get()) << 20);
     iam.permit_issuers(Issuers::new(&config.oidc_issuers).exit(Exit::Configuration)?);
+
     let rate = || AccountLimiter::with_quota(Quota::Requests, config.limits.requests_per_second);
     gateway.register(iam.clone(), rate());
     gateway.register(Arc::new(Sts(Arc::clone(iam))), rate());
@@ -68,6 +71,7 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     let endpoints = Endpoints::new(&config.xks_endpoints).exit(Exit::Configuration)?;
     let objects = usage.objects.and_then(DefaultQuota::enforced);
     let quotas = Quotas { objects, ..config.kms.clone() };
+
     let kms = Kms::open(database.clone(), secrets, clusters, endpoints, quotas);
     let kms = runtime.block_on(kms)?;
     if config.is_dev {
@@ -91,11 +95,13 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     if let Some(fabric) = &backend.fabric {
         runtime.spawn(Arc::clone(fabric).follow_security_groups());
     }
+
     let gateway = Arc::new(gateway);
     tagging.connect(&gateway);
     Ok(Services { gateway, kms })
 }
 
+/// Keeps reading the clusters' addresses, so that they are still known during a database outage.
 async fn remember_routes(services: Arc<ServiceAccess>, tenants: Arc<TenantAccess>) {
     loop {
         let services = Arc::clone(&services);
@@ -115,6 +121,7 @@ async fn delete_expired_sessions(iam: Arc<Iam>) {
     const ROUNDS_PER_DAY: u8 = 144;
     for round in (0..ROUNDS_PER_DAY).cycle() {
         let mut deleted = iam.delete_expired_sessions().await;
+        // This reads all sessions, so it runs only once a day.
         if round == 0 {
             deleted = deleted.and(iam.delete_unindexed_sessions().await);
         }

@@ -1,7 +1,8 @@
-//! Completes the commands that messages name, so that they run in the operator's shell as printed.
+//! Completes the commands that messages suggest, by adding `sudo` and `--config` where needed, so
+//! that the operator can paste them.
 //!
-//! A message writes a command in backticks, with the program's name and without `--config`. If the
-//! word "on" follows, the command is meant for another machine or file, and stays as it is.
+//! A message must write a command in backticks, with the program's name and without `--config`. If
+//! the word "on" follows, the command is meant for another machine or file, and is left unchanged.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf, absolute};
@@ -14,7 +15,7 @@ const PROGRAM: &str = "casemate-cloud ";
 /// How the operator has started this command.
 #[derive(Default)]
 pub(crate) struct Shell {
-    /// The configuration, unless a command finds it by itself.
+    /// The configuration file to pass with `--config`, or `None` if a command would find it anyway.
     pub(crate) config: Option<PathBuf>,
     pub(crate) uses_sudo: bool,
     /// Whether the front end is the packaged service.
@@ -24,10 +25,11 @@ pub(crate) struct Shell {
 impl Shell {
     pub(crate) fn of(config_file: &Path) -> Self {
         let uses_sudo = std::env::var_os("SUDO_USER").is_some();
-        // sudo does not pass the variable on.
+        // sudo does not pass the environment variable on, so it cannot be relied on then.
         let named = std::env::var_os(config::VARIABLE).filter(|_| !uses_sudo);
         let implied = named.unwrap_or_else(|| config::default_file().into());
         let [used, implied] = [config_file, Path::new(&implied)].map(|it| absolute(it).ok());
+
         Self {
             has_unit: used.as_deref() == Some(Path::new(config::INSTALLED))
                 && Path::new("/run/systemd/system").exists(),
@@ -36,7 +38,7 @@ impl Shell {
         }
     }
 
-    /// A command of `casemate-cloud` or `systemctl`, as the operator must type it.
+    /// Completes one command, such as a `casemate-cloud` or `systemctl` command.
     pub(crate) fn command(&self, command: &str) -> String {
         let takes_config = command.strip_prefix(PROGRAM).is_some_and(|it| !it.starts_with("dev "));
         let config = self.config.as_ref().filter(|_| takes_config);

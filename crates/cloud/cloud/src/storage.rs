@@ -1,4 +1,5 @@
-//! Keeps the accounts' counts of stored bytes in step with their records.
+//! Periodically measures each account's records, to correct its count of stored bytes. A lease lets
+//! only one front end do this.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,8 @@ use casemate_iam::Iam;
 
 const LEASE: &str = "stored-bytes";
 const PAUSE: Duration = Duration::from_secs(600);
-/// It rests this many times as long as it works, which leaves the database to calls.
+/// After each account, the task sleeps this many times as long as it has worked, which leaves the
+/// database's capacity to API calls.
 const REST_FACTOR: u32 = 9;
 
 async fn measure_all(iam: &Iam, database: &Database, holder: &str) -> Result<()> {

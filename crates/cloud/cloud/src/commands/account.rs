@@ -1,4 +1,5 @@
-//! `account`. Results are JSON.
+//! `account`: creates, suspends and closes tenants' accounts, and manages their credentials. The
+//! results are printed as JSON.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -18,7 +19,8 @@ use super::arguments::Configured;
 use super::exec::Exec;
 
 const DAY: Duration = Duration::from_hours(24);
-/// Front ends hear of a change within this time. They cache access keys that were never used, too.
+/// How long a command waits after a change, so that every front end has noticed it. This is needed
+/// even for an access key that was never used, because front ends cache those too.
 pub(super) const PROPAGATION: Duration = Duration::from_secs(1);
 
 #[derive(clap::Subcommand)]
@@ -122,7 +124,8 @@ impl Configured<Group> {
     }
 }
 
-/// The front end may be starting, or may run on another machine, so its absence is no error.
+/// Waits until the service cluster is ready. A missing front end causes only a warning, because one
+/// may be starting or may run on another machine.
 fn wait_for_service_cluster(backend: &Backend) -> Result<()> {
     if matches!(socket::ask(&backend.config), Ok(None)) {
         let daemons = backend.driver.list().unwrap_or_default();
@@ -142,9 +145,12 @@ impl Action {
         if matches!(self, Self::Create { .. }) {
             wait_for_service_cluster(&backend)?;
         }
-        // A slow clock must not shorten the waiting period.
+
+        // If this machine's clock is slow, its lag is added, so that the waiting period of `close`
+        // is not shortened.
         let closes = matches!(self, Self::Close { .. });
         let lag = if closes { backend.installation.clock.lag()? } else { Duration::ZERO };
+
         let changes_keys = matches!(
             self,
             Self::ResetRoot { .. }
@@ -153,6 +159,7 @@ impl Action {
                 | Self::RegisterService { .. }
                 | Self::RestoreKeyAccess { .. }
         );
+
         println!("{:#}", backend.runtime.block_on(self.perform(&backend, lag))?);
         if changes_keys {
             std::thread::sleep(PROPAGATION);

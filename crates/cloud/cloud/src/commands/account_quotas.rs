@@ -1,4 +1,4 @@
-//! `account quotas`. The result is JSON.
+//! `account quotas`: shows an account's quotas as JSON, and overrides them for that account.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn assignment(text: &str) -> std::result::Result<(Quota, Option<u32>), String> {
     }
 }
 
-/// The installation's value, or null if it sets no limit.
+/// The value of `quota` for accounts without an override, or null if there is no limit.
 fn default(backend: &Backend, quota: Quota) -> Value {
     let (config, usage) = (&backend.config, UsageQuotas::of(backend));
     let (kms, hosting) = (&config.kms, config.api_settings().quotas);
@@ -69,12 +69,14 @@ impl Quotas {
             runtime.block_on(iam.set_account_quotas(&self.account_id, &values))?;
             std::thread::sleep(super::account::PROPAGATION);
         }
+
         let own = runtime.block_on(iam.account_quotas(&self.account_id))?;
         let describe = |quota: &Quota| {
             let (own, default) = (own.get(quota), default(&backend, *quota));
             let value = own.map_or_else(|| default.clone(), |value| json!(value));
             (quota.name(), json!({ "Value": value, "Default": default, "IsSet": own.is_some() }))
         };
+
         let quotas = Value::from_iter(Quota::ALL.iter().map(describe));
         println!("{:#}", json!({ "Account": self.account_id, "Quotas": quotas }));
         Ok(())

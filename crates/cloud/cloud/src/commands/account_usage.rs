@@ -1,4 +1,5 @@
-//! `account usage`.
+//! `account usage`: reports each account's keys, HSMs, backups and requests, as a table, JSON or
+//! CSV.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -54,6 +55,7 @@ impl Usage {
         let backend = Backend::open(config_file)?;
         let (rows, mut largest) = self.read(&backend)?;
         let names = COLUMNS.map(|(name, _)| name);
+
         if self.json {
             let object = |row: Row| Value::from_iter(names.into_iter().zip(row));
             println!("{:#}", Value::from_iter(rows.into_iter().map(object)));
@@ -64,7 +66,7 @@ impl Usage {
             let cells = rows.iter().map(|row| name_last(row.each_ref().map(table_cell)));
             print_aligned(name_last(COLUMNS.map(|(_, heading)| heading)), cells);
             if self.account_id.is_none() {
-                // Only a running front end knows it.
+                // Only a running front end knows which account uses the most cache memory.
                 let seen = socket::ask(&backend.config).unwrap_or_default();
                 largest.memory = seen.and_then(|it| it.usage.memory);
                 largest
@@ -76,9 +78,11 @@ impl Usage {
         Ok(())
     }
 
+    /// Returns a row for each account, and the accounts that use the most of each resource.
     fn read(&self, backend: &Backend) -> Result<(Vec<Row>, casemate_health::Usage)> {
         let Backend { database, iam, installation, runtime, .. } = backend;
         let month = self.month.clone().unwrap_or_else(|| month_of(Timestamp::now()));
+
         let requests = runtime.block_on(casemate_events::monthly_requests(database, &month))?;
         let mut names = BTreeMap::from_iter(requests.keys().map(|id| (id.clone(), String::new())));
         names.extend(runtime.block_on(iam.accounts())?.into_iter().map(|it| (it.id, it.name)));
@@ -86,6 +90,7 @@ impl Usage {
             let only = names.remove_entry(id).ok_or_else(|| format!("there is no account {id}"))?;
             names = [only].into();
         }
+
         let keys = runtime.block_on(casemate_kms::keys_by_account(database))?;
         let objects = runtime.block_on(casemate_kms::objects_by_account(database))?;
         let bytes = runtime.block_on(casemate_events::monthly_bytes(database, &month))?;
@@ -96,6 +101,7 @@ impl Usage {
             stored_bytes: User::largest(&stored),
             ..Default::default()
         };
+
         let holdings = installation.backups.holdings()?;
         let row = |(id, name): (AccountId, String)| {
             let Holdings { clusters, hsms, backups, backup_bytes } =
@@ -122,7 +128,7 @@ impl Usage {
     }
 }
 
-/// A name can contain spaces, so it ends a line of the table.
+/// Moves the account's name to the end of a table row, because a name can contain spaces.
 fn name_last<T>(mut cells: [T; COLUMNS.len()]) -> [T; COLUMNS.len()] {
     cells[NAME_COLUMN..].rotate_left(1);
     cells
@@ -137,7 +143,8 @@ fn parse_month(text: &str) -> std::result::Result<String, &'static str> {
     month.filter(|it| it == text).ok_or("expected a month such as 2030-01")
 }
 
-/// Text is quoted, and gets a leading apostrophe if a spreadsheet would take it for a formula.
+/// Formats a CSV field. Text is quoted, and gets a leading apostrophe if a spreadsheet would
+/// otherwise evaluate it as a formula.
 fn csv_field(value: &Value) -> String {
     let Some(text) = value.as_str() else { return value.to_string() };
     let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);

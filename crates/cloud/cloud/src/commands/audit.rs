@@ -1,5 +1,7 @@
-//! Records every command but `status` in the installation's event log, before it runs and when it
-//! ends. It reads the command line, so a new command needs no code of its own.
+//! Records each operator's command in the installation's event log, once before it runs and once
+//! when it ends. Only `status` and `dev probe` are exempt.
+//!
+//! The events are derived from the parsed command line, so a new command needs no code here.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -21,13 +23,15 @@ const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
 /// A command line, as its events describe it.
 #[derive(Default)]
 pub(super) struct Invocation {
-    /// `account reset-root` is `AccountResetRoot`. A command that was renamed keeps its event's name.
+    /// The event's name: `account reset-root` becomes `AccountResetRoot`. A command that was
+    /// renamed keeps the name of its earlier spelling.
     name: String,
     arguments: Map<String, Value>,
     pub(super) config_file: Option<PathBuf>,
 }
 
-/// A URL's user information and query may hold a password.
+/// Removes the user information and the query from a URL, because they may contain a password.
+/// Other values are returned unchanged.
 fn without_credentials(value: &str) -> String {
     let Some((scheme, rest)) = value.split_once("://") else { return value.into() };
     let location = rest.rsplit('@').next().unwrap_or_default();
@@ -41,7 +45,8 @@ impl Invocation {
         Self::read(&definition, &definition.clone().get_matches_from(line))
     }
 
-    /// `None` if the command names none, or one that it will report as invalid.
+    /// Loads the command's configuration. Returns `None` if the command has none, or if it is
+    /// invalid, which the command itself reports.
     pub(super) fn config(&self) -> Option<Config> {
         self.config_file.as_deref().and_then(|file| Config::load(file).ok())
     }
@@ -55,9 +60,11 @@ impl Invocation {
             (definition, matches) = (subcommand, inner);
             definition.get_arguments().for_each(|argument| invocation.add(argument, matches));
         }
+
         for word in spelling::earlier(&path) {
             if let Some(option) = word.strip_prefix("--") {
-                // The operand of such a command was the option's value.
+                // The earlier spelling used an option here. If the command now takes a directory,
+                // that directory was the option's value.
                 let value = invocation.arguments.remove("directory");
                 invocation.arguments.insert(option.into(), value.unwrap_or_else(|| json!("true")));
                 continue;
@@ -74,6 +81,7 @@ impl Invocation {
         let name = argument.get_long().unwrap_or(id);
         let Ok(Some(values)) = matches.try_get_raw(id) else { return };
         let mut values: Vec<_> = values.collect();
+
         match (name, values.first().map(Path::new)) {
             ("config", Some(file)) => self.config_file = Some(file.into()),
             ("dir", Some(directory)) => {
@@ -82,10 +90,13 @@ impl Invocation {
             _ if matches.value_source(id) == Some(ValueSource::DefaultValue) => return,
             _ => {}
         }
-        // The arguments of another program are not known to be free of secrets.
+
+        // For `account exec`, only the program's name is recorded, because its arguments could
+        // contain secrets.
         if argument.is_last_set() {
             values.truncate(1);
         }
+
         let is_secret = SECRET_WORDS.iter().any(|word| name.contains(word));
         let shown = values.iter().map(|value| match is_secret {
             true => HIDDEN.into(),
@@ -96,11 +107,13 @@ impl Invocation {
         self.arguments.insert(name.into(), shown);
     }
 
-    /// Returns false if there is no installation to record in. A command that needs one says so.
+    /// Opens the event log. Returns false if that fails or there is no installation. The latter is
+    /// not reported here, because a command that needs an installation says so itself.
     fn open_log(&self) -> bool {
         let Some(config) = self.config().filter(|config| config.hsms.directory.is_dir()) else {
             return false;
         };
+
         let directory = config.events_directory();
         let opened = EventLog::open(&directory).map(Activity::record_to);
         // Recovery must work even when the event log does not.
@@ -122,8 +135,10 @@ impl Invocation {
     }
 }
 
-/// Names the person behind this command, which must precede a change of its user. The name `root`
-/// would stand for an account's root user.
+/// Sets the operator's name in events to the user who ran this command or `sudo`. Call it before
+/// the process changes its user.
+///
+/// The name `root` is not used, because in an event it would mean an account's root user.
 pub(super) fn name_operator() {
     let own = || Some(nix::unistd::User::from_uid(nix::unistd::getuid()).ok()??.name);
     let name = std::env::var("SUDO_USER").ok().filter(|it| !it.is_empty()).or_else(own);
@@ -132,21 +147,25 @@ pub(super) fn name_operator() {
         .for_each(|it| Activity::name_operator(format!("{it:.64}")));
 }
 
-/// Calls `run` between the two events of this process's command line.
+/// Calls `run`, and records an event before and after it.
 pub(super) fn record(
     invocation: &Invocation,
     run: impl FnOnce() -> Result<ExitCode>,
 ) -> Result<ExitCode> {
-    // Monitors poll these, and each run would add a file to the backup store and to the trail.
+    // Monitoring polls these commands, and each recorded run would add a file to the backup store
+    // and to the trail.
     if ["Status", "DevProbe"].contains(&invocation.name.as_str()) {
         return run();
     }
+
     let activity = Activity::operator(&invocation.name);
     if invocation.open_log() {
         activity.clone().details(invocation.details("started")).record();
     }
+
     let result = run();
-    // The command may have created or deleted the installation.
+
+    // The log is opened again, because the command may have created or deleted the installation.
     if invocation.open_log() {
         let activity = activity.details(invocation.details("ended"));
         match &result {

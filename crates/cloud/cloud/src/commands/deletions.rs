@@ -1,4 +1,5 @@
-//! `deletions`.
+//! `deletions`: shows, suspends and resumes the scheduled deletion of keys, key material and
+//! backups.
 
 use casemate_aws_wire::{Timestamp, UnixMillis};
 use casemate_control_plane::Deletions;
@@ -39,6 +40,8 @@ impl Configured<Action> {
     }
 }
 
+/// Lists the keys that are still called although they await deletion, and those with imported
+/// material that expires soon.
 async fn print_keys_at_risk(database: &Database) -> Result<()> {
     casemate_kms::migrate(database).await?;
     let at = |millis| format!("at {}", Timestamp(millis).iso8601());
@@ -62,6 +65,7 @@ pub(super) fn print_state(deletions: &Deletions) -> Result<()> {
         .for_each(|it| println!("{} has lost the writes in {}.", it.stream, it.folder));
     state.suspended.iter().for_each(|reason| println!("Deletions are suspended: {reason}."));
     state.clock_alarm.iter().for_each(|cause| println!("Deletions are paused: {cause}."));
+
     match deletions.time()? {
         Some(_) => println!("Deletions run as scheduled."),
         None if state.suspended.or(state.clock_alarm).is_some() || !state.abandoned.is_empty() => {}

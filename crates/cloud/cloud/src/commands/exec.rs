@@ -1,4 +1,5 @@
-//! `account exec`, which stands in for an instance in a customer's subnet.
+//! `account exec`: runs a program with an address in a customer's subnet, as an EC2 instance there
+//! would have. Only the netns driver has real subnets.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
@@ -30,6 +31,7 @@ impl Exec {
         let backend = Backend::open(config_file)?;
         let (subnet, groups) = backend.runtime.block_on(self.placement(&backend.database))?;
         let (program, arguments) = self.command.split_first().ok_or("no command was given")?;
+
         let (account, region) = (&subnet.account, &subnet.region);
         Activity::operator("RunInSubnet")
             .account(account)
@@ -37,6 +39,7 @@ impl Exec {
             .resource(&format!("arn:aws:ec2:{region}:{account}:subnet/{}", subnet.id))
             .details(json!({ "securityGroups": groups, "program": program.to_string_lossy() }))
             .record();
+
         let status = if let Some(fabric) = &backend.fabric {
             let endpoint =
                 fabric.attach_endpoint(&subnet, groups, "casemate-cloud account exec")?;
@@ -45,20 +48,24 @@ impl Exec {
             tracing::warn!("only the netns driver has subnets; running in this machine's network");
             Command::new(program).args(arguments).status()
         };
+
         let status = status.context(program.display())?;
         let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
         Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
     }
 
+    /// Returns the subnet, and the ids of the security groups to join.
     async fn placement(&self, database: &Database) -> Result<(Subnet, Vec<String>)> {
         let subnet = database.get::<Subnet>(&self.subnet).await?;
         let subnet = subnet.ok_or_else(|| format!("there is no subnet {}", self.subnet))?;
+
         let mut known = database.list::<SecurityGroup>(&subnet.scope()).await?;
         known.retain(|group| group.vpc_id == subnet.vpc_id);
         if let Some(id) = self.groups.iter().find(|id| !known.iter().any(|group| group.id == **id))
         {
             return Err(format!("{} has no security group {id}", subnet.vpc_id).into());
         }
+
         known.retain(|group| match self.groups.as_slice() {
             [] => group.name == SecurityGroup::DEFAULT,
             named => named.contains(&group.id),

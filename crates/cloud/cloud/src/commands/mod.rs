@@ -1,4 +1,8 @@
-//! The command line: one module for each group of commands.
+//! The command line, with one module for each group of commands.
+//!
+//! This file also does what precedes every command: it translates earlier spellings, loads the
+//! host's sealing key, switches from root to the service's user, and records the command in the
+//! event log.
 #![expect(clippy::print_stdout, reason = "commands print their results")]
 
 mod account;
@@ -40,12 +44,14 @@ use casemate_seal::scope::{self, Origin};
 use self::arguments::Configured;
 use crate::shell::Shell;
 
-/// A command waits for HSMs that are starting, and its own output names an HSM that stays
-/// unreachable, a suspension of deletions, and each copy that it restores.
+/// The default log filter of all commands that are not servers. It hides warnings that would
+/// mislead or repeat the command's own output: about HSMs that are still starting or stay
+/// unreachable, about the suspension of deletions, and about each restored copy.
 const COMMAND_LOG: &str = "warn,sqlx=error,casemate_client=error,\
                            casemate_control_plane::site::suspension=error,\
                            casemate_control_plane::backups::copies::import=error";
 
+/// Words that users bring from other tools, each with the hint to print.
 const OTHER_TOOLS: &casemate_usage::Vocabulary = &[
     (
         "kms iam sts cloudhsmv2 create-key list-keys create-cluster describe-clusters",
@@ -59,7 +65,8 @@ const OTHER_TOOLS: &casemate_usage::Vocabulary = &[
     ),
 ];
 
-/// The commands that only the long help lists. `status` or another command names them when they are due.
+/// The commands that only the long help lists. `status` or another command suggests each of them
+/// when it is needed.
 const RARE: &[&str] = &[
     "installation forget-standbys",
     "cluster recoveries",
@@ -151,7 +158,7 @@ impl Command {
         }
     }
 
-    /// Of the commands that can print their outcome as JSON.
+    /// The output options, if this command can print its outcome as JSON.
     const fn output(&self) -> Option<&outcome::Output> {
         use restore::Action::{All, Copy, Database, Merge};
         Some(match self {
@@ -185,10 +192,11 @@ impl Command {
     fn run_as(self, invocation: &audit::Invocation) -> Result<ExitCode> {
         audit::name_operator();
         let config = invocation.config();
-        // A local cloud's secrets open nothing else.
+        // `dev` is exempt, because a local cloud's secrets protect nothing but that cloud.
         if !matches!(self, Self::Dev(_)) {
             scope::watch_disks(config.as_ref());
         }
+
         if let Some((file, config)) = invocation.config_file.as_deref().zip(config) {
             let taken = self.take_identity(file, &config).exit(Exit::Configuration);
             if let (Self::Status(status), Err(error)) = (&self, &taken) {
@@ -196,7 +204,8 @@ impl Command {
             }
             taken?;
             if self.creates_installation() {
-                // The command's own events go there.
+                // The directory must exist before the command runs, because the command's own
+                // events are written there.
                 let (directory, mut builder) = (&config.hsms.directory, DirBuilder::new());
                 builder
                     .recursive(true)
@@ -205,7 +214,8 @@ impl Command {
                     .context(directory.display())?;
             }
         }
-        // The event log has a thread, which must inherit the mask.
+
+        // Signals are blocked before the event log starts its thread, which must inherit the mask.
         if self.is_server() {
             crate::signals::block()?;
         } else if matches!(
@@ -218,6 +228,7 @@ impl Command {
         ) {
             casemate_restore::scratch::signals().thread_block()?;
         }
+
         audit::record(invocation, || self.dispatch())
     }
 
@@ -226,6 +237,7 @@ impl Command {
         matches!(self, Self::Restore(Configured { action: All(_) | Copy(_), .. }))
     }
 
+    /// Where this command gets credentials if the installation has none yet.
     const fn origin(&self) -> Origin {
         use restore::Action::{All, Copy, Database, Merge};
         match self {
@@ -240,13 +252,15 @@ impl Command {
         }
     }
 
-    /// Loads the host's sealing key, and then turns root into the service's user.
+    /// Loads the host's sealing key, which only root can read, and then switches from root to the
+    /// service's user.
     fn take_identity(&self, file: &Path, config: &Config) -> Result<()> {
-        // The extracted file is for any host.
+        // The extracted credentials must be usable on any host, so they are not sealed.
         if let Self::Backup(Configured { action: backup::Action::ExtractCredentials(_), .. }) = self
         {
             return service_user::assume(file, config, Access::OperatorsFiles);
         }
+
         scope::follow(file, config, self.origin());
         let is_locked = casemate_secrets::has_host_seal() && casemate_seal::is_locked();
         let is_sealed = match self {
@@ -259,7 +273,7 @@ impl Command {
             }) => {
                 return service_user::act_as_owner(file, config);
             }
-            // A running front end answers without the key.
+            // `status` needs no sealing key to ask a running front end.
             Self::Status(_) if is_locked || !nix::unistd::geteuid().is_root() => false,
             _ if is_locked => return casemate_seal::check_unlocked(),
             _ => {
@@ -267,8 +281,10 @@ impl Command {
                     || casemate_secrets::has_host_seal()
             }
         };
+
         match self {
-            // The user of a server is its supervisor's choice.
+            // A server keeps the user that its supervisor has chosen, unless it was started as root
+            // to load the sealing key.
             Self::Serve(_) | Self::Dev(_) if !is_sealed => Ok(()),
             Self::Installation(Configured { action: installation::Action::Init(_), .. })
             | Self::Cluster(Configured {
@@ -324,7 +340,7 @@ mod tests {
         "5866666666666666666666666666666666666666666666666666666666666666",
     ];
 
-    /// The words that give an argument a value which its parser accepts.
+    /// Returns the command-line words that give `argument` a value which its parser accepts.
     fn words_for(argument: &Arg) -> Vec<String> {
         let option = argument.get_long().map(|name| format!("--{name}"));
         if !argument.get_action().takes_values() {
@@ -340,7 +356,7 @@ mod tests {
         option.into_iter().chain([value]).collect()
     }
 
-    /// Each command, with all its arguments at once.
+    /// Returns a command line for each leaf command, with all of that command's arguments at once.
     fn command_lines(command: &clap::Command) -> Vec<Vec<String>> {
         let mut lines = Vec::from_iter(command.get_subcommands().flat_map(command_lines));
         if lines.is_empty() {
@@ -350,7 +366,8 @@ mod tests {
         lines
     }
 
-    /// clap panics at run time if a parser returns another type than its field has.
+    /// clap panics at run time if an argument's parser returns a different type from that of the
+    /// argument's field.
     #[test]
     fn every_argument_reaches_its_field() {
         for line in command_lines(&Command::command()) {

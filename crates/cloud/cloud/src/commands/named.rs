@@ -1,4 +1,5 @@
-//! Tests that every command which a message, an alert or the manual names is a current one.
+//! Tests that every `casemate-cloud` command that a message, an alert or the manual suggests is
+//! valid and uses the current spelling.
 
 use std::ffi::OsString;
 use std::fs;
@@ -29,7 +30,8 @@ const CRATES: [&str; 17] = [
     "kms",
     "trail",
 ];
-/// It stands for a value that the program inserts, and is valid as an address, a name and a path.
+/// Replaces each value that the program inserts into a message. It is valid as an address, a name
+/// and a path.
 const VALUE: &str = "10.0.0.1";
 
 fn files(path: &Path) -> Vec<PathBuf> {
@@ -40,7 +42,8 @@ fn files(path: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// Each source file without its comments and tests, and with its strings' lines joined.
+/// Returns each source file without its comments and tests, and with continued string literals
+/// joined into one line.
 fn sources() -> Vec<(PathBuf, String)> {
     let all = CRATES.iter().flat_map(|name| files(Path::new(&format!("crates/cloud/{name}/src"))));
     let is_program = |file: &PathBuf| {
@@ -50,6 +53,7 @@ fn sources() -> Vec<(PathBuf, String)> {
                 .any(|it| file.ends_with(it))
             && !file.iter().any(|it| it == "simulation")
     };
+
     let read = |file: PathBuf| {
         let text = fs::read_to_string(&file).unwrap();
         let lines = text.lines().map(str::trim).take_while(|line| !line.ends_with("mod tests {"));
@@ -63,12 +67,13 @@ fn is_current(words: &[&str]) -> bool {
     spelling::current(words.iter().map(OsString::from).collect()) == words
 }
 
-/// Why these arguments would not run as they are.
+/// Returns why these arguments would not run as written, or `None` if they would.
 fn fault(words: &[&str]) -> Option<String> {
     let is_placeholder = |word: &&str| word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
     if words.iter().any(is_placeholder) {
         return Some("it has a placeholder".into());
     }
+
     let filled = words.iter().map(|word| match *word {
         "{generation}" => "1",
         _ if word.contains('{') => VALUE,
@@ -79,12 +84,13 @@ fn fault(words: &[&str]) -> Option<String> {
         .map(|it| it.to_string())
 }
 
-/// Why a span in backticks is a command that cannot be pasted.
+/// Returns why a span in backticks cannot be pasted into a shell, or `None` if it can or is no
+/// command.
 fn fault_of_span(span: &str) -> Option<String> {
     let words = Vec::from_iter(span.split(' '));
     match words[..] {
         ["casemate-cloud", ref arguments @ ..] => fault(arguments),
-        // A driver, and not the command.
+        // `pool` alone is the name of a driver, and not the command.
         ["pool"] => None,
         [first, ..]
             if Command::command().find_subcommand(first).is_some() || !is_current(&words) =>
@@ -104,6 +110,7 @@ fn every_command_in_a_message_or_an_alert_parses() {
     let rules = files(Path::new("packaging/prometheus/casemate-cloud.rules.yml")).remove(0);
     let mut texts = sources();
     texts.push((rules.clone(), fs::read_to_string(rules).unwrap()));
+
     let all =
         Vec::from_iter(texts.iter().flat_map(|(file, text)| spans(text).map(move |it| (file, it))));
     assert!(all.iter().filter(|(_, span)| span.starts_with("casemate-cloud ")).count() > 50);
@@ -152,7 +159,7 @@ fn a_command_that_cannot_be_pasted_is_found() {
 #[test]
 fn the_manual_and_the_packages_use_the_current_spellings() {
     let all = ["README.md", "docs", "packaging"].into_iter().flat_map(|it| files(Path::new(it)));
-    // That page also has commands for earlier releases.
+    // The upgrade page is exempt, because it also has commands for earlier releases.
     for file in all.filter(|it| !it.ends_with("upgrade.md")) {
         let text = fs::read_to_string(&file).unwrap_or_default();
         for rest in text.lines().flat_map(|line| line.split("casemate-cloud ").skip(1)) {
@@ -178,7 +185,8 @@ fn uses_a_disk(words: &[&str]) -> bool {
 
 #[test]
 fn no_message_or_page_puts_a_secret_on_the_hosts_disk() {
-    // These run on an operator's own machine, or without root, who alone can seal a host.
+    // These are exempt. They run on the operator's own machine, or without root, and only root can
+    // seal a host.
     let elsewhere = ["installation create-credentials", "installation init --recovery-key ./"];
 
     let mut commands = Vec::new();

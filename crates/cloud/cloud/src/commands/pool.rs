@@ -1,4 +1,5 @@
-//! `pool`.
+//! `pool`: the commands for the pool driver, which places HSMs on hosts that the operator provides.
+//! They manage the hosts, the relays, and the links to tenants' subnets.
 
 use std::io::Write as _;
 use std::net::Ipv4Addr;
@@ -183,8 +184,10 @@ fn list_subnets(backend: &Backend) -> Result<()> {
     Ok(())
 }
 
+/// Marks the host as drained, and prints the progress until the host is empty.
 fn drain(hosts: &PoolHosts, address: Ipv4Addr, timeout: Duration, shell: &Shell) -> Result<()> {
     hosts.drain(address)?;
+
     let (start, mut shown) = (Instant::now(), String::new());
     while let Some(state) = hosts.drain_progress(address)? {
         if start.elapsed() >= timeout {
@@ -198,6 +201,7 @@ fn drain(hosts: &PoolHosts, address: Ipv4Addr, timeout: Duration, shell: &Shell)
         }
         std::thread::sleep(DRAIN_POLL);
     }
+
     let result = format!(
         "{address} is empty, and gets no HSM until `casemate-cloud pool undrain {address}`."
     );
@@ -214,6 +218,7 @@ fn row(host: &HostReport) -> String {
     let draining = if *drained && host.daemon.is_some() { " (draining)" } else { "" };
     let declined = host.declined.as_ref().map(|it| format!(" (declined {it})")).unwrap_or_default();
     let machine = host.machine.as_ref().map(|it| format!(" (on {it})")).unwrap_or_default();
+
     format!(
         "{address:15} {zone} {kind:8} {state:8} {version:7} {daemon}{machine}{draining}{fault}{declined}"
     )

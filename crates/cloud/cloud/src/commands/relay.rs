@@ -1,4 +1,5 @@
-//! `pool relay`.
+//! `pool relay`: runs a zone's relay, which makes a pool's HSMs reachable at addresses in tenants'
+//! subnets.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ impl Relay {
     pub(super) fn run(self) -> Result<()> {
         let mut config: RelayConfig = config::parse(&self.file).exit(Exit::Configuration)?;
         config.data_directory = self.file.with_file_name("").join(&config.data_directory);
+
         let (runtime, mut stopping) = (Runtime::new()?, signals::follow(|| {})?);
         casemate_relay::start(&config, runtime.handle().clone()).map_err(|error| {
             match error.kind() {
@@ -29,6 +31,7 @@ impl Relay {
                 _ => error.into(),
             }
         })?;
+
         signals::notify("READY=1");
         drop(runtime.block_on(stopping.wait_for(|stopping| *stopping)));
         Ok(())

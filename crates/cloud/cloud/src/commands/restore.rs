@@ -1,4 +1,6 @@
-//! `restore`.
+//! `restore`: the commands that bring back an installation, its database, lost writes or a key from
+//! the backup store. This file has their arguments and listings, and the `casemate-restore` crate
+//! does the work.
 
 use std::path::Path;
 
@@ -188,8 +190,8 @@ impl Resolve {
 fn list_histories(config: &Path) -> Result<()> {
     let backend = Backend::open(config)?;
     backend.config.backup.as_ref().ok_or("there is no `[backup]` table")?;
-    for it in histories::list(&backend)? {
-        let (word, detail) = match it.verdict {
+    for history in histories::list(&backend)? {
+        let (word, detail) = match history.verdict {
             Verdict::Contained => ("contained", String::new()),
             Verdict::Open(_) => ("open", String::new()),
             Verdict::PartOf(other) => ("open", format!("; generation {other} includes it")),
@@ -198,15 +200,16 @@ fn list_histories(config: &Path) -> Result<()> {
             }
             Verdict::Unexplained => ("unexplained", String::new()),
         };
-        println!("{word} {it}{detail}");
+        println!("{word} {history}{detail}");
     }
-    for it in backend.installation.chains.all()? {
-        let word = it
+
+    for chain in backend.installation.chains.all()? {
+        let word = chain
             .given_up
             .map(|_| "discarded")
-            .or_else(|| (it.state == ChainState::Open).then_some("open"));
+            .or_else(|| (chain.state == ChainState::Open).then_some("open"));
         word.inspect(|word| {
-            println!("{word} chain {}, written up to {}", it.folder, format_time(it.time));
+            println!("{word} chain {}, written up to {}", chain.folder, format_time(chain.time));
         });
     }
     Ok(())
@@ -228,6 +231,7 @@ fn list_conflicts(config: &Path, as_json: bool) -> Result<()> {
         println!("{:#}", Value::from_iter(conflicts.iter().map(entry)));
         return Ok(());
     }
+
     let report = outcome::printer(config, Operation::Plan);
     for conflict @ Conflict { id, .. } in &conflicts {
         merge::show_conflict(&report, conflict);

@@ -1,4 +1,4 @@
-//! `serve`. Stopping it leaves the HSMs running.
+//! `serve`: runs a front end. The HSMs keep running when it stops.
 
 use std::path::PathBuf;
 

@@ -1,12 +1,15 @@
-//! The earlier spellings of commands. They stay valid, and the help does not list them.
+//! Translates the earlier spellings of renamed commands. They stay valid, but the help does not
+//! list them.
 //!
-//! A command line is respelled before it is parsed, so both spellings run the same code. What
-//! programs read, which is the name of an event and the JSON of a remedy, keeps the earlier one.
+//! A command line is translated before it is parsed, so both spellings run the same code. Output
+//! that programs read keeps the earlier spelling: the names of events, and the remedies in the JSON
+//! of `status`.
 
 use std::ffi::OsString;
 
-/// The earlier words, the option that chose a mode of that command, and the current words. The
-/// first row that fits is used. An option's value stays, as an operand.
+/// Each row has a command's earlier words, the option that selected a mode of that command (if
+/// any), and the current words. The first matching row is used. If the option had a value, that
+/// value becomes a positional argument.
 const SPELLINGS: [(&str, Option<&str>, &str); 31] = [
     ("init", None, "installation init"),
     ("create-credentials", None, "installation create-credentials"),
@@ -41,15 +44,16 @@ const SPELLINGS: [(&str, Option<&str>, &str); 31] = [
     ("verify-trail", None, "check trail"),
 ];
 
-/// The former commands that are now the names of groups.
+/// The words that used to be commands and are now groups of commands.
 const GROUPS: [&str; 2] = ["backup", "restore"];
 
-/// The arguments after the program's name, in the current spelling.
+/// Translates the arguments after the program's name into the current spelling.
 pub(super) fn current(mut arguments: Vec<OsString>) -> Vec<OsString> {
     if arguments.first().is_some_and(|it| it == "help") {
         let topic = current(arguments.split_off(1));
         return [arguments, topic].concat();
     }
+
     // `--config` may stand between the words of a command.
     let config_words = match arguments.get(1).map(|it| it.to_string_lossy()) {
         Some(word) if word == "--config" => 2,
@@ -61,11 +65,13 @@ pub(super) fn current(mut arguments: Vec<OsString>) -> Vec<OsString> {
     else {
         return arguments;
     };
+
     let is_option =
         |it: &OsString| it.as_encoded_bytes().starts_with(b"-") && it != "-h" && it != "--help";
     if GROUPS.iter().any(|it| first == it) && !rest.first().is_some_and(is_option) {
         return arguments;
     }
+
     let respelled = SPELLINGS.iter().find_map(|&(earlier, option, now)| {
         let rest = match earlier.split_once(' ') {
             None if first == earlier => rest,
@@ -75,12 +81,15 @@ pub(super) fn current(mut arguments: Vec<OsString>) -> Vec<OsString> {
         let rest = option.map_or_else(|| Some(rest.to_vec()), |it| without(it, rest))?;
         Some(now.split(' ').map(OsString::from).chain(config.iter().cloned()).chain(rest).collect())
     });
-    // Without an action, the former group shows the help of the group that has its actions now.
+
+    // `backup-store` without a known action becomes `backup`, which has its actions now, so that
+    // its help is shown.
     let group = (first == "backup-store").then(|| [&["backup".into()], config, rest].concat());
     respelled.or(group).unwrap_or(arguments)
 }
 
-/// `None` if the option is absent.
+/// Removes `option` from the arguments, but keeps its value. Returns `None` if the option is
+/// absent.
 fn without(option: &str, arguments: &[OsString]) -> Option<Vec<OsString>> {
     let prefix = format!("{option}=");
     let value = |it: &OsString| Some(OsString::from(it.to_str()?.strip_prefix(&prefix)?));
@@ -90,7 +99,7 @@ fn without(option: &str, arguments: &[OsString]) -> Option<Vec<OsString>> {
     Some([before, value(found).as_slice(), after].concat())
 }
 
-/// The arguments of a current command, in the earlier spelling if it has one.
+/// Translates a current command into its earlier spelling, if it has one.
 pub(super) fn earlier<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     let respelled = SPELLINGS.iter().find_map(|&(earlier, option, now)| {
         let rest = arguments.strip_prefix(&Vec::from_iter(now.split(' '))[..])?;

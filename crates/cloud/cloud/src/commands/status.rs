@@ -1,4 +1,5 @@
-//! `status`.
+//! `status`: reports whether keys are served and safe, and what to do about each finding. It asks
+//! the front end on this machine, or examines the installation itself if none runs.
 
 use std::process::ExitCode;
 
@@ -24,8 +25,8 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    /// Exits with 1 if a finding is worse than a warning. If the installation does not open, the
-    /// code is that of any other command.
+    /// Exits with 1 if a finding is worse than a warning. If the installation does not open, it
+    /// exits with the code that any other command would have.
     pub(super) fn run(self) -> Result<ExitCode> {
         let file = &self.config.path;
         if (casemate_seal::covers(file) || has_host_seal()) && casemate_seal::is_locked() {
@@ -33,6 +34,7 @@ impl Status {
             self.print(&Observation { is_from_playbook: is_from_playbook(file), ..locked });
             return Ok((Exit::Configuration as u8).into());
         }
+
         let config = Config::load(file).inspect_err(|error| self.print_failure(error))?;
         let (mut seen, exit) = match socket::ask(&config) {
             Ok(Some(seen)) => (seen, None),
@@ -40,6 +42,7 @@ impl Status {
             Err(error) => (offline::failure(OpenFault::FrontEndSilent, &error), None),
         };
         seen.database_files = offline::database_files(&config);
+
         let is_severe = self.print(&seen).findings.iter().any(|it| it.severity < Severity::Warning);
         Ok(exit.map_or_else(|| is_severe.into(), |exit| exit as u8).into())
     }
@@ -63,7 +66,8 @@ impl Status {
     }
 }
 
-/// Programs recognize a remedy by its words, so the JSON keeps the earlier spellings.
+/// Translates each remedy's command into its earlier spelling, because programs recognize a remedy
+/// by those words.
 fn respell_remedies(value: &mut Value) {
     if value["do"] == "run" {
         let words = value["command"].as_array().into_iter().flatten().filter_map(Value::as_str);

@@ -1,9 +1,9 @@
-//! Listings in columns.
+//! Prints the tables of the commands that list things.
 
 use std::io::Write as _;
 
-/// For a listing whose lines scripts read.
-/// It goes to standard error, so that a terminal shows it and a pipe gets only the rows.
+/// Prints the header of a listing that scripts read. It goes to standard error, so that a terminal
+/// shows it but a pipe gets only the rows.
 pub(super) fn print_header(header: &str) {
     writeln!(std::io::stderr(), "{header}").unwrap_or_default();
 }

@@ -23,12 +23,14 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::metrics::Metrics;
 use super::{Request, Response, dev_hints};
 
-/// Per client address. Bounds what unauthenticated clients add to the event log.
+/// How many failed authentications are recorded for each client address. This bounds what
+/// unauthenticated clients can add to the event log.
 const REJECTIONS_RECORDED_PER_SECOND: u32 = 10;
 
 static REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
-/// Shapes the error for a request that names no service of ours.
+/// A placeholder service, which determines the format of the error if a request names none of our
+/// services.
 const UNKNOWN: ServiceInfo = ServiceInfo {
     name: "unknown",
     protocol: Protocol::Json,
@@ -53,16 +55,18 @@ pub(super) fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
     request.headers.get(name)?.to_str().ok()
 }
 
-/// The service and operation of a request, as far as its headers tell.
+/// The service, protocol and operation of a request, as far as its path and headers show them.
 struct Route<'a> {
     request: &'a Parts,
     service: &'static ServiceInfo,
     protocol: Protocol,
-    /// The service's target name and the operation. A Query request has neither.
+    /// The service's target name and the operation. A request in the Query protocol has neither,
+    /// because its operation is a parameter.
     target: Option<(&'a str, &'a str)>,
 }
 
 impl<'a> Route<'a> {
+    /// `signed_for` is the service that the request's signature names.
     fn of(request: &'a Parts, signed_for: Option<&str>, gateway: &Gateway) -> Self {
         let path = request.uri.path().strip_prefix("/service/");
         let cbor = path.and_then(|rest| rest.split_once("/operation/"));
@@ -70,6 +74,7 @@ impl<'a> Route<'a> {
         let service = gateway.services().find(|service| Some(service.name) == signed_for);
         let unknown = if target.is_some() { &UNKNOWN } else { &UNKNOWN_QUERY };
         let service = service.unwrap_or(unknown);
+
         let protocol = match service.protocol {
             Protocol::Json if cbor.is_some() => Protocol::Cbor,
             own => own.accepting(header(request, "accept")),
@@ -77,6 +82,7 @@ impl<'a> Route<'a> {
         Self { request, service, protocol, target }
     }
 
+    /// Returns the operation's name and its undecoded input.
     fn operation(&self, body: &'a [u8]) -> Result<(Cow<'a, str>, Input<'a>)> {
         let protocol = self.protocol;
         if self.service.protocol == Protocol::Json {
@@ -86,6 +92,7 @@ impl<'a> Route<'a> {
             }
             return Ok((operation.into(), Input { protocol, body }));
         }
+
         let input = self.query_input(body);
         Ok((input.params()?.required("Action")?.to_owned().into(), input))
     }
@@ -120,6 +127,7 @@ impl Answer {
         let Self { protocol, status, body, request_id } = self;
         let body = Content::Secret(Cursor::new(body));
         let mut response = response_in(request_headers, status, protocol.content_type(), body);
+
         let headers = response.headers_mut();
         if let Ok(id) = HeaderValue::from_str(&request_id) {
             headers.insert(&REQUEST_ID, id);
@@ -134,7 +142,7 @@ impl Answer {
     }
 }
 
-/// Refuses a request that cannot be passed to a service.
+/// Answers that the service is unavailable, in the protocol that the request appears to use.
 pub(super) fn unavailable(request: Request, message: &str) -> Response {
     let request = &request.into_parts().0;
     let protocol = match header(request, TARGET_HEADER) {
@@ -181,9 +189,11 @@ impl Api {
         let (referer, source_arn) =
             (header(request, "referer"), header(request, SOURCE_ARN_HEADER));
         let origin = Origin { referer, source_arn, ..origin };
+
         let signature = Signature::parse(request);
         let signed_for = signature.as_ref().ok().map(Signature::service);
-        // Some clients sign `AssumeRoleWithWebIdentity`, but only its token counts.
+        // `AssumeRoleWithWebIdentity` is authenticated by its token alone. Some clients sign it
+        // anyway, so a signature for STS is ignored.
         if let (Ok(body), None | Some("sts")) = (body, signed_for) {
             let route = Route::of(request, Some("sts"), &self.gateway);
             let input = route.query_input(body);
@@ -193,6 +203,7 @@ impl Api {
                 return self.finish(&route, result, &origin, started);
             }
         }
+
         let claimed = signed_for.is_none().then(|| Signature::claimed_service(request)).flatten();
         let route = Route::of(request, signed_for.or(claimed.as_deref()), &self.gateway);
         let result = match (body, &signature) {
@@ -202,6 +213,7 @@ impl Api {
             }
             (Err(error), _) | (_, Err(error)) => Err(error.clone()),
         };
+
         self.finish(
             &route,
             result.map_err(|error| route.service.translate(error)),
@@ -222,6 +234,7 @@ impl Api {
         route.answer(result, origin.request_id.clone())
     }
 
+    /// Authenticates a signed request, and passes it to its service.
     async fn call(
         &self,
         route: &Route<'_>,
@@ -231,6 +244,7 @@ impl Api {
     ) -> Result<Output> {
         self.gateway.check_health()?;
         let (operation, input) = route.operation(body)?;
+
         let caller = self.iam.authenticate(signature, route.request, body, origin).await;
         if let Err(error) = &caller
             && self.rejections.admit(&origin.source_ip.to_string()).is_ok()
@@ -244,13 +258,16 @@ impl Api {
             Err(error) if self.is_dev => return Err(dev_hints::of_authentication(error)),
             caller => caller?,
         };
+
         let service = route.service.name;
         let region = &Region::new(signature.region());
-        // Clients sign for these global services in us-east-1, wherever they are.
+        // IAM and STS are exempt, because clients sign for these global services in us-east-1
+        // regardless of their own region.
         if !["iam", "sts"].contains(&service) && !self.settings.serves(region) {
             let served = self.settings.regions.join(", ");
             return Err(wrong_region(region, &format!("This installation serves only {served}.")));
         }
+
         let result = self
             .gateway
             .call(service, &Call::new(&operation, region, &caller, origin, input))
@@ -258,6 +275,7 @@ impl Api {
         let is_read = self.gateway.effect(service, &operation) == Some(Effect::Read);
         let counter = if is_read { &self.monitor.reads } else { &self.monitor.writes };
         counter.count(result.as_ref().map_or_else(|error| error.status, |_| 200));
+
         match result {
             Err(error) if self.is_dev => Err(dev_hints::of_call(error, body, &caller.account)),
             result => result,

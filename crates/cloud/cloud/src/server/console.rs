@@ -1,4 +1,5 @@
-//! Connects the console to the listener and to the gateway.
+//! Connects the web console to the HTTP listener, and to the gateway through which the console
+//! calls the AWS APIs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -84,6 +85,7 @@ pub(super) fn start(
     let sessions = Sessions::open(backend.database.clone(), Arc::clone(&backend.iam));
     let sessions = Arc::new(backend.runtime.block_on(sessions)?);
     backend.runtime.spawn(Arc::clone(&sessions).delete_expired());
+
     let federation = Federation::new(Arc::clone(&backend.iam), Arc::clone(&gateway));
     let key_types = casemate_kms::key_types().into_iter().map(key_type).collect();
     let (config, settings) = (backend.config.clone(), backend.config.api_settings());
@@ -100,7 +102,8 @@ pub(super) fn start(
     Ok(Console::new(Box::new(services), sessions))
 }
 
-/// Whether a person opened the endpoint's address, which no AWS client does without a signature.
+/// Whether the request comes from a browser that has opened the endpoint's address: it asks for
+/// HTML, and has no query and no signature.
 pub(super) fn is_from_browser(request: &Request) -> bool {
     let headers = request.headers();
     let wants_page = headers.get(ACCEPT).is_some_and(|it| it.as_bytes().starts_with(b"text/html"));

@@ -23,7 +23,8 @@ use super::tls::Certificate;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection is closed when no request begins during one whole interval.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// Beyond the configured limit, this many connections get one quick answer each.
+/// Beyond the configured limit, this many further connections are accepted for one short request
+/// each. That keeps the health endpoints reachable on a busy front end.
 const SPARE_CONNECTIONS: usize = 32;
 const SPARE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -36,13 +37,15 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Binds the configured addresses, which keeps a front end from starting beside a command.
+    /// Binds the configured addresses without serving them. A command does this to keep a front end
+    /// from starting while it runs.
     pub(crate) fn bind_all(backend: &Backend) -> Result<Vec<Self>> {
         let certificate = Certificate::load(&backend.config).exit(Exit::Configuration)?;
         Self::bind(&backend.config, &backend.runtime, Some(Arc::new(certificate)), None)
     }
 
-    /// `tls` applies to `listen`, and `bound` is its socket if the caller has one already.
+    /// Binds `listen` and, if it is set, `http_listen`. `tls` applies only to `listen`. `bound` is
+    /// a socket for `listen`, if the caller has already bound one.
     pub(crate) fn bind(
         config: &Config,
         runtime: &Runtime,
@@ -61,6 +64,7 @@ impl Listener {
             let spare_slots = Arc::new(Semaphore::new(SPARE_CONNECTIONS));
             Ok(Self { socket, tls, balancers, slots: Arc::clone(&slots), spare_slots })
         };
+
         let main = bind(config.listen, bound, tls, config.proxy_protocol_from.clone());
         config
             .http_listen
@@ -79,11 +83,13 @@ impl Listener {
             else {
                 continue;
             };
+
             let (router, stop) = (Arc::clone(&router), stop.clone());
             let tls = self.tls.as_deref().map(Certificate::acceptor);
             let address = peer.ip().to_canonical();
             let is_proxied = self.balancers.iter().any(|block| block.contains(&address));
             let connection = Connection { router, stop, peer: address, is_proxied, spare };
+
             tokio::spawn(async move {
                 let limit = if spare { SPARE_TIMEOUT } else { Duration::MAX };
                 if let Ok(Err(error)) = timeout(limit, connection.run(stream, tls)).await {
@@ -106,7 +112,8 @@ struct Connection {
 impl Connection {
     async fn run(mut self, mut stream: TcpStream, tls: Option<TlsAcceptor>) -> Result<()> {
         stream.set_nodelay(true)?;
-        // If a balancer could omit the header, a client behind that balancer could send its own.
+        // The PROXY header is mandatory on a balancer's connections. If it were optional, a client
+        // behind a balancer that omits it could send a forged one.
         if self.is_proxied {
             let client =
                 timeout(HANDSHAKE_TIMEOUT, proxy_protocol::read_client(&mut stream)).await??;
@@ -134,6 +141,7 @@ impl Connection {
                 router.route(request, peer, secure).await
             }
         };
+
         let connection =
             http::Connection { keep_alive: !spare, idle_interval: IDLE_INTERVAL, stop };
         connection.serve_unless(Some(&|| router.sheds_clients()), stream, answer).await

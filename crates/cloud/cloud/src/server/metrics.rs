@@ -1,4 +1,5 @@
-//! Prometheus metrics. No label names a tenant or holds a client's text.
+//! The registry of Prometheus metrics, with the counts and durations of API requests. No label
+//! names a tenant or contains text from a client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ impl Metrics {
                 Histogram::new(exponential_buckets(0.0001, 4.0, 9))
             }),
         };
+
         let Self { registry, requests, durations } = &mut metrics;
         registry.register("requests", "API requests by service and result", requests.clone());
         registry.register("request_duration_seconds", "Time to answer", durations.clone());

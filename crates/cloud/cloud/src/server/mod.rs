@@ -1,4 +1,8 @@
-//! The HTTP front end.
+//! The HTTP server of a front end.
+//!
+//! `listener` accepts connections, with `proxy_protocol` and `tls`. `router` then passes each
+//! request to the health endpoints in `probes`, to the web `console`, or to `api`, which
+//! authenticates AWS requests and calls the services.
 
 mod api;
 mod console;

@@ -1,4 +1,5 @@
-//! `/livez`, `/readyz`, `/healthz` and `/metrics`. They need no credentials, and wait for nothing.
+//! The health endpoints `/livez`, `/readyz` and `/healthz`, and `/metrics`. They need no
+//! credentials, and answer from memory without waiting for I/O.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ use super::{Request, Response, response};
 
 const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The last result of `/readyz?current`. Every open connection asks for it, and they share one report.
+/// Caches the result of the `/readyz?current` check for a second. Every open connection consults
+/// that check, so it must not build a health report each time.
 #[derive(Default)]
 pub(super) struct CurrentCheck(Mutex<Option<(Instant, bool)>>);
 
@@ -35,22 +37,27 @@ fn reply(passed: bool, body: &Value) -> Response {
     response(if passed { 200 } else { 503 }, "application/json", format!("{body}\n"))
 }
 
-/// Returns `None` for any other request.
+/// Answers a request for one of these endpoints. Returns `None` for any other request.
 pub(super) fn answer(request: &Request, monitor: &Monitor, metrics: &Metrics) -> Option<Response> {
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return None;
     }
+
     Some(match request.uri().path() {
         "/livez" => response(200, "application/json", "{\"status\":\"ok\"}\n"),
         path @ ("/healthz" | "/readyz") => {
             let seen = monitor.observe();
             let report = Report::of(&seen);
-            // Causes can name hosts and files, so only `status` shows them.
+
+            // Only the findings' summaries are public. Their causes can name hosts and files, so
+            // only `status` shows those.
             let public =
                 report.findings.iter().filter(|finding| finding.severity <= Severity::Degraded);
             let status =
                 public.map(|it| it.summary.clone()).reduce(|all, it| format!("{all} {it}"));
-            // Earlier releases ignore a query that they do not know, so a balancer can serve both.
+
+            // The variants are queries and not paths, because earlier releases ignore an unknown
+            // query. One balancer configuration therefore works during an upgrade.
             let passed = match (path, request.uri().query()) {
                 ("/healthz", _) => report.is_healthy(),
                 (_, Some("current")) => report.is_current(&seen),

@@ -1,4 +1,5 @@
-//! Reads the PROXY header with which a balancer begins a connection, and no byte beyond it.
+//! Reads the PROXY protocol header in which a load balancer passes on the client's address. It
+//! reads no byte beyond the header, because the rest of the stream belongs to TLS or HTTP.
 
 use std::net::IpAddr;
 
@@ -6,12 +7,12 @@ use casemate_installation::error::Result;
 use proxy_header::{ParseConfig, ProxyHeader};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-/// The shortest header, `PROXY UNKNOWN` and a line end.
+/// The length of the shortest header, which is `PROXY UNKNOWN` and a line ending.
 const BYTES_MIN: usize = 15;
 const V1_START: &[u8] = b"PROXY ";
 const V1_BYTES_MAX: usize = 107;
 const V2_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
-/// The version and the command of a connection that the balancer makes for itself.
+/// The version and command byte of a connection that the balancer opens for itself.
 const V2_LOCAL: u8 = 0x20;
 
 async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>> {
@@ -31,10 +32,12 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>> {
     Ok(header)
 }
 
-/// `None` if the header names no client, as that of a health check.
+/// Returns the client's address, or `None` if the header names no client, as in a balancer's health
+/// check.
 pub(super) async fn read_client(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<IpAddr>> {
     let header = read_header(stream).await?;
-    // The specification has a receiver ignore the family and the addresses of LOCAL. The parser checks them.
+    // For the LOCAL command, the specification says to ignore the address family and the addresses.
+    // The parser would validate them, so it is bypassed.
     if header.starts_with(V2_SIGNATURE) && header[V2_SIGNATURE.len()] == V2_LOCAL {
         return Ok(None);
     }

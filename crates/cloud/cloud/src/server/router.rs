@@ -1,4 +1,4 @@
-//! Sends each request to the probes, the console or the AWS APIs.
+//! Routes each request to the health endpoints, the console or the AWS APIs.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -22,7 +22,7 @@ use super::{Request, Response, console, probes, response};
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 const RESET_PATH: &str = "/_casemate/reset";
 
-/// Answers the requests for [`RESET_PATH`]. Only `dev run` has one.
+/// Answers the requests for [`RESET_PATH`]. Only `dev run` installs such a handler.
 pub(crate) type ResetHandler =
     Box<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Response> + Send>> + Send + Sync>;
 
@@ -34,7 +34,8 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    /// A router that answers only the probes.
+    /// Creates a router that answers only the health endpoints until [`Self::admit_calls`] is
+    /// called.
     pub(crate) fn new(monitor: &Arc<Monitor>) -> Self {
         let metrics = Arc::new(Metrics::new(Arc::clone(monitor)));
         let current_check = probes::CurrentCheck::default();
@@ -60,12 +61,14 @@ impl Router {
             .ok_or_else(|| "calls are admitted already".into())
     }
 
-    /// Whether clients should connect again, so that their balancer can choose another front end.
+    /// Whether connections should be closed, so that clients reconnect and their balancer can
+    /// choose another front end.
     pub(super) fn sheds_clients(&self) -> bool {
         !self.current_check.passes(&self.monitor)
     }
 
-    /// Serves a connection beyond the limit, so that a busy front end is not taken for dead.
+    /// Answers a request on a connection beyond the limit. Only the health endpoints work there, so
+    /// that a busy front end is not mistaken for a dead one.
     pub(super) fn route_probe(&self, request: Request) -> Response {
         probes::answer(&request, &self.monitor, &self.metrics).unwrap_or_else(|| {
             self.monitor.reads.count(503);
@@ -77,12 +80,14 @@ impl Router {
         if let Some(response) = probes::answer(&request, &self.monitor, &self.metrics) {
             return response;
         }
+
         if !self.handlers.initialized() {
             drop(Box::pin(tokio::time::timeout(START_TIMEOUT, self.handlers.wait())).await);
         }
         let Some((api, console, reset)) = self.handlers.get() else {
             return api::unavailable(request, "The service is starting.");
         };
+
         match (request.method(), request.uri().path()) {
             (&Method::GET, "/") if console::is_from_browser(&request) => console::redirect(),
             (&Method::GET | &Method::POST, path)

@@ -1,4 +1,5 @@
-//! The listener's certificate: the operator's, or one under a generated private CA.
+//! Loads the API's TLS certificate. If the operator has configured none, it generates one under a
+//! private CA.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -21,7 +22,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::TlsAcceptor;
 
-/// The certificate that clients trust if the listener's was generated.
+/// The file with the CA certificate that clients must trust if the API's certificate is generated.
 pub(crate) fn generated_ca(config: &Config) -> PathBuf {
     config.hsms.directory.join("api-ca.crt")
 }
@@ -30,7 +31,7 @@ pub(crate) fn generated_ca(config: &Config) -> PathBuf {
 pub(crate) struct Certificate {
     key_file: PathBuf,
     chain_file: PathBuf,
-    /// The names under which clients are known to connect.
+    /// The names that clients are known to use, which the certificate should therefore have.
     expected: Vec<String>,
     current: RwLock<Loaded>,
 }
@@ -43,12 +44,12 @@ struct Loaded {
 }
 
 impl Loaded {
-    /// Those of `names` for which a client would reject the certificate.
+    /// Returns the `names` for which a client would reject the certificate.
     fn missing(&self, names: &[String]) -> Vec<String> {
         let leaf = CertificateDer::from(self.chain.first().map(Vec::as_slice).unwrap_or_default());
         let Ok(leaf) = ParsedCertificate::try_from(&leaf) else { return names.to_vec() };
         let has = |name: &str| {
-            // A wildcard is no name that a client asks for.
+            // A client never asks for a wildcard, so a name that matches it is tested instead.
             let name = ServerName::try_from(name.replace('*', "any"));
             name.is_ok_and(|name| verify_server_name(&leaf, &name).is_ok())
         };
@@ -57,15 +58,18 @@ impl Loaded {
 }
 
 impl Certificate {
-    /// Generates the certificate first, if none is configured or generated.
+    /// Loads the certificate. If none is configured and none has been generated yet, it generates
+    /// one first.
     pub(crate) fn load(config: &Config) -> Result<Self> {
         let generated = config.generated_identity();
         if config.tls.certificate.is_none() && !generated.exists() {
             generate(config, &generated)?;
         }
+
         let [key_file, chain_file] = [&config.tls.key, &config.tls.certificate]
             .map(|file| file.as_ref().unwrap_or(&generated).clone());
         let current = RwLock::new(read(&key_file, &chain_file)?);
+
         let (mut expected, address) = (config.tls.names.clone(), config.listen.ip());
         if config.tls.certificate.is_none()
             && !address.is_unspecified()
@@ -84,7 +88,7 @@ impl Certificate {
         self.current().acceptor.clone()
     }
 
-    /// The period of the chain's certificate that expires first, in Unix seconds.
+    /// The validity period of the certificate in the chain that expires first.
     pub(crate) fn validity(&self) -> Range<UnixSeconds> {
         self.current().validity.clone()
     }
@@ -115,7 +119,9 @@ fn identity(key_file: &Path, chain_file: &Path) -> Result<Identity> {
     if !casemate_secrets::is_under_host_seal(key_file) {
         return Ok(Reader::default().identity(key_file, chain_file)?);
     }
-    // Only the generated file is sealed in place, and it also has the certificate.
+
+    // Only the generated file is encrypted on a sealed host's disk, and it has both the key and the
+    // certificate. The reader needs a path, so the plaintext goes into an in-memory file.
     let mut opened = File::from(memfd_create(c"api.pem", MFdFlags::MFD_CLOEXEC)?);
     opened.write_all(&casemate_secrets::read(key_file)?)?;
     let path = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
@@ -127,12 +133,13 @@ fn read(key_file: &Path, chain_file: &Path) -> Result<Loaded> {
     let periods = identity.chain.iter().map(|it| tls::period(it)).collect::<Result<Vec<_>>>()?;
     let validity = periods.into_iter().min_by_key(|it| it.end).unwrap_or_default();
     let authority = tls::authority(&identity)?;
+
     let mut server = tls::server(&identity, WebPkiClientVerifier::no_client_auth())?;
     server.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Loaded { acceptor: Arc::new(server).into(), chain: identity.chain, validity, authority })
 }
 
-/// Generates the certificate if necessary, and checks it.
+/// Generates the certificate if necessary, and fails if it cannot be used.
 pub(crate) fn acceptor(config: &Config) -> Result<TlsAcceptor> {
     Ok(Certificate::load(config)?.acceptor())
 }
@@ -155,7 +162,8 @@ fn names(config: &Config) -> Vec<String> {
     config.tls.names.iter().cloned().chain(own).collect()
 }
 
-/// The CA's key is discarded, so trusting the CA means trusting this one certificate.
+/// Generates a CA and a certificate under it. The CA's key is discarded, so a client that trusts
+/// the CA trusts only this one certificate.
 fn generate(config: &Config, identity: &Path) -> Result<()> {
     let ca = PrivateCa::generate("Casemate cloud API CA")?;
     files::write(&generated_ca(config), files::PUBLIC, ca.certificate())?;

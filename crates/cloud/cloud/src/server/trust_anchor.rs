@@ -11,15 +11,18 @@ use rustls::server::ParsedCertificate;
 
 use super::tls::generated_ca;
 
-/// Where the playbook and cert-manager, and the chart, put the root beside a certificate.
+/// The file names under which the playbook, cert-manager and the Helm chart put the root
+/// certificate beside the server's certificate.
 const NEIGHBORS: [&str; 2] = ["ca.crt", "api-ca.crt"];
 
-/// The root in PEM. For the operator's certificate, it is one that verifies the chain.
+/// Returns the root certificate in PEM. For a configured certificate, that is a self-issued
+/// certificate in its chain or beside its file which verifies the chain.
 pub(super) fn find(config: &Config) -> Option<String> {
     let read = |file: &Path| read_certificates(file).unwrap_or_default();
     let Some(file) = &config.tls.certificate else {
         return Some(certificates_to_pem(&read_certificates(&generated_ca(config)).ok()?));
     };
+
     let chain = read(file);
     let beside = NEIGHBORS.iter().flat_map(|name| read(&file.with_file_name(name)));
     let mut candidates = chain.iter().cloned().chain(beside);

@@ -1,5 +1,6 @@
-//! `TagResources` and `UntagResources`. Each resource is changed by a call to its own service, as
-//! the same caller, so that service's permissions, rules and events apply.
+//! `TagResources` and `UntagResources`. Each resource is changed by a call to the resource's own
+//! service, made as the same caller, so that the permissions, rules and events of that service
+//! apply.
 
 use casemate_aws_wire::{
     AccountId, Arn, Error, Input, Output, Params, Protocol, Region, Result, Tags, Text, add_tags,
@@ -23,7 +24,7 @@ struct Change {
     tags: Tags,
 }
 
-/// A call of another service.
+/// A request to the service that owns a resource.
 struct Delegated {
     service: &'static str,
     operation: String,
@@ -36,7 +37,8 @@ impl Change {
         if self.removes { "Untag" } else { "Tag" }
     }
 
-    /// `lists` names the members for tags and for keys, and `pair` the members of one tag.
+    /// Builds the request for a JSON service. `lists` has that service's member names for a list of
+    /// tags and for a list of tag keys. `pair` has its names for a tag's key and value.
     fn json(
         &self,
         service: &'static str,
@@ -67,7 +69,8 @@ impl Change {
         }
     }
 
-    /// The operation is named after `noun`, and its parameter after `noun` and `suffix`.
+    /// Builds the request for IAM. For example, the `noun` `User` and the `suffix` `Name` give the
+    /// operation `TagUser` with the parameter `UserName`.
     fn iam(&self, noun: &str, suffix: &str, target: &str) -> Delegated {
         let mut form = vec![(format!("{noun}{suffix}"), target.to_owned())];
         for (index, (key, value)) in (1..).zip(&self.tags) {
@@ -82,16 +85,18 @@ impl Change {
         Delegated { service: "iam", operation, protocol: Protocol::Query(""), body }
     }
 
-    /// The call that changes one resource of this account and region.
+    /// Builds the request that changes the resource with the ARN `text`. The resource must be in
+    /// the caller's account and region.
     fn delegate(&self, text: &str, account: &AccountId, region: &Region) -> Result<Delegated> {
         let arn = Arn::parse(text).ok_or_else(|| Error::validation("This is not an ARN."))?;
         let region = if arn.service == "iam" { "" } else { region };
         if (arn.partition, arn.account, arn.region) != ("aws", account, region) {
             return Err(Error::validation("The resource is in another account or region."));
         }
+
         let (kind, id) = arn.resource.split_once('/').unwrap_or_default();
         let name = id.rsplit('/').next().unwrap_or_default();
-        // The service goes by the id alone, so it must be one of the ARN's type.
+        // CloudHSM and EC2 get only the id, so its prefix must match the resource type in the ARN.
         let prefix = id.split('-').next().unwrap_or_default();
         Ok(match (arn.service, kind, prefix) {
             ("kms", "key", _) => self.json(
@@ -154,9 +159,12 @@ impl Tagging {
             _ => tag_context(key, &none, &change.tags),
         };
         call.authorize(&Access { context: &context, ..Access::new(&action, "*") })?;
-        // This event records the intent. Each service then commits its change with its own event.
+
+        // This call's own event records only the request. Each service then commits its change
+        // together with an event of its own.
         let intent = call.join(&self.database, &call.caller.account, Reads::default()).await?;
         call.commit(intent).await?;
+
         let mut failed = Map::new();
         for arn in arns {
             if let Err(error) = Box::pin(self.change_one(call, arn, change)).await {
@@ -168,6 +176,7 @@ impl Tagging {
                 failed.insert(arn.0.clone(), failure);
             }
         }
+
         call.reply(&json!({ "FailedResourcesMap": failed }))
     }
 
@@ -175,8 +184,10 @@ impl Tagging {
         let delegated = change.delegate(arn, &call.caller.account, call.region);
         let Delegated { service, operation, protocol, body } =
             delegated.map_err(|error| super::INFO.translate(error))?;
+
         let gateway = self.gateway.get().and_then(std::sync::Weak::upgrade);
         let gateway = gateway.ok_or_else(|| Error::unavailable("The service is stopping."))?;
+
         let Origin { source_ip, user_agent, referer, source_arn, secure, .. } = *call.origin;
         let origin = Origin { referer, source_arn, ..Origin::new(source_ip, user_agent, secure) };
         let input = Input { protocol, body: &body };

@@ -1,4 +1,5 @@
-//! The Resource Groups Tagging API, which spans the other services, and its `GetResources`.
+//! The Resource Groups Tagging API, which finds and tags resources across the other services. This
+//! file has the service and `GetResources`, and `changes` has the operations that write.
 
 mod changes;
 
@@ -14,7 +15,8 @@ use casemate_iam::policy::Access;
 use casemate_iam::{Call, Effect, Gateway, Operation, Reply, Service, ServiceInfo};
 use serde_json::{Value, json};
 
-/// In the order in which they are listed.
+/// The resource types that `GetResources` lists, in order. The order must be alphabetical, because
+/// pagination compares the names.
 const TYPES: [&str; 7] = [
     "cloudhsm:backup",
     "cloudhsm:cluster",
@@ -24,7 +26,7 @@ const TYPES: [&str; 7] = [
     "ec2:vpc",
     "kms:key",
 ];
-/// A page ends after this many resources, even if none of them matched.
+/// A page ends after this many resources have been examined, even if none of them matched.
 const EXAMINED_PER_PAGE: usize = 200;
 
 input! {
@@ -45,6 +47,7 @@ impl GetResources {
         for values in filters.iter().flat_map(|filter| &filter.values) {
             validate::length("tagFilters.values", values.len(), 0..=20)?;
         }
+
         let Some(arns) = &self.resource_a_r_n_list else { return Ok(()) };
         validate::length("resourceARNList", arns.len(), 1..=100)?;
         let alone = filters.is_empty() && self.resource_type_filters.iter().all(Vec::is_empty);
@@ -73,7 +76,7 @@ impl GetResources {
 /// The record id, ARN and tags of resources.
 type Resources = Vec<(String, String, Tags)>;
 
-/// The next resources of one type in the caller's account and region.
+/// A query for the next resources of one type in the caller's account and region.
 struct Scan<'a> {
     database: &'a Database,
     call: &'a Call<'a>,
@@ -135,7 +138,8 @@ fn mapping(arn: &str, tags: &Tags) -> Value {
 
 pub(crate) struct Tagging {
     database: Database,
-    /// Changes go through it to the resource's service.
+    /// The gateway through which a change is passed to the resource's own service. The reference is
+    /// weak, because the gateway owns this service.
     gateway: OnceLock<Weak<Gateway>>,
 }
 
@@ -144,7 +148,7 @@ impl Tagging {
         Self { database, gateway: OnceLock::new() }
     }
 
-    /// Names the gateway that this service is registered with.
+    /// Gives this service the gateway with which it is registered.
     pub(crate) fn connect(&self, gateway: &Arc<Gateway>) {
         self.gateway.get_or_init(|| Arc::downgrade(gateway));
     }
@@ -152,13 +156,16 @@ impl Tagging {
     async fn get_resources(&self, call: &Call<'_>, input: GetResources) -> Result<Output> {
         input.check_filters()?;
         call.authorize(&Access::new("tag:GetResources", "*"))?;
+
         let size = input.resources_per_page.map(|it| it.0);
         let page = PageRequest::new(input.pagination_token.as_deref(), size, 100)?;
+        // The token has the type and the id of the last resource that was examined.
         let (first_type, last_id) = page.after.split_once(' ').unwrap_or_default();
         let (mut found, mut limit) = (Vec::new(), EXAMINED_PER_PAGE);
         let reply = |found: &[Value], token: &str| {
             call.reply(&json!({ "ResourceTagMappingList": found, "PaginationToken": token }))
         };
+
         for name in TYPES {
             if name < first_type || !input.wants_type(name) {
                 continue;

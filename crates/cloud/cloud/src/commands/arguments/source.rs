@@ -43,7 +43,7 @@ fn parse_time(text: &str) -> Result<UnixMillis> {
 }
 
 impl OriginArguments {
-    /// Reads the recovery keys, and selects the newest backup.
+    /// Reads and decrypts the recovery keys, and selects the newest backup.
     pub(crate) fn unlock(self) -> Result<Source> {
         let Self { from, keys, signer } = self;
         Ok(Source {
@@ -58,7 +58,7 @@ impl OriginArguments {
 }
 
 impl SourceArguments {
-    /// Reads the recovery keys.
+    /// Reads and decrypts the recovery keys, and selects the backup that the options name.
     pub(crate) fn unlock(self) -> Result<Source> {
         let Self { origin, at, generation, partial } = self;
         Ok(Source { at, generation, partial, ..origin.unlock()? })

@@ -1,4 +1,5 @@
-//! `backup drill`, `backup record-drill` and `backup remove-drill`.
+//! `backup drill`, `backup record-drill` and `backup remove-drill`. A drill restores the backup
+//! into a temporary installation, to prove that a real restore would work.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `backup export`.
+//! `backup export`: writes a backup file of each running cluster into a directory.
 
 use std::path::{Path, PathBuf};
 
@@ -15,12 +15,13 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    /// A cluster that fails does not keep the others from being backed up.
+    /// If one cluster fails, the others are still backed up.
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
         if backend.installation.clusters.service_clusters()?.is_empty() {
             return Err("the database knows no service cluster".into());
         }
+
         let mut failures = Vec::new();
         for cluster in backend.installation.clusters.hosted()?.into_iter().map(|it| it.id) {
             let back_up = || Ok(backend.installation.backups.back_up(&cluster, &self.output)?);
@@ -40,7 +41,8 @@ impl Export {
                 Err(error) => failures.push(format!("{cluster} has no backup: {error}")),
             }
         }
-        // The standard output is the list of files.
+
+        // These notes go to the log, because standard output has only the list of files.
         keys::outer_key_notes(&backend)?.iter().for_each(|note| tracing::warn!("{note}"));
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
     }

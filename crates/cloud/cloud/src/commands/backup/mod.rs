@@ -1,4 +1,4 @@
-//! `backup`.
+//! `backup`: the commands that test, export and extract backups, and that manage the backup store.
 
 mod drill;
 mod export;
@@ -93,6 +93,7 @@ fn claim(config_file: &Path) -> Result<()> {
     if Backend::load_config(config_file)?.backup.is_none() {
         return Err("there is no `[backup]` table".into());
     }
+
     let Backend { runtime, database, .. } = &Backend::open(config_file)?;
     runtime.block_on(casemate_backup::claim_new_generation(database))?;
     println!("A running front end starts the new generation within 10 seconds.");

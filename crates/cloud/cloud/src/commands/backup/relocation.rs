@@ -1,4 +1,5 @@
-//! `backup move`.
+//! `backup move`: writes a mark into the old backup store that names the new one, so that a restore
+//! does not mistake the old store for the current one.
 
 use std::path::Path;
 
@@ -8,7 +9,8 @@ use casemate_installation::backup::histories;
 use casemate_installation::error::Result;
 use casemate_monitor::announcement;
 
-/// It neither reports the mark nor vouches for it in a rotation.
+/// The release that does not know the mark of a move. Its front ends would not report the mark, nor
+/// vouch for it when the credentials are rotated.
 const RELEASE_WITHOUT_MOVES: &str = "0.7.";
 const SAME_STORE: &str = "Both values of `backup.endpoint` lead to the same store.";
 
@@ -32,6 +34,7 @@ impl Move {
         if !self.give_up {
             check_upgraded(&backend)?;
         }
+
         let histories = histories::open(&backend)?.ok_or("there is no `[backup]` table")?;
         if let Some(url) = self.to {
             match histories.move_to(&url)? {

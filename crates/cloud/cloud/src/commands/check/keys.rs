@@ -1,4 +1,5 @@
-//! `check keys`.
+//! `check keys`: compares the KMS keys in the database with the key material in the clusters, and
+//! lists, acknowledges or cleans up the differences.
 
 use std::path::Path;
 
@@ -27,6 +28,7 @@ impl CheckKeys {
         if backend.installation.clusters.service_clusters()?.is_empty() {
             return Err("the database knows no service cluster".into());
         }
+
         if (self.acknowledge || !self.release.is_empty())
             && let Some(stream) = backend.diverged_streams()?.first()
         {
@@ -36,11 +38,13 @@ impl CheckKeys {
             )
             .into());
         }
+
         if !self.release.is_empty() {
             keys::release(&backend, &Progress::start(), &self.release)?;
             println!("A front end destroys the material as soon as deletions run.");
             return Ok(());
         }
+
         let found = match self.acknowledge {
             true => keys::acknowledge(&backend, &Progress::start())?,
             false => keys::inventories(&backend, &Progress::start(), |_| true)?,
@@ -55,7 +59,7 @@ impl CheckKeys {
     }
 }
 
-/// Returns the number of differences.
+/// Prints the differences, and returns their number. Fails if a cluster could not be examined.
 fn list(backend: &Backend, found: &[Inventory]) -> Result<usize> {
     let (mut count, mut failures) = (0, Vec::new());
     for inventory in found {
@@ -70,6 +74,7 @@ fn list(backend: &Backend, found: &[Inventory]) -> Result<usize> {
             ),
         }
     }
+
     keys::external_store_notes(backend)?.iter().for_each(|note| println!("{note}"));
     if failures.is_empty() { Ok(count) } else { Err(failures.join("; ").into()) }
 }

@@ -1,4 +1,4 @@
-//! `check`.
+//! `check`: the commands that verify the keys, the database's records, the policies and the trail.
 
 mod keys;
 mod policies;

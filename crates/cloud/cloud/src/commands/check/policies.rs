@@ -1,4 +1,5 @@
-//! `check policies`.
+//! `check policies`: lists the tenants' policies that admit too much, have no effect, or lock
+//! everyone out of a key.
 
 use std::path::Path;
 
@@ -28,6 +29,7 @@ impl CheckPolicies {
             let check = async { check_trust(&config, &Database::open_unmigrated(&url)?).await };
             return Runtime::new()?.block_on(check);
         }
+
         let backend = Backend::open_even_if_handed_over(config_file)?;
         let trust = backend.runtime.block_on(check_trust(&backend.config, &backend.database));
         let results = [
@@ -36,12 +38,15 @@ impl CheckPolicies {
             check_statements(&backend),
             check_lockouts(&backend, config_file),
         ];
+
         let failures =
             Vec::from_iter(results.into_iter().filter_map(|it| Some(it.err()?.to_string())));
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
     }
 }
 
+/// Lists the trust statements for a shared OIDC issuer that do not name a customer of that issuer.
+/// Such a statement admits nobody.
 async fn check_trust(config: &Config, database: &Database) -> Result<()> {
     let mut count = 0;
     let list = |role, open| {
@@ -49,6 +54,7 @@ async fn check_trust(config: &Config, database: &Database) -> Result<()> {
         count += 1;
     };
     casemate_iam::visit_open_trusts(database, &config.customer_rules()?, list).await?;
+
     if count > 0 {
         return Err(format!(
             "{count} trust statements admit nobody: tell the accounts' owners, or set `allow_customer_patterns` for the issuer"
@@ -58,6 +64,7 @@ async fn check_trust(config: &Config, database: &Database) -> Result<()> {
     Ok(())
 }
 
+/// Lists the trust statements that admit every subject of an issuer which may be shared.
 fn check_breadth(Backend { config, database, runtime, .. }: &Backend) -> Result<()> {
     let issuers = Vec::from_iter(config.oidc_issuers.iter().filter_map(|it| it.undeclared_name()));
     let mut count = 0;
@@ -69,6 +76,7 @@ fn check_breadth(Backend { config, database, runtime, .. }: &Backend) -> Result<
             count += 1;
         },
     ))?;
+
     if count > 0 {
         return Err(format!(
             "{count} trust statements admit every subject of an issuer: set `shared = false` for it if \
@@ -79,6 +87,7 @@ fn check_breadth(Backend { config, database, runtime, .. }: &Backend) -> Result<
     Ok(())
 }
 
+/// Lists the keys with a policy that nobody is allowed to change.
 fn check_lockouts(backend: &Backend, config_file: &Path) -> Result<()> {
     let (shell, mut count) = (Shell::of(config_file), 0);
     backend.runtime.block_on(casemate_kms::visit_locked_keys(
@@ -93,6 +102,7 @@ fn check_lockouts(backend: &Backend, config_file: &Path) -> Result<()> {
             count += 1;
         },
     ))?;
+
     if count > 0 {
         return Err(format!("{count} keys have a policy that nobody can change").into());
     }
@@ -100,13 +110,16 @@ fn check_lockouts(backend: &Backend, config_file: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Lists the parts of all policies that do not work as written, such as a misspelled action.
 fn check_statements(Backend { database, runtime, .. }: &Backend) -> Result<()> {
     let (mut examined, mut faults, actions) = (0, 0, casemate_kms::actions());
     let scopes = casemate_kms::action_scopes();
     let mut check = |owner: &str, document: &str, kind| {
         examined += 1;
         let Ok(policy) = Policy::parse(document, kind) else { return };
-        // Only a key's policy is known to be about KMS alone.
+
+        // A key policy can only be about KMS, so all of its actions are checked. In other policies,
+        // only those that begin with `kms:` are.
         let key = Some(owner).filter(|it| it.starts_with("arn:aws:kms:"));
         let mut found = policy.action_warnings(document, key.map_or("kms:", |_| ""), &actions);
         found.extend(policy.warnings(document, kind));
@@ -116,6 +129,7 @@ fn check_statements(Backend { database, runtime, .. }: &Backend) -> Result<()> {
             faults += 1;
         }
     };
+
     runtime.block_on(casemate_iam::visit_policies(database, &mut check))?;
     runtime.block_on(casemate_kms::visit_policies(database, |arn, it| {
         check(arn, it, PolicyKind::Resource);
@@ -129,6 +143,7 @@ fn check_statements(Backend { database, runtime, .. }: &Backend) -> Result<()> {
             );
         }
     }
+
     if faults > 0 {
         return Err(format!(
             "{faults} ARNs, actions, variables, conditions or statements in {examined} policies do not work as written: tell the accounts' owners"

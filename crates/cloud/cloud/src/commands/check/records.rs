@@ -1,4 +1,5 @@
-//! `check records`.
+//! `check records`: verifies the MAC of every record in the database, and lets the operator accept
+//! records that fail.
 
 use std::path::Path;
 
@@ -24,12 +25,14 @@ impl CheckRecords {
                 `casemate-cloud rotate credentials --new-key /dev/shm/recovery-new.key`"
                 .into());
         }
+
         for [table, id] in self.accept.as_chunks().0 {
             if !runtime.block_on(database.accept_record(table, id))? {
                 return Err(format!("{table} has no refused record {id} to accept").into());
             }
             println!("accepted {table} {id}");
         }
+
         let Review { examined, rewritten, refused_count, refused } = if self.accept_all {
             runtime.block_on(database.authenticate_records(Trust::Everything))?
         } else {
@@ -38,6 +41,7 @@ impl CheckRecords {
         if self.accept_all {
             println!("Accepted {rewritten} records.");
         }
+
         refused.iter().for_each(|refusal| println!("refused {refusal}"));
         if refused_count > 0 {
             let listed = refused.len();

@@ -1,4 +1,5 @@
-//! `check trail`.
+//! `check trail`: verifies the signed digests and the log files of the audit trail. With
+//! `--public-keys`, it needs no installation.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -37,15 +38,18 @@ fn parse_time(text: &str) -> Result<Timestamp> {
     Ok(Timestamp::parse(text).ok_or("write it as 2030-01-31 or 2030-01-31T12:00:00Z")?)
 }
 
-/// Reads `[trail]` alone, because an auditor has no installation. The default file need not exist.
+/// Reads only the `[trail]` table, because an auditor has no installation. The default
+/// configuration file need not exist.
 fn configured_trail(path: &Path) -> Result<Option<TrailConfig>> {
     #[derive(serde::Deserialize)]
     struct Document {
         trail: Option<TrailConfig>,
     }
+
     if config::is_unavailable_default(path) {
         return Ok(None);
     }
+
     let Document { mut trail } = config::parse(path)?;
     if let Some(trail) = &mut trail {
         trail.resolve_paths(&std::path::absolute(path)?.with_file_name(""));
@@ -53,7 +57,8 @@ fn configured_trail(path: &Path) -> Result<Option<TrailConfig>> {
     Ok(trail)
 }
 
-/// Whoever can write to the store chooses these names, so they are escaped.
+/// Prints the result for one chain of digests. Names are escaped, because anyone who can write to
+/// the store can choose them.
 fn print(report: &ChainReport) {
     for (name, fault) in &report.faults {
         println!("{}: {fault}", name.escape_debug());
@@ -61,6 +66,7 @@ fn print(report: &ChainReport) {
     for name in &report.unsigned {
         println!("{}: not signed yet", name.escape_debug());
     }
+
     let ChainReport { stream, digests, log_files, period, .. } = report;
     if *digests == 0 && !report.faults.is_empty() {
         return;
@@ -71,7 +77,8 @@ fn print(report: &ChainReport) {
 }
 
 impl CheckTrail {
-    /// The keys and, for the installation's own trail, the digests that it has written last.
+    /// Returns the public keys to verify with. For the installation's own trail, it also returns
+    /// the newest digests that the database has recorded, which the trail must contain.
     fn references(&self, config_file: &Path) -> Result<(PublicKeys, BTreeMap<String, String>)> {
         if let Some(file) = &self.public_keys {
             let text = casemate_keyfile::read_text(file).exit(Exit::Configuration)?;
@@ -79,6 +86,7 @@ impl CheckTrail {
                 PublicKeys::parse(&text).context(file.display()).exit(Exit::Configuration)?;
             return Ok((keys, BTreeMap::new()));
         }
+
         let backend = Backend::open_even_if_handed_over(config_file);
         let Backend { database, runtime, .. } =
             &backend.context("without --public-keys, the installation is needed")?;
@@ -97,14 +105,17 @@ impl CheckTrail {
             None => configured.ok_or("name the trail with --from").exit(Exit::Configuration)?,
         };
         trail.check(None).exit(Exit::Configuration)?;
+
         let ((keys, expected), runtime) = (self.references(config_file)?, Runtime::new()?);
         let selection =
             Selection { account: self.account_id, since: self.since, until: self.until, expected };
+
         let (mut digests, mut faults) = (0, 0);
         casemate_trail::verify(&trail, &keys, &selection, runtime.handle().clone(), |report| {
             print(&report);
             (digests, faults) = (digests + report.digests, faults + report.faults.len());
         })?;
+
         match (digests, faults) {
             (0, 0) => Err("there is no digest, so nothing was verified".into()),
             (_, 0) => Ok(()),

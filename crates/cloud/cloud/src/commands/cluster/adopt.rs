@@ -1,4 +1,5 @@
-//! `cluster adopt`.
+//! `cluster adopt`: lists the HSM daemons that the database does not know, for example after a
+//! rollback, and records them as a cluster again.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -43,11 +44,13 @@ impl Adopt {
             Some("new") => ids::base32("cluster-", 11),
             Some(id) => id.to_owned(),
         };
+
         let accounts = backend.runtime.block_on(backend.iam.accounts())?;
         let accounts: BTreeSet<_> = accounts.into_iter().map(|account| account.id).collect();
         if let Some(account) = self.account.as_ref().filter(|it| !accounts.contains(*it)) {
             return Err(format!("there is no account {account}").into());
         }
+
         let former = unknown.iter().find(|it| it.addresses.cluster.as_ref() == Some(&cluster));
         let former = former.and_then(|it| it.addresses.account.as_ref());
         let anchor = self.trust_anchor.as_deref().map(read_certificates).transpose()?;
@@ -58,6 +61,7 @@ impl Adopt {
             vpc: self.vpc.as_deref(),
             trust_anchor: anchor.as_deref().map(certificates_to_pem),
         })?;
+
         println!("{cluster} has adopted {}.", adopted.join(", "));
         println!("{}", Shell::of(config_file).complete(&SUSPENDED));
         Ok(())
@@ -70,6 +74,7 @@ fn list(daemons: &[UnknownDaemon]) {
     } else {
         table::print_header("STATE DAEMON ADDRESS CLUSTER ACCOUNT");
     }
+
     for UnknownDaemon { name, addresses, set_aside } in daemons {
         let state = if *set_aside { "set-aside" } else { "unknown" };
         let cluster = addresses.cluster.as_deref().unwrap_or("-");

@@ -1,4 +1,4 @@
-//! `cluster list`.
+//! `cluster list`: prints every HSM with its cluster, its daemon, its zone and its address.
 
 use std::path::Path;
 
@@ -25,6 +25,7 @@ impl List {
             println!("{:#}", serde_json::json!(all));
             return Ok(());
         }
+
         let row = |Placement { cluster, hsm, member, daemon, zone, address }| {
             let [hsm, member] = [hsm, member].map(|it| it.unwrap_or_else(|| "-".into()));
             [cluster, hsm, member, daemon, zone, address.to_string()]

@@ -1,4 +1,4 @@
-//! `cluster`.
+//! `cluster`: the commands that list, recover and adopt HSM clusters.
 
 mod adopt;
 mod list;

@@ -1,4 +1,5 @@
-//! `cluster recover`.
+//! `cluster recover`: rebuilds a cluster that has lost its majority, from a surviving HSM or a
+//! backup.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! `cluster recoveries`.
+//! `cluster recoveries`: lists the clusters that were restored from a copy and may have lost
+//! writes, and lets the operator acknowledge that.
 
 use std::path::Path;
 

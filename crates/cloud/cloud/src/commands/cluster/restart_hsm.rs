@@ -1,4 +1,4 @@
-//! `cluster restart-hsm`.
+//! `cluster restart-hsm`: stops one HSM's daemon, which a running front end then starts again.
 
 use std::path::Path;
 

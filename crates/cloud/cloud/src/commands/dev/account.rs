@@ -15,7 +15,7 @@ const NAME: &str = "development";
 
 pub(super) struct Account {
     pub(super) id: AccountId,
-    /// Of the default VPC, of `env`, and of the seeded keys that name none.
+    /// The region of the default VPC, of the `env` script, and of seeded keys that name no region.
     pub(super) region: Region,
     pub(super) key: AccessKey,
 }
@@ -27,7 +27,8 @@ pub(super) fn parse_id(id: &str) -> Result<AccountId> {
 }
 
 impl Account {
-    /// Creates the account, and sets its root credentials if they are new.
+    /// Creates the account if it does not exist. Its root user gets the access key from the
+    /// options. Without one there, it keeps the key in the `env` script, or gets a new one.
     pub(super) async fn provide(
         directory: &Directory,
         backend: &Backend,
@@ -42,11 +43,13 @@ impl Account {
             let fact = format!("has the account {id}");
             return Err(Exit::Configuration.because(directory.conflict(&fact, "--account-id")));
         }
+
         let with = |key| Self { id: id.clone(), region: region.clone(), key };
         let chosen = options.credentials();
         if let (None, Some(kept)) = (&chosen, AccessKey::read(&directory.env_file)?) {
             return Ok(with(kept));
         }
+
         let credentials = chosen.unwrap_or_else(Credentials::generate);
         if existing.is_some() {
             backend.iam.set_root_credentials(id, &credentials).await?;

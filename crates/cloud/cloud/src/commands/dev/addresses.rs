@@ -1,4 +1,5 @@
-//! The loopback addresses of a `dev run`'s HSMs. Their ports are fixed, so each cloud has a block.
+//! Allocates loopback addresses for the HSMs of `dev run`. HSMs listen on fixed ports, so each
+//! local cloud needs its own block of addresses.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, ErrorKind};
@@ -11,14 +12,17 @@ use casemate_control_plane::network::{PROVIDER_POOL, usable_addresses};
 use casemate_installation::error::{Exit, Result};
 use ipnet::Ipv4Net;
 
-/// A block that no other `dev run` takes while this process lives. An abstract socket holds it,
-/// because that has the scope of the addresses: one network namespace, with all its users.
+/// A block of addresses that no other `dev run` can take while this process lives.
+///
+/// An abstract Unix socket serves as the lock, because it has the same scope as the addresses: one
+/// network namespace, across all users.
 pub(super) struct Block {
     pub(super) addresses: Ipv4Net,
     _claim: UnixDatagram,
 }
 
-/// Each has room for the quota of HSMs. They lie above the addresses that `dev up` hands out.
+/// Lists the possible blocks, in `127.NETWORK.0.0/16` if `network` is given. Each is large enough
+/// for the quota of HSMs, and lies above the addresses that `dev up` assigns.
 fn candidates(network: Option<u8>) -> Vec<Ipv4Net> {
     let of = |second| {
         let thirds = (130..=254).step_by(2);
@@ -35,24 +39,27 @@ fn unless_in_use<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 impl Block {
-    /// `None` if another `dev run` has it.
+    /// Claims the block, or returns `None` if another `dev run` has it.
     pub(super) fn claim(addresses: Ipv4Net) -> io::Result<Option<Self>> {
         let name = SocketAddr::from_abstract_name(format!("casemate-cloud/hsms/{addresses}"))?;
         let claim = unless_in_use(UnixDatagram::bind_addr(&name))?;
         Ok(claim.map(|claim| Self { addresses, _claim: claim }))
     }
 
-    /// The choice is random, because a stopped cloud holds no claim and needs its block again.
+    /// Claims a free block at random. A stopped cloud holds no claim but needs its block again
+    /// later, and a random choice is unlikely to take that block.
     pub(super) fn choose(network: Option<u8>) -> Result<Self> {
         let mut blocks = candidates(network);
-        // AWS-LC's first random number takes long, and would delay the creation of the tables.
+        // The standard library's randomness is used, because AWS-LC's first random number is slow
+        // and would delay the creation of the tables.
         let random = RandomState::new().hash_one(std::process::id()) % (1 << 24);
         let first = usize::try_from(random)? % blocks.len();
         blocks.rotate_left(first);
+
         for addresses in blocks {
             if let Some(block) = Self::claim(addresses)?
                 && let Some(hsm) = usable_addresses(PROVIDER_POOL, addresses).next()
-                // `dev up` claims nothing, and may have started the cloud that has this block.
+                // `dev up` makes no claim, so also check that no HSM listens in the block.
                 && unless_in_use(TcpListener::bind((hsm, PROVIDER_PORT)))
                     .map_err(|error| format!("cannot listen on {hsm}: {error}"))?
                     .is_some()

@@ -1,4 +1,4 @@
-//! `dev up` and `dev down`: a server in the background.
+//! `dev up` and `dev down`: start and stop a local cloud whose front end is a background process.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};
@@ -32,10 +32,12 @@ pub(super) fn up(directory: &Directory, options: &Options) -> Result<()> {
         directory.mark()?;
         prepare(directory, options)?;
     }
+
     let backend = Backend::open(&directory.config_file)?;
     let start = Start::begin(backend.config.clone());
     let server = stopped.then(|| spawn_server(directory, &log)).transpose()?;
     wait_until_serving(&backend, &start, server, &log)?;
+
     let account = Account::provide(directory, &backend, options, None, &DEFAULT_REGION);
     let account = backend.runtime.block_on(account)?;
     println!("{}", directory.publish(&backend, &account, Transport::Tls)?);
@@ -69,7 +71,8 @@ fn wait_until_serving(
 ) -> Result<()> {
     while server.as_mut().map(Child::try_wait).transpose()?.flatten().is_none() {
         if TcpStream::connect_timeout(&backend.config.listen, CONNECT_TIMEOUT).is_ok()
-            // A running front end of version 0.3 has no status socket.
+            // A running front end of version 0.3 has no status socket, so a missing socket counts
+            // as healthy.
             && socket::ask(&backend.config)?.is_none_or(|seen| casemate_health::Report::of(&seen).is_healthy())
             && backend.installation.service_access.wait_until_ready(Duration::ZERO).is_ok()
         {
@@ -80,12 +83,14 @@ fn wait_until_serving(
         })?;
         std::thread::sleep(POLL);
     }
+
     let text = fs::read_to_string(log)?;
     let last = text.lines().last().unwrap_or_default();
     Err(format!("the server did not start; {} ends with:\n{last}", log.display()).into())
 }
 
-/// Stops the server, which would restart the HSMs, and then the HSMs.
+/// Stops the front end, and then the HSMs. In the other order, the front end would start the HSMs
+/// again.
 pub(super) fn stop(
     directory: &Directory,
     stop_hsms: fn(&dyn Driver) -> std::io::Result<()>,
@@ -97,6 +102,7 @@ pub(super) fn stop(
             Err(error) => return Err(error).context("cannot stop the server"),
         }
     }
+
     if directory.path.join("instances").exists() {
         stop_hsms(&*Backend::open_even_if_handed_over(&directory.config_file)?.driver)?;
     }

@@ -73,7 +73,8 @@ impl Options {
     }
 }
 
-/// Runs before the address is stored, so that the command can be repeated with another one.
+/// Binds `listen`. Call it before the address is stored in `cloud.toml`, so that after a failure
+/// the command can be repeated with another address.
 pub(super) fn bind(listen: SocketAddr, advice: &str) -> Result<TcpListener> {
     TcpListener::bind(listen).map_err(|error| match error.kind() {
         ErrorKind::AddrInUse => Exit::InUse
@@ -91,12 +92,14 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Refuses a directory that holds anything else. A new volume may hold `lost+found`.
+    /// Fails if the directory is not empty and is not a local cloud. `lost+found` is allowed,
+    /// because a new volume has it.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let path = std::path::absolute(path)?;
         let [config_file, pid_file, env_file] =
             ["cloud.toml", "pid", "env"].map(|it| path.join(it));
         let directory = Self { path, config_file, pid_file, env_file };
+
         if !directory.exists() {
             ensure_no_leftovers(&directory.path)?;
         }
@@ -115,7 +118,7 @@ impl Directory {
         self.path.join(DEV_MARKER).exists()
     }
 
-    /// Keeps `dev wipe` from deleting any other directory.
+    /// Marks the directory as a local cloud. `dev wipe` deletes only a directory with this mark.
     pub(super) fn mark(&self) -> Result<()> {
         files::append(&self.path.join(DEV_MARKER), files::PUBLIC).map(drop)
     }
@@ -124,12 +127,13 @@ impl Directory {
         fs::remove_dir_all(&self.path).context(self.path.display())
     }
 
-    /// `None` before the first start.
+    /// Loads the configuration, or returns `None` before the first start.
     pub(super) fn config(&self) -> Result<Option<Config>> {
         self.config_file.exists().then(|| Config::load(&self.config_file)).transpose()
     }
 
-    /// The message for an option that would change what an existing cloud was created with.
+    /// Returns the error message for an `option` that contradicts how the existing cloud was
+    /// created.
     pub(super) fn conflict(&self, fact: &str, option: &str) -> String {
         format!(
             "the local cloud in {} {fact}: start it without {option}, delete it and its keys with \
@@ -139,7 +143,8 @@ impl Directory {
         )
     }
 
-    /// An existing cloud cannot move, because its HSMs have their addresses.
+    /// Fails if `--network` differs from an existing cloud's network, because its HSMs cannot
+    /// change their addresses.
     pub(super) fn check_network(&self, options: &Options) -> Result<()> {
         let Some(wanted) = options.network else { return Ok(()) };
         match self.config()?.map(|it| it.hsms.network) {
@@ -151,7 +156,8 @@ impl Directory {
         }
     }
 
-    /// Creates what is missing. No server may be running.
+    /// Creates the configuration, the credentials and the tables if they are missing. No front end
+    /// may be running.
     pub(super) fn prepare(
         &self,
         listen: SocketAddr,
@@ -171,9 +177,11 @@ impl Directory {
                 files::write(&self.config_file, files::PRIVATE, &text)?;
             }
         }
+
         let config = Config::load(&self.config_file)?;
         if !CredentialsFile::exists(&config.hsms) {
-            // The tables wait for the disk, and the self-tests and keys for a processor.
+            // The two run in parallel, because creating the tables waits for the disk, while the
+            // self-tests and the key generation need a processor.
             std::thread::scope(|scope| {
                 let tables = scope.spawn(|| create_tables(&config));
                 casemate_crypto::self_test::run()?;
@@ -181,16 +189,18 @@ impl Directory {
                 tables.join().unwrap_or_else(|_| Err("creating the tables panicked".into()))
             })?;
         }
+
         tls::generate_if_names_are_missing(&config)?;
         Ok(config)
     }
 
-    /// The address goes into the file, so that other commands find the server.
+    /// Rewrites `listen` in `cloud.toml`, so that other commands find the front end.
     fn set_listen(&self, listen: SocketAddr) -> Result<()> {
         let text = casemate_keyfile::read_text(&self.config_file)?;
         let is_listen = |line: &&str| line.split('=').next().map(str::trim) == Some("listen");
         let missing = || Exit::Configuration.because("cloud.toml has no `listen` line");
         let line = text.lines().find(is_listen).ok_or_else(missing)?;
+
         let others = text.lines().map(|other| match other == line {
             true => format!("listen = \"{listen}\"\n"),
             false => format!("{other}\n"),
@@ -198,7 +208,7 @@ impl Directory {
         files::write(&self.config_file, files::PRIVATE, &others.collect::<String>())
     }
 
-    /// Writes `env`, and returns what to tell the user.
+    /// Writes the `env` script, and returns the message that says that the cloud is ready.
     pub(super) fn publish(
         &self,
         backend: &Backend,
@@ -226,7 +236,8 @@ fn create_tables(config: &Config) -> Result<()> {
     }))
 }
 
-/// Signs in once as the root user, if the access key is still valid.
+/// Returns the path of a link that signs in to the console once as the root user. If the access key
+/// is no longer valid, it returns the console's ordinary path.
 async fn console_path(backend: &Backend, key: &AccessKey) -> Result<String> {
     let origin = Origin::new(backend.config.listen.ip(), "", true);
     let Ok(root) = backend.iam.resume(&key.id, &origin).await else {

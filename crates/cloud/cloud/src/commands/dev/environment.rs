@@ -19,7 +19,8 @@ use crate::server::tls;
 const ID: &str = "export AWS_ACCESS_KEY_ID=";
 const SECRET: &str = "export AWS_SECRET_ACCESS_KEY=";
 
-/// The output of `aws --version` from the releases that read `AWS_ENDPOINT_URL`: 1.29, 2.13 and later.
+/// A shell pattern for the output of `aws --version` from the releases that support
+/// `AWS_ENDPOINT_URL`: 1.29, 2.13 and later.
 const CURRENT_CLI: &str = "*aws-cli/1.29.* | *aws-cli/1.[3-9][0-9].* | *aws-cli/2.1[3-9].* | \
                            *aws-cli/2.[2-9][0-9].* | *aws-cli/[12].[1-9][0-9][0-9].* | *aws-cli/[3-9].*";
 
@@ -35,19 +36,21 @@ impl AccessKey {
         Self { id: credentials.access_key_id.clone(), quoted_secret }
     }
 
-    /// Compares digests, so that the time reveals nothing about the secret.
+    /// Whether `credentials` are this key. It compares digests, so that its timing reveals nothing
+    /// about the secret.
     pub(super) fn is(&self, credentials: &Credentials) -> bool {
         let digest = |key: &Self| sha256(&[key.quoted_secret.as_bytes()]);
         self.id == credentials.access_key_id && digest(self) == digest(&Self::of(credentials))
     }
 
-    /// The key in an earlier script, if there is one.
+    /// Reads the key from the `env` script of an earlier start, if there is one.
     pub(super) fn read(env_file: &Path) -> Result<Option<Self>> {
         if !env_file.exists() {
             return Ok(None);
         }
+
         let text = casemate_keyfile::read_text(env_file)?;
-        // A quoted secret can have several lines.
+        // A quoted secret can span several lines, so a value ends only at the next `export`.
         let value = |name| {
             let rest = text.split_once(name)?.1;
             Some(rest.split_once("\nexport ")?.0.trim_end().to_owned())
@@ -56,7 +59,7 @@ impl AccessKey {
     }
 }
 
-/// Where a client on this machine reaches the server.
+/// The URL at which a client on this machine reaches the front end.
 pub(super) fn url(config: &Config, transport: Transport) -> String {
     let address = match config.listen {
         any if any.ip().is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, any.port())),
@@ -65,7 +68,8 @@ pub(super) fn url(config: &Config, transport: Transport) -> String {
     format!("{}://{address}", if transport == Transport::Tls { "https" } else { "http" })
 }
 
-/// Writes `bin/aws`, and returns the lines that use it unless a current AWS CLI is installed already.
+/// Writes the wrapper `bin/aws`, for AWS CLI releases that ignore `AWS_ENDPOINT_URL`. Returns the
+/// script's lines that put the wrapper on `PATH` unless a current CLI is installed.
 fn provide_cli_wrapper(directory: &Directory) -> Result<String> {
     let bin = directory.path.join("bin");
     std::fs::create_dir_all(&bin).context(bin.display())?;
@@ -93,6 +97,7 @@ pub(super) fn write(
         format!("export CASEMATE_CLOUD_CONFIG={}", path(&directory.config_file)),
         "unset AWS_SESSION_TOKEN".into(),
     ];
+
     if transport == Transport::Tls && config.tls.certificate.is_none() {
         let (ca, java) = (tls::generated_ca(config), directory.path.join("truststore.jks"));
         trust_store::write(&java, &ca)?;
@@ -105,6 +110,7 @@ pub(super) fn write(
             ),
         ]);
     }
+
     lines.push(provide_cli_wrapper(directory)?);
     files::write(&directory.env_file, files::PRIVATE, &(lines.join("\n") + "\n"))
 }

@@ -1,4 +1,5 @@
-//! `dev run`: the server and its HSMs for the life of one process.
+//! `dev run`: runs a local cloud in the foreground. The front end runs in this process, and the
+//! HSMs exit with it.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ use super::account::{self, Account, DEFAULT_REGION};
 use super::addresses::Block;
 use super::directory::{self, Directory, Options};
 use super::reset;
-use super::seed::{Planter, Seed};
+use super::seed::{Seed, Seeder};
 use super::start::{self, Start};
 use crate::front_end::{self, Transport};
 use crate::server::tls;
@@ -27,7 +28,7 @@ const SERVICE_HSMS: u8 = 1;
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
 /// On an overloaded machine, a call to an HSM that has just started can time out.
 const ATTEMPTS: u8 = 4;
-/// That of a main thread.
+/// The stack size of the front end's thread, which is the usual size for a main thread.
 const STACK_BYTES: usize = 8 << 20;
 
 #[derive(clap::Args)]
@@ -59,7 +60,8 @@ fn parse_region(name: &str) -> Result<Region> {
     Ok(Region::new(valid.ok_or("a region consists of lower-case letters, digits and hyphens")?))
 }
 
-/// Repeats an idempotent step, unless its input is at fault.
+/// Runs an idempotent step up to `ATTEMPTS` times. Only a general failure is retried, and not an
+/// error such as an invalid configuration.
 fn attempt<T>(what: &str, mut step: impl FnMut() -> Result<T>) -> Result<T> {
     for _ in 1..ATTEMPTS {
         match step() {
@@ -72,7 +74,8 @@ fn attempt<T>(what: &str, mut step: impl FnMut() -> Result<T>) -> Result<T> {
     step().context(format!("cannot {what}"))
 }
 
-/// Returns the message of a front end that has become healthy, or `None` if it has ended first.
+/// Waits until the front end has sent its message on `prepared` and is healthy. Returns that
+/// message, or `None` if the front end has ended first.
 fn wait_until_healthy(
     start: &Start,
     server: &JoinHandle<Result<()>>,
@@ -85,6 +88,7 @@ fn wait_until_healthy(
             Err(RecvTimeoutError::Disconnected) => return Ok(None),
         }
     };
+
     let began = Instant::now();
     while start::obstacle(start.config()).is_some() {
         if server.is_finished() {
@@ -100,16 +104,19 @@ impl Run {
     pub(super) fn run(self, directory: &Directory) -> Result<()> {
         let seed = Seed::read(self.seed.as_deref(), self.region(), &self.regions);
         let seed = seed.exit(Exit::Configuration)?;
+
         directory.check_network(&self.options)?;
         directory.mark()?;
         let remedy = "a local cloud already runs there; use it or stop it, because each local cloud \
                       needs a --dir of its own";
         let _pid_file = files::hold_pid_file(&directory.pid_file, remedy)?;
+
         let existing = directory.config()?;
         let kept = existing.as_ref().map(|it| it.listen);
         let listen = self.listen.or(kept).map_or_else(|| self.options.default_listen(), Ok)?;
         let socket = directory::bind(listen, "choose another --listen, or port 0")?;
         let block = self.claim_addresses(directory, existing.as_ref())?;
+
         let mut config = directory.prepare(socket.local_addr()?, block.addresses, SERVICE_HSMS)?;
         config.is_foreground = true;
         config.tls.names.extend(self.tls_names().map(str::to_owned));
@@ -126,17 +133,19 @@ impl Run {
                 self.transport(),
                 Some(socket),
                 |backend, services| {
-                    let planter = self.prepare(&directory, backend, services, seed, &sender)?;
-                    Ok(Some(reset::handler(planter, backend.database.clone())))
+                    let seeder = self.prepare(&directory, backend, services, seed, &sender)?;
+                    Ok(Some(reset::handler(seeder, backend.database.clone())))
                 },
                 |backend| Ok(driver::stop_all(&*backend.driver)?),
             )
         };
-        // This thread keeps the deadline, wherever the other one waits. Its error ends the process.
+
+        // The front end gets its own thread, so that this one can enforce the start's deadline
+        // wherever the front end is blocked. An error here ends the process.
         let server = std::thread::Builder::new().name("front-end".into()).stack_size(STACK_BYTES);
         let server = server.spawn(serve)?;
         if let Some(message) = wait_until_healthy(&start, &server, &prepared)? {
-            // The server keeps running if nobody reads this.
+            // A write error is ignored, so that the front end keeps running if stdout is closed.
             writeln!(std::io::stdout(), "{message}").unwrap_or_default();
         }
         server.join().unwrap_or_else(|_| Err("the front end panicked".into()))
@@ -171,6 +180,8 @@ impl Run {
         })
     }
 
+    /// Creates the account and the seeded keys, writes the `env` script, and sends the message for
+    /// the user on `prepared`.
     fn prepare(
         &self,
         directory: &Directory,
@@ -178,14 +189,14 @@ impl Run {
         services: &Services,
         seed: Seed,
         prepared: &Sender<String>,
-    ) -> Result<Planter> {
+    ) -> Result<Seeder> {
         let id = self.account_id.as_ref();
         let provide = || Account::provide(directory, backend, &self.options, id, self.region());
         let account = attempt("set up the account", || backend.runtime.block_on(provide()))?;
-        let planter = Planter::new(seed, account, backend, services);
-        attempt("seed the keys", || backend.runtime.block_on(planter.plant()))?;
-        prepared.send(directory.publish(backend, &planter.account, self.transport())?)?;
-        Ok(planter)
+        let seeder = Seeder::new(seed, account, backend, services);
+        attempt("seed the keys", || backend.runtime.block_on(seeder.create_keys()))?;
+        prepared.send(directory.publish(backend, &seeder.account, self.transport())?)?;
+        Ok(seeder)
     }
 }
 

@@ -1,4 +1,8 @@
-//! `dev`: an ordinary installation in one directory, with one account.
+//! `dev`: runs a *local cloud* for development and tests. That is an ordinary installation which
+//! lives in one directory and has one account.
+//!
+//! `dev up` starts it in the background (`background`), and `dev run` in the foreground
+//! (`foreground`). Only `dev run` has a seed file of predefined keys and a reset endpoint.
 
 mod account;
 mod addresses;

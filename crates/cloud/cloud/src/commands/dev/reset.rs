@@ -1,4 +1,5 @@
-//! `POST /_casemate/reset`, which returns the account of a `dev run` to its seed.
+//! `POST /_casemate/reset`, with which tests return a `dev run` to its initial state. It deletes
+//! the account's resources and creates the seeded keys again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,21 +14,21 @@ use casemate_service::http::{Request, Response, response};
 use http::Method;
 use tokio::sync::Mutex;
 
-use super::seed::Planter;
+use super::seed::Seeder;
 use crate::server::router::ResetHandler;
 
-/// A cluster's HSMs are backed up and zeroized before it is gone.
+/// How long a reset waits for the clusters' deletion, which first backs up and zeroizes their HSMs.
 const CLUSTERS_TIMEOUT: Duration = Duration::from_secs(120);
 const CLUSTERS_PAUSE: Duration = Duration::from_millis(50);
 
 struct Reset {
-    planter: Planter,
+    seeder: Seeder,
     database: Database,
     running: Mutex<()>,
 }
 
-pub(super) fn handler(planter: Planter, database: Database) -> ResetHandler {
-    let reset = Arc::new(Reset { planter, database, running: Mutex::default() });
+pub(super) fn handler(seeder: Seeder, database: Database) -> ResetHandler {
+    let reset = Arc::new(Reset { seeder, database, running: Mutex::default() });
     Box::new(move |request| Box::pin(Arc::clone(&reset).answer(request)))
 }
 
@@ -61,16 +62,18 @@ impl Reset {
             refusal.headers_mut().insert("allow", http::HeaderValue::from_static("POST"));
             return refusal;
         }
+
         let header = request.headers().get("authorization").and_then(|it| it.to_str().ok());
         let credentials = header.and_then(basic_credentials);
-        let Some(credentials) = credentials.filter(|it| self.planter.account.key.is(it)) else {
+        let Some(credentials) = credentials.filter(|it| self.seeder.account.key.is(it)) else {
             return text(
                 403,
                 "A reset needs the root user's access key id and secret access key, as the user \
                  and password of HTTP Basic authentication.",
             );
         };
-        // A task of its own finishes even if the client disconnects.
+
+        // The reset runs in its own task, so that it finishes even if the client disconnects.
         let done = tokio::spawn(async move { Box::pin(self.run(&credentials)).await }).await;
         match done.unwrap_or_else(|error| Err(error.into())) {
             Ok(()) => text(200, "The account is reset."),
@@ -83,16 +86,16 @@ impl Reset {
 
     async fn run(&self, credentials: &Credentials) -> Result<()> {
         let _running = self.running.lock().await;
-        let Planter { account, iam, kms, .. } = &self.planter;
+        let Seeder { account, iam, kms, .. } = &self.seeder;
         iam.reset_account(&account.id, credentials).await?;
         kms.delete_account(&account.id).await?;
         self.delete_clusters().await?;
         self.replace_networks().await?;
-        self.planter.plant().await
+        self.seeder.create_keys().await
     }
 
     async fn delete_clusters(&self) -> Result<()> {
-        let (began, account) = (Instant::now(), &self.planter.account.id);
+        let (began, account) = (Instant::now(), &self.seeder.account.id);
         while !casemate_control_plane::delete_account(&self.database, account, UnixMillis::now())
             .await?
         {
@@ -105,7 +108,7 @@ impl Reset {
     }
 
     async fn replace_networks(&self) -> Result<()> {
-        let (account, region) = (&self.planter.account.id, &self.planter.account.region);
+        let (account, region) = (&self.seeder.account.id, &self.seeder.account.region);
         let mut transaction = self.database.begin().await?;
         for id in ids_of::<NetworkInterface>(&mut transaction, account).await? {
             network::delete_interface(&mut transaction, &id).await?;

@@ -1,4 +1,7 @@
-//! The seed file of `dev run`. KMS creates each key; the root user then makes ordinary calls.
+//! The seed file of `dev run`, which defines KMS keys with fixed ids and material.
+//!
+//! Each key is created directly in KMS. Its aliases, description, tags and policy are then set
+//! through ordinary API calls as the root user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,7 +23,8 @@ use crate::services::Services;
 
 const THROTTLED_PAUSE: Duration = Duration::from_millis(20);
 const THROTTLED_TIMEOUT: Duration = Duration::from_secs(30);
-/// The variable that names local-kms's seed file, and that file's default.
+/// The variable that names the seed file of local-kms, another KMS emulator, and that file's
+/// default path.
 const LOCAL_KMS_SEED: (&str, &str) = ("KMS_SEED_PATH", "/init/seed.yaml");
 const LOCAL_KMS_HINT: &str = "Casemate's seed file is TOML, with a [[keys]] table for each key: KeyId \
     becomes `id`, the last of BackingKeys becomes `material` in Base64, PrivateKeyPem goes into a \
@@ -88,6 +92,7 @@ impl Entry {
             }
             _ => return Err("give either `material` or `material_file`".into()),
         };
+
         if !validate::is_region(&self.region) {
             return Err("`region` consists of lower-case letters, digits and hyphens".into());
         }
@@ -96,7 +101,8 @@ impl Entry {
         Ok(material)
     }
 
-    /// The policy comes last, because it may deny the others.
+    /// Returns the API calls that configure the key. The policy comes last, because it may deny the
+    /// other calls.
     fn calls(&self) -> Vec<(&'static str, Value)> {
         let id = &self.id;
         let aliases = self
@@ -114,6 +120,7 @@ impl Entry {
             .policy
             .iter()
             .map(|policy| ("PutKeyPolicy", json!({ "KeyId": id, "Policy": policy })));
+
         aliases.chain(description).chain(tags).chain(policy).collect()
     }
 }
@@ -123,7 +130,8 @@ fn is_from_local_kms(text: &str) -> bool {
 }
 
 impl Seed {
-    /// `served` is empty if all regions are.
+    /// Reads and validates the seed file. `region` is the default for keys that name none. `served`
+    /// lists the served regions, and is empty if all are served.
     pub(super) fn read(file: Option<&Path>, region: &Region, served: &[Region]) -> Result<Self> {
         let Some(file) = file else {
             let (variable, default) = LOCAL_KMS_SEED;
@@ -135,6 +143,7 @@ impl Seed {
             }
             return Ok(Self::default());
         };
+
         let File { keys: entries } =
             casemate_installation::config::parse(file).map_err(|error| {
                 match casemate_keyfile::read_text(file).is_ok_and(|text| is_from_local_kms(&text)) {
@@ -145,6 +154,7 @@ impl Seed {
                     false => error,
                 }
             })?;
+
         let (mut keys, mut names) = (Vec::new(), BTreeSet::new());
         for mut entry in entries {
             let subject = format!("{}: key {}", file.display(), entry.id);
@@ -154,11 +164,13 @@ impl Seed {
             if !served.is_empty() && !served.contains(&entry.region) {
                 return Err(format!("{subject}: --regions lacks {}", entry.region).into());
             }
+
             for name in entry.aliases.iter().chain([&entry.id]) {
                 if !names.insert((entry.region.clone(), name.clone())) {
                     return Err(format!("{subject}: {name} occurs twice").into());
                 }
             }
+
             let material = entry.read_material(file).context(subject)?;
             keys.push((entry, material));
         }
@@ -167,7 +179,7 @@ impl Seed {
 }
 
 /// Creates the keys of a seed, at the start and at each reset.
-pub(super) struct Planter {
+pub(super) struct Seeder {
     seed: Seed,
     pub(super) account: Account,
     pub(super) iam: Arc<Iam>,
@@ -176,7 +188,7 @@ pub(super) struct Planter {
     address: IpAddr,
 }
 
-impl Planter {
+impl Seeder {
     pub(super) fn new(
         seed: Seed,
         account: Account,
@@ -188,9 +200,9 @@ impl Planter {
         Self { seed, account, iam, kms, gateway, address }
     }
 
-    pub(super) async fn plant(&self) -> Result<()> {
+    pub(super) async fn create_keys(&self) -> Result<()> {
         for (entry, material) in &self.seed.keys {
-            Box::pin(self.plant_key(entry, material)).await.map_err(|error| {
+            Box::pin(self.create_key(entry, material)).await.map_err(|error| {
                 let exit = if error.status < 500 { Exit::Configuration } else { Exit::Failed };
                 let file = self.seed.file.display();
                 exit.because(format!("{file}: key {}: {}", entry.id, error.message))
@@ -199,16 +211,18 @@ impl Planter {
         Ok(())
     }
 
-    async fn plant_key(&self, entry: &Entry, material: &Secret) -> casemate_aws_wire::Result<()> {
+    async fn create_key(&self, entry: &Entry, material: &Secret) -> casemate_aws_wire::Result<()> {
         let arn = entry.arn(&self.account.id);
         let created = self.kms.seed(&arn, entry.spec(), entry.usage(), material).await?;
+
         let is_locked = [Code::AccessDeniedException, Code::KMSInvalidStateException];
         for (operation, input) in entry.calls() {
             match self.call(&entry.region, operation, &input).await {
                 Err(error) if error.code == Code::AlreadyExistsException => {
                     self.call(&entry.region, "UpdateAlias", &input).await?;
                 }
-                // An earlier run has locked the key, or scheduled its deletion.
+                // The key existed already, and in an earlier run its policy was restricted or its
+                // deletion was scheduled.
                 Err(error) if !created && is_locked.contains(&error.code) => {}
                 other => other?,
             }
@@ -216,6 +230,7 @@ impl Planter {
         Ok(())
     }
 
+    /// Calls KMS as the root user, and retries while the call is throttled.
     async fn call(
         &self,
         region: &Region,

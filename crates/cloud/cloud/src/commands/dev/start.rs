@@ -20,7 +20,8 @@ const FATAL: &[u8] = b"casemate-hsmd: ";
 pub(super) struct Start {
     began: Instant,
     config: Config,
-    /// By daemon, the length of its log before this start.
+    /// The length of each daemon's log before this start, so that errors of earlier starts are
+    /// ignored.
     logged: BTreeMap<PathBuf, usize>,
 }
 
@@ -36,6 +37,7 @@ fn log(daemon: &Path) -> Vec<u8> {
     fs::read(daemon.join("log")).unwrap_or_default()
 }
 
+/// Lists what keeps the front end from serving, as sentences for the user.
 fn causes(seen: &Observation) -> Vec<String> {
     let findings = Report::of(seen).findings.into_iter();
     let findings = findings.filter(|it| it.severity == Severity::Unavailable).map(|it| {
@@ -50,7 +52,7 @@ fn causes(seen: &Observation) -> Vec<String> {
     findings.chain(clusters).chain(jobs).collect()
 }
 
-/// Why the front end does not pass `/healthz`, if it does not.
+/// Returns why the front end is not healthy, or `None` if it is.
 pub(super) fn obstacle(config: &Config) -> Option<String> {
     match socket::ask(config) {
         Ok(Some(seen)) if Report::of(&seen).is_healthy() => None,
@@ -78,7 +80,7 @@ impl Start {
         lines.any(|line| line.starts_with(FATAL) && line.ends_with(b"\n"))
     }
 
-    /// Fails at the deadline, and as soon as every HSM has exited with an error.
+    /// Fails if the start has taken too long, or if every HSM has exited with an error.
     pub(super) fn check(&self) -> Result<()> {
         let daemons = daemons(&self.config);
         if let Some(first) = daemons.first()
@@ -87,6 +89,7 @@ impl Start {
             let (cause, log) = (Daemon::at(first).last_error(), first.join("log"));
             return Err(format!("the HSM did not start: {cause} (from {})", log.display()).into());
         }
+
         if self.began.elapsed() < START_TIMEOUT {
             return Ok(());
         }

@@ -1,11 +1,13 @@
-//! A Java trust store in the JKS format, which every JDK reads without a password.
+//! Writes a Java trust store with the local cloud's CA. It uses the JKS format, which every JDK
+//! reads without a password.
 
 use std::path::Path;
 
 use casemate_crypto::digest::{self, Hash};
 use casemate_installation::error::{Context as _, Result};
 
-/// Java has one trust store, so ours includes the system's roots, with which builds still download.
+/// Where distributions keep the system's root certificates. Java uses only one trust store, so ours
+/// includes these roots; otherwise a build could no longer download its dependencies.
 const SYSTEM_ROOTS: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -30,7 +32,8 @@ fn encode(certificates: &[Vec<u8>]) -> Result<Vec<u8>> {
         ];
         store.extend(parts.concat());
     }
-    // The checksum, for a program that gives Java's customary password.
+
+    // The checksum uses Java's customary password, in case a program supplies that.
     let password: Vec<u8> = "changeit".encode_utf16().flat_map(u16::to_be_bytes).collect();
     let checksum = digest::hash(Hash::Sha1, &[&password[..], b"Mighty Aphrodite", &store].concat());
     Ok([&store[..], checksum.as_ref()].concat())

@@ -1,4 +1,5 @@
-//! `installation create-credentials`: the secrets of an installation that runs elsewhere.
+//! `installation create-credentials`: writes the credentials, the API's certificate and the
+//! recovery key for a new installation that will run elsewhere, such as on Kubernetes.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -39,16 +40,18 @@ impl CreateCredentials {
         {
             return Err(format!("the recovery key must stay outside {output}").into());
         }
+
         DirBuilder::new().mode(0o700).create(&self.output).context(&output)?;
         let (config, written) =
             self.write().inspect_err(|_| drop(fs::remove_dir_all(&self.output)))?;
+
         println!("Wrote the credentials to {output}. Keep a secret copy of them.");
         println!("{written}");
         println!("Clients must trust {}.", tls::generated_ca(&config).display());
         Ok(())
     }
 
-    /// Also returns what to say of the recovery key.
+    /// Writes the files. Returns their configuration, and the message about the recovery key.
     fn write(&self) -> Result<(Config, String)> {
         let names = serde_json::to_string(&self.tls_names)?;
         let text = format!(
@@ -57,6 +60,7 @@ impl CreateCredentials {
         );
         let file = self.output.join("cloud.toml");
         files::write(&file, files::PUBLIC, &text)?;
+
         let config = Config::load(&file)?;
         tls::acceptor(&config).context("cannot create the API's certificate")?;
         let written = self.key.options().init(&config.hsms, &self.recovery_key, self.fips)?;

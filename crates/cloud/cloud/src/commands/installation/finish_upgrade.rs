@@ -1,11 +1,13 @@
-//! `installation finish-upgrade`.
+//! `installation finish-upgrade`: raises each cluster's feature level to the highest that its HSMs
+//! support. After that, the upgrade cannot be rolled back.
 
 use std::path::Path;
 
 use casemate_installation::Backend;
 use casemate_installation::error::Result;
 
-/// A cluster that is not ready does not hold up the others, unless it is the first service cluster.
+/// A cluster that is not ready is reported at the end and does not block the others. Only the first
+/// service cluster stops the command.
 pub(super) fn run(config: &Path) -> Result<()> {
     let backend = Backend::open(config)?;
     let mut unready = Vec::new();
@@ -27,5 +29,6 @@ pub(super) fn run(config: &Path) -> Result<()> {
             Err(error) => unready.push(format!("{cluster} is not ready: {error}")),
         }
     }
+
     if unready.is_empty() { Ok(()) } else { Err(unready.join("; ").into()) }
 }

@@ -1,4 +1,5 @@
-//! `installation hand-over`.
+//! `installation hand-over`: prepares a move to other machines. It ends all writes and proves that
+//! the backup store has them, so that a restore loses nothing.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `installation init`.
+//! `installation init`: creates a new installation's credentials, recovery key and first service
+//! cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -41,7 +42,9 @@ impl Init {
         {
             check_unclaimed(store)?;
         }
+
         println!("{}", self.key.options().init(&config.hsms, &self.recovery_key, self.fips)?);
+
         let shell = Shell::of(config_file);
         if config.driver == DriverKind::Pool {
             tls::acceptor(&config).context("cannot set up the API's certificate")?;
@@ -63,6 +66,7 @@ impl Init {
             let next = format!("The service cluster is ready. Start the front end with {start}.");
             println!("{}", shell.complete(&next));
         }
+
         if config.backup.is_some() && config.event_log.ship && config.event_log.store_days.is_none()
         {
             println!("{EVENTS_STAY}");
@@ -75,10 +79,12 @@ impl Init {
 
     fn create_service_cluster(config_file: &Path, is_for_unit: bool) -> Result<()> {
         let backend = Backend::open(config_file)?;
+        // Holding the listen address keeps a front end from starting while this reconciler runs.
         let _addresses = Listener::bind_all(&backend)?;
         if is_for_unit {
             first_start::request_restart(&backend)?;
         }
+
         let reconciler = backend.start_reconciler()?;
         let ready = backend.installation.service_access.wait_until_ready(START_TIMEOUT);
         reconciler.stop();
@@ -90,12 +96,13 @@ fn is_claimed(store: &StoreConfig) -> Result<bool> {
     let (store, runtime) = (Store::open(store)?, Runtime::new()?);
     let answer =
         runtime.block_on(async { tokio::time::timeout(STORE_TIMEOUT, store.is_claimed()).await });
-    // A network file system that hangs would hold up the runtime's end.
+    // An ordinary shutdown of the runtime would wait for a network file system that hangs.
     runtime.shutdown_background();
     Ok(answer.map_err(|_elapsed| "it does not answer")??)
 }
 
-/// A store may be set up later, so only one that answers can object.
+/// Fails if another installation uses the backup store. An unreachable store causes only a warning,
+/// because the operator may set it up later.
 fn check_unclaimed(store: &StoreConfig) -> Result<()> {
     match is_claimed(store) {
         Ok(true) => {

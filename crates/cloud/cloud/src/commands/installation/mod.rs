@@ -1,4 +1,4 @@
-//! `installation`.
+//! `installation`: the commands that create, seal, upgrade, hand over and stop an installation.
 
 mod create_credentials;
 mod finish_upgrade;

@@ -1,4 +1,6 @@
-//! `installation seal`.
+//! `installation seal`: encrypts this host's secret files under a machine key, so that its disk
+//! alone reveals nothing. A *binding* is what releases that key at boot: the TPM, a Tang server or
+//! a passphrase.
 
 use std::path::{Path, PathBuf};
 
@@ -54,17 +56,20 @@ impl SealHost {
         if self.transfer.is_chosen() {
             return self.transfer.run(config_file);
         }
+
         let config = host::configuration(config_file)?;
         if !self.binds() && !Stored::exists() {
             return Err(Exit::Configuration
                 .because("this host has no seal: choose --tpm, --tang or --passphrase"));
         }
+
         if self.check {
             return check();
         }
         if self.undo {
             return undo(config.as_ref());
         }
+
         let Some(path) = &self.file else { return self.seal_all(config.as_ref()) };
         let name = change::name_of(path)?;
         let content = transfer::read_secret(&name)?;
@@ -74,6 +79,7 @@ impl SealHost {
         )
     }
 
+    /// Whether the options choose a new binding.
     const fn binds(&self) -> bool {
         self.tpm || !self.tang.is_empty() || self.passphrase || self.passphrase_file.is_some()
     }

@@ -1,4 +1,4 @@
-//! `installation stop-hsms`.
+//! `installation stop-hsms`: stops all HSM daemons, and keeps their data.
 
 use std::path::Path;
 
@@ -7,7 +7,8 @@ use casemate_installation::error::Result;
 use casemate_installation::{Backend, front_ends};
 use casemate_monitor::socket;
 
-/// A front end's lease outlasts its crash, so the one on this machine is asked instead.
+/// Lists the running front ends. The one on this machine is asked through its socket, because its
+/// lease would outlast a crash.
 fn running_front_ends(backend: &Backend) -> Result<Vec<String>> {
     let own = backend.lease_holder()?;
     let leases = front_ends::running(backend).unwrap_or_default().into_iter();

@@ -1,4 +1,5 @@
-//! The options `--export` and `--import` of the commands that seal.
+//! The options `--export` and `--import` of `installation seal` and `seal-credentials`, which copy
+//! the credentials from one sealed host to another.
 
 use std::io::Write as _;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! `installation unseal`.
+//! `installation unseal`: unlocks a sealed host after a boot, with the host's binding or with the
+//! recovery key.
 
 use std::path::{Path, PathBuf};
 
@@ -36,6 +37,7 @@ impl Unseal {
         if self.watch {
             return unlock::watch();
         }
+
         if let Some((files, config)) = files.as_ref().zip(foreign_installation(config_file)) {
             match adoption::adopt(config_file, &config, files)? {
                 true => println!("The credentials are now under this host's seal."),
@@ -43,6 +45,7 @@ impl Unseal {
             }
             return Ok(());
         }
+
         if Stored::exists() && !casemate_seal::is_locked() {
             println!("This machine is not locked.");
             return Ok(());
@@ -53,6 +56,7 @@ impl Unseal {
         if !Stored::exists() {
             return Err("this host has no seal".into());
         }
+
         let passphrase = as_root(|| unlock::with_binding(|| self.passphrase()))?;
         println!("This machine is unlocked until its next boot.");
 
@@ -77,7 +81,9 @@ impl Unseal {
     }
 }
 
-/// The installation, if another seal than this host's protects it. A host whose own seal is locked or missing is unlocked instead.
+/// Returns the configuration if the installation's credentials were sealed by another host, and so
+/// must be adopted. Returns `None` if this host's own seal is locked or missing, because the
+/// command then unlocks the host instead.
 fn foreign_installation(config_file: &Path) -> Option<Config> {
     let is_missing = !Stored::exists() && casemate_seal::covers(config_file);
     let is_open = !is_missing && !casemate_seal::is_locked();

@@ -1,4 +1,4 @@
-//! The outcome for programs, which `docs/reference/exit-codes.md` specifies.
+//! Formats a procedure's outcome for `--json`. `docs/reference/exit-codes.md` specifies the format.
 
 use std::cell::Cell;
 
@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 const START: &str = "{\"facts\":[";
 
-/// One JSON object, in pieces, because a merge can have more facts than fit in memory.
+/// One JSON object that is printed piece by piece, because a merge can have more facts than fit in
+/// memory.
 #[derive(Default)]
 pub(super) struct Document {
     has_facts: Cell<bool>,
@@ -17,7 +18,7 @@ pub(super) struct Document {
 }
 
 impl Document {
-    /// Returns the next piece. `text` is the fact's line.
+    /// Returns the piece of JSON to print for `fact`. `text` is the fact as a line for people.
     pub(super) fn add(&self, fact: Fact<'_>, text: &str) -> String {
         if matches!(fact, Fact::Leftover { needs_config: true, .. }) {
             self.needs_host_configuration.set(true);
@@ -37,7 +38,7 @@ impl Document {
         self.summary.set(Some(summary));
     }
 
-    /// Returns the last piece.
+    /// Returns the piece of JSON that ends the object. `failure` is the command's error, if any.
     pub(super) fn end(&self, failure: Option<String>) -> String {
         let start = if self.has_facts.get() { "" } else { START };
         let result =

@@ -1,4 +1,5 @@
-//! Prints the facts of a procedure, and turns its outcome into the command's result.
+//! Prints the progress and the result of a restore, merge, drill or rotation, as text or as JSON.
+//! Such a procedure reports *facts*, and their combined outcome decides whether the command fails.
 
 mod json;
 
@@ -23,6 +24,7 @@ pub(super) struct Output {
 }
 
 impl Output {
+    /// Returns a report that prints each fact as it arrives.
     pub(super) fn printer(&self, config_file: &Path, operation: Operation) -> Report {
         let shell = Shell::of(config_file);
         let output = self.clone();
@@ -35,6 +37,8 @@ impl Output {
         })
     }
 
+    /// Runs `procedure` and prints its summary. Fails if the procedure does, or if its facts amount
+    /// to a failure.
     pub(super) fn run(
         &self,
         config_file: &Path,
@@ -68,12 +72,12 @@ impl Output {
     }
 }
 
-/// For the commands that have no `--json`.
+/// Like [`Output::printer`], for the commands that have no `--json`.
 pub(super) fn printer(config_file: &Path, operation: Operation) -> Report {
     Output::default().printer(config_file, operation)
 }
 
-/// For the commands that have no `--json`.
+/// Like [`Output::run`], for the commands that have no `--json`.
 pub(super) fn run(
     config_file: &Path,
     operation: Operation,

@@ -1,4 +1,5 @@
-//! `rotate credentials`.
+//! `rotate credentials`: replaces every secret in the credentials file. This file has the
+//! arguments, and the `casemate-rotation` crate does the work.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -48,11 +49,13 @@ impl RotateCredentials {
                 casemate_rotation::advance_file(&hsms, state, new_key, report)
             });
         }
+
         let backend = Backend::open(config_file)?;
         let _lock = hold_pid_file(
             &backend.config.hsms.directory.join("rotate-credentials.pid"),
             "a rotation is in progress; wait for it, or stop it and continue with --resume",
         )?;
+
         let operation = if self.catch_up { Operation::RotatePart } else { Operation::Rotate };
         self.output.run(config_file, operation, |report| {
             let steps =

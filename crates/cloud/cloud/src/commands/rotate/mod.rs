@@ -1,4 +1,4 @@
-//! `rotate`.
+//! `rotate`: the commands that replace the credentials, the CA or one of the installation's keys.
 
 mod credentials;
 
@@ -77,12 +77,15 @@ impl RotateRecoveryKey {
 fn escrow_key(config: &Path) -> Result<()> {
     let backend = Backend::open(config)?;
     let progress = Progress::start();
+
     progress.step("Replacing the escrow key");
     backend.installation.recipients.rotate_escrow_key()?;
     progress.above(|| println!("The escrow key is replaced."));
+
     progress.step("Giving the new key to each managed cluster");
     let behind = backend.installation.recipients.roll_out()?;
     drop(progress);
+
     behind.iter().for_each(|line| println!("{line}"));
     if !behind.is_empty() {
         return Err("these clusters still use an old key; the front ends keep trying".into());
