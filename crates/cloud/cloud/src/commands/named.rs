@@ -10,26 +10,8 @@ use clap::{CommandFactory as _, Parser as _};
 
 use super::{Command, spelling};
 
-/// The crates whose messages reach a cloud's operator.
-const CRATES: [&str; 17] = [
-    "cloud",
-    "backend",
-    "custody",
-    "shipping",
-    "seal",
-    "secrets",
-    "procedures",
-    "monitor",
-    "health",
-    "recovery",
-    "control-plane",
-    "backup",
-    "database",
-    "events",
-    "iam",
-    "kms",
-    "trail",
-];
+/// The crates of the cloud wing whose messages do not reach a cloud's operator. All others are read.
+const CRATES_LEFT_OUT: [&str; 3] = ["console", "oidc", "relay"];
 /// Replaces each value that the program inserts into a message. It is valid as an address, a name
 /// and a path.
 const VALUE: &str = "10.0.0.1";
@@ -45,7 +27,11 @@ fn files(path: &Path) -> Vec<PathBuf> {
 /// Returns each source file without its comments and tests, and with continued string literals
 /// joined into one line.
 fn sources() -> Vec<(PathBuf, String)> {
-    let all = CRATES.iter().flat_map(|name| files(Path::new(&format!("crates/cloud/{name}/src"))));
+    let wing = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let crates = fs::read_dir(wing).unwrap().map(|entry| entry.unwrap().path());
+    let crates = crates.filter(|path| !CRATES_LEFT_OUT.iter().any(|name| path.ends_with(name)));
+    let all = crates.flat_map(|path| files(&path.join("src")));
+
     let is_program = |file: &PathBuf| {
         file.extension().is_some_and(|it| it == "rs")
             && !["named.rs", "spelling.rs", "tests.rs", "generated.rs"]
