@@ -373,7 +373,8 @@ def test_copies_from_before_a_rotation_restore_with_the_new_secrets(tmp_path):
         assert signed_objects(cloud) == objects
 
         delete_state(cloud)
-        drill(cloud, *keys, "--at", moment)
+        assert "Replacing its secrets" in drill(cloud, *keys, "--at", moment).stdout
+        assert signed_objects(cloud) == objects
         assert "Replacing its secrets" in restore(cloud, *keys, "--at", moment).stdout
         assert credentials_of(cloud) == new
         assert logins_that_work(cloud, old) == [] and provider_ports_that_accept(cloud, old, tmp_path) == []

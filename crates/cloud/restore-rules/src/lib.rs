@@ -20,6 +20,7 @@ pub mod histories;
 pub mod merge;
 mod outcome;
 pub mod restore;
+pub mod steps;
 
 pub use credentials::CredentialsVersion;
 pub use fact::{Difference, Fact, UncheckedReason};

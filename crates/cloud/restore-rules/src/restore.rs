@@ -1,19 +1,22 @@
-//! Whether a restore may begin, and what it makes of keys that it cannot check.
+//! Two decisions of a restore: whether existing HSMs forbid it, and how it reports the keys that
+//! it cannot check. [`crate::steps`] has the order of its steps.
 
 use crate::UncheckedReason;
 
 /// What a restore brings back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// The files, the database and the clusters.
+    /// `restore all`: the files, the database and the clusters.
     Everything,
-    /// The files and the database.
+    /// `restore database`: the files and the database, beside HSMs that have survived.
     KeepHsms,
-    /// Everything, cut off from the original's addresses, stores and proxies.
+    /// `restore copy`: everything, as a staging copy that uses none of the original's addresses,
+    /// stores and proxies.
     Copy,
 }
 
-/// Why the restore must not run where this daemon exists, or where none does.
+/// Returns why a restore of this scope must not run, or `None` if it may. `daemon` is the name of
+/// any HSM daemon that exists.
 #[must_use]
 pub fn refusal_reason(scope: Scope, daemon: Option<&str>) -> Option<String> {
     match (daemon, scope) {
@@ -29,7 +32,10 @@ pub fn refusal_reason(scope: Scope, daemon: Option<&str>) -> Option<String> {
     }
 }
 
-/// Why a cluster's keys were not compared, or `None` if they were.
+/// Returns why a cluster's keys were not compared with the database, or `None` if they were.
+///
+/// `waits` says that only the customer can restore the cluster, `failure` is the error of asking
+/// the cluster, and `unchecked` is the number of keys that were not compared.
 #[must_use]
 pub const fn unchecked_reason(
     waits: bool,

@@ -1,28 +1,30 @@
-//! A restore into a scratch installation.
+//! `backup drill`, which proves that a backup can be restored.
+//!
+//! A drill takes the steps of a real restore in a scratch installation on loopback addresses, and
+//! deletes that installation afterwards. It only reads the backup store, and contacts none of
+//! production's HSMs. `casemate_restore_rules::steps` says which steps it leaves out, and why.
 
 use std::path::Path;
 
-use casemate_backup::{Selection, StoreConfig};
+use casemate_backup::Selection;
 use casemate_control_plane::CredentialsFile;
-use casemate_installation::Backend;
 use casemate_installation::backup::{drills, store_config};
 use casemate_installation::config::Config;
 use casemate_installation::error::Result;
-use casemate_restore_rules::Fact;
+use casemate_installation::report::Report;
+use casemate_restore_rules::steps::Mode;
 use casemate_secrets::disks;
 use ipnet::Ipv4Net;
-use tokio::runtime::Runtime;
 
-use crate::scratch::{Scratch, Settings};
-use crate::source::{Downloaded, Source};
-use crate::{completeness, hand_over, restore, scratch};
-use casemate_installation::keys;
-use casemate_installation::report::Report;
+use crate::scratch::{self, Scratch, Settings};
+use crate::source::Source;
+use crate::steps::Job;
 
 /// The former path of this module, which operators' log filters may name.
 const LOG_TARGET: &str = "casemate_procedures::drill";
 
-/// Restores `source` in a directory under `parent`, with HSMs in `network`, and records the result.
+/// Restores `source` in a new directory under `parent`, with HSMs in `network`, and records the
+/// result. `file` is the path of `cloud.toml`, which need not describe an installation.
 pub fn run(
     file: &Path,
     source: &Source,
@@ -41,12 +43,15 @@ pub fn run(
         credentials: None,
     };
 
+    // Only a drill of the newest backup of this machine's installation is compared with that
+    // installation's database, and recorded there.
     let is_own =
         |it: &&Config| CredentialsFile::exists(&it.hsms) && source.is_newest_of(it.backup.as_ref());
     let own = production.as_ref().filter(is_own);
     let store = store_config::load(file)?;
 
-    // A mistake in the options or on this machine says nothing about the backup, so it is not recorded.
+    // A mistake in the options or on this machine says nothing about the backup. Such a failure
+    // returns through `?` and is not recorded, unlike the inner result of the steps.
     source.signer()?;
     let result = Scratch::with(&settings, |scratch| {
         report.note(format!("Working in {}.", scratch.directory.display()));
@@ -54,14 +59,24 @@ pub fn run(
         if !production.as_ref().is_some_and(|it| CredentialsFile::exists(&it.hsms)) {
             warn_of_remnants(source, &scratch.directory);
         }
-        Ok(scratch::unrecorded(|| restore_into(scratch, store.as_ref(), own, source, report)))
+
+        let job = Job {
+            mode: Mode::Drill,
+            store: store.as_ref(),
+            source,
+            is_behind: false,
+            production: own,
+            report,
+        };
+        Ok(scratch::unrecorded(|| job.run(scratch.config()?)))
     })?;
 
     record(&result, own, source, report);
     result
 }
 
-/// Names what would let the thief of a spare machine's disk open what the drill has left there.
+/// Warns of what would let a thief of this machine's disk read the deleted scratch installation: a
+/// recovery key without a passphrase on the same disk, and unencrypted swap space.
 fn warn_of_remnants(source: &Source, scratch: &Path) {
     for file in source.keys.unprotected().iter().filter(|it| disks::share_a_disk(it, scratch)) {
         tracing::warn!(target: LOG_TARGET,
@@ -70,16 +85,21 @@ fn warn_of_remnants(source: &Source, scratch: &Path) {
         );
     }
     for area in disks::unencrypted_swap().unwrap_or_default() {
-        tracing::warn!(target: LOG_TARGET, "the swap space {area} is not encrypted, so it may keep the credentials");
+        tracing::warn!(target: LOG_TARGET,
+            "the swap space {area} is not encrypted, so it may keep the credentials"
+        );
     }
 }
 
+/// Fails unless `network` is a block of loopback addresses in which production has no HSM.
 fn check_network(network: Ipv4Net, production: Option<&Config>) -> Result<()> {
     if !network.addr().is_loopback() || !(16..=26).contains(&network.prefix_len()) {
         return Err("--network must be a /16 to a /26 inside 127.0.0.0/8".into());
     }
+
     let is_in_use = |config: &Config| match config.pool() {
-        // A block that has the hosts of distant sites can be as large as 0.0.0.0/0.
+        // A pool is compared host by host, because an `hsms.network` that covers hosts at distant
+        // sites can be as large as 0.0.0.0/0.
         Ok(pool) => pool.hosts.iter().any(|it| network.contains(&it.address)),
         Err(_) => config.hsms.network.contains(&network) || network.contains(&config.hsms.network),
     };
@@ -89,7 +109,9 @@ fn check_network(network: Ipv4Net, production: Option<&Config>) -> Result<()> {
     Ok(())
 }
 
-/// Tells `status` of the drill, or tells the operator how to do that on a front end.
+/// Records the result in the database of `own`, where `status` finds it. After a drill of the
+/// newest backup has passed on another machine, it prints the command that records the result on
+/// a front end.
 fn record(result: &Result<()>, own: Option<&Config>, source: &Source, report: &Report) {
     let failure =
         result.as_ref().err().map(ToString::to_string).or_else(|| report.outcome().failure());
@@ -106,39 +128,4 @@ fn record(result: &Result<()>, own: Option<&Config>, source: &Source, report: &R
         let keys = keys.join(" ");
         report.advise(format!("Run `casemate-cloud backup record-drill {keys}` on a front end, so that it knows of this drill."));
     }
-}
-
-/// `own` is the installation on this machine, if the drill is of its newest backup.
-fn restore_into(
-    scratch: &Scratch,
-    store: Option<&StoreConfig>,
-    own: Option<&Config>,
-    source: &Source,
-    report: &Report,
-) -> Result<()> {
-    let config = scratch.config()?;
-    let runtime = Runtime::new()?;
-    let Downloaded { plan, archive, caught_up } =
-        source.download(store, &runtime, &scratch.directory.join("restore"), report)?;
-
-    let mut import = restore::begin(&config, &runtime, &plan)?;
-    restore::load(&config, &runtime, &mut import, &plan, report)?;
-    if let Some(production) = own {
-        completeness::compare(production, (import.database(), &plan.position), &runtime, report);
-    }
-
-    let backend = Backend::with_database(config, runtime, import.database().clone())?;
-    caught_up.accept(&backend.installation.credentials)?;
-    hand_over::accept(&backend, report)?;
-
-    restore::relocate_clusters(&backend)?;
-    let waiting = restore::restore_clusters(&backend, &plan, archive, source, report)?;
-
-    completeness::check_references(&backend, report)?;
-    restore::check_keys(&backend, &waiting, report)?;
-    keys::outer_key_notes(&backend)?.iter().for_each(|note| report.advise(note));
-    for stream in &backend.diverged_streams()? {
-        report.add(Fact::Loss { stream, what: "it awaits `casemate-cloud restore merge`" });
-    }
-    Ok(())
 }

@@ -14,8 +14,8 @@ use casemate_installation::service_user::with_operators_files;
 use casemate_restore_rules::Fact;
 use tokio::runtime::Runtime;
 
-use crate::restore::remove;
 use crate::source::{Downloaded, Source};
+use crate::steps::remove_downloads;
 use casemate_installation::report::Report;
 
 /// What to take from a restore point.
@@ -67,12 +67,12 @@ pub fn run(
     let found = source.download(configured.as_ref(), &runtime, &downloads, report);
     if let Err(error) = found.and_then(write) {
         return with_operators_files(|| {
-            remove(directory);
+            remove_downloads(directory);
             Err(error)
         });
     }
 
-    remove(&downloads);
+    remove_downloads(&downloads);
     report.note(format!("Wrote {}. Keep it secret.", directory.display()));
     Ok(())
 }

@@ -27,4 +27,5 @@ pub mod restore;
 pub mod schemas;
 pub mod scratch;
 pub mod source;
+mod steps;
 mod trail_keys;

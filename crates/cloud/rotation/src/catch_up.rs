@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use casemate_installation::Backend;
-use casemate_installation::error::Result;
+use casemate_installation::error::{Error, Result};
 use casemate_restore_rules::Fact;
 
 use crate::steps::Steps;
@@ -17,6 +17,9 @@ use casemate_installation::report::Report;
 /// The timeout of each step after a restore. It is short, because the HSMs have just been restored,
 /// so a step that keeps failing needs the operator.
 const TIMEOUT_AFTER_RESTORE: Duration = Duration::from_secs(30);
+
+/// The advice after a restore has failed to replace the retired secrets.
+pub const REPEAT: &str = "Run `casemate-cloud rotate credentials --catch-up` once the HSMs run.";
 
 /// Lets this process accept the records and the HSM passwords of every version of the credentials.
 pub fn accept_retired(backend: &Backend) -> Result<()> {
@@ -75,9 +78,25 @@ pub fn has_retired_logins(backend: &Backend) -> Result<bool> {
 /// Replaces the retired secrets in a restored copy. A failure is only reported, because the restore
 /// itself has succeeded.
 pub fn after_restore(backend: &Backend, report: &Report) {
-    report.note("The copy is from before a rotation of the credentials. Replacing its secrets.");
-    if let Err(error) = Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE, report).catch_up() {
-        report.add(Fact::Retired(&format!("retired secrets remain: {error}")));
-        report.note("Run `casemate-cloud rotate credentials --catch-up` once the HSMs run.");
+    let replaced = replace_own_secrets(backend, report);
+    if let Err(error) = replaced.and_then(|()| replace_store_passwords(backend, report)) {
+        report_failure(&error, report);
+        report.note(REPEAT);
     }
+}
+
+/// Moves a restored database and its service clusters to the current credentials.
+pub fn replace_own_secrets(backend: &Backend, report: &Report) -> Result<()> {
+    report.note("The copy is from before a rotation of the credentials. Replacing its secrets.");
+    Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE, report).catch_up_own_secrets()
+}
+
+/// Replaces the passwords of custom key stores, after [`replace_own_secrets`] has succeeded.
+pub fn replace_store_passwords(backend: &Backend, report: &Report) -> Result<()> {
+    Steps::new(backend, &[], TIMEOUT_AFTER_RESTORE, report).catch_up_key_stores()
+}
+
+/// Reports that retired secrets are still in use, which makes the command exit with 1.
+pub fn report_failure(error: &Error, report: &Report) {
+    report.add(Fact::Retired(&format!("retired secrets remain: {error}")));
 }

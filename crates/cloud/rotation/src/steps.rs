@@ -318,12 +318,22 @@ impl<'a> Steps<'a> {
     /// This needs no running front end. The caller must have made the installation accept the
     /// retired logins and records.
     pub(crate) fn catch_up(&self) -> Result<()> {
+        self.catch_up_own_secrets()?;
+        self.catch_up_key_stores()
+    }
+
+    /// The first half of [`Self::catch_up`], for the database and the service clusters.
+    pub(crate) fn catch_up_own_secrets(&self) -> Result<()> {
         let installation = &self.backend.installation;
         installation.rotation.record_current_authority()?;
         self.authenticate_records()?;
         installation.credentials.publish_roots()?;
 
-        self.move_secrets()?;
+        self.move_secrets()
+    }
+
+    /// The second half of [`Self::catch_up`], which logs in to the customers' clusters.
+    pub(crate) fn catch_up_key_stores(&self) -> Result<()> {
         let left = self.replace_store_passwords()?;
         self.stop_for(left)?;
 
