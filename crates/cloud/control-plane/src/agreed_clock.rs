@@ -1,4 +1,5 @@
-//! The time on which this process, the database and the HSMs agree.
+//! Reads the clocks of this process, the database and the HSMs, and provides the time on which they
+//! agree. The rules for trusting that time are in `clock`.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,25 +15,31 @@ use crate::clusters::{Clusters, FIRST_SERVICE_CLUSTER};
 use crate::context::Context;
 use crate::context::error::{Result, invalid};
 
+/// The database note that stores the `Mark`.
 const MARK_NOTE: &str = "clock";
-/// The time that is handed out is up to this old, so it errs on the safe side.
+/// How long a reading of the clocks is reused. A reused time is slightly early, which can only
+/// delay a deletion.
 const READING_AGE: Duration = Duration::from_secs(1);
 
+/// What this process remembers between readings of the clocks.
 #[derive(Default)]
 struct Watch {
-    /// The last verdict and lag.
+    /// When the clocks were last read, with the verdict and this process's lag.
     reading: Option<(Instant, Verdict, Duration)>,
+    /// When the clocks last agreed, by the monotonic clock, and the time that they showed.
     agreed: Option<(Instant, UnixMillis)>,
     alarmed: bool,
 }
 
 impl Watch {
-    /// What the clocks should show, by the monotonic time since they last agreed.
+    /// Returns the time that the clocks should show: the last agreed time plus the monotonic time
+    /// since then.
     fn expected_time(&self) -> Option<UnixMillis> {
         let (at, then) = self.agreed?;
         Some(then + at.elapsed())
     }
 
+    /// Logs and records an event when the alarm is raised or cleared.
     fn announce(&mut self, verdict: &Verdict) {
         match verdict {
             Verdict::Alarm(cause) if !self.alarmed => {
@@ -67,7 +74,8 @@ impl AgreedClock {
         }
     }
 
-    /// By how much this process's clock is slow. Add it to the end of a waiting period.
+    /// Returns how far this process's clock is behind the other clocks. Add this to the end of a
+    /// waiting period, so that the period is not cut short.
     pub fn lag(&self) -> Result<Duration> {
         Ok(self.judge()?.1)
     }
@@ -77,7 +85,7 @@ impl AgreedClock {
         Ok(self.read()?.agreed().is_ok())
     }
 
-    /// `None` unless the clocks agree and have not jumped.
+    /// Returns the agreed time, or `None` if the clocks do not agree or have jumped.
     pub(crate) fn time(&self) -> Result<Option<UnixMillis>> {
         Ok(match self.judge()?.0 {
             Verdict::Trusted(time) => Some(time),
@@ -85,7 +93,7 @@ impl AgreedClock {
         })
     }
 
-    /// Why the time is not trusted, unless it is only that no HSM answers.
+    /// Returns why the time is not trusted. It is no alarm if merely no other clock can be read.
     pub(crate) fn alarm(&self) -> Result<Option<String>> {
         Ok(match self.judge()?.0 {
             Verdict::Alarm(cause) => Some(cause),
@@ -93,7 +101,7 @@ impl AgreedClock {
         })
     }
 
-    /// Trusts the present time, even after a jump. It fails while the clocks disagree.
+    /// Trusts the present time, even after a jump. Fails while the clocks disagree.
     pub(crate) fn accept_jump(&self) -> Result<()> {
         let mut watch = self.watch();
         match self.read()?.agreed() {
@@ -122,7 +130,7 @@ impl AgreedClock {
         self.watch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the verdict and the lag.
+    /// Returns the verdict on the time and this process's lag, from a recent reading or a new one.
     fn judge(&self) -> Result<(Verdict, Duration)> {
         let mut watch = self.watch();
         if let Some((at, verdict, lag)) = &watch.reading

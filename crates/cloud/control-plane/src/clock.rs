@@ -1,29 +1,34 @@
-//! Decides whether the time can be trusted with something irreversible. It does no I/O.
+//! Decides whether the time is reliable enough for irreversible actions. This module does no I/O.
 //!
-//! One wrong clock is outvoted by the others. A jump of all clocks, as when they share a machine,
-//! shows against the monotonic clock while a front end runs, and against a stored mark across
-//! restarts. It pauses deletions for as long as the jump was.
+//! This process, the database and the HSMs must agree on the time, which exposes a single wrong
+//! clock. All clocks can still jump together, for example when they share a machine. A running
+//! front end detects such a jump with its monotonic clock, and a restarted one with a time mark
+//! that is stored in the database. A forward jump pauses deletions for the length of the jump.
 
 use std::time::Duration;
 
 use casemate_aws_wire::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-/// How far two clocks may differ. Signed requests allow as much.
+/// How far two clocks may differ. Signed API requests have the same tolerance.
 const TOLERANCE: Duration = Duration::from_mins(5);
-/// A longer time without any front end cannot be told from a jump.
+/// The longest accepted time without a running front end. A longer gap is treated as a jump of the
+/// clocks, because the two look the same.
 const GAP_MAX: Duration = Duration::from_hours(12);
+/// How often the stored mark is brought up to date.
 const MARK_INTERVAL: Duration = Duration::from_hours(1);
 
+/// One reading of all clocks.
 pub(crate) struct Clocks {
     pub(crate) own: UnixMillis,
     /// Unset if the database runs in this process.
     pub(crate) database: Option<UnixMillis>,
-    /// Those of the first service cluster's HSMs that answer.
+    /// The clocks of the first service cluster's HSMs, as far as they answer.
     pub(crate) hsms: Vec<UnixMillis>,
 }
 
-/// The last time on which the clocks agreed, give or take [`MARK_INTERVAL`].
+/// The last time on which the clocks agreed, to within [`MARK_INTERVAL`], and any jump that still
+/// pauses deletions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
     time: UnixMillis,
@@ -44,6 +49,7 @@ pub(crate) enum Verdict {
     Alarm(String),
 }
 
+/// Formats a duration in rounded minutes, hours or days.
 fn span(duration: Duration) -> String {
     const MINUTE: u128 = 60_000;
     const HOUR: u128 = 60 * MINUTE;
@@ -61,9 +67,11 @@ impl Clocks {
         sorted.get(sorted.len().saturating_sub(1) / 2).copied()
     }
 
-    /// The earliest of the clocks, if they agree. Otherwise the verdict.
+    /// Returns the earliest of the clocks if they agree, and otherwise the verdict. The HSMs count
+    /// as one clock, by their median.
     pub(crate) fn agreed(&self) -> Result<UnixMillis, Verdict> {
         let others = [("the database's", self.database), ("the HSMs'", self.hsm_median())];
+
         let mut agreed = None;
         for (whose, time) in others.into_iter().filter_map(|(whose, it)| Some((whose, it?))) {
             let difference = self.own.abs_diff(time);
@@ -76,10 +84,12 @@ impl Clocks {
             }
             agreed = Some(agreed.unwrap_or(self.own).min(time));
         }
+
         agreed.ok_or(Verdict::Unconfirmed)
     }
 
-    /// How far this process is behind the others, or 0. A waiting period must be longer by as much.
+    /// Returns how far this process's clock is behind the others, or zero if it is within the
+    /// tolerance. A waiting period must be extended by this much.
     pub(crate) fn lag(&self) -> Duration {
         let latest = self.database.max(self.hsm_median());
         let lag = latest.map_or(Duration::ZERO, |time| time.since(self.own));
@@ -92,18 +102,24 @@ impl Mark {
         Self { time, jump: None }
     }
 
-    /// Follows the agreed time `now`. `expected` is what the monotonic clock makes of this process's
-    /// previous agreed time.
+    /// Returns the mark for the newly agreed time `now`, and notes whether the clocks have jumped.
+    ///
+    /// `expected` is this process's previous agreed time plus the monotonic time since then. It is
+    /// `None` on the first reading.
     pub(crate) fn advance(self, now: UnixMillis, expected: Option<UnixMillis>) -> Self {
         let is_back = now < self.time - TOLERANCE;
-        // A correction is measured from where the clock had been before it jumped.
+        // `origin` is the time that the mark would have without the earlier jump. A correction or a
+        // further jump is measured from there.
         let origin =
             self.jump.map(|jump| UnixMillis(jump.from.0 + self.time.millis_since(jump.to)));
+
         let from = match expected {
             _ if is_back => origin.filter(|origin| now.since(*origin) > GAP_MAX),
             Some(expected) if now.since(expected) > TOLERANCE => origin.or(Some(expected)),
             _ if now.since(self.time) > GAP_MAX => origin.or(Some(self.time)),
             _ => {
+                // There is no new jump. An earlier jump expires once as much time has passed as it
+                // skipped.
                 let jump = self
                     .jump
                     .filter(|jump| now.millis_since(jump.to) < jump.to.millis_since(jump.from));
@@ -111,6 +127,7 @@ impl Mark {
                 return if is_due { Self { time: now, jump } } else { self };
             }
         };
+
         Self { time: now, jump: from.map(|from| Jump { from, to: now }) }
     }
 
@@ -133,7 +150,7 @@ mod tests {
     const DAY: i64 = 24 * HOUR;
     const NOW: UnixMillis = at(0);
 
-    /// `offset` milliseconds after [`NOW`].
+    /// Returns the time `offset` milliseconds after [`NOW`].
     const fn at(offset: i64) -> UnixMillis {
         UnixMillis(20_000 * DAY + offset)
     }

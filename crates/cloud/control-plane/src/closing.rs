@@ -5,8 +5,9 @@ use casemate_database::Database;
 
 use crate::model::{Backup, BackupState, Cluster, ClusterState, HsmState};
 
-/// Takes the step that the cluster's owner would take next: the HSMs first, then the cluster.
-fn dismantle(cluster: &mut Cluster, now: UnixMillis) {
+/// Takes the next step in deleting a cluster, as its owner would: first the HSMs are deleted, and
+/// then the cluster.
+fn advance_deletion(cluster: &mut Cluster, now: UnixMillis) {
     if cluster.deleted.is_some() || cluster.state == ClusterState::InitializeInProgress {
         return;
     }
@@ -17,8 +18,8 @@ fn dismantle(cluster: &mut Cluster, now: UnixMillis) {
     }
 }
 
-/// Takes one step, and returns whether none is left. The caller has made sure that the account's
-/// waiting period is over.
+/// Takes the next step in deleting an account's clusters and backups, and returns whether the work
+/// is complete. The caller must have checked that the account's waiting period is over.
 ///
 /// # Errors
 ///
@@ -31,12 +32,14 @@ pub async fn delete_account(
     let mut clusters = database.mentioning::<Cluster>(account, "").await?;
     clusters.retain(|it| it.account == account && it.state != ClusterState::Deleted);
     for cluster in &clusters {
-        database.update_for(account, &cluster.id, |it| dismantle(it, now)).await?;
+        database.update_for(account, &cluster.id, |it| advance_deletion(it, now)).await?;
     }
+
     // Deleting an HSM takes a backup, so the backups come last.
     if !clusters.is_empty() {
         return Ok(false);
     }
+
     let backups = database.mentioning::<Backup>(account, "").await?;
     for backup in backups.iter().filter(|backup| backup.account == account) {
         let delete = |it: &mut Backup| it.state = BackupState::Deleted;

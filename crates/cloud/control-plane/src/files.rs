@@ -10,6 +10,7 @@ use casemate_keyfile::PendingFile;
 pub(crate) const PRIVATE: u32 = 0o600;
 pub(crate) const PUBLIC: u32 = 0o644;
 
+/// Returns a function that adds `path` to an I/O error's message.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
@@ -23,8 +24,8 @@ pub(crate) fn write(path: &Path, mode: u32, content: impl AsRef<[u8]>) -> io::Re
     }
 }
 
-/// Like [`write`], for content that need not fit in memory. A command and the front ends may write
-/// the same file at once.
+/// Like [`write`], for content that need not fit in memory. The temporary file gets a random name,
+/// because a command and the front ends may write the same file at once.
 pub(crate) fn write_from(path: &Path, mode: u32, content: impl Read) -> io::Result<()> {
     replace(path, &casemate_aws_wire::ids::hex("unfinished-", 8), mode, content)
 }
@@ -41,7 +42,7 @@ fn replace(path: &Path, extension: &str, mode: u32, mut content: impl Read) -> i
     write().map_err(at(path))
 }
 
-/// A file without a name in `directory`, which is created if needed.
+/// Creates an unnamed temporary file in `directory`, and creates the directory if needed.
 pub(crate) fn temporary(directory: &Path) -> io::Result<File> {
     let path = directory.join(casemate_aws_wire::ids::hex(".temporary-", 16));
     let create = || {
@@ -53,7 +54,7 @@ pub(crate) fn temporary(directory: &Path) -> io::Result<File> {
     create().map_err(at(directory))
 }
 
-/// The sorted names in a directory, which need not exist.
+/// Returns the sorted names in a directory. A directory that does not exist counts as empty.
 pub(crate) fn list(directory: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -69,7 +70,8 @@ pub(crate) fn list(directory: &Path) -> io::Result<Vec<String>> {
 mod tests {
     use super::*;
 
-    /// Empty content, during whose copy another writer writes the same file.
+    /// A reader that yields no bytes, but writes the file at this path when it is read. It
+    /// simulates a second writer in the middle of a write.
     struct Interruption<'a>(&'a Path);
 
     impl Read for Interruption<'_> {

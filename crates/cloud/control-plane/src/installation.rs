@@ -41,7 +41,9 @@ pub const SCHEMAS: &[&Schema] = &[
     &hand_over::SCHEMA,
 ];
 
-/// The provider's side of all clusters. Each part uses only those above it, and its methods block.
+/// The provider's side of all clusters, as a set of parts.
+///
+/// Each part uses only the parts that are declared above it. The parts' methods block.
 #[derive(Clone)]
 #[expect(missing_docs, reason = "each part's type describes it")]
 pub struct Installation {
@@ -69,7 +71,7 @@ pub struct Installation {
     pub salvage: Arc<Salvage>,
 }
 
-/// Builds a shared part from the variables that are named like its fields.
+/// Builds a part in an `Arc`. Each field is cloned from the local variable of the same name.
 macro_rules! part {
     ($kind:ident { $($field:ident),+ }) => {
         Arc::new($kind { $($field: Arc::clone(&$field)),+ })
@@ -77,7 +79,7 @@ macro_rules! part {
 }
 
 impl Installation {
-    /// Reads the credentials and migrates the control plane's tables. It contacts no HSM.
+    /// Reads the credentials and migrates the control plane's tables. No HSM is contacted.
     pub fn open(
         config: HostingConfig,
         database: Database,
@@ -93,7 +95,10 @@ impl Installation {
         Ok(Self::assemble(Arc::new(context)))
     }
 
-    /// `holder` must be unique among the front ends, and the same after a restart.
+    /// Starts the reconciler's thread.
+    ///
+    /// `holder` is the name under which this front end takes the reconciler's lease. The name must
+    /// be unique among the front ends, and the same after a restart.
     pub fn start_reconciler(&self, holder: String) -> Result<Reconciler> {
         let Self { passes, census, hosts, deletions, maintenance, .. } = self.clone();
         Reconciler::start(Parts { passes, census, hosts, deletions, maintenance }, holder)

@@ -1,5 +1,18 @@
-//! The control plane. The `cloudhsmv2` and EC2 APIs write desired state; the reconciler moves the
-//! HSMs toward it through a driver.
+//! The control plane, which creates and maintains HSM clusters.
+//!
+//! The `cloudhsmv2` and EC2 APIs only write the desired state to the database. The reconciler, a
+//! background loop, moves the HSMs toward that state through a driver, which starts and stops the
+//! HSM daemons. [`Installation`] connects the parts.
+//!
+//! An *installation* is one deployment of the cloud. The *provider* runs it, and a *front end* is
+//! one of the server processes that share its database. A *service cluster* belongs to the provider
+//! and holds the keys of KMS and of the control plane. Every other cluster belongs to a customer,
+//! who is also called a *tenant*. A *daemon* is the process of one HSM, or of one *witness*, which
+//! votes in its cluster but holds no keys. A *pool* is a set of prepared hosts on which the `pool`
+//! driver runs daemons.
+//!
+//! In the database, a *record* is an authenticated row that backups include. A *note* is a named
+//! value that concerns only this copy of the database and is never backed up.
 #![forbid(unsafe_code)]
 
 mod access;

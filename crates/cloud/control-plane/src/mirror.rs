@@ -1,5 +1,7 @@
-//! In-memory copies of the tables that periodic work needs whole. They follow the journal, so a
-//! tick reads only the records that have changed.
+//! In-memory copies of the tables that periodic work reads in full.
+//!
+//! A copy follows the database's journal of changes, so each read fetches only the records that
+//! have changed since the last one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ impl<R> Table<R> {
         self.0.get(id).map(Arc::as_ref)
     }
 
-    /// In id order.
+    /// Returns the records in the order of their ids.
     pub(crate) fn records(&self) -> impl Iterator<Item = &R> + Clone {
         self.0.values().map(Arc::as_ref)
     }
@@ -41,6 +43,7 @@ impl<R: Record + Clone + 'static> View for Table<R> {
     }
 }
 
+/// An in-memory copy of the table of `R`.
 pub(crate) struct Mirror<R>(Views<Table<R>>);
 
 impl<R: Record + Clone + 'static> Mirror<R> {
@@ -48,7 +51,8 @@ impl<R: Record + Clone + 'static> Mirror<R> {
         Self(Views::new(database, 1))
     }
 
-    /// The table with every write that was committed before this call. The first call loads it.
+    /// Returns the table, including every write that was committed before this call. The first call
+    /// loads the whole table.
     pub(crate) async fn read(&self) -> casemate_database::Result<Arc<Table<R>>> {
         self.0.latest("").await
     }

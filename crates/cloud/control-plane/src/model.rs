@@ -73,7 +73,7 @@ pub struct Cluster {
     pub mode: Mode,
     /// Who admits HSMs and restores backups.
     pub custody: Custody,
-    /// The last known terms, under attested custody.
+    /// The cluster's last known attestation terms. Set only under attested custody.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attestation: Option<Attestation>,
     /// The VPC of the subnets.
@@ -106,11 +106,11 @@ pub struct Cluster {
 pub enum ClusterState {
     /// The reconciler has not seen the cluster yet.
     CreateInProgress,
-    /// Waits for the first HSM and the signed CSR.
+    /// The cluster is waiting for its first HSM and the signed CSR.
     Uninitialized,
     /// The certificate is being installed.
     InitializeInProgress,
-    /// Waits for activation.
+    /// The cluster is waiting for the customer to activate it.
     Initialized,
     /// In service.
     Active,
@@ -142,12 +142,15 @@ pub enum Custody {
     Managed,
     /// The customer.
     Customer,
-    /// The HSMs themselves, by evidence that the customer's accept list admits a host.
+    /// The HSMs themselves. They admit a host whose attestation evidence matches the customer's
+    /// accept list.
     Attested,
 }
 
-/// The public terms of an attested cluster, each in hexadecimal. They only guide the choice of hosts:
-/// the HSMs and the customer verify their own copies.
+/// The public terms of a cluster under attested custody, each in hexadecimal.
+///
+/// The control plane uses these values only to choose hosts. The HSMs and the customer verify their
+/// own copies of the terms.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attestation {
     trust_anchor: String,
@@ -170,7 +173,8 @@ impl Cluster {
         format!("CloudHSM managed interface for {}", self.id)
     }
 
-    /// What its hosts must satisfy. `None` unless it is under attested custody.
+    /// Returns the terms that the cluster's hosts must satisfy, or `None` unless the cluster is
+    /// under attested custody.
     #[must_use]
     pub fn attested_terms(&self) -> Option<provider::Custody> {
         let stored = self.attestation.clone().unwrap_or_default();
@@ -208,11 +212,13 @@ pub struct Hsm {
     pub zone: String,
     /// The subnet of the network interface.
     pub subnet_id: String,
-    /// The network interface; empty on a pool of hosts, unless its subnet was bound to a link.
+    /// The id of the network interface. On a pool it is empty, unless the HSM's subnet is bound to
+    /// a relay's link.
     pub eni_id: String,
     /// The address at which applications reach the HSM.
     pub eni_ip: Ipv4Addr,
-    /// Its pool host, if it has a network interface.
+    /// The address of the HSM's pool host, if the HSM has a network interface. Otherwise `eni_ip`
+    /// is the host's address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<Ipv4Addr>,
     /// The lifecycle state.
@@ -224,7 +230,7 @@ pub struct Hsm {
 }
 
 impl Hsm {
-    /// On a pool of hosts, where it runs.
+    /// Returns the address of the pool host on which the HSM runs.
     pub(crate) fn host(&self) -> Ipv4Addr {
         self.host.unwrap_or(self.eni_ip)
     }
@@ -236,7 +242,7 @@ impl Hsm {
         }
     }
 
-    /// Its network interface, unless it has a host's own address.
+    /// Returns the id of the HSM's network interface, or `None` if the HSM uses its host's address.
     #[must_use]
     pub fn interface_id(&self) -> Option<&str> {
         Some(self.eni_id.as_str()).filter(|id| !id.is_empty())
@@ -270,7 +276,8 @@ pub struct Backup {
     pub cluster_id: String,
     /// The lifecycle state.
     pub state: BackupState,
-    /// Names the stored bytes. Region copies share them, and so do the backups of an unchanged cluster.
+    /// The name of the stored bytes. Copies in other regions share these bytes, and so do
+    /// successive backups of an unchanged cluster.
     pub content: String,
     /// The cluster's HSM type.
     pub hsm_type: String,
@@ -278,7 +285,7 @@ pub struct Backup {
     pub mode: Mode,
     /// The cluster's custody at the time of the backup.
     pub custody: Custody,
-    /// The last known terms, under attested custody.
+    /// The cluster's last known attestation terms. Set only under attested custody.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attestation: Option<Attestation>,
     /// The cluster's certificates.
@@ -289,7 +296,7 @@ pub struct Backup {
     pub retention_days: u16,
     /// Exempts the backup from retention.
     pub never_expires: bool,
-    /// Set on a region copy.
+    /// The origin of a backup that was copied from another region.
     pub source: Option<BackupSource>,
     /// The resource policy that shares the backup.
     pub policy: Option<String>,
@@ -350,7 +357,10 @@ impl Backup {
     }
 }
 
-/// The small members of a [`Backup`], which fit into memory for all backups. It must never be stored.
+/// The small fields of a [`Backup`], so that the summaries of all backups fit into memory.
+///
+/// A summary is read from the backup's own record. It must never be stored, which would drop the
+/// other fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BackupSummary {
     pub(crate) id: String,
@@ -367,14 +377,14 @@ pub(crate) struct BackupSummary {
 }
 
 impl BackupSummary {
-    /// An event of the service about this backup, for its owner.
+    /// Builds a service event about this backup, addressed to the backup's owner.
     pub(crate) fn event(&self, name: &str) -> Activity {
         let event = Activity::service("cloudhsm", name).account(&self.account).region(&self.region);
         event.details(serde_json::json!({ "backupId": self.id, "clusterId": self.cluster_id }))
     }
 }
 
-/// Where a region copy came from.
+/// The origin of a backup that was copied from another region.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BackupSource {
     /// The source's region.

@@ -1,4 +1,5 @@
-//! The members of the record types that front ends of two releases rewrite.
+//! Checks that no record type loses a field that a release has stored. During an upgrade, front
+//! ends of two releases read and rewrite the same records.
 
 use casemate_database::Members;
 

@@ -1,4 +1,4 @@
-//! What the operator decides about the APIs.
+//! The operator's settings for the `cloudhsmv2` and EC2 APIs.
 
 use casemate_aws_wire::Region;
 use ipnet::Ipv4Net;
@@ -44,7 +44,7 @@ pub struct ApiSettings {
 }
 
 impl ApiSettings {
-    /// Why the driver could not enforce a security group's rule.
+    /// Returns why the driver cannot enforce a security group's rule, or `None` if it can.
     #[must_use]
     pub fn refusal_reason(&self, rule: &Rule) -> Option<String> {
         network_policy_refusal_reason(rule).filter(|_| self.network_policies)

@@ -1,4 +1,7 @@
-//! The provider's logins to the clusters, and the keys that it uses there.
+//! How the provider's own services connect to the clusters.
+//!
+//! `service` logs in to the service clusters, and `tenant` connects KMS to a customer's cluster.
+//! `secrets_key` and `trail_key` use keys that the first service cluster holds.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 pub(crate) mod secrets_key;

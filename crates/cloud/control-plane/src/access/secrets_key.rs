@@ -1,7 +1,7 @@
 //! The keys that encrypt secrets in the database, with AES-256-GCM in the first service cluster.
 //!
-//! A ciphertext is `MARKER || version (u32, big-endian) || IV || data`. One of version 0,
-//! the key that the cluster is set up with, has neither marker nor version.
+//! A ciphertext is `MARKER || version (u32, big-endian) || IV || data`. Version 0 is the key that
+//! the cluster gets when it is set up, and its ciphertexts have neither marker nor version.
 
 use std::sync::Arc;
 
@@ -17,11 +17,12 @@ use crate::context::error::{HostingError, Result, invalid};
 pub(crate) const SCHEMA: Schema =
     Schema { component: "secrets", migrations: &[Migration::Tables(&[KeyInUse::TABLE])] };
 
-/// One random IV in 2^64 begins like this.
+/// Begins a ciphertext that names its key's version. A ciphertext of version 0 begins with a random
+/// IV, which matches the marker only once in 2^64 times.
 const MARKER: &[u8; 8] = b"casemate";
 const IV_BYTES: usize = 12;
 
-/// The version that encrypts new secrets.
+/// The record that says which version of the key encrypts new secrets.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct KeyInUse {
     #[serde(rename = "generation")]
@@ -48,7 +49,7 @@ fn header(version: u32) -> Vec<u8> {
     if version == 0 { Vec::new() } else { [&MARKER[..], &version.to_be_bytes()].concat() }
 }
 
-/// The version, the IV and the data.
+/// Splits a ciphertext into the key's version, the IV and the data.
 fn parse(ciphertext: &[u8]) -> Option<(u32, &[u8], &[u8])> {
     let (version, rest) = match ciphertext.strip_prefix(MARKER) {
         Some(rest) => rest.split_first_chunk().map(|(it, rest)| (u32::from_be_bytes(*it), rest))?,
@@ -57,7 +58,8 @@ fn parse(ciphertext: &[u8]) -> Option<(u32, &[u8], &[u8])> {
     rest.split_at_checked(IV_BYTES).map(|(iv, data)| (version, iv, data))
 }
 
-/// A version has two keys if both histories of a merge have rotated.
+/// Finds the keys of a version. There can be two after a merge, if the key was rotated in both of
+/// the merged histories.
 fn find_all(session: &Session, version: u32) -> Result<Vec<SecretKey>> {
     if version == 0 {
         return Ok(vec![session.secrets_key.clone()]);
@@ -86,8 +88,8 @@ impl SecretsKey {
         Ok(found.map_or(0, |key: KeyInUse| key.version))
     }
 
-    /// Generates a key and returns its version. Back up the first service cluster before
-    /// [`Self::use_version`].
+    /// Generates a new key and returns its version. Back up the first service cluster before
+    /// calling [`Self::use_version`], so that no secret depends on a key without a backup.
     pub fn create(&self) -> Result<u32> {
         let session = self.access.session()?;
 
@@ -95,7 +97,7 @@ impl SecretsKey {
         let _lock = self.context.run(self.context.database.begin_named(KeyInUse::TABLE))?;
         let named = |version| Attributes::new().label(&label(version));
         let mut version = self.version()? + 1;
-        // A key that exists already may have been imported by a thief of the login.
+        // Never reuse a key that exists already: a thief of the login may have imported it.
         while session.client.count(named(version))? > 0 {
             version += 1;
         }
@@ -116,8 +118,10 @@ impl SecretsKey {
         self.context.run(self.context.database.put(&KeyInUse { version }))
     }
 
-    /// Goes on with the newest key of any history. Returns whether one has ever been replaced, so
-    /// that the merged records may have secrets under another.
+    /// Switches to the newest key version that any of the merged histories used.
+    ///
+    /// Returns whether the key has ever been rotated, in which case the merged records may hold
+    /// secrets under an earlier version.
     pub fn follow_merges(&self, merges: &[Merge]) -> Result<bool> {
         for merge in merges {
             if let Some([_, Some(KeyInUse { version }), _]) = merge.versions()?.pop()

@@ -1,4 +1,8 @@
-//! Uses the service clusters. The first one protects stored secrets, passphrases and escrow.
+//! Logs in to the service clusters, and derives the passphrases of the HSMs' disks.
+//!
+//! Besides KMS keys, the first service cluster holds the control plane's keys: one encrypts the
+//! database's secrets, one derives the passphrases of customers' HSMs, and the escrow key decrypts
+//! the backups of managed clusters.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,10 +19,13 @@ use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::record::Deployment;
 use crate::driver::CLIENT_PORT;
 
-/// Separate users, so that KMS cannot reach the control plane's keys.
+/// The control plane's crypto user. KMS has a separate user, so that it cannot use the control
+/// plane's keys.
 pub(crate) const CONTROL_PLANE_USER: &str = "control-plane";
 pub(crate) const KMS_USER: &str = "kms";
+/// The label of version 0 of the key that encrypts the database's secrets.
 pub(crate) const SECRETS_KEY: &str = "stored-secrets";
+/// The label of the key from which the passphrases of customers' HSMs are derived.
 pub(crate) const SEALING_KEY: &str = "hsm-passphrases";
 const LOGIN_DELAY_MAX: Duration = Duration::from_secs(8);
 
@@ -30,6 +37,7 @@ fn addresses(deployment: &Deployment) -> Vec<Ipv4Addr> {
     hsms.map(|hsm| hsm.provider_ip).collect()
 }
 
+/// The control plane's login to the first service cluster, with the keys that it uses there.
 pub(super) struct Session {
     pub(super) client: Client,
     pub(super) secrets_key: SecretKey,
@@ -73,7 +81,8 @@ impl ServiceAccess {
         }))
     }
 
-    /// Reads where the clusters are, so that logins find them while the database is down.
+    /// Reads and caches the service clusters' addresses, so that logins still work while the
+    /// database is down.
     pub fn remember_routes(&self) -> Result<()> {
         self.known_clusters()?.iter().try_for_each(|name| self.route(name).map(drop))
     }
@@ -87,12 +96,14 @@ impl ServiceAccess {
         route.ok_or_else(|| not_set_up(name))
     }
 
-    /// Logs in to a service cluster as the crypto user of KMS. The client follows membership changes.
+    /// Logs in to a service cluster as the crypto user of KMS. The client follows membership
+    /// changes.
     pub fn kms_client(&self, service_cluster: &str) -> Result<Client> {
         self.log_in_at(self.route(service_cluster)?, KMS_USER)
     }
 
-    /// A client keeps the roots with which it was made, so replace it when this number changes.
+    /// Returns a number that changes whenever a rotation changes the accepted secrets. A client
+    /// keeps the root CAs that it was created with, so replace it when this number changes.
     #[must_use]
     pub fn login_epoch(&self) -> usize {
         self.context.credentials.login_epoch()
@@ -155,22 +166,26 @@ impl ServiceAccess {
         self.with_accepted_logins(attempt).map(|()| client)
     }
 
-    /// During a rotation, a cluster may have the passwords of either version.
+    /// Calls `attempt` with each accepted version of the secrets, until the password is not refused
+    /// as incorrect. During a rotation, a cluster may have the passwords of either version.
     pub(crate) fn with_accepted_logins<T>(
         &self,
         attempt: impl Fn(Logins<'_>) -> Result<T>,
     ) -> Result<T> {
         let accepted = self.context.credentials.accepted();
         let mut result = Err(invalid("the credentials have no login"));
+
         for &logins in &accepted {
             result = attempt(logins);
-            // Other front ends at this address may have used up the free attempts.
+            // The HSM delays logins after failed attempts, which other front ends at this address
+            // may have made too. Wait, and try once more.
             if let Some(Refusal::LogInDelayed(delay_ms)) = refusal_of(&result)
                 && accepted.len() > 1
             {
                 std::thread::sleep(Duration::from_millis(delay_ms).min(LOGIN_DELAY_MAX));
                 result = attempt(logins);
             }
+
             if refusal_of(&result) != Some(Refusal::PasswordIncorrect) {
                 break;
             }
@@ -178,12 +193,14 @@ impl ServiceAccess {
         result
     }
 
-    /// Repeats `work` once if a change of the password has ended the login.
+    /// Runs `work` with the control plane's session. If the login has ended, as it does when the
+    /// password changes, `work` runs once more with a new session.
     pub(super) fn with_session<T>(&self, work: impl Fn(&Session) -> Result<T>) -> Result<T> {
         let session = self.session()?;
         match work(&session) {
             Err(_) if !session.client.is_logged_in() => work(&*self.session()?),
-            // It may wait for a log index that a rollback has undone, or know only former addresses.
+            // The cluster did not answer, so drop the session. Its client may be waiting for a log
+            // index that a rollback has undone, or may know only outdated addresses.
             Err(HostingError::Service(error)) if error.refusal().is_none() => {
                 let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
                 cached.take_if(|it| Arc::ptr_eq(it, &session));
@@ -193,6 +210,7 @@ impl ServiceAccess {
         }
     }
 
+    /// Returns the cached session, or logs in again if it has ended or the secrets have changed.
     pub(super) fn session(&self) -> Result<Arc<Session>> {
         let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
         let login_epoch = self.login_epoch();
@@ -215,8 +233,11 @@ impl ServiceAccess {
         self.context.credentials.passphrases(|logins| Ok(logins.derive(&label)))
     }
 
-    /// Derived rather than stored, so that restoring an old database locks no HSM out. After a
-    /// rotation it depends on the new secret too, so an earlier login could not compute it.
+    /// Returns the passphrase for the disk of a customer's HSM.
+    ///
+    /// The passphrase is derived instead of stored, so that restoring an old database locks no HSM
+    /// out. After a rotation it also depends on the new secret, so a thief of the earlier login
+    /// cannot have computed it.
     pub(crate) fn tenant_passphrase(&self, instance: &str) -> Result<Zeroizing<String>> {
         self.context.credentials.passphrases(|logins| {
             let input = match logins.number {

@@ -17,10 +17,10 @@ use crate::driver::CLIENT_PORT;
 use crate::hosts::reachability::placed_hsms;
 use crate::model::{Cluster, Hsm};
 
-/// The pool's hosts, by cluster and by the address of the network interface that leads to each.
+/// Maps a cluster's id and the address of an HSM's network interface to that HSM's pool host.
 type InterfaceHosts = Arc<Mutex<BTreeMap<(String, Ipv4Addr), Ipv4Addr>>>;
 
-/// Gives KMS's clients of customers' clusters their certificate and their route.
+/// Provides the client certificate and the routes with which KMS reaches customers' clusters.
 pub struct TenantAccess {
     context: Arc<Context>,
     clusters: Arc<Clusters>,
@@ -36,8 +36,10 @@ impl TenantAccess {
         }
     }
 
-    /// Issues a certificate under `kms-client-root.crt` that names a custom key store. Its chain
-    /// also leads to that root's predecessors, which customers may still have registered.
+    /// Issues a client certificate for a custom key store, under `kms-client-root.crt`.
+    ///
+    /// The chain also leads to the earlier versions of that root, which customers may still have
+    /// registered.
     pub fn kms_identity(&self, store_id: &str) -> Result<ClientIdentity> {
         let credentials = &**self.context.credentials;
         let root = &credentials.kms_client_root;
@@ -51,7 +53,8 @@ impl TenantAccess {
         })
     }
 
-    /// Reads which hosts a pool's HSMs are on, so that clients find them while the database is down.
+    /// Reads and caches the host of each HSM in a pool, so that clients can find the HSMs while the
+    /// database is down.
     pub fn remember_routes(&self) -> Result<()> {
         if self.context.driver.inventory().is_some() {
             let hsms = self.clusters.deployments()?.into_iter().flat_map(placed_hsms);
@@ -62,7 +65,8 @@ impl TenantAccess {
         Ok(())
     }
 
-    /// Has a client of a pool's cluster dial its hosts, and never an address of the customer's subnets.
+    /// Makes a client connect directly to the pool hosts of `cluster`, and never to an address in
+    /// the customer's subnets. Without a pool, the client is returned unchanged.
     #[must_use]
     pub fn through_provider_network(&self, cluster: &Cluster, client: Client) -> Client {
         let Some(pool) = self.context.driver.inventory() else { return client };
@@ -70,7 +74,8 @@ impl TenantAccess {
         let own_hosts = cluster.hsms.iter().map(Hsm::host).filter(|it| network.contains(it));
         pool.introduce(&Vec::from_iter(own_hosts));
 
-        // A command does not follow later changes.
+        // Fall back on the hosts in the cluster's record, because the cached routes are not
+        // refreshed in a command-line process.
         let initial = BTreeMap::from_iter(cluster.hsms.iter().map(|it| (it.eni_ip, it.host())));
         let hosts = Arc::clone(&self.interface_hosts);
         let id = cluster.id.clone();
@@ -86,7 +91,8 @@ impl TenantAccess {
 }
 
 impl Cluster {
-    /// The cluster's identity and CA, once it is initialized. Clones share the identity.
+    /// Returns the cluster's identity and CA, once the cluster is initialized. A clone of the
+    /// cluster has the same identity.
     #[must_use]
     pub fn trust(&self) -> Option<Trust> {
         let chain = from_pem(self.certificates.cluster_certificate.as_ref()?)?;

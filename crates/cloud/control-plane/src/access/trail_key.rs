@@ -1,4 +1,4 @@
-//! The RSA key in the first service cluster that signs the trail's digests.
+//! The RSA key that signs the digests of the event trail. The first service cluster holds the key.
 
 use std::sync::Arc;
 
@@ -11,11 +11,13 @@ use crate::context::Context;
 use crate::context::credentials::Logins;
 use crate::context::error::{Result, invalid};
 
-/// If the key is destroyed, the next digest generates another.
+/// The key's label. If the key is destroyed, a new one is generated for the next digest.
 const LABEL: &str = "trail-digests";
 
-/// After a rotation it depends on the new secret, so that a thief of the earlier login cannot have
-/// planted a key under it.
+/// Returns the key's label for one version of the secrets.
+///
+/// After a rotation the label depends on the new secret, so that a thief of the earlier login
+/// cannot have planted a key under that label.
 fn label(logins: Logins<'_>) -> Attributes {
     match logins.number {
         0 => Attributes::new().label(LABEL),
@@ -23,7 +25,8 @@ fn label(logins: Logins<'_>) -> Attributes {
     }
 }
 
-/// The same key for every front end, even if two have generated one.
+/// Finds the key of one version. If two front ends have each generated a key, all front ends pick
+/// the same one.
 fn find(session: &Session, logins: Logins<'_>) -> Result<Option<Object>> {
     Ok(session.client.find(label(logins))?.into_iter().min_by_key(Object::reference))
 }
@@ -43,18 +46,19 @@ pub struct TrailKey {
 }
 
 impl TrailKey {
-    /// The key of the newest version that has one. So front ends at different stages of a
-    /// rotation change keys at the same moment.
+    /// Finds the key of the newest accepted version that has a key. Front ends at different stages
+    /// of a rotation therefore switch keys at the same moment.
     fn find_newest(&self, session: &Session) -> Result<Option<Object>> {
         let mut accepted = self.context.credentials.accepted();
         accepted.sort_by_key(|it| it.number);
         accepted.into_iter().rev().find_map(|it| find(session, it).transpose()).transpose()
     }
 
-    /// The key's `SubjectPublicKeyInfo`. It generates the key if there is none.
+    /// Returns the key's `SubjectPublicKeyInfo`, and generates the key if there is none.
     pub fn public_key(&self) -> Result<Vec<u8>> {
         let credentials = &**self.context.credentials;
-        // Only a rotation generates the next key, once the old login has ended.
+        // A missing key is generated for the oldest version. Only the rotation generates the next
+        // version's key, after it has ended the old login.
         let oldest = credentials.accepted().into_iter().min_by_key(|it| it.number);
 
         self.access.with_session(|session| {
@@ -66,8 +70,8 @@ impl TrailKey {
         })
     }
 
-    /// Generates the key of the current credentials, which signs the next digest. Earlier digests
-    /// stay verifiable, because the database keeps every public key. It can be repeated.
+    /// Generates the key for the current credentials, unless it exists. That key signs the next
+    /// digest. Earlier digests stay verifiable, because the database keeps every public key.
     pub fn replace(&self) -> Result<()> {
         let current = self.context.credentials.current();
         self.access.with_session(|session| match find(session, current)? {
@@ -85,8 +89,10 @@ impl TrailKey {
         })
     }
 
-    /// The time for a digest. It fails unless the clocks agree. Unlike a
-    /// deletion, a digest does not wait after a jump, which a long outage also looks like.
+    /// Returns the time for a digest, or fails unless the clocks agree.
+    ///
+    /// Unlike deletions, digests do not pause after a jump of the clocks, because a long outage
+    /// looks like a jump too.
     pub fn time(&self) -> Result<UnixMillis> {
         let agreed = self.clock.read()?.agreed().ok();
         agreed.ok_or_else(|| invalid("the HSMs do not confirm this machine's clock"))

@@ -1,4 +1,5 @@
-//! Finds and remembers the tenants' backups whose content is missing or has failed its verification.
+//! Finds the customers' backups whose content is missing or has failed verification, and keeps a
+//! list of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -13,13 +14,14 @@ use crate::context::error::Result;
 use crate::deployment::record::Deployment;
 use crate::model::{BackupState, BackupSummary};
 
-/// A note, because the damage is a property of this copy of the database.
+/// The database note that lists the damaged backups' ids. It is a note instead of a record, because
+/// the damage concerns only this copy of the database.
 const NOTE: &str = "damaged-backups";
-/// The most recently found ones are kept.
+/// The length limit of the list, which keeps the backups that were found most recently.
 const LISTED_MAX: usize = 1000;
 
 impl Backups {
-    /// By account, the ids of the damaged backups that are still listed as `READY`.
+    /// Returns the ids of the damaged backups that the API still lists as `READY`, by account.
     pub fn damaged(&self) -> Result<BTreeMap<AccountId, Vec<String>>> {
         let context = &self.context;
         let backups =
@@ -32,8 +34,10 @@ impl Backups {
         Ok(accounts)
     }
 
-    /// The records whose content the database lacks. It lists those backups as damaged, and tells
-    /// their owners. Nobody may write meanwhile.
+    /// Finds the records of backups and deployments that refer to content which the database lacks.
+    ///
+    /// The affected backups are listed as damaged, and their owners get an event. Nothing may write
+    /// to the database during the call.
     pub fn review_contents(&self) -> Result<Vec<Gap>> {
         let context = &self.context;
         let stored = context.run(context.database.blob_sizes())?;
@@ -47,7 +51,8 @@ impl Backups {
             |BackupSummary { id, state, content, .. }| {
                 let is_usable = matches!(state, BackupState::Ready | BackupState::PendingDeletion);
                 if is_usable && !stored.contains_key(&content) {
-                    // Deleting a damaged backup is its owner's only remedy, so that ends the gap.
+                    // The owner's only remedy is to delete the damaged backup, so a backup that is
+                    // pending deletion is no longer reported as a gap.
                     let is_offered = state == BackupState::Ready;
                     gaps.extend(is_offered.then(|| gap(BackupSummary::TABLE, &id, &content)));
                     damaged.insert(content);
@@ -65,7 +70,8 @@ impl Backups {
         Ok(gaps)
     }
 
-    /// Lists each backup that has this content, and tells its owner in an event.
+    /// Lists every backup with this content as damaged, and records an event for the owner of each
+    /// backup that was not listed yet.
     pub(crate) fn note_damaged_content(&self, content: &str) -> Result<()> {
         let _writer = self.noting_damage.lock().unwrap_or_else(PoisonError::into_inner);
         let backups = self.context.run(self.table.read())?;

@@ -1,4 +1,4 @@
-//! Backups on the operator's request.
+//! Takes a backup of a cluster when the operator asks for one.
 
 use std::path::{Path, PathBuf};
 
@@ -13,13 +13,17 @@ use crate::files;
 pub struct WrittenBackup {
     /// The file, under a name that [`crate::Restorer::recover`] accepts.
     pub path: PathBuf,
-    /// If not, it is the most advanced survivor's copy, which may lack recent writes.
+    /// Whether the cluster had a majority. If not, the backup comes from the most advanced
+    /// surviving HSM and may lack recent writes.
     pub has_majority: bool,
 }
 
 impl Backups {
-    /// Writes a verified backup of any cluster into `directory`. Returns `None` if the cluster is
-    /// not active, or if its customer has named no recipient.
+    /// Writes a verified backup of a service cluster or a customer's cluster into `directory`.
+    ///
+    /// Returns `None` if the cluster is not active, or if its customer has named no backup
+    /// recipient. A failed attempt is repeated once, after the time that an HSM needs to notice the
+    /// loss of its majority.
     pub fn back_up(&self, cluster: &str, directory: &Path) -> Result<Option<WrittenBackup>> {
         self.back_up_once(cluster, directory).or_else(|_| {
             std::thread::sleep(MAJORITY_DELAY);

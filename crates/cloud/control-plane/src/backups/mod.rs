@@ -1,4 +1,13 @@
-//! The clusters' backups: files for a service cluster, and the database for a customer's.
+//! The backups of clusters that the installation keeps itself.
+//!
+//! A service cluster's backups are files in `backups/`, so that they survive the loss of the
+//! database (`service`). The backups of a customer's cluster are stored in the database (`tenant`).
+//! A backup is a chain of signed *links*: a full backup, followed by any increments. `lineage`
+//! orders the backups of a cluster, and [`copies`] chooses the one to restore.
+//!
+//! The backup store, an object store outside the installation, is written by the `backup` crate and
+//! appears here only as a further source of copies. In docs/internals/backup-and-restore.md, this
+//! module is the part of "The path of a restore" that chooses each cluster's copy.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 pub mod copies;
@@ -32,9 +41,10 @@ pub struct Backups {
     pub(crate) context: Arc<Context>,
     clusters: Arc<Clusters>,
     clock: Arc<AgreedClock>,
-    /// The customers' backups.
+    /// An in-memory copy of the records of the customers' backups.
     pub(crate) table: Mirror<BackupSummary>,
-    /// Held while the list of damaged backups is rewritten, which the workers of all clusters do.
+    /// Held while the list of damaged backups is rewritten, because the workers of several clusters
+    /// may do that at once.
     noting_damage: Mutex<()>,
 }
 
@@ -53,7 +63,8 @@ impl Backups {
         }
     }
 
-    /// A service cluster's intact files in `backups/` with their last links, the newest first.
+    /// Returns a service cluster's intact files in `backups/`, newest first, each with its last
+    /// link.
     pub fn files(&self, cluster: &str) -> Result<Vec<(PathBuf, Link)>> {
         let listed = BackupFiles::of(&self.context, cluster).list(None)?;
         let read = |(path, _): (PathBuf, _)| last_link_of(&path).ok().map(|link| (path, link));
@@ -74,7 +85,10 @@ pub(crate) fn last_link_of(path: &Path) -> Result<Link> {
     last_link(&file).map_err(|error| invalid(format!("{}: {error}", path.display())))
 }
 
-/// The last link of a file that is whole. It does not check who wrote it, and rewinds the file.
+/// Verifies that a backup file is complete, and returns its last link.
+///
+/// The signatures are checked against the certificate in the file itself, so this does not prove
+/// who wrote the file. The file is rewound afterwards.
 fn last_link(mut file: &File) -> Result<Link> {
     file.rewind()?;
     let first = Link::read(file).map_err(|error| invalid(error.to_string()))?;

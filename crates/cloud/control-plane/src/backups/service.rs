@@ -1,4 +1,5 @@
-//! The backup files of a service cluster. They are ordered by log index, never by time.
+//! The backup files of a service cluster, in the directory `backups/`. The files are ordered by log
+//! index, never by time.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -13,15 +14,18 @@ use crate::context::Context;
 use crate::context::error::Result;
 use crate::files;
 
+/// How many files are kept for each service cluster.
 const KEPT: usize = 48;
 
 impl Position {
-    /// Sorts the copies of `incarnation` last, and each incarnation by index.
+    /// Returns a sort key that puts the copies of `incarnation` after all others, and otherwise
+    /// orders by index.
     fn rank(&self, incarnation: Option<&str>) -> (bool, u64, u64) {
         (Some(self.incarnation.as_str()) == incarnation, self.index, self.unconfirmed)
     }
 
-    /// `CLUSTER.INDEX-INCARNATION.backup`. Release 0.3.0 wrote `CLUSTER.MILLISECONDS.backup`.
+    /// Returns the name of a backup file at this position, `CLUSTER.INDEX-INCARNATION.backup`.
+    /// Release 0.3.0 wrote `CLUSTER.MILLISECONDS.backup`.
     pub(crate) fn file_name(&self, cluster: &str) -> String {
         let Self { incarnation, index, unconfirmed } = self;
         let more = if *unconfirmed > 0 { format!("-{unconfirmed}") } else { String::new() };
@@ -33,7 +37,8 @@ pub(crate) fn cluster_of_file(file: &str) -> Option<&str> {
     Some(file.strip_suffix(".backup")?.split_once('.')?.0)
 }
 
-/// The header gives the index of a file's full backup, and the name that of its last increment.
+/// Returns the position of a backup file without reading all of it. The header has only the index
+/// of the full backup, so the index of the last increment is taken from the file's name.
 fn position_of(path: &Path) -> Option<Position> {
     let header = Position::of(&Link::read(File::open(path).ok()?).ok()?);
     let (_, rest) = path.file_name()?.to_str()?.split_once('.')?;
@@ -51,12 +56,14 @@ impl<'a> BackupFiles<'a> {
         Self { directory: context.config.directory.join("backups"), cluster }
     }
 
-    /// Release 0.3.0 recorded an absolute path during a recovery, which this accepts.
+    /// Returns the path of the file `name`. An absolute path is accepted too, because release 0.3.0
+    /// recorded one during a recovery.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 
-    /// The best first. A file that is no backup has the lowest position.
+    /// Lists the cluster's files: first the files of `incarnation`, and within each group the
+    /// highest index first. A file that cannot be read as a backup gets the lowest position.
     pub(crate) fn list(&self, incarnation: Option<&str>) -> Result<Vec<(PathBuf, Position)>> {
         let names = files::list(&self.directory)?.into_iter();
         let paths =
@@ -67,16 +74,18 @@ impl<'a> BackupFiles<'a> {
         Ok(all)
     }
 
-    /// Returns the file's name.
+    /// Writes a backup file, and returns its name.
     pub(crate) fn store(&self, content: impl Read, position: &Position) -> io::Result<String> {
         let name = position.file_name(self.cluster);
         files::write_from(&self.path(&name), files::PRIVATE, content).map(|()| name)
     }
 
-    /// Goes by count, so no clock is involved.
+    /// Deletes all files but `newest` and the most advanced others. The limit is a number of files
+    /// instead of an age, so a wrong clock cannot delete a backup.
     pub(crate) fn prune(&self, newest: &Position) -> Result<()> {
         let kept = self.path(&newest.file_name(self.cluster));
         let all = self.list(Some(&newest.incarnation))?.into_iter();
+
         for (path, _) in all.filter(|(path, _)| *path != kept).skip(KEPT - 1) {
             fs::remove_file(&path).map_err(files::at(&path))?;
             let details = json!({ "clusterId": self.cluster, "file": path.display().to_string() });

@@ -14,15 +14,16 @@ use crate::files;
 use crate::model::Backup;
 
 impl Backups {
-    /// Dates a new record so that it sorts after its cluster's other backups.
+    /// Dates a new backup record so that it sorts after the cluster's other backups. If the clock
+    /// is trusted, existing records with a later date are dated back.
     pub(crate) fn as_newest(&self, mut record: Backup) -> Result<Backup> {
-        // A slow clock must not make it expire early.
+        // If this front end's clock is slow, the backup would otherwise expire early.
         record.created += self.clock.lag()?;
         if self.clock.time()?.is_none() {
             return Ok(record);
         }
 
-        // A fast clock dated these, and they would sort after the newest.
+        // A backup with a future date was dated by a fast clock, and would sort after the new one.
         let context = &self.context;
         let is_future =
             |it: &Backup| it.cluster_id == record.cluster_id && it.created > record.created;
@@ -37,10 +38,11 @@ impl Backups {
     }
 }
 
-/// Stores a new record together with its content, and returns the name of that.
+/// Stores a new backup record together with its content, and returns the content's name.
 pub(crate) fn store(context: &Context, record: &Backup, content: File) -> Result<String> {
     context.run(async {
-        // Nobody knows the record yet, so the account's calls need not wait for its content.
+        // Nothing else knows the new record yet, so the transaction locks only the record's id. The
+        // account's API calls then need not wait while the content is written.
         let mut transaction = context.database.begin_named(&record.id).await?;
         transaction.put_blob_from(&record.content, content).await?;
         transaction.put(record).await?;
@@ -48,7 +50,7 @@ pub(crate) fn store(context: &Context, record: &Backup, content: File) -> Result
     })
 }
 
-/// Stores a new record that names the content of its cluster's last backup.
+/// Stores a new backup record that shares the content of the cluster's last backup.
 pub(crate) fn store_sharing(context: &Context, record: &Backup) -> Result<()> {
     context.runtime.block_on(async {
         let mut transaction = context.database.begin_for(&record.account).await?;
@@ -65,7 +67,7 @@ pub(crate) fn store_sharing(context: &Context, record: &Backup) -> Result<()> {
     })
 }
 
-/// Copies the content into a temporary file.
+/// Copies the backup content `name` from the database into a temporary file.
 pub(crate) fn open(context: &Context, name: &str) -> Result<File> {
     let mut file = files::temporary(&context.config.directory)?;
     if !context.run(context.database.get_blob_into(name, &mut file))? {

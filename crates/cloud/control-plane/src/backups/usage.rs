@@ -1,4 +1,4 @@
-//! What each account has of the provider's HSMs and storage.
+//! Counts each account's clusters, HSMs and backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,16 +13,16 @@ use crate::model::{BackupState, ClusterState};
 pub struct Holdings {
     /// Clusters that are not deleted.
     pub clusters: u64,
-    /// Their HSMs, without witnesses.
+    /// The HSMs of those clusters, not counting witnesses.
     pub hsms: u64,
-    /// Backups that are not deleted, with region copies.
+    /// Backups that are not deleted, including copies from other regions.
     pub backups: u64,
-    /// The size of their contents. Content that several share counts once.
+    /// The size of those backups. Content that several backups share is counted once.
     pub backup_bytes: u64,
 }
 
 impl Backups {
-    /// By account. One that has nothing is absent.
+    /// Returns the holdings of each account that has a cluster or a backup.
     pub fn holdings(&self) -> Result<BTreeMap<AccountId, Holdings>> {
         let context = &self.context;
         let mut accounts = BTreeMap::<AccountId, Holdings>::new();

@@ -1,4 +1,6 @@
-//! Writes the API's records for daemons that a stale database does not know.
+//! Adopts daemons that the database does not know, for example because the database was restored
+//! from an old backup. Adoption writes the records that make the daemons members of a cluster
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,21 +25,23 @@ use crate::network::{
 
 /// The operator's order to make unknown daemons the members of a cluster.
 pub struct Adoption<'a> {
-    /// A service cluster's name, or the API id. A customer's cluster is created if it is unknown too.
+    /// A service cluster's name, or the API id of a customer's cluster. If the database does not
+    /// know the customer's cluster either, its record is created.
     pub cluster: &'a str,
-    /// If empty, the daemons that were started for the cluster and have not been set aside.
+    /// The daemons to adopt. If this is empty, the daemons that were started for the cluster and
+    /// have not been set aside are adopted.
     pub daemons: &'a [String],
-    /// The owner of a cluster that is created.
+    /// The owner of the cluster, if its record has to be created.
     pub account: Option<&'a AccountId>,
-    /// Its VPC; by default the account's default VPC.
+    /// The VPC of a cluster whose record is created. The default is the account's default VPC.
     pub vpc: Option<&'a str>,
     /// The customer's CA certificate in PEM, which a custom key store needs.
     pub trust_anchor: Option<String>,
 }
 
 impl Census {
-    /// Returns the names of the adopted daemons. Those that the cluster had are stopped and keep
-    /// their data. Front ends may be running.
+    /// Adopts daemons, and returns their names. The cluster's previously recorded daemons are
+    /// stopped and keep their data. Front ends may be running.
     pub fn adopt(&self, request: &Adoption<'_>) -> Result<Vec<String>> {
         let context = &self.context;
         let id = request.cluster;
@@ -100,7 +104,8 @@ impl Census {
     }
 }
 
-/// The clients of a pool's running HSMs, which must not be shut out because their rules were lost.
+/// Returns the networks from which a pool's running HSMs accept clients. The cluster's new security
+/// group admits them, so that the loss of the old rules shuts no client out.
 fn admitted_clients(context: &Context, daemons: &[Unknown]) -> Result<BTreeSet<Ipv4Net>> {
     let hsm =
         daemons.iter().filter(|it| !it.is_witness()).max_by_key(|it| it.reading.has_majority());
@@ -108,7 +113,7 @@ fn admitted_clients(context: &Context, daemons: &[Unknown]) -> Result<BTreeSet<I
     Ok(pool.admitted(&hsm.name, hsm.addresses.provider_ip)?.into_iter().collect())
 }
 
-/// Whether the daemons can be the members of one cluster.
+/// Checks that the daemons can be the members of one cluster.
 fn check(cluster: &str, daemons: &[Unknown]) -> std::result::Result<(), String> {
     let is_foreign = |it: &&Unknown| {
         let is_service = is_service_cluster(cluster) || it.name.starts_with("service-");
@@ -129,6 +134,8 @@ fn check(cluster: &str, daemons: &[Unknown]) -> std::result::Result<(), String> 
     }
 }
 
+/// Adds the daemons' HSMs to the API's record of a customer's cluster, creating the record if
+/// needed.
 async fn enlist_all(
     context: &Context,
     transaction: &mut Transaction,
@@ -149,7 +156,10 @@ async fn enlist_all(
     Ok(cluster)
 }
 
-/// Its state, mode, custody and certificate follow from what the HSMs report.
+/// Builds the record of a cluster that the database does not know.
+///
+/// The state, mode, custody and certificates are placeholders, which the reconciler corrects from
+/// what the HSMs report.
 async fn new_cluster(
     transaction: &mut Transaction,
     request: &Adoption<'_>,
@@ -181,7 +191,8 @@ async fn new_cluster(
 
     let mut subnets = transaction.list::<Subnet>(&scope).await?;
     subnets.retain(|it| it.vpc_id == vpc.id);
-    // Of a zone's subnets, the last one counts.
+    // The map below keeps the last subnet of each zone, so sort the subnets that contain a daemon's
+    // address to the end.
     subnets.sort_by_key(|subnet| {
         daemons
             .iter()
@@ -219,7 +230,8 @@ async fn new_cluster(
     })
 }
 
-/// Adds the HSM of a daemon that its cluster has vouched for.
+/// Adds an HSM to the API's record of a cluster, for an unknown daemon that the cluster itself
+/// lists as a member.
 pub(crate) fn enlist(context: &Context, cluster: &str, daemon: &Unknown) -> Result<()> {
     context.runtime.block_on(async {
         let mut transaction = context.database.begin().await?;
@@ -231,7 +243,8 @@ pub(crate) fn enlist(context: &Context, cluster: &str, daemon: &Unknown) -> Resu
     })
 }
 
-/// The HSM keeps its id and address, and gets a new network interface unless that is its host's.
+/// Adds the daemon's HSM to `cluster`, with its existing id and address. The HSM gets a new network
+/// interface, unless it uses the address of its pool host.
 async fn add_hsm(
     context: &Context,
     transaction: &mut Transaction,
@@ -270,7 +283,7 @@ async fn add_hsm(
         transaction.put(&interface).await?;
     }
 
-    // An HSM whose address was given to this one must have been deleted.
+    // If a recorded HSM has the same address, that HSM must have been deleted in the meantime.
     for older in cluster.hsms.iter_mut().filter(|hsm| hsm.eni_ip == address) {
         older.state = HsmState::DeleteInProgress;
     }

@@ -1,5 +1,7 @@
-//! Finds the daemons that the database does not know. They are kept, with their addresses, because
-//! the database may have been restored from an old backup.
+//! Finds the daemons that the driver runs but the database does not know.
+//!
+//! Such daemons are kept and their addresses are reserved, because the database may have been
+//! restored from an old backup, and the daemons may hold the newest keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,11 +19,11 @@ use crate::network::reserve_for_unknown_daemons;
 /// A daemon that no cluster's record names.
 #[derive(Clone, Debug)]
 pub struct UnknownDaemon {
-    /// Its name.
+    /// The daemon's name.
     pub name: String,
-    /// Where it was started, and for whom.
+    /// The daemon's addresses and zone, and the cluster for which it was started.
     pub addresses: Addresses,
-    /// Whether maintenance or `cluster recover` stopped it on purpose.
+    /// Whether the reconciler or `cluster recover` stopped the daemon on purpose.
     pub set_aside: bool,
 }
 
@@ -37,9 +39,10 @@ impl Census {
         Ok(self.unrecorded_daemons()?.into_iter().filter(|it| !it.set_aside).collect())
     }
 
-    /// Like [`Self::unknown_daemons`], with those that were set aside.
+    /// Like [`Self::unknown_daemons`], but includes the daemons that were set aside.
     pub fn unrecorded_daemons(&self) -> Result<Vec<UnknownDaemon>> {
-        // In this order, because a daemon is recorded before it exists.
+        // List the daemons before reading the records. A daemon is recorded before it is created,
+        // so in this order a new daemon is never mistaken for an unknown one.
         let names = self.context.driver.list()?;
         let records = self.clusters.deployments()?;
         let known: BTreeSet<_> =
@@ -55,8 +58,11 @@ impl Census {
         Ok(daemons)
     }
 
-    /// The steps that adopt the daemons of clusters that have no other, and give up
-    /// those that their cluster does without. A cluster that lacks its majority names its own remedy.
+    /// Suggests what the operator should do about unknown daemons.
+    ///
+    /// Daemons should be adopted if their cluster has no recorded daemon, and given up if their
+    /// cluster runs without them. Nothing is suggested for a cluster that lacks its majority,
+    /// because that problem is reported with a remedy of its own.
     pub fn remedies(&self, daemons: &[UnknownDaemon]) -> Result<Vec<Remedy>> {
         let mut steps = Vec::new();
         for daemon in daemons {
@@ -95,7 +101,8 @@ impl Census {
         }))
     }
 
-    /// Keeps the addresses of the unknown daemons out of the provider's pool, and returns the daemons.
+    /// Reserves the addresses of the unknown daemons, so that no new HSM gets them. Returns the
+    /// daemons.
     pub(crate) fn reserve_unknown(&self) -> Result<Vec<UnknownDaemon>> {
         let daemons = self.unknown_daemons()?;
 
@@ -115,7 +122,8 @@ impl Census {
         Ok(self.reserve_unknown()?.into_iter().map(|it| self.examine(it)).collect())
     }
 
-    /// Tries each version of the installation CA, the newest first.
+    /// Asks an unknown daemon for its health. The daemon's version of the installation CA is not
+    /// known, so each version is tried, the newest first.
     pub(super) fn examine(&self, UnknownDaemon { name, addresses, .. }: UnknownDaemon) -> Unknown {
         let context = &self.context;
         let silent = reading(context, &name, None);

@@ -1,4 +1,8 @@
-//! Ends the day after an upgrade early, in which the old release can still be installed again.
+//! Raises a cluster's feature level at the operator's request.
+//!
+//! The feature level decides which formats and features a cluster may use. The reconciler raises it
+//! a day after an upgrade, and until then the old release can be installed again. This module ends
+//! that day early.
 
 use casemate_iam::Activity;
 use casemate_sdk::provider::{Status, level_of_version};
@@ -12,13 +16,14 @@ use crate::deployment::record::{Instance, Phase};
 use crate::model::Cluster;
 
 impl Clusters {
-    /// The first service cluster's feature level. No release below it can be installed again.
+    /// Returns the first service cluster's feature level. A release that does not support this
+    /// level can no longer be installed.
     pub fn feature_level(&self) -> Result<u32> {
         Ok(self.view_of(FIRST_SERVICE_CLUSTER)?.status.feature_level)
     }
 
-    /// Raises a cluster's feature level as far as its HSMs allow. Returns the level before and after.
-    /// It fails unless every member is healthy on the installed release.
+    /// Raises a cluster's feature level as far as its HSMs allow, and returns the level before and
+    /// after. Fails unless every member is healthy and runs the installed release.
     pub fn raise_feature_level(&self, cluster: &str) -> Result<(u32, u32)> {
         let context = &self.context;
         let record = self.deployment(cluster)?;
@@ -54,8 +59,10 @@ impl Clusters {
     }
 }
 
-/// The highest level that the HSMs' `running` versions support. The cluster records a version only a moment after
-/// its HSM has started, and cannot reach that level before.
+/// Returns the highest feature level that all the HSMs' `running` versions support.
+///
+/// The cluster records an HSM's version shortly after the HSM has started, and cannot reach the new
+/// level before that. So this fails while the recorded versions are behind.
 fn agreed_level<'a>(status: &Status, running: impl Iterator<Item = &'a str>) -> Result<u32> {
     let recorded = status.possible_feature_level;
     match running.map(level_of_version).min() {

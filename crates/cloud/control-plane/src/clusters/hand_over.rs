@@ -1,4 +1,7 @@
-//! The record of a hand-over, and the pause of customers' writes that goes with it.
+//! Records the progress of a hand-over, and pauses the customers' writes during it.
+//!
+//! A hand-over is a planned move of the installation through the backup store. Writes are stopped
+//! first, so that the restore at the new place loses nothing.
 
 use std::sync::Arc;
 
@@ -16,13 +19,15 @@ pub(crate) const SCHEMA: Schema =
     Schema { component: "hand-over", migrations: &[Migration::Tables(&[HandOver::TABLE])] };
 const ID: &str = "current";
 
-/// A planned move of the installation. As a record it reaches the backup store, in a signed object
-/// that names the newest object of every other stream.
+/// The state of a hand-over.
+///
+/// This is a database record, so it reaches the backup store, in a signed object that also names
+/// the newest object of every other stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HandOver {
-    /// How far it has come.
+    /// How far the hand-over has come.
     pub stage: HandOverStage,
-    /// When it reached that stage.
+    /// When the hand-over reached that stage.
     pub time: UnixMillis,
     /// The customers' clusters that may be refusing writes.
     pub paused: Vec<String>,
@@ -32,13 +37,14 @@ pub struct HandOver {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HandOverStage {
-    /// No front end starts.
+    /// The hand-over has begun, and front ends refuse to start.
     Begun,
-    /// Writes have ended, and the store has all of them.
+    /// Writes have stopped, and the backup store has all of them.
     Shipped,
-    /// The store has returned them, and this record too.
+    /// The writes and this record have been read back from the store.
     Verified,
-    /// It was cancelled or restored, and the clusters have yet to resume their writes.
+    /// The hand-over was cancelled or the installation was restored. The clusters in `paused` have
+    /// yet to resume their writes.
     Ended,
 }
 
@@ -65,7 +71,8 @@ impl HandOvers {
         self.context.run(self.context.database.get(ID))
     }
 
-    /// The hand-over that keeps this installation from serving.
+    /// Returns the hand-over that is under way, if any. The installation does not serve during a
+    /// hand-over.
     pub fn current(&self) -> Result<Option<HandOver>> {
         Ok(self.record()?.filter(|it| it.stage != HandOverStage::Ended))
     }
@@ -74,7 +81,7 @@ impl HandOvers {
     pub fn set_stage(&self, stage: HandOverStage) -> Result<HandOver> {
         let context = &self.context;
         let hosted = self.clusters.hosted()?.into_iter().map(|it| it.id);
-        // Only front ends write to a service cluster.
+        // A service cluster needs no pause, because only front ends write to it.
         let paused = hosted.filter(|id| !is_service_cluster(id)).collect();
 
         let record = HandOver { stage, time: context.run(context.database.now())?, paused };
@@ -92,7 +99,7 @@ impl HandOvers {
         }
     }
 
-    /// Lets a cluster write again, if a hand-over has paused it and has ended.
+    /// Lets a cluster accept writes again, if it was paused by a hand-over that has ended.
     pub(crate) fn resume_writes(&self, cluster: &str) -> Result<()> {
         let context = &self.context;
         let is_due = |it: &HandOver| {
@@ -103,7 +110,7 @@ impl HandOvers {
         }
 
         match self.clusters.view_of(cluster)?.from.connect(context)?.pause_writes(false) {
-            // Such a cluster was never paused.
+            // A cluster that does not support pausing was never paused.
             Err(ProviderError::Refused(Refusal::FeatureLevel | Refusal::UnknownRequest)) => {}
             resumed => resumed?,
         }

@@ -17,47 +17,48 @@ use crate::deployment::record::{Deployment, Instance, Phase};
 /// A member that counts toward its cluster's majority.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Voter {
-    /// On a pool, that of its host.
+    /// The member's address. On a pool, this is the address of its host.
     pub address: Ipv4Addr,
-    /// Whether it serves, both by its own account and by the cluster's.
+    /// Whether the member is healthy according to both itself and the cluster.
     pub is_healthy: bool,
 }
 
 /// A service cluster as this front end sees it.
 #[derive(Clone, Debug, Serialize)]
 pub struct ClusterHealth {
-    /// Its name.
+    /// The cluster's name.
     pub id: String,
-    /// Whether it has been set up.
+    /// Whether the cluster has been set up.
     pub ready: bool,
-    /// Whether it accepts writes.
+    /// Whether the cluster has a majority, and so accepts writes.
     pub has_majority: bool,
     /// The configured number of HSMs.
     pub hsms_wanted: usize,
     /// The HSMs that serve and are in contact with the majority.
     pub hsms_healthy: usize,
-    /// Empty if no HSM answers.
+    /// The voting members. Empty if no HSM answers.
     pub voters: Vec<Voter>,
     /// The daemons that are in the error state.
     pub failed: Vec<String>,
     /// What is wrong, if anything.
     pub cause: Option<String>,
-    /// 0 if no HSM answers.
+    /// The cluster's feature level, or 0 if no HSM answers.
     pub feature_level: u32,
-    /// The number of its token objects. Absent if no HSM answers.
+    /// The number of token objects in the cluster. Absent if no HSM answers.
     pub objects: Option<u64>,
-    /// When the first of its certificates expires.
+    /// The earliest expiry among the certificates of the cluster and its daemons.
     pub certificate_expires: Option<UnixMillis>,
-    /// When its last local backup was taken.
+    /// When the cluster's last local backup was taken.
     pub last_backup: Option<UnixMillis>,
-    /// The free bytes on the HSM that has the fewest.
+    /// The free bytes on the HSM with the least free disk space.
     pub disk_free: Option<u64>,
     /// The size of that HSM's disk.
     pub disk_size: Option<u64>,
 }
 
 impl Clusters {
-    /// Polls the service clusters. A silent HSM takes up to two seconds.
+    /// Polls the service clusters. An HSM that does not answer delays the call by up to two
+    /// seconds.
     pub fn health(&self) -> Result<Vec<ClusterHealth>> {
         let ready = self.service_clusters()?;
         let health = |name: String| {
@@ -67,18 +68,22 @@ impl Clusters {
                 let mut known = self.service_hsms.lock().unwrap_or_else(PoisonError::into_inner);
                 known.insert(name.clone(), hsms.collect());
             }
+
             let wanted = self.context.config.service_hsms.into();
             Ok(summarize(ready.contains(&name), wanted, &Deployment { id: name, ..record }, &seen))
         };
         self.wanted_service_clusters()?.into_iter().map(health).collect()
     }
 
-    /// By service cluster, how many of the HSMs that [`Self::health`] last knew are in contact with
-    /// their majority. It needs no database, and silent HSMs take two seconds together.
+    /// Counts, for each service cluster, the HSMs that are in contact with the majority.
+    ///
+    /// This works without the database, because it asks the HSMs that [`Self::health`] last found.
+    /// They are asked in parallel, so HSMs that do not answer cost two seconds in total.
     pub fn count_in_majority(&self) -> BTreeMap<String, usize> {
         let known = self.service_hsms.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let is_in_majority = |hsm: &Instance| {
-            let health = hsm.connect(&self.context).ok().and_then(|mut it| it.health().ok());
+            let health =
+                hsm.connect(&self.context).ok().and_then(|mut connection| connection.health().ok());
             health.is_some_and(|it| it.has_majority)
         };
 
@@ -87,9 +92,12 @@ impl Clusters {
                 let thread = std::thread::Builder::new().name("survey".into());
                 thread.spawn_scoped(scope, move || is_in_majority(hsm)).ok()
             };
+
             let asked = known
                 .iter()
                 .map(|(name, hsms)| (name, Vec::from_iter(hsms.iter().filter_map(ask))));
+
+            // Collecting starts all threads before the first is joined.
             let counts = Vec::from_iter(asked).into_iter().map(|(name, threads)| {
                 let answers = threads.into_iter().filter_map(|it| it.join().ok());
                 (name.clone(), answers.filter(|it| *it).count())

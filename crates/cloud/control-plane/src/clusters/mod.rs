@@ -1,4 +1,8 @@
-//! Which clusters and daemons the installation has, and what their HSMs say.
+//! Reads which clusters and daemons the installation has, and asks their HSMs for their state.
+//!
+//! A customer's cluster has two records: a `Cluster`, which the API shows, and a `Deployment`,
+//! which lists its daemons. A service cluster has a `Deployment` and, once it is set up, a
+//! `ServiceCluster`. A `View` is the state of a cluster as one of its HSMs reports it.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 pub(crate) mod adoption;
@@ -34,11 +38,11 @@ pub(crate) const FIRST_SERVICE_CLUSTER: &str = "service-1";
 /// An HSM notices within this time that it has lost its majority.
 pub(crate) const MAJORITY_DELAY: Duration = Duration::from_secs(3);
 
-/// A service cluster whose users and keys exist and are backed up.
+/// The record of a service cluster that is set up: its users and keys exist and are backed up.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ServiceCluster {
     pub(crate) name: String,
-    /// The id that its certificate names.
+    /// The cluster id in the cluster's certificate.
     pub(crate) cluster_id: String,
 }
 
@@ -57,26 +61,26 @@ impl Record for ServiceCluster {
 /// A service cluster or a customer's cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostedCluster {
-    /// A service cluster's name, or the API id.
+    /// A service cluster's name, or the API id of a customer's cluster.
     pub id: String,
-    /// Who can open its backups.
+    /// Who owns the cluster, and who can decrypt its backups.
     pub kind: ClusterKind,
 }
 
-/// An HSM or a witness, by each of its names.
+/// Where an HSM or a witness runs, with all the names by which it is known.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Placement {
-    /// A service cluster's name, or the API id.
+    /// A service cluster's name, or the API id of a customer's cluster.
     pub cluster: String,
-    /// The `HsmId` of a customer's HSM, which its replacement inherits.
+    /// The `HsmId` of a customer's HSM. A replacement daemon keeps this id.
     pub hsm: Option<String>,
-    /// The id by which its cluster knows it, once it has reported one.
+    /// The daemon's member id within its cluster, once the daemon has reported it.
     pub member: Option<String>,
-    /// The name of its daemon.
+    /// The daemon's name.
     pub daemon: String,
-    /// Its availability zone.
+    /// The daemon's availability zone.
     pub zone: String,
-    /// Where the front ends reach it. On a pool, that is its host.
+    /// The address at which the front ends reach the daemon. On a pool, this is the host's address.
     pub address: Ipv4Addr,
 }
 
@@ -95,7 +99,7 @@ pub struct Clusters {
     /// The customers' clusters, as the API shows them.
     pub(crate) cluster_table: Mirror<Cluster>,
     pub(crate) deployment_table: Mirror<Deployment>,
-    /// By service cluster, the connections of [`Self::survey`].
+    /// The connections that [`Self::survey`] keeps open, by service cluster.
     surveys: Mutex<BTreeMap<String, Monitor>>,
     /// The HSMs of each service cluster, as [`Self::health`] last read them from the database.
     service_hsms: Mutex<BTreeMap<String, Vec<Instance>>>,
@@ -130,7 +134,8 @@ impl Clusters {
         found.ok_or_else(|| not_set_up(name))
     }
 
-    /// The clusters that have a member, service clusters first. It reads only the database.
+    /// Lists the clusters that have at least one member, service clusters first. No HSM is
+    /// contacted.
     pub fn hosted(&self) -> Result<Vec<HostedCluster>> {
         let clusters = self.context.run(self.cluster_table.read())?;
         let kind_of = |id: &str| match clusters.get(id).map(|it| it.custody) {
@@ -152,7 +157,7 @@ impl Clusters {
         Ok(records.filter(|it| !it.instances.is_empty()).map(|it| it.id).collect())
     }
 
-    /// Every daemon that the database has, those of service clusters first.
+    /// Lists every daemon that the database records, beginning with the service clusters' daemons.
     pub fn placements(&self) -> Result<Vec<Placement>> {
         let mut all = Vec::new();
         for Deployment { id, instances, .. } in self.deployments()? {
@@ -168,12 +173,12 @@ impl Clusters {
         Ok(all)
     }
 
-    /// An unknown cluster has an empty record.
+    /// Reads the record of a cluster's daemons. For an unknown cluster, the record is empty.
     pub(crate) fn deployment(&self, id: &str) -> Result<Deployment> {
         Ok(self.context.run(self.context.database.get(id))?.unwrap_or_default())
     }
 
-    /// Those of service clusters come first.
+    /// Reads the daemon records of all clusters, service clusters first.
     pub(crate) fn deployments(&self) -> Result<Vec<Deployment>> {
         let table = self.context.run(self.deployment_table.read())?;
         let mut records = Vec::from_iter(table.records().cloned());
@@ -186,8 +191,11 @@ impl Clusters {
         self.view_of(id).is_ok_and(|view| view.health.has_majority)
     }
 
-    /// Connects to an HSM of the majority or, without one, to the most advanced survivor. Returns
-    /// `None` if the cluster cannot be backed up yet: it is not active, or has no recipient.
+    /// Connects to the HSM from which to back a cluster up: one in the majority or, if there is no
+    /// majority, the most advanced survivor.
+    ///
+    /// Returns `None` if the cluster cannot be backed up yet, because it is not active or has no
+    /// backup recipient.
     pub fn backup_connection(&self, id: &str) -> Result<Option<(Connection, Health)>> {
         let view = self.view_of(id)?;
         if !view.is_active() || view.status.backup_recipients.is_empty() {
@@ -196,7 +204,7 @@ impl Clusters {
         Ok(Some((view.from.connect(&self.context)?, view.health)))
     }
 
-    /// Connects to an HSM that holds the escrow key and has its majority.
+    /// Connects to an HSM in the majority of the first service cluster, which holds the escrow key.
     pub(crate) fn escrow_holder(&self) -> Result<(Connection, Health)> {
         for instance in self.deployment(FIRST_SERVICE_CLUSTER)?.instances {
             let mut connection = instance.connect(&self.context)?;
@@ -214,7 +222,7 @@ impl Clusters {
         view.ok_or_else(|| invalid(format!("no HSM of {id} answers")))
     }
 
-    /// Polls a service cluster over connections that are kept for the purpose.
+    /// Polls a service cluster over connections that stay open between calls.
     pub(crate) fn survey(&self, name: &str) -> Result<(Deployment, Observation)> {
         let record = self.deployment(name)?;
         let mut monitors = self.surveys.lock().unwrap_or_else(PoisonError::into_inner);

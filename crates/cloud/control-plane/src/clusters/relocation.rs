@@ -1,4 +1,5 @@
-//! Gives customers' HSMs new addresses, if a restore's driver or network cannot serve the recorded ones.
+//! Gives customers' HSMs new addresses during a restore, if the new driver or network cannot serve
+//! the recorded addresses.
 
 use casemate_database::Transaction;
 
@@ -8,13 +9,15 @@ use crate::model::Cluster;
 use crate::network::{self, Addressing, PROVIDER_POOL, Subnet};
 
 impl Clusters {
-    /// Keeps each HSM's id and zone. Call it before [`crate::Restorer::prepare`]; it can be repeated.
+    /// Gives a new address to each HSM whose recorded address cannot be served. The HSM keeps its
+    /// id and zone. Call this before [`crate::Restorer::prepare`]. The call can be repeated.
     pub fn relocate_hsms(&self, private_networks: bool) -> Result<()> {
         let context = &self.context;
         let on_hosts = context.driver.inventory().is_some();
         let addressing = Addressing::of(on_hosts, private_networks, context.config.network);
 
-        // On a pool a daemon owns its address, and elsewhere its slot does.
+        // An address is reserved under the daemon's name on a pool, and under the slot's id with
+        // the other drivers. Release the reservations of the kind that this driver does not use.
         let instances = self.deployments()?.into_iter().flat_map(|it| it.instances);
         let foreign: Vec<_> =
             instances.map(|it| if on_hosts { it.slot.id } else { it.name }).collect();
@@ -39,20 +42,23 @@ async fn relocate(
     addressing: Addressing,
 ) -> Result<()> {
     for mut hsm in std::mem::take(&mut cluster.hsms) {
-        // An HSM from before its subnet was bound keeps its host's address.
+        // An HSM that was created before its subnet was bound to a relay's link keeps its host's
+        // address, so both ways of addressing are accepted.
         let is_served = |it: &Subnet| {
             [addressing, addressing.within(it)].iter().any(|way| way.serves(&hsm, it.cidr.0))
         };
+
         // An adopted cluster may have no subnet.
         if let Some(subnet) = transaction.get(&hsm.subnet_id).await?.filter(|it| !is_served(it)) {
             network::delete_interface(transaction, &std::mem::take(&mut hsm.eni_id)).await?;
             let interface = addressing.attach(transaction, &cluster, &subnet, None).await?;
-            if let Some(it) =
+            if let Some(interface) =
                 interface.map_err(|range| invalid(format!("{range} has no free address")))?
             {
-                (hsm.eni_id, hsm.eni_ip) = (it.id, it.address);
+                (hsm.eni_id, hsm.eni_ip) = (interface.id, interface.address);
             }
         }
+
         cluster.hsms.push(hsm);
     }
     Ok(transaction.put(&cluster).await?)

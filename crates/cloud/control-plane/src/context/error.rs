@@ -16,7 +16,7 @@ pub enum HostingError {
         "this installation is already initialized: `casemate-cloud status` says what it needs; a second one needs its own `hsms.directory`"
     )]
     AlreadyInitialized,
-    /// The configuration, the credentials or the state rule the operation out.
+    /// The configuration, the credentials or the current state do not allow the operation.
     #[error("{0}")]
     Invalid(String),
     /// A step cannot proceed yet. The text is shown to the customer.
@@ -34,10 +34,10 @@ pub enum HostingError {
         cluster: String,
         /// The first empty host that trusts a former CA.
         first: Ipv4Addr,
-        /// The further ones.
+        /// The other such hosts.
         others: Vec<Ipv4Addr>,
     },
-    /// These clusters were to be recovered, but they serve.
+    /// The named clusters were to be recovered, but they have a majority.
     #[error("{0} has a majority and needs no recovery")]
     HasMajority(String),
     /// Another reconciler has changed the cluster's record.

@@ -1,4 +1,5 @@
-//! What maintenance works with: configuration, credentials, the database and the driver.
+//! What every part of the control plane shares: the configuration, the credentials, the database
+//! and the driver.
 
 pub(crate) mod credentials;
 pub(crate) mod error;
@@ -24,7 +25,8 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Prepares a connection to a daemon that was started under a version of the installation CA.
+    /// Prepares a connection to the provider port of a daemon that was started under version
+    /// `ca_version` of the installation CA. The pool driver finds out the version by itself.
     pub(crate) fn connect(
         &self,
         name: &str,

@@ -22,7 +22,8 @@ use crate::driver::TlsFiles;
 use crate::model::Certificates;
 
 const LONG_LIVED: Duration = Duration::days(30 * 365);
-/// A daemon gets a new certificate at each start, and is restarted after half of this.
+/// How long a daemon's certificate is valid. A daemon gets a new certificate at each start, and is
+/// restarted after half of this time.
 pub(crate) const DAEMON_VALIDITY: Duration = Duration::days(2 * 365);
 
 /// A self-signed CA. Both fields are PEM.
@@ -39,7 +40,8 @@ impl Drop for Ca {
 }
 
 fn valid_for(duration: Duration) -> Range<OffsetDateTime> {
-    // A fixed start, so that what a fast clock issued stays valid when the clock is corrected.
+    // The start is a fixed date, so that a certificate that was issued under a fast clock stays
+    // valid when the clock is corrected.
     rcgen::date_time_ymd(2020, 1, 1)..OffsetDateTime::now_utc() + duration
 }
 
@@ -62,7 +64,8 @@ impl Ca {
         Ok(Self { certificate: ca.certificate().to_owned(), key: ca.key().to_string() })
     }
 
-    /// A new root, and a certificate for its key by which it is trusted wherever this one is.
+    /// Generates a new root, and cross-signs it with this root. With the returned certificate, the
+    /// new root is trusted wherever this one is.
     pub(super) fn successor(&self, name: &str) -> Result<(Self, String)> {
         let next = Self::generate(name)?;
         let params = ca_params(name, valid_for(LONG_LIVED), BasicConstraints::Unconstrained);
@@ -70,12 +73,14 @@ impl Ca {
         Ok((next, link.pem()))
     }
 
-    /// Signs what the customer of a cluster under this root would sign.
+    /// Returns this root as a customer's key, with which the provider authorizes operations on its
+    /// own service clusters.
     pub(crate) fn customer_key(&self) -> Result<CustomerKey> {
-        // Keys are read only from paths, and a pipe keeps this one off the disk.
+        // The key reader accepts only paths. A pipe has a path and keeps the key off the disk.
         let (input, mut output) = io::pipe()?;
         output.write_all(self.key.as_bytes())?;
         drop(output);
+
         let path = format!("/proc/self/fd/{}", input.as_raw_fd());
         let key = Reader::default().private_key(path.as_ref()).map_err(io::Error::other)?;
         Ok(Identity { key, chain: vec![self.certificate_der()?] }.into())
@@ -104,10 +109,11 @@ impl Ca {
         purpose: Purpose,
         validity: Duration,
     ) -> Result<TlsFiles> {
-        let (mut params, key) =
-            (certificate_params(name, valid_for(validity)), KeyPair::generate()?);
+        let mut params = certificate_params(name, valid_for(validity));
+        let key = KeyPair::generate()?;
         params.subject_alt_names = vec![rcgen::SanType::DnsName(dns_name(name).try_into()?)];
         params.extended_key_usages = vec![purpose];
+
         Ok(TlsFiles {
             ca: self.certificate.clone(),
             certificate: params.signed_by(&key, &self.issuer()?)?.pem(),
@@ -115,36 +121,43 @@ impl Ca {
         })
     }
 
-    /// A daemon's identity on port 2225. It is not valid as a client of other daemons.
+    /// Issues a daemon's server certificate for port 2225. A daemon cannot use the certificate as a
+    /// client of other daemons.
     pub(crate) fn daemon_identity(&self, instance: &str) -> Result<TlsFiles> {
         self.issue(instance, Purpose::ServerAuth, DAEMON_VALIDITY)
     }
 
-    /// A pool host's or a relay's identity as a server. Only the operator can replace it.
+    /// Issues the server certificate of a pool host or a relay. The certificate is long-lived,
+    /// because only the operator can replace it.
     pub(crate) fn host_identity(&self, host: &str) -> Result<TlsFiles> {
         self.issue(host, Purpose::ServerAuth, LONG_LIVED)
     }
 
-    /// A front end's identity on a relay's control port.
+    /// Issues the client certificate with which a front end connects to a relay's control port.
     pub(crate) fn controller_identity(&self) -> Result<casemate_relay::Identity> {
         let TlsFiles { ca, certificate, key } =
             self.issue("control-plane", Purpose::ClientAuth, DAEMON_VALIDITY)?;
         Ok(casemate_relay::Identity { ca, certificate, key: key.to_string() })
     }
 
-    /// The client's key exists only in this connection's memory. Its certificate is valid for long,
-    /// so that the front end can reach, and then report, a daemon whose clock is wrong.
+    /// Prepares a connection to a daemon, with a new client certificate whose key exists only in
+    /// memory.
+    ///
+    /// The certificate has a long validity, so that the front end can still reach a daemon whose
+    /// clock is wrong, and report it.
     pub(crate) fn connect(&self, instance: &str, address: SocketAddr) -> Result<Connection> {
         let own = self.issue("control-plane", Purpose::ClientAuth, DAEMON_VALIDITY)?;
         Ok(Connection::new(address, &dns_name(instance), &own.ca, &own.certificate, &own.key)?)
     }
 }
 
-/// Issues the chains of AWS's verification procedure: the CSR's key under one hardware key, which
-/// both roots certify.
+/// Issues the certificates that AWS's procedure for verifying a cluster expects. A new hardware key
+/// certifies the CSR's key, and both roots certify the hardware key.
 pub(crate) fn attest(csr: String, hsm: &str, provider: &Ca, maker: &Ca) -> Result<Certificates> {
-    let (name, key) = (format!("Casemate software HSM {hsm}"), KeyPair::generate()?);
+    let name = format!("Casemate software HSM {hsm}");
+    let key = KeyPair::generate()?;
     let hardware = ca_params(&name, valid_for(LONG_LIVED), BasicConstraints::Unconstrained);
+
     Ok(Certificates {
         aws_hardware_certificate: Some(hardware.signed_by(&key, &provider.issuer()?)?.pem()),
         manufacturer_hardware_certificate: Some(hardware.signed_by(&key, &maker.issuer()?)?.pem()),

@@ -1,4 +1,4 @@
-//! The switch that holds back everything that would be deleted on a schedule.
+//! The switch that suspends all scheduled deletions until the operator resumes them.
 
 use casemate_iam::Activity;
 use serde_json::json;
@@ -9,7 +9,8 @@ use super::error::Result;
 /// The former path of this module, which operators' log filters may name.
 const LOG_TARGET: &str = "casemate_control_plane::site::suspension";
 
-/// A note, not a record: it concerns this database, and a restore sets it again.
+/// The database note that holds the reason. It is a note instead of a record, because it concerns
+/// only this copy of the database. A restore sets it again.
 const NOTE: &str = "deletions-suspended";
 
 impl Context {
@@ -18,7 +19,7 @@ impl Context {
         self.run(self.database.note(NOTE))
     }
 
-    /// Keeps the reason of an earlier suspension.
+    /// Suspends deletions. If they are suspended already, the earlier reason is kept.
     pub(crate) fn suspend_deletions(&self, reason: &str) -> Result<()> {
         if self.suspension()?.is_none() {
             self.run(self.database.set_note(NOTE, Some(reason)))?;

@@ -1,4 +1,4 @@
-//! The keys that the credentials give to a backup store.
+//! The keys for the backup store that are derived from the credentials.
 
 use casemate_crypto::Secret;
 
@@ -15,12 +15,12 @@ pub struct BackupKeys {
     pub is_rotating: bool,
     /// The public half of the current recovery key.
     pub recovery_public_key: Vec<u8>,
-    /// How its private half is held.
+    /// How the operator holds the private half of the recovery key.
     pub recovery_key_form: KeyForm,
 }
 
 impl BackupKeys {
-    /// A version signs as soon as it is announced.
+    /// Derives the keys. A new version of the secrets signs backups as soon as it is announced.
     pub(super) fn of(credentials: &Credentials) -> Result<Self> {
         let mut seeds = credentials.versions().map(|it| it.derive_key("backup-signer"));
         Ok(Self {

@@ -18,8 +18,11 @@ impl CredentialsFile {
         config.credentials_file().exists()
     }
 
-    /// Writes the public roots, and returns the backup's keys and the step that writes the credentials.
-    /// Store the recovery key before that step. The first reconciler then creates the service cluster.
+    /// Generates new credentials, and writes their public root certificates.
+    ///
+    /// Returns the keys for the backup store, and a closure that writes the credentials file. Store
+    /// the recovery key before calling the closure. The first reconciler that runs then creates the
+    /// service cluster.
     pub fn create(
         config: &HostingConfig,
         recovery_public_key: &[u8],
@@ -54,9 +57,11 @@ impl CredentialsFile {
         credentials.write(&config.credentials_file())
     }
 
-    /// Writes a new public recovery key to the configured file. Restarted front ends make it the
-    /// recipient of the service clusters' backups, as does [`crate::Recipients::roll_out`].
-    /// `key_file` is the absolute path of the private key.
+    /// Writes a new public recovery key to the configured file.
+    ///
+    /// The key becomes the recipient of the service clusters' backups when the front ends restart,
+    /// or when [`crate::Recipients::roll_out`] runs. `key_file` is the absolute path of the private
+    /// key.
     pub fn set_recovery_key(
         config: &HostingConfig,
         public_key: &[u8],
@@ -90,7 +95,7 @@ impl CredentialsFile {
         BackupKeys::of(&self.0)
     }
 
-    /// Adds new secrets and a new public recovery key.
+    /// Begins a rotation, which adds new secrets and a new public recovery key.
     pub fn begin_rotation(
         &mut self,
         recovery_key: &[u8],
@@ -100,7 +105,7 @@ impl CredentialsFile {
         self.0.begin_rotation(recovery_key, form, key_file)
     }
 
-    /// Enters the next stage. Every front end must have reached the present one.
+    /// Enters the rotation's next stage. Every front end must have reached the present stage.
     pub fn advance_rotation(&mut self) -> Result<()> {
         self.0.advance_rotation()
     }

@@ -1,4 +1,8 @@
-//! The installation's credentials: those that this process uses, their file, and those of a backup.
+//! The public interfaces to the installation's credentials.
+//!
+//! [`ActiveCredentials`] are the credentials that this process uses, [`CredentialsFile`] changes
+//! their file, and [`RestoredCredentials`] come from a backup. The content itself is defined in
+//! `context::credentials`.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod backup_keys;
@@ -18,8 +22,8 @@ use crate::context::credentials::{LiveCredentials, RotationStage};
 use crate::context::error::Result;
 use crate::driver::Driver;
 
-/// The credentials that this process uses. It keeps the database's record keys, the driver and
-/// the public roots in step with them.
+/// The credentials that this process uses. When they change, the database's record keys, the driver
+/// and the files of the public roots are updated to match.
 pub struct ActiveCredentials {
     live: Arc<LiveCredentials>,
     file: PathBuf,
@@ -40,7 +44,7 @@ impl ActiveCredentials {
         }
     }
 
-    /// Takes over the credentials file if a rotation has advanced in it.
+    /// Switches to the content of the credentials file if it is at a later stage of rotation.
     pub fn reload(&self) -> Result<()> {
         self.live.reload(&self.file, |credentials| {
             if let Some(pool) = self.driver.inventory() {
@@ -52,7 +56,7 @@ impl ActiveCredentials {
         })
     }
 
-    /// Whether the file has a CA or a recovery key that this process takes only at its start.
+    /// Whether the file has a new CA or recovery key that this process can only load by restarting.
     pub fn need_restart(&self) -> Result<bool> {
         self.live.need_restart(&self.file)
     }
@@ -62,13 +66,14 @@ impl ActiveCredentials {
         self.live.publish_roots(&self.directory)
     }
 
-    /// Equal in two processes whose credentials are at the same stage of the same rotation.
+    /// Returns a value that is equal in two processes whose credentials are at the same stage of
+    /// the same rotation.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         self.live.fingerprint()
     }
 
-    /// `None` unless a rotation is under way.
+    /// Returns the stage of the rotation that is under way, if any.
     #[must_use]
     pub fn rotation_stage(&self) -> Option<RotationStage> {
         self.live.stage()
@@ -90,13 +95,14 @@ impl ActiveCredentials {
         self.live.usage_quotas
     }
 
-    /// The same for the quota on stored bytes.
+    /// Whether the installation was created by a release that has the quota on stored bytes.
     #[must_use]
     pub fn has_storage_quota(&self) -> bool {
         self.live.storage_quota
     }
 
-    /// Whether the installation was created by a release whose events have CloudTrail's error codes.
+    /// Whether the installation was created by a release whose events have CloudTrail's error
+    /// codes.
     #[must_use]
     pub fn began_with_cloudtrail_error_codes(&self) -> bool {
         self.live.cloudtrail_error_codes
@@ -107,8 +113,8 @@ impl ActiveCredentials {
         self.live.accept_retired_logins(&self.file)
     }
 
-    /// Lets this process read a database from the time when version `oldest` of the credentials
-    /// was in use. `has_macs` is whether its records were verified then.
+    /// Lets this process read a database from the time when version `oldest` of the credentials was
+    /// in use. `has_macs` is whether every record was required to have a MAC then.
     pub fn accept_retired_records(&self, oldest: usize, has_macs: bool) {
         let mut keys = self.live.record_keys_since(oldest.min(self.live.oldest_in_use()));
         keys.required &= has_macs;

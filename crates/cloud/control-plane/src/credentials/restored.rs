@@ -1,7 +1,8 @@
-//! The credentials of a restore point, brought up to date with the rotations that followed it.
+//! Credentials from a backup, which are brought up to date with the rotations that followed the
+//! backup.
 //!
-//! Otherwise new backups would open only with a retired recovery key, and a pool's hosts would
-//! present certificates of an unknown CA.
+//! Without that, new backups would be encrypted for a retired recovery key, and a pool's hosts
+//! would present certificates of an unknown CA.
 
 use zeroize::Zeroizing;
 
@@ -22,12 +23,14 @@ impl RestoredCredentials {
         })
     }
 
-    /// Repeats the rotations that later credentials of the same installation have seen.
+    /// Applies the rotations that `later`, newer credentials of the same installation, have been
+    /// through.
     pub fn catch_up(&mut self, mut later: Self) -> Result<()> {
         self.0.catch_up(&mut later.0)
     }
 
-    /// Fails if these would undo a rotation that `present` has seen, or are another installation's.
+    /// Checks that these credentials may replace `present`. They must belong to the same
+    /// installation, and must not undo a rotation.
     pub fn check_replaces(&self, present: &Self) -> Result<()> {
         let new = &self.0;
         let old = &present.0;
@@ -54,13 +57,14 @@ impl RestoredCredentials {
         self.0.recovery_keys()
     }
 
-    /// The oldest version of the secrets that the database and the service clusters may be in.
+    /// The oldest version of the secrets that the database and the service clusters may still use.
     #[must_use]
     pub fn oldest_in_use(&self) -> usize {
         self.0.oldest_in_use()
     }
 
-    /// Counts the stages of `rotate credentials`, the installation CAs and the recovery keys.
+    /// Measures how far the credentials have been rotated. Returns the progress of
+    /// `rotate credentials`, the number of installation CAs, and the number of recovery keys.
     pub fn rotations(&self) -> Result<[usize; 3]> {
         Ok([self.0.progress(), self.0.trusted_authorities().end, self.recovery_keys()?.len()])
     }

@@ -1,5 +1,9 @@
-//! The chains of the backup store that hold writes which a cluster or the credentials lack. While one
-//! is open, nothing is deleted.
+//! Tracks the chains in the backup store that hold writes which a running cluster or the current
+//! credentials lack, for example after a rollback.
+//!
+//! A *stream* is one source of backups: a cluster, or the installation's files. A *chain* is a full
+//! backup of a stream with its increments. While any abandoned chain is open, scheduled deletions
+//! do not run.
 
 use std::sync::Arc;
 
@@ -14,25 +18,27 @@ use crate::context::error::Result;
 
 pub(crate) const SCHEMA: Schema =
     Schema { component: "abandoned", migrations: &[Migration::Tables(&[AbandonedChain::TABLE])] };
-/// For each stream. They keep a second witness of a loss from raising a new alarm.
+/// How many settled chains are remembered for each stream, so that noticing the same loss again
+/// raises no new alarm.
 const SETTLED_KEPT: usize = 16;
 
-/// A chain that its stream does not continue.
+/// A chain in the backup store with writes that the present state of its stream lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbandonedChain {
     /// A cluster's id or name, or `files`.
     pub stream: String,
-    /// Its folder in the store.
+    /// The chain's folder in the store.
     pub folder: String,
-    /// When its last object was written.
+    /// When the chain's last object was written.
     pub time: UnixMillis,
-    /// The front end that wrote that.
+    /// The front end that wrote the last object.
     pub writer: Option<String>,
-    /// For the files: the version of their credentials.
+    /// For the stream `files`, the version of the credentials that the chain holds.
     pub version: Option<String>,
-    /// What the operator has done about it.
+    /// What the operator has done about the chain.
     pub state: ChainState,
-    /// When the operator gave it up. Retention spares it for a full period from then.
+    /// When the operator gave the chain up. The store keeps the chain for a full retention period
+    /// from then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given_up: Option<UnixMillis>,
 }
@@ -41,11 +47,12 @@ pub struct AbandonedChain {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ChainState {
-    /// It awaits a merge.
+    /// The chain is waiting for a merge.
     Open,
-    /// It was merged or given up.
+    /// The chain was merged or given up.
     Settled,
-    /// It was merged, but has an escrow key that an older HSM could not take. Retention spares it.
+    /// The chain was merged, but it has an escrow key that an HSM of an older release could not
+    /// import. The store's retention does not delete the chain.
     Kept,
 }
 
@@ -67,18 +74,18 @@ pub struct AbandonedChains {
 }
 
 impl AbandonedChains {
-    /// In every state.
+    /// Returns all recorded chains, whatever their state.
     pub fn all(&self) -> Result<Vec<AbandonedChain>> {
         self.context.run(self.context.database.all())
     }
 
-    /// Those that await a merge.
+    /// Returns the chains that are waiting for a merge.
     pub fn open(&self) -> Result<Vec<AbandonedChain>> {
         let all = self.all()?.into_iter();
         Ok(all.filter(|it| it.state == ChainState::Open).collect())
     }
 
-    /// Records a chain, unless it is known.
+    /// Records an abandoned chain and reports it, unless it is recorded already.
     pub fn abandon(&self, chain: &AbandonedChain) -> Result<()> {
         let context = &self.context;
         let AbandonedChain { stream, folder, .. } = chain;
@@ -86,8 +93,9 @@ impl AbandonedChains {
             return Ok(());
         }
 
-        // This holds back front ends of earlier releases too. Older credentials often last only
-        // until their rollout ends, which should leave nothing to resume.
+        // A suspension also stops front ends of earlier releases, which do not know this table. A
+        // chain of credentials suspends nothing: credentials often lag only until their rollout
+        // ends, and the operator should not have to resume deletions after that.
         if chain.version.is_none() {
             context.suspend_deletions(&format!("{stream} lost writes"))?;
         }
@@ -99,7 +107,8 @@ impl AbandonedChains {
         Ok(())
     }
 
-    /// Closes a chain as far as `chain.time`.
+    /// Gives a chain its final `state`, for the writes up to `chain.time`. Earlier entries for the
+    /// same folder are removed, and so are the oldest settled entries of the stream.
     pub fn settle(&self, chain: &AbandonedChain, state: ChainState) -> Result<()> {
         self.context.run(async {
             let mut tx = self.context.database.begin().await?;

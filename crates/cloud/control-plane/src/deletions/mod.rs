@@ -1,4 +1,9 @@
-//! The guards on everything irreversible that runs on a schedule.
+//! Decides whether scheduled deletions may run.
+//!
+//! Deleting a key or a backup cannot be undone, so scheduled work asks [`Deletions::time`] first.
+//! That method gives no time while the clocks are not trusted, while the operator has yet to resume
+//! deletions, or while the database or a cluster may have lost writes. A lost write could be the
+//! cancellation of a deletion.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 pub(crate) mod abandoned;
@@ -20,19 +25,21 @@ use crate::context::error::{Result, invalid};
 pub struct DeletionState {
     /// Why the time is not trusted.
     pub clock_alarm: Option<String>,
-    /// Why the operator has to resume them.
+    /// Why deletions are suspended until the operator resumes them.
     pub suspended: Option<String>,
     /// Describes the writes that the database has lost, until the operator merges or accepts them.
     pub lost_writes: Option<String>,
-    /// Whether they were made while this database was in use, and so by a copy of it.
+    /// Whether the lost writes were made while this database was in use, which means that a copy of
+    /// the database made them.
     pub were_concurrent: bool,
-    /// The same for the clusters and the credentials.
+    /// The open chains with writes that a cluster or the credentials have lost.
     pub abandoned: Vec<AbandonedChain>,
 }
 
-/// How long ago the backup store was last known to hold exactly the database's history.
+/// Returns how long ago the backup store was last known to hold exactly the database's history.
 type ShippingLag = Box<dyn Fn() -> Option<Duration> + Send + Sync>;
 
+/// Describes the database's lost writes for the operator.
 fn describe(lost: &LostWrites) -> String {
     let time = |millis| Timestamp(millis).iso8601();
     let until = time(lost.until().unwrap_or_default());
@@ -48,7 +55,7 @@ fn describe(lost: &LostWrites) -> String {
     format!("it lacks writes {since}up to {until} that the backup store has from {writer}")
 }
 
-/// Decides whether scheduled deletions may run, and by which time.
+/// Decides whether scheduled deletions may run, and which time they go by.
 pub struct Deletions {
     context: Arc<Context>,
     clock: Arc<AgreedClock>,
@@ -70,12 +77,15 @@ impl Deletions {
         }
     }
 
-    /// The time by which to delete or prune. `None` while deletions are
-    /// suspended, the clocks disagree or have jumped, or the database may have lost a cancellation.
+    /// Returns the time against which to check whether a deletion is due.
+    ///
+    /// Returns `None` while deletions are suspended, the clocks disagree or have jumped, or the
+    /// database may have lost the cancellation of a deletion.
     pub fn time(&self) -> Result<Option<UnixMillis>> {
         let time = self.clock.time()?;
 
-        // In this order, because a loss is recorded before the history counts as confirmed.
+        // The confirmation is checked first. A loss is recorded before the history counts as
+        // confirmed, so the later checks cannot miss it.
         let may_delete = self.is_history_confirmed()
             && self.lost_writes()?.is_none()
             && self.chains.open()?.is_empty()
@@ -83,14 +93,16 @@ impl Deletions {
         Ok(time.filter(|_| may_delete))
     }
 
-    /// Why [`Self::time`] gives no time, unless it is only that no HSM answers or the backup store
-    /// has not been compared yet.
+    /// Reports why [`Self::time`] gives no time.
+    ///
+    /// Two reasons are not reported: that no HSM answers, and that the backup store has not been
+    /// compared with the database yet.
     pub fn state(&self) -> Result<DeletionState> {
         let clock_alarm = self.clock.alarm()?;
 
         let lost = self.lost_writes()?;
         let is_concurrent = |it: &LostWrites| {
-            it.seen_until.is_none() && it.branches.iter().any(|it| it.is_concurrent)
+            it.seen_until.is_none() && it.branches.iter().any(|branch| branch.is_concurrent)
         };
 
         Ok(DeletionState {
@@ -112,8 +124,8 @@ impl Deletions {
         self.suspend("the database lost writes")
     }
 
-    /// Ends a suspension, and accepts a jump of the clocks. It fails while they disagree, and if
-    /// anything has lost writes.
+    /// Ends a suspension, and accepts a jump of the clocks. Fails while the clocks disagree, or
+    /// while the database or a stream has lost writes that are neither merged nor given up.
     pub fn resume(&self) -> Result<()> {
         if self.lost_writes()?.is_some() {
             return Err(invalid(
@@ -134,9 +146,11 @@ impl Deletions {
         self.context.resume_deletions()
     }
 
-    /// From now on, KMS destroys material only after its deletion has reached the backup store,
-    /// and nothing is deleted until the store has been compared with the database. `lag` gives the
-    /// age of the last comparison, and may block.
+    /// Makes deletions depend on the backup store from now on.
+    ///
+    /// KMS then destroys key material only after the deletion has reached the store, and nothing is
+    /// deleted until the store has been compared with the database. `lag` returns the age of the
+    /// last comparison, and may block.
     pub fn require_shipping(&self, lag: impl Fn() -> Option<Duration> + Send + Sync + 'static) {
         self.shipping_lag.get_or_init(|| Box::new(lag));
     }
@@ -146,16 +160,17 @@ impl Deletions {
         self.shipping_lag.get().is_some()
     }
 
-    /// Whether the database has been compared with the backup store since this process last
-    /// connected to it.
+    /// Whether the database has been compared with the backup store since this process last had a
+    /// gap in following the database. Without a store, it is enough that there is no gap now.
     fn is_history_confirmed(&self) -> bool {
-        // This is read first, so that the time for reading the lag counts against the lag.
+        // Read this before the lag. Time that passes between the two readings then makes the
+        // comparison stricter.
         let Some(continuous) = self.context.database.continuous_for() else { return false };
         self.shipping_lag.get().is_none_or(|lag| lag().is_some_and(|lag| lag < continuous))
     }
 
-    /// Also suspends deletions if there is a loss, which outlasts the loss's record and holds back
-    /// front ends of earlier releases.
+    /// Returns the database's lost writes, and suspends deletions if there are any. The suspension
+    /// outlasts the record of the loss, and also stops front ends of earlier releases.
     fn lost_writes(&self) -> Result<Option<LostWrites>> {
         let lost = self.context.run(self.context.database.lost_writes())?;
         if lost.is_some() {

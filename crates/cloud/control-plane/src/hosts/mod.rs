@@ -1,4 +1,4 @@
-//! The operator's and the reconciler's work on the hosts of a pool.
+//! Lists, drains and frees the hosts of a pool, for the operator and the reconciler.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 pub(crate) mod reachability;
@@ -24,7 +24,7 @@ pub struct PoolHosts {
 }
 
 impl PoolHosts {
-    /// Asks every host of the pool. `None` for the other drivers.
+    /// Asks every host of the pool for its state. Returns `None` if the driver is not `pool`.
     pub fn reports(&self) -> Result<Option<Vec<HostReport>>> {
         let Some(pool) = self.context.driver.inventory() else { return Ok(None) };
         let mut hosts = pool.hosts()?;
@@ -37,13 +37,15 @@ impl PoolHosts {
         Ok(Some(hosts))
     }
 
-    /// Has the reconciler move a host's daemon elsewhere, and keeps new ones off the host.
+    /// Marks a host as drained. The reconciler then moves the host's daemon elsewhere, and places
+    /// no new daemon there.
     pub fn drain(&self, address: Ipv4Addr) -> Result<()> {
         if self.context.driver.inventory().and_then(|pool| pool.zone(address)).is_none() {
             return Err(invalid(format!("{address} is not in `pool.hosts`")));
         }
 
-        // The front ends learn a new HSM's address from the others, so they would lose the cluster.
+        // The front ends learn a new HSM's address from the cluster's other HSMs. If the only HSM
+        // moved, they would lose contact with the cluster.
         for record in self.clusters.deployments()?.iter().filter(|it| is_service_cluster(&it.id)) {
             let hsms: Vec<_> = record.instances.iter().filter(|it| !it.slot.witness).collect();
             if matches!(hsms[..], [only] if only.provider_ip == address) {
@@ -57,7 +59,7 @@ impl PoolHosts {
         self.context.run(drains::set(&self.context.database, address, true))
     }
 
-    /// Ends [`Self::drain`], also for a host that has left the inventory.
+    /// Undoes [`Self::drain`]. This also works for a host that is no longer in `pool.hosts`.
     pub fn undrain(&self, address: Ipv4Addr) -> Result<()> {
         let context = &self.context;
         if context.run(drains::among(&context.database, vec![address]))?.is_empty() {
@@ -66,7 +68,8 @@ impl PoolHosts {
         context.run(drains::set(&context.database, address, false))
     }
 
-    /// Says what a drained host still has, and what that waits for. `None` once it is empty.
+    /// Describes the daemon that is still on a drained host, and what its move is waiting for.
+    /// Returns `None` once the host is empty.
     pub fn drain_progress(&self, address: Ipv4Addr) -> Result<Option<String>> {
         for record in self.clusters.deployments()? {
             let Some(daemon) = record.instances.iter().find(|it| it.provider_ip == address) else {
@@ -110,7 +113,7 @@ impl PoolHosts {
 
         let records = self.clusters.deployments()?;
         if let Some(record) =
-            records.iter().find(|it| it.instances.iter().any(|it| it.name == daemon))
+            records.iter().find(|it| it.instances.iter().any(|instance| instance.name == daemon))
         {
             return Err(invalid(format!(
                 "{daemon} belongs to {}, which still needs it",
@@ -131,14 +134,17 @@ impl PoolHosts {
         Ok(())
     }
 
-    /// Deals with the hosts that have come back. A removed member's copy is kept while its cluster
-    /// has no majority, because it may be the last one.
+    /// Stops and zeroizes the daemons whose pool hosts were unreachable when that was due.
+    ///
+    /// The data of a removed member is kept while its cluster has no majority, because that data
+    /// may be the last copy.
     pub(crate) fn catch_up(&self) -> Result<()> {
         let Some(pool) = self.context.driver.inventory() else { return Ok(()) };
         let is_safe = |cluster: &str| {
             let record = self.clusters.deployment(cluster);
-            let has_ended =
-                record.is_ok_and(|it| it.instances.iter().all(|it| it.phase == Phase::Destroying));
+            let has_ended = record.is_ok_and(|it| {
+                it.instances.iter().all(|daemon| daemon.phase == Phase::Destroying)
+            });
             has_ended || self.clusters.has_majority(cluster)
         };
         Ok(pool.catch_up(&is_safe)?)

@@ -1,4 +1,5 @@
-//! The operator's and the reconciler's work on who reaches the HSMs of a pool.
+//! Tells a pool's hosts and relays who may connect to each HSM, and binds customers' subnets to the
+//! relays' links.
 
 use casemate_database::Database;
 use casemate_relay::Link;
@@ -10,10 +11,14 @@ use crate::deployment::record::{Deployment, Phase};
 use crate::driver::{NetworkReport, PlacedHsm};
 use crate::network::{self, Subnet};
 
-/// A note, not a record: the reconciler derives it again.
+/// The database note that holds the last `NetworkReport`. It is a note instead of a record, because
+/// the reconciler can compute it again.
 const NOTE: &str = "pool-network";
 
-/// While an HSM is replaced, its newest member comes last, and so gets the interface's connections.
+/// Lists a cluster's HSMs with their hosts and network interfaces.
+///
+/// While an HSM is being replaced, two daemons have the same interface. Full members are listed
+/// last, because the last daemon gets the interface's connections.
 pub(crate) fn placed_hsms(mut record: Deployment) -> impl Iterator<Item = PlacedHsm> {
     record.instances.retain(|it| !it.slot.witness && it.phase != Phase::Destroying);
     record.instances.sort_by_key(|it| it.phase == Phase::Member);
@@ -35,7 +40,7 @@ pub(crate) async fn read_report(
 }
 
 impl PoolHosts {
-    /// Reads what the holder of the reconciler's lease has stored. `None` without a pool.
+    /// Reads the network report that the reconciler has stored. Returns `None` without a pool.
     pub fn network_report(&self) -> Result<Option<NetworkReport>> {
         let context = &self.context;
         context
@@ -44,6 +49,8 @@ impl PoolHosts {
             .map_or(Ok(None), |_| context.run(read_report(&context.database)))
     }
 
+    /// Gives the pool the current placement of all HSMs, and stores the resulting report if it has
+    /// changed.
     pub(crate) fn publish_network(&self) -> Result<()> {
         let Some(pool) = self.context.driver.inventory() else { return Ok(()) };
         let hsms = self.clusters.deployments()?.into_iter().flat_map(placed_hsms);
@@ -56,7 +63,8 @@ impl PoolHosts {
         self.context.run(self.context.database.set_note(NOTE, Some(&text)))
     }
 
-    /// Gives the HSMs that are created in a subnet from now on an address on `link`, or ends that.
+    /// Binds a subnet to a relay's `link`, so that new HSMs in the subnet get an address on that
+    /// link. With `None`, the binding is removed.
     pub fn bind_subnet(&self, id: &str, link: Option<Link>) -> Result<Subnet> {
         let context = &self.context;
         context.runtime.block_on(async {

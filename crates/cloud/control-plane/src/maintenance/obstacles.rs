@@ -1,4 +1,5 @@
-//! Shares with all front ends what the reconciler is waiting for.
+//! Stores what the reconciler is waiting for in the database, so that every front end can report
+//! it.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,31 +8,32 @@ use crate::context::error::Result;
 use crate::deployment::reason::Obstacle;
 use crate::deployment::report::Report;
 
-/// A note, not a record: the reconciler derives it again, so backups do not need it.
+/// The database note that holds the obstacles. It is a note instead of a record, because the
+/// reconciler computes them again and backups do not need them.
 const NOTE: &str = "obstacles";
-/// Service clusters come first.
+/// The length limit of each list. Service clusters are listed first, so they are dropped last.
 const LISTED_MAX: usize = 256;
 
 /// The clusters that need attention, as the reconciler last saw them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Obstacles {
-    /// Those whose maintenance cannot go on.
+    /// The clusters whose maintenance cannot continue.
     pub blocked: Vec<Obstacle>,
-    /// Those that should survive the loss of any one zone, and would not.
+    /// The clusters that should survive the loss of any one zone, but currently would not.
     pub exposed: Vec<Obstacle>,
     /// The ids of active clusters that cannot be backed up, because they have no backup recipient.
     pub without_recipient: Vec<String>,
 }
 
 impl Maintenance {
-    /// Reads what the holder of the reconciler's lease has stored.
+    /// Reads the obstacles that the reconciler has stored, on whichever front end it runs.
     pub fn obstacles(&self) -> Result<Obstacles> {
         let stored = self.context.run(self.context.database.note(NOTE))?;
         Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
     }
 
-    /// A pass that took a step has not asked every rule, so it clears no obstacle.
+    /// Remembers the obstacles in the report of a pass over `cluster`.
     pub(crate) fn note_obstacles(&self, cluster: &str, report: &Report) {
         let mut clusters = lock(&self.obstacles);
         let own = clusters.entry(cluster.to_owned()).or_default();
@@ -44,13 +46,15 @@ impl Maintenance {
             own.without_recipient.clear();
         }
 
+        // A pass without a pause has taken a step, and did not evaluate all of the planner's rules.
+        // So it must not clear an obstacle.
         if !report.pause.is_zero() {
             own.blocked = report.obstacle.iter().cloned().collect();
         }
     }
 
-    /// Stores the obstacles of `clusters`. One that has had no pass yet keeps those that the former
-    /// holder of the lease stored.
+    /// Stores the obstacles of `clusters` in the database. A cluster that has had no pass on this
+    /// front end yet keeps the obstacles that the lease's previous holder stored.
     pub(crate) fn publish_obstacles(&self, clusters: &[String]) -> Result<()> {
         let stored = self.obstacles()?;
         let known = lock(&self.obstacles).clone();

@@ -1,5 +1,12 @@
-//! The reconciler: one front end holds the lease and runs a worker thread per cluster, so that a
-//! slow cluster delays no other.
+//! The reconciler, which moves the clusters toward the state that the database describes.
+//!
+//! Only the front end that holds the reconciler's lease in the database does this work. Its
+//! supervisor thread renews the lease and runs one worker thread for each cluster, so that a slow
+//! cluster delays no other. Further workers expire backups, look for unknown daemons, and configure
+//! a pool's network.
+//!
+//! A worker repeats *passes*. In a pass, `service` or `tenant` turns the cluster's records into a
+//! plan, and `deployment` polls the HSMs and takes the next step toward that plan.
 
 pub(crate) mod passes;
 mod resting;
@@ -32,7 +39,7 @@ pub(crate) const LEASE: &str = "reconciler";
 pub(crate) const LEASE_TERM: Duration = Duration::from_secs(6);
 pub(crate) const TICK: Duration = Duration::from_secs(1);
 
-/// What the reconciler's jobs work with.
+/// The parts of the installation that the reconciler's jobs use.
 pub(crate) struct Parts {
     pub(crate) passes: Arc<Passes>,
     pub(crate) census: Arc<Census>,
@@ -50,7 +57,8 @@ pub struct Reconciler {
 impl Reconciler {
     pub(crate) fn start(parts: Parts, holder: String) -> Result<Self> {
         let Parts { passes, census, hosts, deletions, maintenance } = parts;
-        // Before the API can hand their addresses out. The census repeats it and reports failures.
+        // Reserve the unknown daemons' addresses before the API can hand them out. A failure is
+        // ignored here, because the census job repeats this and reports failures.
         drop(census.reserve_unknown());
 
         let retention = Retention {
@@ -79,6 +87,7 @@ impl Reconciler {
         let thread = std::thread::Builder::new().name("reconciler".into());
         let thread = thread.spawn(|| supervisor.run())?;
 
+        // Wake the supervisor as soon as the API changes a cluster's record.
         let context = &shared.passes.context;
         let mut changes = context.database.watch(&[Cluster::TABLE]);
         let sleeper = thread.thread().clone();
@@ -100,11 +109,13 @@ impl Reconciler {
     }
 }
 
+/// Holds the lease, and starts and wakes the workers.
 struct Supervisor {
     shared: Arc<Shared>,
     holder: String,
     workers: BTreeMap<Job, Worker>,
-    /// The records at the last tick, to wake only the workers whose cluster changed.
+    /// The clusters' records at the last tick, so that only the workers of changed clusters are
+    /// woken.
     seen: Arc<Table<Cluster>>,
 }
 
@@ -116,8 +127,10 @@ impl Supervisor {
             }
             std::thread::park_timeout(TICK);
         }
+
         self.workers.values().for_each(Worker::wake);
         self.workers.into_values().for_each(Worker::join);
+
         self.shared.maintenance.lease.extend(Instant::now());
         let context = &self.shared.passes.context;
         if let Err(error) = context.run(context.database.release_lease(LEASE, &self.holder)) {
@@ -125,14 +138,18 @@ impl Supervisor {
         }
     }
 
+    /// Takes the lease, or renews it at most once per tick.
     fn renew_lease(&self) -> Result<()> {
-        let (context, left) = (&self.shared.passes.context, self.shared.lease_left());
+        let context = &self.shared.passes.context;
+        let left = self.shared.lease_left();
         let expires = Instant::now() + LEASE_TERM;
+
         if left + TICK <= LEASE_TERM
             && context.run(context.database.acquire_lease(LEASE, &self.holder, LEASE_TERM))?
         {
             if left.is_zero() {
                 tracing::info!(holder = self.holder, "this front end runs the reconciler");
+                // Another front end may have held the lease, so take a new census first.
                 self.shared.findings().unknown = None;
                 self.workers.get(&Job::Census).inspect(|worker| worker.wake());
             }
@@ -147,6 +164,7 @@ impl Supervisor {
         if self.shared.lease_left().is_zero() {
             return Ok(());
         }
+
         let Passes { context, clusters: hosted, .. } = &*self.shared.passes;
         let table = context.run(hosted.cluster_table.read())?;
         let clusters =
@@ -154,6 +172,8 @@ impl Supervisor {
         let services = hosted.wanted_service_clusters()?;
         let ids = services.iter().chain(clusters.iter().map(|cluster| &cluster.id));
         let ids: Vec<_> = ids.cloned().collect();
+
+        // Start a worker for each job that has none.
         let services = services.into_iter().map(Job::Service);
         let tenants = clusters.iter().map(|cluster| Job::Tenant(cluster.id.clone()));
         let network = context.driver.inventory().map(|_| Job::Network);
@@ -164,15 +184,18 @@ impl Supervisor {
                 self.workers.insert(job.clone(), Worker::spawn(Arc::clone(&self.shared), job)?);
             }
         }
-        // The mirror replaces only the records that were written.
+
+        // Wake the workers of changed clusters. The mirror replaces only records that were written,
+        // so comparing pointers settles most cases.
         let is_seen = |it: &Cluster| {
             self.seen.get(&it.id).is_some_and(|seen| std::ptr::eq(seen, it) || seen == it)
         };
         for changed in clusters.into_iter().filter(|it| !is_seen(it)) {
-            // The mirror can be ahead of the journal's notifications.
+            // The mirror can see a write before the cache of resting clusters is notified of it.
             self.shared.resting.end_rest(&changed.id);
             self.workers.get(&Job::Tenant(changed.id.clone())).inspect(|worker| worker.wake());
         }
+
         self.seen = table;
         self.shared.maintenance.publish_obstacles(&ids)
     }

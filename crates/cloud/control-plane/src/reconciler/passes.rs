@@ -1,4 +1,4 @@
-//! One pass over one cluster, which the reconciler and a restore both repeat.
+//! The dependencies of a pass over one cluster. The reconciler and a restore both run such passes.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::clusters::Clusters;
 use crate::clusters::hand_over::HandOvers;
 use crate::context::Context;
 
-/// What a pass works with.
+/// The parts of the installation that a pass uses.
 pub(crate) struct Passes {
     pub(crate) context: Arc<Context>,
     pub(crate) clusters: Arc<Clusters>,
@@ -25,7 +25,8 @@ pub(crate) struct Passes {
 }
 
 impl Passes {
-    /// Only a restore has `recovery_keys`.
+    /// Prepares passes over the service cluster `name`. `recovery_keys` is empty except in a
+    /// restore.
     pub(crate) const fn service<'a>(
         &'a self,
         name: &'a str,

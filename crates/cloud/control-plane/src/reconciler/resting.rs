@@ -1,7 +1,9 @@
-//! Spares the database the passes over customers' clusters that are at rest.
+//! Avoids database reads in the passes over customers' clusters that are at rest, which means that
+//! nothing needs doing.
 //!
-//! Such a pass polls the HSMs and asks the planner as any other does, but with records from memory.
-//! It never acts on them: if anything is due, an ordinary pass follows at once and reads them again.
+//! Such a pass still polls the HSMs and asks the planner, but uses records from memory. It never
+//! acts on those records: if anything is due, an ordinary pass follows at once and reads the
+//! records again.
 
 use std::sync::Arc;
 
@@ -21,7 +23,8 @@ use crate::network::Allocation;
 
 pub(super) struct RestingClusters {
     passes: Arc<Passes>,
-    /// By cluster. A write to anything that an ordinary pass reads ends the rest.
+    /// The records of each resting cluster. A write to anything that an ordinary pass reads evicts
+    /// the entry, which ends the rest.
     records: Cache<Records>,
 }
 
@@ -34,7 +37,7 @@ impl RestingClusters {
             (RestoreHistory::TABLE, Evict::Id),
             (HandOver::TABLE, Evict::All),
         ];
-        // These mark the drained hosts.
+        // On a pool, address allocations also mark the drained hosts.
         rules.extend(context.driver.inventory().map(|_| (Allocation::TABLE, Evict::All)));
 
         Self { passes: Arc::clone(passes), records: Cache::new(&context.database, 0, &rules) }
@@ -45,7 +48,7 @@ impl RestingClusters {
         self.records.release(id);
     }
 
-    /// Like [`tenant::reconcile`].
+    /// Like [`tenant::reconcile`], but uses the cached records while the cluster is at rest.
     pub(super) fn reconcile(
         &self,
         id: &str,
@@ -64,7 +67,8 @@ impl RestingClusters {
             }
         }
 
-        // Before the pass, so that no rest begins after a write that the pass has not seen.
+        // Reserve the cache entry before the pass. A write during the pass then cancels the
+        // reservation, so no rest begins after a write that the pass has missed.
         let ids = [id.to_owned()];
         let reservation = self.records.reserve(&ids);
         let report = tenant::reconcile(passes, id, may_upgrade, recipient, monitor)?;

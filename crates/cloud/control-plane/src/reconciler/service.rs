@@ -1,7 +1,8 @@
-//! A service cluster: maintained like any managed cluster, with the provider as its customer.
+//! The pass over a service cluster. The cluster is maintained like any managed cluster, and the
+//! provider takes the steps that a customer would take.
 //!
-//! Its backups are files, so that they survive the database, and only the operator's recovery key
-//! decrypts them.
+//! A service cluster's backups are files, so that they survive the loss of the database. Only the
+//! operator's recovery key decrypts them.
 
 use std::fs::File;
 use std::time::Duration;
@@ -33,14 +34,18 @@ const BACKUP_INTERVAL_MAX_SECONDS: u64 = 3_600;
 pub(crate) struct Service<'a> {
     pub(super) passes: &'a Passes,
     pub(super) name: &'a str,
-    /// Present only during disaster recovery.
+    /// The keys that decrypt the cluster's backups. Empty except during a restore.
     pub(super) recovery_keys: &'a [RecoveryKey],
 }
 
 impl Service<'_> {
+    /// Runs one pass. Until the cluster is set up, the pass also takes the next step of the setup.
     pub(crate) fn reconcile(&self, may_upgrade: bool, monitor: &mut Monitor) -> Result<Report> {
         let context = &self.passes.context;
         let set_up = context.run(context.database.get::<ServiceCluster>(self.name))?.is_some();
+
+        // Backup files without any record mean that the database was lost. Do not create an empty
+        // cluster in place of the real one.
         if !set_up
             && self.passes.clusters.deployment(self.name)?.revision == 0
             && !self.files().list(None)?.is_empty()
@@ -51,6 +56,7 @@ impl Service<'_> {
                 self.name
             )));
         }
+
         let mut report = deployment::reconcile(context, &self.plan(may_upgrade)?, self, monitor)?;
         if let Some(view) =
             report.view.as_ref().filter(|it| !set_up && !it.health.authority.is_empty())
@@ -60,6 +66,7 @@ impl Service<'_> {
         } else if !set_up && report.pause < IDLE_PAUSE {
             report.pause = report.pause.min(start_up_pause(monitor.age()));
         }
+
         Ok(report)
     }
 
@@ -73,6 +80,7 @@ impl Service<'_> {
                 interface: None,
                 witness: false,
             });
+
         let seconds = config.backup_interval_seconds.min(BACKUP_INTERVAL_MAX_SECONDS);
         Ok(Plan {
             id: self.name.to_owned(),
@@ -89,13 +97,15 @@ impl Service<'_> {
         })
     }
 
-    /// Takes the next of the steps that a customer would take; returns whether one was due.
+    /// Takes the next step of the setup: initialize the cluster, activate it, and then create its
+    /// users and keys and back it up. Returns whether a step was taken.
     fn set_up(&self, view: &View, overall: Overall, monitor: &mut Monitor) -> Result<bool> {
         let context = &self.passes.context;
         let id =
             ClusterId::from_bytes(view.status.cluster.as_slice().try_into().unwrap_or_default());
         let cluster = ServiceCluster { name: self.name.to_owned(), cluster_id: id.to_string() };
         let hsm = monitor.connection(context, &view.from)?;
+
         match view.lifecycle() {
             Some(Lifecycle::Uninitialized) => {
                 let root = &context.credentials.service_root;
@@ -119,20 +129,25 @@ impl Service<'_> {
         Ok(true)
     }
 
+    /// Creates the crypto users and, in the first service cluster, the control plane's keys.
+    /// Whatever exists already is kept.
     fn create_users_and_keys(&self, cluster: &ServiceCluster) -> Result<()> {
         let Passes { context, access, .. } = self.passes;
         let password = &context.credentials.service_admin_password;
         let credentials = Credentials::new("admin", password).with_role(Role::Admin);
         let admin = Admin::log_in(access.client_config(cluster)?, credentials)?;
+
         let existing = admin.users()?;
         for user in [CONTROL_PLANE_USER, KMS_USER] {
             if !existing.iter().any(|found| found.name == user) {
                 admin.create_user(user, Role::CryptoUser, &access.password(cluster, user))?;
             }
         }
+
         if self.name != FIRST_SERVICE_CLUSTER {
             return Ok(());
         }
+
         let client = access.log_in(cluster, CONTROL_PLANE_USER)?;
         for (label, spec, usages) in [
             (SECRETS_KEY, KeySpec::Aes256, [AttributeType::Encrypt, AttributeType::Decrypt]),

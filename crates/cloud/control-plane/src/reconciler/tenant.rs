@@ -1,4 +1,5 @@
-//! A customer's cluster: turns its API record into a plan, and writes the outcome back.
+//! The pass over a customer's cluster. It turns the cluster's API record into a plan, and writes
+//! the outcome back to that record.
 
 use std::fs::File;
 use std::time::Duration;
@@ -28,7 +29,8 @@ use crate::model::{Backup, Cluster, ClusterState, Custody, HsmState, Mode};
 use crate::network::PROVIDER_POOL;
 use crate::{deployment, network};
 
-/// Activation happens on the HSM, and scripts expect the API to show it promptly.
+/// How often a cluster that awaits activation is polled. The customer activates the cluster
+/// directly on the HSM, and scripts expect the API to show that promptly.
 const ACTIVATION_POLL: Duration = Duration::from_millis(200);
 /// How far behind the front end a host's clock may be when it checks a new certificate.
 const CLOCK_LAG_SECONDS_MAX: u64 = 300;
@@ -48,11 +50,16 @@ pub(crate) fn reconcile(
     let Some(cluster) = cluster.filter(|it| it.state != ClusterState::Deleted) else {
         return Ok(None);
     };
+
     if cluster.state == ClusterState::CreateInProgress {
         adopt_source_backup(context, &cluster)?;
     }
+
     let tenant = Tenant { passes, cluster };
     let mut plan = tenant.plan(may_upgrade, recipient);
+
+    // If the choice of a copy needs the backup store and cannot read it, plan no HSM. A first HSM
+    // might otherwise restore an outdated copy.
     let history = match passes.copies.follow_history(id, !plan.slots.is_empty()) {
         Err(error @ HostingError::StoreUnreadable(_)) => Err(error),
         history => Ok(history?),
@@ -60,12 +67,14 @@ pub(crate) fn reconcile(
     if history.is_err() {
         plan.slots.clear();
     }
+
     let mut report = deployment::reconcile(context, &plan, &tenant, monitor)?;
     let notice = history.map(|it| it.notice()).unwrap_or_else(|error| {
         report.advice = Some(WAITS_FOR_STORE.into());
         report.problem = Some(Problem { step: "choose-copy", error });
         None
     });
+
     if report.view.as_ref().is_some_and(|view| view.health.has_majority)
         && let Err(error) = passes.hand_overs.resume_writes(id)
     {
@@ -79,7 +88,7 @@ pub(crate) fn reconcile(
     Ok(Some(report))
 }
 
-/// What a pass reads, as far as a cluster at rest needs it.
+/// The records that `inspect` needs for a cluster at rest.
 pub(super) struct Records {
     cluster: Cluster,
     stored: Stored,
@@ -96,8 +105,10 @@ impl Records {
     }
 }
 
-/// The report of a pass that has nothing to do, or else `None`. It changes neither the HSMs nor the
-/// database, so `records` may be outdated.
+/// Checks whether a cluster is still at rest. Returns the report of a pass that has nothing to do,
+/// or `None` if an ordinary pass is needed.
+///
+/// This changes neither the HSMs nor the database, so `records` may be outdated.
 pub(super) fn inspect(
     passes: &Passes,
     records: &Records,
@@ -120,7 +131,8 @@ pub(super) fn inspect(
     Ok((next == tenant.cluster).then_some(report))
 }
 
-/// From here on the deployment keeps the backup's content alive, even if its owner deletes it.
+/// For a cluster that is created from a backup, records that backup as the one to restore. From
+/// then on the backup's content is kept, even if its owner deletes the backup.
 fn adopt_source_backup(context: &Context, cluster: &Cluster) -> Result<()> {
     let Some(source) = &cluster.source_backup else { return Ok(()) };
     context.runtime.block_on(async {
@@ -138,7 +150,10 @@ fn adopt_source_backup(context: &Context, cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Stores `next`, unless an API call has changed the record; that call triggers another pass.
+/// Stores `next` as the cluster's record, and releases the resources of deleted HSMs.
+///
+/// Nothing is stored if an API call has changed the record since `before` was read. That call
+/// triggers another pass.
 async fn publish(
     context: &Context,
     before: &Cluster,
@@ -148,21 +163,25 @@ async fn publish(
     if transaction.get::<Cluster>(&before.id).await?.as_ref() != Some(before) {
         return Ok(());
     }
+
     for deleted in before.hsms.iter().filter(|hsm| next.hsms.iter().all(|it| it.id != hsm.id)) {
         network::delete_interface(&mut transaction, &deleted.eni_id).await?;
-        // It may never have taken the host that was reserved for it.
+        // The HSM may have been deleted before it took the host that was reserved for it.
         network::release_address(&mut transaction, PROVIDER_POOL, &deleted.id).await?;
     }
+
     if next.state == ClusterState::Deleted {
         network::delete_cluster_group(&mut transaction, next).await?;
         transaction.delete::<Deployment>(&next.id).await?;
         transaction.delete::<RestoreHistory>(&next.id).await?;
     }
+
     transaction.put(next).await?;
     transaction.commit().await
 }
 
-/// Whether a certificate in `pem` became valid so recently that an HSM's clock may not be there yet.
+/// Whether a certificate in `pem` became valid so recently that an HSM with a slow clock may still
+/// reject it.
 fn is_recent(pem: &str) -> bool {
     let now = Timestamp::now().seconds().0.unsigned_abs();
     let earlier = Validity::at(now.saturating_sub(CLOCK_LAG_SECONDS_MAX));
@@ -210,7 +229,8 @@ impl Tenant<'_> {
         self.passes.backups.as_newest(record)
     }
 
-    /// The API's record after a pass.
+    /// Returns the cluster's API record as it should be after a pass. This also takes any due step
+    /// of the cluster's initialization.
     fn conclude(
         &self,
         report: &mut Report,
@@ -218,7 +238,8 @@ impl Tenant<'_> {
         monitor: &mut Monitor,
     ) -> Result<Cluster> {
         let mut next = self.cluster.clone();
-        // The CSR appears together with the HSM's `ACTIVE`, because scripts wait for either.
+        // Publish the CSR in the same pass in which the HSM becomes `ACTIVE`, because scripts wait
+        // for either one.
         let ready = |view: &&View| report.slots.get(&view.from.slot.id) == Some(&Condition::Ready);
         if let Some(view) = report.view.as_ref().filter(ready) {
             if self.certify(&mut next, view, monitor)? {
@@ -228,7 +249,8 @@ impl Tenant<'_> {
             }
         }
 
-        // The record is older than the cluster's initialization.
+        // A cluster that has a backup was initialized. If the record lacks the certificate, the
+        // record is older than that, so take the certificate from the backup.
         if let Some(backup) =
             report.backup.as_ref().filter(|_| next.certificates.cluster_certificate.is_none())
         {
@@ -247,14 +269,17 @@ impl Tenant<'_> {
         Ok(next)
     }
 
-    /// Publishes the CSR, and later installs the customer's certificate. Returns whether it acted.
+    /// Publishes the CSR or, once the customer has signed it, installs the certificate. Returns
+    /// whether it did either.
     fn certify(&self, next: &mut Cluster, view: &View, monitor: &mut Monitor) -> Result<bool> {
         let context = &self.passes.context;
         if view.lifecycle() != Some(Lifecycle::Uninitialized) || view.health.closed {
             return Ok(false);
         }
+
         let hsm = monitor.connection(context, &view.from)?;
-        // Compared each time, because deleting the only HSM before activation discards its key.
+        // The CSR is compared on every pass, because deleting the only HSM before activation
+        // discards the CSR's key.
         let csr = hsm.certificate_request()?;
         if next.certificates.cluster_csr.as_ref() != Some(&csr) {
             let keys = &context.credentials;
@@ -263,6 +288,7 @@ impl Tenant<'_> {
                 pki::attest(csr, &view.from.slot.id, &keys.provider_root, &keys.manufacturer_root)?;
             return Ok(true);
         }
+
         let (Some(certificate), Some(anchor)) =
             (&next.certificates.cluster_certificate, &next.trust_anchor)
         else {
@@ -280,6 +306,7 @@ impl Tenant<'_> {
             }
             Err(error) => return Err(error.into()),
         }
+
         tracing::info!(cluster = %next.id, instance = %view.from.name, step = %"initialize", "maintenance");
         Ok(true)
     }

@@ -24,20 +24,24 @@ pub(super) fn uninitialize(cluster: &mut Cluster, message: &str) {
     cluster.trust_anchor = None;
 }
 
+/// Updates the states and messages of a cluster and its HSMs from the report of a pass.
 pub(super) fn apply(cluster: &mut Cluster, report: &Report) {
     cluster.hsms.retain(|hsm| {
         hsm.state != HsmState::DeleteInProgress || report.slots.contains_key(&hsm.id)
     });
+
     if let Some(view) = report.view.as_ref().filter(|view| !view.health.authority.is_empty()) {
         cluster.custody = custody(&view.health);
         cluster.attestation = view.health.custody.as_ref().map(Into::into);
         cluster.mode = if view.status.fips_mode { Mode::Fips } else { Mode::NonFips };
     }
+
     let state = cluster_state(cluster.state, report);
     if state == ClusterState::Uninitialized && report.slots.is_empty() {
         uninitialize(cluster, "");
         cluster.certificates = Certificates::default();
     }
+
     // An uninitialized cluster keeps the reason why its initialization failed.
     if !matches!(state, ClusterState::Uninitialized | ClusterState::InitializeInProgress) {
         let degraded = (state == ClusterState::Degraded).then_some(NO_MAJORITY);
@@ -45,15 +49,17 @@ pub(super) fn apply(cluster: &mut Cluster, report: &Report) {
         cluster.state_message = message.or(degraded).unwrap_or_default().to_owned();
     }
     cluster.state = state;
+
     for hsm in &mut cluster.hsms {
         update_hsm(hsm, report.slots.get(&hsm.id), &cluster.state_message, report.lacks_capacity());
     }
 }
 
-/// Records the hosts, and tells the customer which active HSMs do not have a machine to themselves.
+/// Records the host of each HSM, and tells the customer which active HSMs share their machine.
 pub(super) fn note_hosts(cluster: &mut Cluster, report: &Report, pool: Option<&Machines>) {
     for hsm in &mut cluster.hsms {
-        // A drill's copy of a pool's HSM may have no interface either.
+        // Without a pool, an HSM can lack an interface too: in a drill that restores a pool's
+        // cluster.
         if let Some(host) = report.addresses.get(&hsm.id)
             && (pool.is_some() || hsm.interface_id().is_none())
         {
@@ -70,6 +76,7 @@ fn cluster_state(current: ClusterState, report: &Report) -> ClusterState {
     let was_active = matches!(current, State::Active | State::UpdateInProgress | State::Degraded);
     let lifecycle = report.view.as_ref().and_then(View::lifecycle);
     let has_majority = report.view.as_ref().is_some_and(|view| view.health.has_majority);
+
     match current {
         State::DeleteInProgress if report.slots.is_empty() => State::Deleted,
         State::DeleteInProgress => current,

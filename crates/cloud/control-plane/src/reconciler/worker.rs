@@ -21,19 +21,23 @@ use crate::maintenance::Maintenance;
 
 const RETENTION_PAUSE: Duration = Duration::from_secs(600);
 const CENSUS_PAUSE: Duration = Duration::from_secs(5);
-/// While deletions are held back.
+/// The pause before retention is tried again while deletions are held back.
 const RETENTION_RETRY: Duration = Duration::from_secs(2);
 const NETWORK_PAUSE: Duration = Duration::from_millis(500);
+/// The pause of a cluster's job while it waits for the first census.
 const CENSUS_WAIT: Duration = Duration::from_millis(10);
 
-/// What one job finds out for the others.
+/// Results of one job that other jobs need.
 #[derive(Default)]
 pub(super) struct Findings {
-    /// Set once the first service cluster runs this release. Only then do the others upgrade.
+    /// Set once the first service cluster runs this release. Only then are the other clusters
+    /// upgraded.
     release_proven: bool,
-    /// Set while the first service cluster's last backup holds its newest escrow key.
+    /// The public escrow key. Set only while the first service cluster's last backup holds that
+    /// key.
     escrow_key: Option<Vec<u8>>,
-    /// No cluster is touched before the first census of a lease.
+    /// The daemons that the database does not know. `None` until the first census after taking the
+    /// lease, and no cluster is maintained before then.
     pub(super) unknown: Option<Vec<Unknown>>,
 }
 
@@ -71,7 +75,7 @@ pub(super) enum Job {
     Service(String),
     Tenant(String),
     Retention,
-    /// Looks after all daemons, known or not.
+    /// Finds unknown daemons, rotates the daemons' logs, and catches up on a pool's hosts.
     Census,
     /// Tells a pool's hosts and relays who may connect.
     Network,
@@ -90,12 +94,14 @@ impl Job {
         }
     }
 
-    /// Returns `None` when the job is over.
+    /// Runs one pass of the job. Returns `None` when the job is over, because its cluster is
+    /// deleted.
     fn run(&self, shared: &Shared, monitor: &mut Monitor) -> Result<Option<Outcome>> {
         let (proven, escrow_key, unknown) = {
             let findings = shared.findings();
             (findings.release_proven, findings.escrow_key.clone(), findings.unknown.clone())
         };
+
         let report = match (self, unknown) {
             (Self::Census, before) => return take_census(shared, before).map(Some),
             (Self::Network, _) => {
@@ -124,6 +130,7 @@ impl Job {
                 Some(report)
             }
         };
+
         Ok(report.map(|report| {
             shared.maintenance.note_obstacles(self.name(), &report);
             let lost = (report.overall == Overall::NoMajority).then(|| Problem {
@@ -135,6 +142,8 @@ impl Job {
     }
 }
 
+/// Returns the first service cluster's public escrow key, provided that the cluster's last backup
+/// holds the key. Customers' backups must not depend on a key that could be lost.
 fn backed_up_escrow_key(report: &Report) -> Option<Vec<u8>> {
     let (view, backup) = report.view.as_ref().zip(report.backup.as_ref())?;
     let is_safe = view.health.has_majority && backup.covers == view.coverage();
@@ -142,17 +151,20 @@ fn backed_up_escrow_key(report: &Report) -> Option<Vec<u8>> {
 }
 
 fn take_census(shared: &Shared, before: Option<Vec<Unknown>>) -> Result<Outcome> {
-    let (unknown, before) = (shared.census.take()?, before.unwrap_or_default());
+    let unknown = shared.census.take()?;
+    let before = before.unwrap_or_default();
     for daemon in unknown.iter().filter(|it| before.iter().all(|old| old.name != it.name)) {
         tracing::warn!(instance = %daemon.name, "keeping a daemon that the database does not know");
     }
     shared.findings().unknown = Some(unknown);
+
     let context = &shared.passes.context;
     let records = shared.passes.clusters.deployments()?;
     let rotations =
         records.iter().flat_map(|it| &it.instances).map(|it| context.driver.rotate_log(&it.name));
     let failure = rotations.fold(None, |first, result| first.or_else(|| result.err()));
     let failure = failure.map(|error| Problem { step: "rotate-log", error: error.into() });
+
     let hosts = shared.hosts.catch_up().map_err(Problem::in_step("catch-up"));
     Ok((CENSUS_PAUSE, hosts.err().or(failure)))
 }
@@ -185,20 +197,24 @@ impl Worker {
 fn work(shared: &Shared, job: &Job) {
     let mut monitor = Monitor::default();
     monitor.lease = Some(Arc::clone(&shared.maintenance.lease));
+
     while !shared.is_stopping() && !shared.lease_left().is_zero() {
         let span = tracing::info_span!("pass", cluster = %job.name()).entered();
         let failed = |error| Some((IDLE_PAUSE, Some(Problem { step: "pass", error })));
         let Some((pause, problem)) = job.run(shared, &mut monitor).unwrap_or_else(failed) else {
             break;
         };
+
         let failure = problem.map(|it| (it.step, it.error.to_string()));
         if shared.maintenance.note_pass(job.name(), failure.clone())
             && let Some((step, error)) = failure
         {
             tracing::warn!(?job, step, error, "maintenance failed and will be retried");
         }
+
         drop(span);
         std::thread::park_timeout(pause);
     }
+
     shared.maintenance.forget_job(job.name());
 }

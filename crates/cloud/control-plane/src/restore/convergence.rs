@@ -1,4 +1,5 @@
-//! Repeats the reconciler's passes over a restored cluster until it serves, or cannot.
+//! Repeats the reconciler's passes over a restored cluster until the cluster serves, or until it is
+//! clear that it will not.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -14,25 +15,30 @@ use crate::deployment::remedy::Remedy;
 use crate::deployment::report::{Overall, Report, ServiceEnding};
 use crate::reconciler::{TICK, tenant};
 
+/// How long the restore of one cluster may take.
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a step may keep failing.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What became of a cluster.
+/// The result of restoring one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreOutcome {
-    /// It serves.
+    /// The cluster serves.
     Restored,
-    /// Only its customer can unlock the backup. `DescribeClusters` tells them how.
+    /// Only the cluster's customer can unlock the backup. `DescribeClusters` tells them how.
     WaitsForCustomer,
-    /// It is attested, and this driver has no host on which its customer could unlock the backup.
+    /// The cluster is under attested custody, and this driver has no host on which the customer
+    /// could unlock the backup.
     WaitsForPool,
-    /// Why it is not restored. Maintenance keeps trying.
+    /// The cluster was not restored, for this reason. The reconciler keeps trying.
     Failed(String),
 }
 
 impl Restorer {
-    /// A pool may have too few free hosts for all HSMs. The keys are back once one serves.
+    /// Runs passes over a service cluster until it serves.
+    ///
+    /// If a pool has too few free hosts for all HSMs, fewer are enough, because the keys are
+    /// available once one HSM serves.
     pub(super) fn converge_service(
         &self,
         name: &str,
@@ -62,24 +68,27 @@ impl Restorer {
         Ok(())
     }
 
-    /// The empty hosts that could take a service HSM, if they had the current installation CA.
+    /// Returns the empty hosts that could take a service HSM if they had the current installation
+    /// CA.
     fn outdated_hosts(&self) -> Vec<Ipv4Addr> {
         let hosts = self.context.driver.inventory().map(|pool| pool.outdated_vacancies(false));
         hosts.into_iter().flatten().map(|it| it.address).collect()
     }
 
-    /// `None` if there is no such host.
+    /// Returns the error that names the outdated empty hosts, or `None` if there are none.
     pub(super) fn outdated_hosts_error(&self, name: &str) -> Option<HostingError> {
         let hosts = self.outdated_hosts();
         let (&first, others) = hosts.split_first()?;
         Some(HostingError::OutdatedHosts { cluster: name.into(), first, others: others.into() })
     }
 
+    /// Tells the operator how to free hosts for the cluster `name`.
     fn advise_on_hosts(&self, name: &str, progress: &dyn Fn(&str)) {
         progress(&format!("The pool has too few free hosts for {name}"));
         for host in self.outdated_hosts() {
             progress(&format!("To free a host, {}", Remedy::configure_host(host)));
         }
+
         for daemon in self.census.unrecorded_daemons().unwrap_or_default() {
             if daemon.set_aside && daemon.addresses.cluster.as_deref() == Some(name) {
                 let address = daemon.addresses.provider_ip;
@@ -92,6 +101,7 @@ impl Restorer {
         }
     }
 
+    /// Runs passes over a customer's cluster until its outcome is known.
     pub(super) fn converge_tenant(&self, id: &str) -> RestoreOutcome {
         let pass = |monitor: &mut Monitor| {
             let report = tenant::reconcile(&self.passes, id, true, Recipient::Unchanged, monitor)?;
@@ -112,7 +122,8 @@ impl Restorer {
             _ if report.blocked.contains(&Reason::NeedsAttestedHosts) => {
                 Some(RestoreOutcome::WaitsForPool)
             }
-            // Waiting configures no host. Maintenance adds the other HSMs of a cluster that serves.
+            // Only the operator can configure a host, so waiting would not help. If the cluster
+            // already serves, the reconciler adds the other HSMs later.
             _ if report.awaits_host_configuration() && report.serves() => {
                 Some(RestoreOutcome::Restored)
             }
@@ -128,7 +139,7 @@ impl Restorer {
             .unwrap_or_else(|error| RestoreOutcome::Failed(error.to_string()))
     }
 
-    /// Runs passes until `outcome` has one.
+    /// Runs passes until `outcome` returns a value for a pass's report, or until a timeout.
     fn converge<T>(
         &self,
         pass: impl Fn(&mut Monitor) -> Result<Report>,

@@ -1,4 +1,8 @@
 //! Rebuilds a cluster that has lost its majority, from the most advanced copy that is left.
+//!
+//! This implements `cluster recover`. A *survivor* is an HSM of such a cluster that still has its
+//! data. A service cluster's survivors are started first, because they may regain their majority,
+//! or have newer writes than any backup.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -26,34 +30,37 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long survivors that answer get to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What to recover.
+/// The arguments of [`Restorer::recover`].
 pub struct Recovery<'a> {
-    /// A copy to consider besides the survivors and the installation's own backups. It also selects
-    /// the cluster. Without it, every service cluster that has no majority is recovered.
+    /// A backup file to consider besides the survivors and the installation's own backups. The file
+    /// also selects the cluster. Without a file, every service cluster that has no majority is
+    /// recovered.
     pub backup: Option<&'a Path>,
     /// Restores `backup` even if there is a more advanced copy.
     pub exact: bool,
-    /// Any of them may open a service cluster's backup.
+    /// The recovery keys to try on a service cluster's backup.
     pub recovery_keys: &'a [RecoveryKey],
     /// The backup store, if there is one.
     pub store: Option<&'a dyn CopyStore>,
-    /// Told of each step.
+    /// Called with a message for each step.
     pub progress: &'a dyn Fn(&str),
-    /// Told of each copy as soon as it is chosen.
+    /// Called for each cluster as soon as its copy is chosen.
     pub chosen: &'a dyn Fn(&Recovered),
 }
 
 /// What is left of a service cluster's daemons.
 #[derive(Default)]
 struct Survivors {
+    /// The state of the most advanced HSM that answers.
     best: Option<View>,
-    /// Describes those whose disks have data that they do not show.
+    /// A description of each daemon that has data on its disk but does not answer.
     unread: Vec<String>,
 }
 
 impl Restorer {
-    /// Returns the recovered clusters. Their old daemons are stopped and keep their data. All front
-    /// ends must be stopped.
+    /// Recovers the requested clusters that have no majority, and returns their ids.
+    ///
+    /// The clusters' old daemons are stopped and keep their data. All front ends must be stopped.
     pub fn recover(&self, request: &Recovery<'_>) -> Result<Vec<String>> {
         let mut clusters = match request.backup {
             Some(path) => vec![self.cluster_of_backup(path)?],
@@ -61,6 +68,7 @@ impl Restorer {
         };
         let all = clusters.join(", ");
 
+        // An HSM may still report a majority that it has just lost, so ask again after a delay.
         let works = |id: &String| self.clusters.has_majority(id);
         if clusters.iter().any(works) {
             std::thread::sleep(MAJORITY_DELAY);
@@ -79,7 +87,8 @@ impl Restorer {
         Ok(clusters)
     }
 
-    /// Starts the service clusters' stopped HSMs, unless a front end is there to do that.
+    /// Starts the stopped HSMs of each service cluster that has no majority, unless a running front
+    /// end holds the reconciler's lease and will do that itself.
     pub fn wake_service_clusters(&self, progress: &dyn Fn(&str)) -> Result<()> {
         for name in self.clusters.service_clusters()? {
             if self.clusters.has_majority(&name) {
@@ -96,6 +105,8 @@ impl Restorer {
         Ok(())
     }
 
+    /// Finds the cluster that a backup file belongs to, by the cluster id in its header or else by
+    /// the file's name.
     fn cluster_of_backup(&self, path: &Path) -> Result<String> {
         let id = first_link_of(path)?.cluster().to_string();
         let services = self.context.run(self.context.database.all::<ServiceCluster>())?;
@@ -146,8 +157,11 @@ impl Restorer {
         self.converge_service(name, keys, progress)
     }
 
-    /// Whether an interrupted recovery has chosen its copy, and has an empty daemon waiting for
-    /// that copy. Starting over would set that daemon aside, which occupies its host.
+    /// Whether an interrupted recovery has already chosen its copy and started an empty daemon for
+    /// it.
+    ///
+    /// Such a recovery is continued. Starting over would set the daemon aside, and the daemon would
+    /// keep occupying its host.
     fn has_restoring_daemon(&self, name: &str) -> Result<bool> {
         let record = self.clusters.deployment(name)?;
         let restoring = record.instances.iter().filter(|it| it.phase == Phase::Restoring);
@@ -155,7 +169,8 @@ impl Restorer {
         Ok(found.any(|it| it.running && !it.has_keys))
     }
 
-    /// Fails if only outdated hosts are empty, while the survivors can still serve.
+    /// Fails if all empty hosts of a pool are outdated, so that no new HSM could start. This is
+    /// checked before the survivors are stopped, while they can still serve.
     fn check_hosts(&self, name: &str) -> Result<()> {
         let is_full =
             self.context.driver.inventory().is_some_and(|it| it.vacancies(None).is_empty());
@@ -182,7 +197,10 @@ impl Restorer {
         Ok(())
     }
 
-    /// Starts and adopts what is left of a cluster.
+    /// Starts and adopts the daemons that are left of a service cluster, and reports their state.
+    ///
+    /// Returns when the cluster has a majority, when all survivors answer but elect no leader, or
+    /// after `START_TIMEOUT`.
     fn wake_survivors(
         &self,
         name: &str,
@@ -193,10 +211,11 @@ impl Restorer {
         let mut monitor = Monitor::default();
         monitor.unknown = self.census.take()?;
 
-        let has_heirs =
+        let has_unrecorded_hsms =
             monitor.unknown.iter().any(|it| it.was_started_for(name) && it.reading.may_hold_keys());
-        // A pass would create a new cluster, or restore a backup that has not been chosen.
-        if self.clusters.deployment(name)?.instances.is_empty() && !has_heirs {
+        // Without any daemon, a pass would create a new cluster, or restore a backup that has not
+        // been chosen.
+        if self.clusters.deployment(name)?.instances.is_empty() && !has_unrecorded_hsms {
             return Ok(Survivors::default());
         }
 
@@ -243,7 +262,10 @@ impl Restorer {
         Ok(files.path(&files.store(file, &Position::of(&link))?))
     }
 
-    /// A customer's survivors are the customer's to give up, by deleting the HSMs.
+    /// Recovers a customer's cluster from a file.
+    ///
+    /// Unless `exact` is set, this fails while an HSM may still hold the keys. It is the customer
+    /// who gives up such an HSM, by deleting it.
     fn recover_tenant(&self, id: &str, request: &Recovery<'_>) -> Result<()> {
         let &Recovery { exact, progress, .. } = request;
         let record = self.clusters.deployment(id)?;
@@ -283,7 +305,7 @@ impl Restorer {
     }
 }
 
-/// The HSMs that have data but have not shown it.
+/// Returns the HSMs that may hold keys but have not reported their status.
 fn silent_copies<'a>(record: &'a Deployment, seen: &Observation) -> Vec<&'a Instance> {
     let is_silent = |it: &&Instance| {
         let reading = seen.reading(it);
@@ -299,8 +321,10 @@ fn may_elect(record: &Deployment, seen: &Observation) -> bool {
     (copies.count() + witnesses.count()) * 2 > record.instances.len()
 }
 
+/// Describes the silent HSMs whose disks are known to hold keys.
 fn describe_unread(silent: &[&Instance], seen: &Observation) -> Vec<String> {
-    let has_data = |it: &Instance| seen.reading(it).presence.as_ref().is_some_and(|it| it.has_keys);
+    let has_data =
+        |it: &Instance| seen.reading(it).presence.as_ref().is_some_and(|disk| disk.has_keys);
     let unread = silent.iter().filter(|it| has_data(it));
     unread
         .map(|it| format!("{} may have a more advanced copy, but does not start", it.name))

@@ -1,4 +1,14 @@
 //! Rebuilds clusters from their copies, while no front end runs.
+//!
+//! A restore chooses a copy (`backups::copies`), stops the cluster's old daemons, and records the
+//! copy as the cluster's backup. It then takes the reconciler's lease and repeats the reconciler's
+//! passes until the cluster serves (`convergence`). The old daemons are *set aside*: they keep
+//! their data, but are not adopted again automatically.
+//!
+//! `restoration` does this for every cluster of a restored installation, `majority` for a cluster
+//! that has lost its majority, and `salvage` for the temporary clone from which a merge copies
+//! keys. In docs/internals/backup-and-restore.md, these are the clusters' steps in "The path of a
+//! restore" and "The path of a merge".
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod convergence;
@@ -26,9 +36,10 @@ use crate::reconciler::{LEASE, LEASE_TERM, TICK};
 /// The former path of this module, which operators' log filters may name.
 const LOG_TARGET: &str = "casemate_control_plane::recovery";
 
+/// The name under which a restore holds the reconciler's lease.
 const HOLDER: &str = "recovery";
 
-/// Takes the reconciler's place, to restore clusters from the copies that it chooses.
+/// Restores clusters. It chooses their copies, and then does the reconciler's work itself.
 pub struct Restorer {
     pub(crate) context: Arc<Context>,
     pub(crate) clusters: Arc<Clusters>,
@@ -39,7 +50,10 @@ pub struct Restorer {
 }
 
 impl Restorer {
-    /// Waits out the lease of a front end that has crashed, and renews it while `work` runs.
+    /// Runs `work` while holding and renewing the reconciler's lease.
+    ///
+    /// The lease of a front end that has crashed is waited out. If a front end keeps renewing the
+    /// lease, this fails.
     fn while_holding_lease<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let context = &self.context;
         let acquire = || context.run(context.database.acquire_lease(LEASE, HOLDER, LEASE_TERM));
@@ -61,6 +75,7 @@ impl Restorer {
                     }
                 }
             });
+            // Dropping the sender ends the renewals, even if `work` panics.
             let _done = done;
             work()
         });
@@ -69,8 +84,11 @@ impl Restorer {
         result
     }
 
-    /// Stops a cluster's daemons and sets them aside with their data, so that its next first HSM
-    /// restores `copy`. Without one, a customer's cluster keeps its recorded backup.
+    /// Stops a cluster's daemons and sets them aside with their data, so that the cluster's next
+    /// first HSM restores `copy`.
+    ///
+    /// Without a copy, a customer's cluster keeps its recorded backup, and a service cluster fails.
+    /// Deletions are suspended.
     fn start_over(&self, id: &str, copy: Option<&Imported>) -> Result<Option<Recovered>> {
         let context = &self.context;
         let old = self.clusters.deployment(id)?;
@@ -108,7 +126,8 @@ impl Restorer {
         Ok(history.and_then(|it| it.recovered))
     }
 
-    /// Stops every daemon of the cluster, recorded or not, and lists it as abandoned in `next`.
+    /// Stops every daemon of the cluster, including daemons that `old` does not record, and lists
+    /// them as abandoned in `next`.
     fn set_daemons_aside(&self, old: &Deployment, mut next: Deployment) -> Result<Deployment> {
         let driver = &self.context.driver;
         for name in driver.list()? {

@@ -1,4 +1,7 @@
-//! Rebuilds every cluster of a restored installation.
+//! Rebuilds every cluster of an installation whose database has been restored.
+//!
+//! [`Restorer::prepare`] chooses the copy of each cluster, and [`Restorer::finish`] then starts the
+//! clusters.
 
 use casemate_sdk::admin::backup::RecoveryKey;
 
@@ -10,15 +13,18 @@ use crate::deployment::record::Deployment;
 
 const PARALLEL_RESTORES: usize = 8;
 
-/// A note is never exported, so it marks only the restore into this database.
+/// Returns the name of the database note that marks a cluster as prepared. Notes are never backed
+/// up, so the mark cannot come from an earlier restore into another database.
 fn note_of(cluster: &str) -> String {
     format!("restore/{cluster}")
 }
 
 impl Restorer {
-    /// Forgets a cluster's daemons, which no longer exist, and chooses the copy for its next first
-    /// HSM. It suspends deletions. Returns `None` if a customer's cluster has no copy. A repeated
-    /// call with the same `attempt` keeps what [`Self::finish`] has achieved.
+    /// Forgets a cluster's daemons, which no longer exist, and chooses the copy that the cluster's
+    /// next first HSM restores.
+    ///
+    /// Deletions are suspended. Returns `None` if a customer's cluster has no copy. A repeated call
+    /// with the same `attempt` changes nothing, so it does not undo the work of [`Self::finish`].
     pub fn prepare(
         &self,
         cluster: &str,
@@ -36,13 +42,15 @@ impl Restorer {
         let imported = chosen.map(|it| self.copies.import(cluster, it, keys)).transpose()?;
         let recovered = self.start_over(cluster, imported.as_ref())?;
 
-        // Last, so that an interrupted call is repeated in full.
+        // The note is written last, so that an interrupted call is repeated in full.
         self.context.run(self.context.database.set_note(&note_of(cluster), Some(attempt)))?;
         Ok(recovered)
     }
 
-    /// Chooses the copy of each customer's cluster that has no HSMs, while `store` can read every
-    /// generation.
+    /// Chooses the copy of each customer's cluster that has no HSMs.
+    ///
+    /// These clusters are not started yet. The choice is made now because `store` can read every
+    /// generation during the restore.
     pub fn prepare_idle_clusters(&self, store: &dyn CopyStore) -> Result<()> {
         for record in self.clusters.deployments()? {
             let is_prepared = self.prepared_attempt(&record.id)?.is_some();
@@ -53,8 +61,10 @@ impl Restorer {
         Ok(())
     }
 
-    /// Starts the prepared clusters, the service clusters first, and waits for them. It fails if a
-    /// service cluster does. Any of `keys` may open their backups.
+    /// Starts the prepared clusters, the service clusters first, and waits for them.
+    ///
+    /// Fails if a service cluster cannot be restored. A failure of a customer's cluster is returned
+    /// as its outcome. `keys` are the recovery keys to try on the service clusters' backups.
     pub fn finish(
         &self,
         keys: &[RecoveryKey],
@@ -93,7 +103,8 @@ impl Restorer {
     }
 
     fn check_not_running(&self, cluster: &str) -> Result<()> {
-        // A drill must not contact the recorded addresses, which are production's.
+        // In a drill, the recorded addresses are those of the production HSMs, which must not be
+        // contacted. So the cluster is asked only if this driver has one of its daemons.
         let here = self.context.driver.list()?;
         let recorded = self.clusters.deployment(cluster)?.instances;
         let is_here = recorded.iter().any(|it| here.contains(&it.name));
@@ -104,7 +115,7 @@ impl Restorer {
         Ok(())
     }
 
-    /// Gives each cluster a thread.
+    /// Restores the customers' clusters `ids` in parallel, with one thread each.
     fn converge_tenants(&self, ids: &[String]) -> Vec<RestoreOutcome> {
         std::thread::scope(|scope| {
             let mut threads = Vec::new();

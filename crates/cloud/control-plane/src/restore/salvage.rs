@@ -1,5 +1,7 @@
-//! Brings back the keys that only an abandoned copy of a service cluster has, by replicating them
-//! from a scratch clone.
+//! Brings back keys that exist only in an abandoned copy of a service cluster, as part of a merge.
+//!
+//! The copy is restored as a clone in a temporary installation, called `scratch`. The keys are then
+//! replicated from the clone into the running cluster.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,12 +22,14 @@ use crate::rotation::Recipients;
 
 /// What [`Salvage::all_keys`] has found.
 pub struct Salvaged {
-    /// The `CKA_ID` of each key material that the cluster has now.
+    /// The `CKA_ID` of each wanted key material that was found in the copy and is now in the
+    /// cluster.
     pub materials: Vec<String>,
     /// Whether the copy may have an escrow key that the cluster lacks.
     pub has_other_escrow_key: bool,
 }
 
+/// Finds the later versions of the key that encrypts the database's secrets.
 fn secrets_keys(client: &Client) -> Result<Vec<Object>> {
     let mut search = Search::new(Attributes::new()).with_attributes(&[AttributeType::Label]);
     let prefix = format!("{SECRETS_KEY}-");
@@ -42,7 +46,7 @@ fn secrets_keys(client: &Client) -> Result<Vec<Object>> {
     Ok(keys)
 }
 
-/// Copies keys into an installation's service cluster from another installation's, its scratch clone.
+/// Copies keys into a service cluster from a clone of it in a temporary installation.
 pub struct Salvage {
     pub(crate) context: Arc<Context>,
     pub(crate) credentials: Arc<ActiveCredentials>,
@@ -53,8 +57,10 @@ pub struct Salvage {
 }
 
 impl Salvage {
-    /// Restores a service cluster's `backup` in `scratch`, an empty installation with the same
-    /// credentials. Then it copies the `wanted` key materials and the control plane's keys from there.
+    /// Restores a service cluster's `backup` in `scratch`, and copies keys from there.
+    ///
+    /// `scratch` must be an empty installation with the same credentials. The `wanted` key
+    /// materials, the secrets keys and the escrow keys are copied.
     pub fn all_keys(
         &self,
         name: &str,
@@ -68,8 +74,8 @@ impl Salvage {
         Ok(Salvaged { materials, has_other_escrow_key })
     }
 
-    /// Like [`Self::all_keys`], without the control plane's keys, which a rotation may have retired.
-    /// Returns the materials that it has found.
+    /// Like [`Self::all_keys`], but copies only KMS key materials, and returns the ids of those
+    /// found. The control plane's keys are left out, because a rotation may have retired them.
     pub fn materials(
         &self,
         name: &str,
@@ -113,7 +119,8 @@ impl Salvage {
         Ok(target.logout()?)
     }
 
-    /// Returns `false` if an HSM is too old for that.
+    /// Copies the clone's escrow keys into the cluster. Returns `false` if an HSM's release is too
+    /// old to do that.
     fn copy_escrow_keys(&self, name: &str, scratch: &Self, keys: &[RecoveryKey]) -> Result<bool> {
         let theirs = scratch.clusters.view_of(name)?;
         let ours = self.clusters.view_of(name)?;
@@ -126,7 +133,7 @@ impl Salvage {
         let authority = self.context.credentials.pinned_authority(&ours.health.authority)?;
         let mut clone = theirs.from.connect(&scratch.context)?;
         match ours.from.connect(&self.context)?.copy_escrow_keys(&mut clone, keys, &authority) {
-            // The copied key may be one that was retired.
+            // The copied key may have been retired, so a new escrow key takes over from it.
             Ok(true) => self.recipients.rotate_escrow_key().map(|()| true),
             Ok(false) => Ok(true),
             Err(ProviderError::Refused(Refusal::UnknownRequest | Refusal::Malformed)) => Ok(false),
@@ -136,7 +143,7 @@ impl Salvage {
 }
 
 impl Restorer {
-    /// Restores exactly `backup` of another installation's `cluster` in this empty one.
+    /// Restores another installation's `cluster` in this empty installation, from exactly `backup`.
     fn start_clone(
         &self,
         cluster: &ServiceCluster,

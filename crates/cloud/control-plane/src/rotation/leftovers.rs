@@ -14,23 +14,24 @@ use crate::driver::Inventory;
 /// Something to which the old credentials may still give access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leftover {
-    /// A cluster, daemon, host, relay, key store or user. It has no spaces unless an intruder chose it.
+    /// The name of a cluster, daemon, host, relay, key store or user. The name has no spaces,
+    /// unless an intruder chose it.
     pub name: String,
-    /// What remains, and what to do.
+    /// A description of what remains, and of what to do about it.
     pub what: String,
-    /// If not, maintenance should resolve it.
+    /// Whether the operator must act. Otherwise the reconciler should resolve the leftover.
     pub needs_operator: bool,
-    /// Whether it is a host or relay that a new configuration resolves.
+    /// Whether the leftover is a host or relay that needs a new configuration.
     pub needs_config: bool,
 }
 
 impl Leftover {
-    /// One that waiting does not resolve.
+    /// A leftover that only the operator can resolve.
     pub fn for_operator(name: impl Into<String>, what: impl Into<String>) -> Self {
         Self { needs_operator: true, ..Self::pending(name, what) }
     }
 
-    /// One that may go away by itself.
+    /// A leftover that may go away by itself.
     pub fn pending(name: impl Into<String>, what: impl Into<String>) -> Self {
         Self { name: name.into(), what: what.into(), needs_operator: false, needs_config: false }
     }
@@ -51,7 +52,8 @@ impl Leftover {
 }
 
 impl Rotation {
-    /// Asks every recorded daemon and every host of a pool.
+    /// Lists what the rotation has not reached, by asking every recorded daemon, and every host and
+    /// relay of a pool.
     pub fn leftovers(&self) -> Result<Vec<Leftover>> {
         let escrow_key = self.clusters.escrow_holder()?.1.escrow_key;
         let mut found = Vec::new();
@@ -73,8 +75,10 @@ impl Rotation {
         Ok(found)
     }
 
-    /// A daemon that was started under the new CA got the new passphrase too, and has sealed its
-    /// disk again once it is past its start.
+    /// Describes the first thing in a cluster that still depends on the old credentials, if any.
+    ///
+    /// A daemon that was started under the new CA also got the new passphrase. Once such a daemon
+    /// has finished starting, its disk is sealed under that passphrase.
     fn leftover_of(&self, record: &Deployment, escrow_key: &[u8]) -> Result<Option<String>> {
         let credentials = &**self.context.credentials;
         let seen = Monitor::default().poll(&self.context, record)?;
@@ -105,10 +109,12 @@ impl Rotation {
         })
     }
 
-    /// Corrects a database that is older than the last restart of daemons under a new CA.
+    /// Records the current CA version for each daemon that already answers under that CA.
+    ///
+    /// This corrects a database that is older than the daemons' last restart.
     pub fn record_current_authority(&self) -> Result<()> {
         let context = &self.context;
-        // A pool finds each host's CA by itself.
+        // The pool driver finds out each host's CA by itself.
         if context.driver.inventory().is_some() {
             return Ok(());
         }
@@ -117,7 +123,7 @@ impl Rotation {
         for record in self.clusters.deployments()? {
             let has_moved = |it: &&Instance| {
                 let connection = || context.connect(&it.name, it.provider_ip, authority);
-                it.authority < authority && connection().is_ok_and(|mut it| it.health().is_ok())
+                it.authority < authority && connection().is_ok_and(|mut hsm| hsm.health().is_ok())
             };
             let moved =
                 Vec::from_iter(record.instances.iter().filter(has_moved).map(|it| &it.name));

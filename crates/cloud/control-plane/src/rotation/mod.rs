@@ -1,5 +1,8 @@
-//! The clusters' part in rotations: their backup recipients in [`recipients`], the service clusters'
-//! logins in [`service`], and what still has old secrets in [`leftovers`].
+//! The steps of key and credential rotations that involve the clusters.
+//!
+//! [`recipients`] changes the keys for which backups are encrypted. [`service`] changes the service
+//! clusters' passwords and certificates. [`leftovers`] finds what still uses the old secrets. The
+//! `rotation` crate runs these steps in order.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 mod leftovers;
@@ -18,7 +21,7 @@ use crate::context::error::{Result, invalid};
 use crate::hosts::PoolHosts;
 use crate::pool::takes_passphrase_lists;
 
-/// The daemons and front ends of the release that has this level can follow a rotation.
+/// The lowest feature level at which daemons and front ends can follow a rotation.
 const FEATURE_LEVEL: u32 = 4;
 
 /// Moves the clusters to the current credentials, for `rotate credentials`.

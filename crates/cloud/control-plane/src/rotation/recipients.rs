@@ -1,4 +1,8 @@
-//! Rotation of the recovery key and of the escrow key, on the operator's request.
+//! Rotates the recovery key and the escrow key, at the operator's request.
+//!
+//! A *recipient* is a public key for which a cluster encrypts its backups. The operator's *recovery
+//! key* is the recipient of the service clusters. The *escrow key*, which the first service cluster
+//! holds, is the recipient of the customers' clusters under managed custody.
 
 use std::sync::Arc;
 
@@ -18,10 +22,13 @@ pub struct Recipients {
 }
 
 impl Recipients {
-    /// Gives the first service cluster a new random escrow key, and backs that cluster up. The old
-    /// keys still open old backups. Maintenance then moves the customers' clusters to the new one.
+    /// Gives the first service cluster a new random escrow key, and backs that cluster up.
+    ///
+    /// The old escrow keys still decrypt old backups. The reconciler then moves the customers'
+    /// clusters to the new key.
     pub fn rotate_escrow_key(&self) -> Result<()> {
-        // Otherwise a retired recovery key would open the backup that holds the new escrow key.
+        // Move to the current recovery key first. Otherwise a retired recovery key would decrypt
+        // the backup that holds the new escrow key.
         let recovery = Recipient::recovery(&self.context.credentials)?;
         let view = self.move_recipient(FIRST_SERVICE_CLUSTER, &recovery)?;
 
@@ -32,8 +39,8 @@ impl Recipients {
         self.back_up_escrow_key().map(drop)
     }
 
-    /// Moves every cluster to the current recovery key or escrow key now. Returns a line for each
-    /// cluster that remains on an old one, with the reason.
+    /// Moves every cluster to the current recovery key or escrow key now. Returns a line with the
+    /// reason for each cluster that remains on an old key.
     pub fn roll_out(&self) -> Result<Vec<String>> {
         let recovery = Recipient::recovery(&self.context.credentials)?;
         let (services, tenants): (Vec<_>, Vec<_>) =
@@ -50,7 +57,8 @@ impl Recipients {
         Ok(lines)
     }
 
-    /// Returns the view from before the change.
+    /// Makes `recipient` the provider's backup recipient of the cluster `id`, if a change is due.
+    /// Returns the cluster's state from before the change.
     fn move_recipient(&self, id: &str, recipient: &Recipient) -> Result<View> {
         let view = self.clusters.view_of(id)?;
         if view.status.feature_level < Recipient::ROTATION_LEVEL {
@@ -67,7 +75,8 @@ impl Recipients {
         Ok(view)
     }
 
-    /// Returns the escrow key once a backup holds it.
+    /// Backs up the first service cluster, and returns the public escrow key. Customers' backups
+    /// must not depend on an escrow key that no backup holds.
     fn back_up_escrow_key(&self) -> Result<Vec<u8>> {
         let view = self.clusters.view_of(FIRST_SERVICE_CLUSTER)?;
         if !view.health.has_majority {

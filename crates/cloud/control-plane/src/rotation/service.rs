@@ -1,4 +1,5 @@
-//! Moves a service cluster to the current credentials, and looks for what a thief may have added.
+//! Moves a service cluster to the current credentials, and looks for users, members and backup
+//! recipients that a thief of the old credentials may have added.
 
 use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_sdk::admin::{Admin, Renewal};
@@ -18,9 +19,11 @@ const USERS: [(&str, Role); 3] =
 
 impl Rotation {
     /// Replaces a service cluster's pinned CA, backup recipient, passwords and certificate, which
-    /// ends all its logins. Returns the users, members and recipients that the installation did not
-    /// create, and removes the recipients unless `kept` names them all.
-    /// [`Invalid`](crate::HostingError::Invalid) means that repeating it cannot help.
+    /// ends all logins to the cluster.
+    ///
+    /// Returns the users, members and recipients that the installation did not create. Those
+    /// recipients are removed, unless `kept` names all of them. The error
+    /// [`Invalid`](crate::HostingError::Invalid) means that repeating the call cannot help.
     pub fn secure_service_cluster(&self, name: &str, kept: &[String]) -> Result<Vec<Leftover>> {
         let cluster = self.clusters.service_cluster(name)?;
         let view = self.clusters.view_of(name).map_err(|error| waiting(error.to_string()))?;
@@ -35,14 +38,16 @@ impl Rotation {
         self.renew_certificate(&cluster, &admin, current)?;
 
         let mut found = unknown_users(name, &admin)?;
-        // The view comes first, because a daemon is recorded before it joins.
+        // Ask the cluster for its members before reading the database. A daemon is recorded before
+        // it joins, so in this order a new member is never mistaken for an unknown one.
         let view = self.clusters.view_of(name).map_err(|error| waiting(error.to_string()))?;
         found.extend(self.unknown_members(name, &view)?);
         found.extend(self.remove_unknown_recipients(name, &view, &admin, kept)?);
         Ok(found)
     }
 
-    /// Returns the admin's login with the new password.
+    /// Changes the passwords of the admin and both crypto users. Returns an admin session that is
+    /// logged in with the new password.
     fn change_passwords(&self, cluster: &ServiceCluster, current: Logins<'_>) -> Result<Admin> {
         self.log_in_as_admin(cluster)?.change_password(
             ADMIN,
@@ -67,7 +72,8 @@ impl Rotation {
         admin: &Admin,
         current: Logins<'_>,
     ) -> Result<()> {
-        // The oldest is the likeliest, and each miss logs a warning.
+        // Try the roots in reverse order: the oldest is the most likely, and each miss logs a
+        // warning.
         let root = self.root_of(cluster, self.context.credentials.accepted().into_iter().rev())?;
         if root.number == current.number {
             return Ok(());
@@ -76,14 +82,15 @@ impl Rotation {
         let certificate = current.service_root.sign_request(admin.certificate_request()?.pem())?;
         let mut renewal = Renewal::new(casemate_x509::from_pem(&certificate).into_iter().collect());
         renewal.trust_anchors = vec![current.service_root.certificate_der()?];
-        // Every front end trusts the new root already.
+        // The old root need not stay valid, because every front end trusts the new root already.
         renewal.end_overlap = true;
 
         admin.renew_certificate(&renewal, &root.service_root.customer_key()?)?;
         Ok(())
     }
 
-    /// Whether a service cluster is in an earlier version than the credentials, as after a restore.
+    /// Whether a service cluster still uses a retired version of the secrets, as it may after a
+    /// restore.
     pub fn has_retired_secrets(&self, name: &str) -> Result<bool> {
         let credentials = &**self.context.credentials;
         let oldest = credentials.oldest_in_use();
@@ -91,7 +98,11 @@ impl Rotation {
         Ok(oldest > 0 && root()?.number < oldest)
     }
 
-    /// The reconciler does the same, but it leaves a recipient that it does not know.
+    /// Pins the newest installation CA in the cluster, and makes the current recovery key the
+    /// backup recipient.
+    ///
+    /// The reconciler does the same, except that it does not replace a recipient that it does not
+    /// know.
     fn rebind(&self, name: &str, view: &View) -> Result<()> {
         let credentials = &**self.context.credentials;
         let newest = credentials.newest_authority()?;
@@ -133,7 +144,8 @@ impl Rotation {
         result
     }
 
-    /// The version whose root has issued the cluster's certificate.
+    /// Finds the version of the secrets, among `candidates`, whose root CA issued the cluster's
+    /// certificate.
     fn root_of<'a>(
         &self,
         cluster: &ServiceCluster,
@@ -166,7 +178,8 @@ impl Rotation {
         Ok(found)
     }
 
-    /// Returns them, whether they were removed or `kept`.
+    /// Removes the backup recipients that the installation did not name, unless `kept` lists them
+    /// all. Returns these recipients in either case.
     fn remove_unknown_recipients(
         &self,
         name: &str,
@@ -174,14 +187,15 @@ impl Rotation {
         admin: &Admin,
         kept: &[String],
     ) -> Result<Vec<Leftover>> {
-        // Under managed custody, the installation's own is listed last.
+        // Under managed custody, the last recipient is the installation's own, so it is skipped.
         let recipients = status.backup_recipients.iter().rev().skip(health.managed.into());
         let recipients =
             Vec::from_iter(recipients.map(|it| (it, format!("{name}/recipient/{it}"))));
 
         let is_removed = recipients.iter().any(|(_, leftover)| !kept.contains(leftover));
         if is_removed {
-            // The list cannot be empty, so it gets a key that nobody has.
+            // The list of recipients cannot be empty, so it gets a key whose private half is
+            // discarded.
             let nobody = RecoveryKey::generate()?.recipient(NOBODY);
             let root = self.context.credentials.service_root.customer_key()?;
             admin.set_backup_recipients(&[nobody], &root)?;

@@ -1,4 +1,5 @@
-//! The reconciler's use of the catalog, for a customer's cluster that has no HSM left.
+//! Chooses a copy automatically when a customer's cluster has no HSM left. The reconciler calls
+//! this module before each ordinary pass over the cluster.
 
 use std::time::Duration;
 
@@ -14,11 +15,11 @@ use crate::backups::lineage::Position;
 use crate::context::error::{HostingError, Result};
 use crate::deployment::record::{Deployment, Phase};
 
-/// How long a cluster's `StateMessage` tells of its recovery.
+/// How long a cluster's `StateMessage` mentions a recovery or an offered backup.
 const NOTICE: Duration = Duration::from_hours(7 * 24);
 
 impl RestoreHistory {
-    /// What the customer should know about the cluster's lost writes.
+    /// Returns the text that tells the customer about recently lost writes, if there are any.
     pub(crate) fn notice(&self) -> Option<String> {
         let offer = self.offer.as_ref().filter(|it| UnixMillis::now().since(it.made) < NOTICE);
         let offer = offer.map(|it| {
@@ -49,7 +50,10 @@ impl Copies {
         drop(self.store.set(open));
     }
 
-    /// Notes what a backup that was just taken says about the cluster's end.
+    /// Records what a new backup says about how the cluster ended.
+    ///
+    /// A backup without a majority is remembered as a survivor's. A backup of a closed cluster,
+    /// which rejects writes, is the final one of its incarnation.
     pub(crate) fn note_backup(&self, id: &str, link: &Link, source: &Health) -> Result<()> {
         let position = Position::of(link);
         if !source.has_majority {
@@ -63,7 +67,10 @@ impl Copies {
         }
     }
 
-    /// Runs before each pass. After an error, no first HSM may be created.
+    /// Brings the cluster's restore history up to date, and chooses a copy if one is due.
+    ///
+    /// `wants_hsm` is whether the customer has asked for an HSM. After an error, the caller must
+    /// not create a first HSM, because the best copy may not have been chosen.
     pub(crate) fn follow_history(&self, id: &str, wants_hsm: bool) -> Result<RestoreHistory> {
         let record = self.clusters.deployment(id)?;
         let before = self.histories.of(id)?;
@@ -88,7 +95,8 @@ impl Copies {
         let starts = is_empty && wants_hsm;
         let is_due = match history.stage {
             Stage::Chosen(_) => false,
-            // The store's retention would delete the copy, and a cluster without a backup starts empty.
+            // Secure a copy even if no HSM is wanted yet. Otherwise the store's retention would
+            // delete the copy, and a cluster without a backup starts empty.
             Stage::Lost => is_empty || has_ended && record.backup.is_none(),
             Stage::Secured(_) => starts,
             Stage::Normal => starts && record.backup.is_some(),
@@ -110,13 +118,19 @@ impl Copies {
         }
     }
 
-    /// Deletions are suspended whenever the database may be older than the store.
+    /// Whether the backup store may have a better copy than the recorded backup, so that the choice
+    /// must wait until the store is readable.
+    ///
+    /// That is so if the HSMs ended without a final backup, or if the database may be older than
+    /// the store. Deletions are always suspended in the second case, so the suspension stands for
+    /// it.
     fn needs_store(&self, record: &Deployment, history: &RestoreHistory) -> Result<bool> {
         let has_run = record.backup.as_ref().is_some_and(|last| last.incarnation.is_some());
         Ok(has_run && (history.stage == Stage::Lost || self.context.suspension()?.is_some()))
     }
 
-    /// Records the best copy as the backup of a cluster without HSMs.
+    /// Records the best copy as the backup of a cluster that has no HSMs, and returns the new
+    /// history. `starts` is whether the cluster's first HSM is about to be created.
     pub(crate) fn secure(
         &self,
         record: &Deployment,
@@ -138,6 +152,8 @@ impl Copies {
             imported.source = *source;
         }
 
+        // An ordinary restore uses the recorded backup and loses nothing. Any other restore is a
+        // recovery, which is announced and left for the operator to review.
         let is_ordinary =
             before.stage == Stage::Normal && is_recorded && imported.losses.is_empty();
         let history = match (starts, is_ordinary) {

@@ -24,7 +24,7 @@ use crate::deployment::record::{Deployment, LastBackup};
 use crate::files;
 use crate::model::{Backup, BackupState, Cluster};
 
-/// Where to look besides the database and `backups/`.
+/// The places to look for copies, besides the database and `backups/`.
 #[derive(Default)]
 pub(crate) struct Search<'a> {
     pub(crate) store: Option<&'a dyn CopyStore>,
@@ -32,11 +32,12 @@ pub(crate) struct Search<'a> {
     pub(crate) given: Option<&'a Path>,
     /// Makes `given` the only usable copy.
     pub(crate) exact: bool,
-    /// The most advanced HSM that has kept its data, and the backup that was just taken from it.
+    /// The name of the most advanced HSM that has kept its data, and a backup that was just taken
+    /// from that HSM.
     pub(crate) survivor: Option<(&'a str, &'a Path)>,
-    /// Describes the daemons that have data but do not show it.
+    /// A description of each daemon that has data but does not answer.
     pub(crate) unread: Vec<String>,
-    /// Told of each copy that proves unusable.
+    /// Called with a message for each copy that turns out to be unusable.
     pub(crate) progress: Option<&'a dyn Fn(&str)>,
 }
 
@@ -50,7 +51,7 @@ pub(super) enum Location {
     File(PathBuf),
 }
 
-/// The chosen copy, verified.
+/// The chosen copy, after it has been fetched and verified.
 pub(crate) struct Chosen {
     pub(super) candidate: Candidate,
     pub(super) location: Location,
@@ -60,12 +61,13 @@ pub(crate) struct Chosen {
     pub(super) lineage: Lineage,
 }
 
-/// The catalog, and where each of its candidates is.
+/// The catalog, and the location of each candidate in the same order.
 #[derive(Default)]
 struct Listing {
     catalog: Catalog,
     locations: Vec<Location>,
-    /// Positions that the operator's choice rules out.
+    /// The positions of copies that are ruled out because the operator asked for a particular
+    /// state.
     left_out: Vec<Position>,
 }
 
@@ -94,7 +96,8 @@ impl Listing {
         self.locations.iter().any(|it| matches!(it, Location::File(known) if known == path))
     }
 
-    /// Adds the record's backup where it is not listed, because it shows how far the cluster had come.
+    /// Lists the backup that the cluster's record names as a defective candidate. The backup is
+    /// missing or damaged, but its position still shows how far the cluster had come.
     fn add_lost(&mut self, source: CopySource, location: Location, last: &LastBackup) {
         let Some(incarnation) = &last.incarnation else { return };
         self.add(source, location, Position::at(incarnation, last.index), last.taken);
@@ -105,7 +108,10 @@ impl Listing {
 }
 
 impl Copies {
-    /// Returns `None` if the cluster has no usable copy.
+    /// Chooses, fetches and verifies the cluster's best copy. Returns `None` if no copy is usable.
+    ///
+    /// The choice is repeated whenever the chosen copy turns out to be damaged, or to be at another
+    /// position than the one listed.
     pub(crate) fn choose(&self, id: &str, search: &Search<'_>) -> Result<Option<Chosen>> {
         'listing: loop {
             let stored = search.store.map(|store| store.list(id)).transpose();
@@ -126,7 +132,8 @@ impl Copies {
                     Err(error) => {
                         let line = format!("Skipping {}: {error}", candidate.name);
                         search.progress.inspect(|progress| progress(&line));
-                        // A file's name proves nothing about its content.
+                        // The listed position came from the file's name, which proves nothing about
+                        // the content. Use the header's position instead.
                         candidate.position = Link::read(&file)
                             .map(|it| Position::of(&it))
                             .ok()
@@ -138,7 +145,8 @@ impl Copies {
                 };
 
                 if Position::of(&link) != candidate.position {
-                    // A file's header describes only its full backup.
+                    // The header described only the file's full backup. Choose again with the
+                    // position of the last link.
                     candidate.position = Position::of(&link);
                     candidate.time = time_of(&link);
                     continue;
@@ -160,7 +168,7 @@ impl Copies {
         }
     }
 
-    /// Whether the operator's file has writes that a running incarnation lacks.
+    /// Whether `file`, which the operator named, has writes that the running `incarnation` lacks.
     pub(crate) fn diverges(&self, id: &str, file: &Path, incarnation: &str) -> Result<bool> {
         let mut history = self.histories.of(id)?;
         history.note_running(incarnation);
@@ -193,7 +201,8 @@ impl Copies {
         listing.catalog.recorded = record.incarnation.clone().or(last);
 
         if let Some((daemon, path)) = search.survivor {
-            // Its backup has the present time, although it may have been lagging for long.
+            // The survivor's backup was taken just now, but the survivor may have lagged for a long
+            // time. So the backup's time is not used.
             let position = Position::of(&last_link_of(path)?);
             listing.catalog.recorded = Some(position.incarnation.clone());
             listing.add(
@@ -218,6 +227,8 @@ impl Copies {
             self.list_database(&record, &history, &mut listing)?;
         }
 
+        // With `exact`, the operator's file replaces all other candidates, and the writes that the
+        // file lacks are given up.
         if let (Some(path), Some(given), true) =
             (search.given, &listing.catalog.given, search.exact)
         {
@@ -233,7 +244,10 @@ impl Copies {
         Ok(listing)
     }
 
-    /// Files may be newer than a state that the operator asked for.
+    /// Adds a service cluster's files in `backups/` to the listing.
+    ///
+    /// If the operator asked for an earlier state (`is_rollback`), the files are ruled out instead,
+    /// because they may be newer than that state.
     fn list_files(
         &self,
         record: &Deployment,
@@ -259,7 +273,10 @@ impl Copies {
         Ok(())
     }
 
-    /// The recorded backup is the database's most advanced. The others matter only without it.
+    /// Adds the backups of a customer's cluster that are in the database to the listing.
+    ///
+    /// The backup that the cluster's record names is the most advanced of them, so the others are
+    /// listed only if that backup is missing or damaged.
     fn list_database(
         &self,
         record: &Deployment,
@@ -303,7 +320,8 @@ impl Copies {
         Ok(())
     }
 
-    /// Returns `None` if the store must be listed again.
+    /// Opens or downloads a copy. Returns `None` if an object in the store turned out to be
+    /// corrupt, in which case the store must be listed again.
     fn fetch(&self, location: &Location, stored: &StoreListing<'_>) -> Result<Option<File>> {
         Ok(match location {
             Location::File(path) => Some(File::open(path).map_err(files::at(path))?),
@@ -317,7 +335,8 @@ impl Copies {
         })
     }
 
-    /// Checks that the copy is whole and this cluster's. It rewinds the file.
+    /// Checks that the copy is complete and belongs to the cluster `id`, and returns its last link.
+    /// The file is rewound afterwards.
     fn verify(&self, id: &str, location: &Location, mut file: &File) -> Result<Link> {
         let link = last_link(file);
         file.rewind()?;
@@ -333,7 +352,7 @@ impl Copies {
         Ok(link)
     }
 
-    /// Verifies that a service cluster's own key signed a backup.
+    /// Opens a backup file, and verifies that the service cluster's own key signed it.
     pub(crate) fn open_service_backup(&self, name: &str, path: &Path) -> Result<BackupFile> {
         let cluster_id = first_link_of(path)?.cluster().to_string();
         let cluster = self.context.run(self.context.database.get(name))?;

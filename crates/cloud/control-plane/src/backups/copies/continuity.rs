@@ -1,4 +1,4 @@
-//! Whether a running cluster continues the history of a copy.
+//! Decides whether a running cluster has every write of a copy, or has diverged from it.
 
 use casemate_restore_rules::merge::Continuity;
 use casemate_sdk::backup_chain::Link;
@@ -8,7 +8,8 @@ use super::store::time_of;
 use crate::backups::lineage::{Lineage, Position};
 use crate::context::error::Result;
 
-/// `descends` is the HSM's own answer.
+/// Compares a running cluster's position with a copy's. `descends` is the HSM's answer to whether
+/// it has every write of the copy, or `None` if the HSM cannot tell.
 fn judge(
     lineage: &Lineage,
     running: &Position,
@@ -35,8 +36,11 @@ fn judge(
 }
 
 impl Histories {
-    /// Asks the cluster. `newest` is a backup that was just taken with its majority: if the cluster has
-    /// diverged, no restore prefers an earlier copy to that one, whatever its log index.
+    /// Asks a running cluster whether it has every write of `copy`.
+    ///
+    /// `newest` is a backup that was just taken from the cluster's majority. If the cluster has
+    /// diverged, a rollback is recorded at the time of `newest`. From then on, no restore prefers
+    /// an earlier copy because of a higher log index.
     pub fn continuity(
         &self,
         cluster: &str,

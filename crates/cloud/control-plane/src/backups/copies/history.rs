@@ -17,61 +17,66 @@ use crate::mirror::Mirror;
 pub(crate) const SCHEMA: Schema =
     Schema { component: "copies", migrations: &[Migration::Tables(&[RestoreHistory::TABLE])] };
 
-/// The restore of a cluster from a copy that may lack its last writes.
+/// A recovery: the restore of a cluster from a copy that may lack the cluster's last writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovered {
-    /// A service cluster's name, or the API id.
+    /// A service cluster's name, or the API id of a customer's cluster.
     pub cluster: String,
     /// The copy has every write before this time.
     pub time: UnixMillis,
     /// Where the copy was found.
     pub source: CopySource,
-    /// Describes the writes that are known to be missing from it.
+    /// Descriptions of the writes that are known to be missing from the copy.
     pub losses: Vec<String>,
-    /// Set until the operator acknowledges a loss, or a recovery that no command of theirs began.
+    /// Set if writes were lost, or if the recovery began without an operator's command. The
+    /// operator clears the flag by acknowledging the recovery.
     pub needs_review: bool,
     /// When the copy was chosen.
     pub chosen: UnixMillis,
 }
 
-/// As in `2030-01-31T12:00:00.123Z`.
+/// Formats a time with milliseconds, as in `2030-01-31T12:00:00.123Z`.
 #[must_use]
 pub fn format_time(time: UnixMillis) -> String {
     let seconds = Timestamp(time).iso8601();
     format!("{}.{:03}Z", seconds.trim_end_matches('Z'), time.0 % 1000)
 }
 
+/// How far a cluster has come between the loss of its HSMs and its restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Stage {
     /// The cluster has HSMs, or their final backup is recorded.
     #[default]
     Normal,
-    /// Its HSMs have ended without a final backup.
+    /// The cluster's HSMs have ended without a final backup.
     Lost,
-    /// The same, and the recorded backup is now the best copy there was, from this source.
+    /// The HSMs were lost, and the best copy, which came from this source, has since been made the
+    /// recorded backup.
     Secured(CopySource),
-    /// Its next first HSM restores the recorded backup, which is at this position.
+    /// The cluster's next first HSM will restore the recorded backup, which is at this position.
     Chosen(Position),
 }
 
+/// The record of one cluster's restores.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RestoreHistory {
     pub(super) id: String,
     pub(super) stage: Stage,
     pub(super) lineage: Lineage,
-    /// The last backup that was taken without a majority, and the time of the one before it.
+    /// The position of the last backup that was taken without a majority, and the time of the
+    /// backup before it. A survivor may have lagged, so the earlier time stands in for its own.
     pub(super) survivor: Option<(Position, UnixMillis)>,
     pub(crate) recovered: Option<Recovered>,
     #[serde(default)]
     pub(crate) offer: Option<Offer>,
 }
 
-/// A backup with writes that the cluster has lost.
+/// A backup that was offered to the customer, because it has writes that the cluster has lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Offer {
     pub(crate) backup: String,
-    /// It has the writes up to this time.
+    /// The backup has the writes up to this time.
     pub(crate) time: UnixMillis,
     pub(crate) made: UnixMillis,
 }
@@ -89,9 +94,11 @@ impl Record for RestoreHistory {
 }
 
 impl RestoreHistory {
-    /// Notes that the cluster's members share `incarnation`.
+    /// Notes that the cluster is running as `incarnation`. If a copy had been chosen, the restore
+    /// is complete and is added to the lineage.
     pub(super) fn note_running(&mut self, incarnation: &str) {
-        // Adopted daemons may continue a history that had been given up.
+        // An incarnation with a recorded end did not come from the chosen copy: adopted daemons are
+        // continuing a history that had been given up.
         let was_known = self.lineage.end_of(incarnation).is_some();
         if let (Stage::Chosen(parent), false) = (std::mem::take(&mut self.stage), was_known) {
             self.lineage.add(Fork { child: incarnation.to_owned(), parent });
@@ -109,7 +116,7 @@ impl RestoreHistory {
     }
 }
 
-/// Each cluster's restores, and the lineage that follows from them.
+/// Reads and updates each cluster's restore history.
 pub struct Histories {
     pub(super) context: Arc<Context>,
     pub(super) clusters: Arc<Clusters>,
@@ -138,20 +145,21 @@ impl Histories {
         })
     }
 
-    /// What a chain in the backup store records about the origin of a cluster's incarnation.
+    /// Returns the cluster's restores as JSON. A chain in the backup store carries this text, so
+    /// that the origin of `incarnation` is known without the database.
     pub fn lineage(&self, cluster: &str, incarnation: &str) -> Result<String> {
         let mut history = self.of(cluster)?;
         history.note_running(incarnation);
         Ok(serde_json::to_string(&history.lineage.forks).map_err(std::io::Error::other)?)
     }
 
-    /// Each cluster's last recovery.
+    /// Returns the last recovery of each cluster that has had one.
     pub fn recoveries(&self) -> Result<Vec<Recovered>> {
         let histories = self.context.run(self.table.read())?;
         Ok(histories.records().filter_map(|it| it.recovered.clone()).collect())
     }
 
-    /// Returns the recoveries that needed a review.
+    /// Marks all recoveries as reviewed, and returns the ones that were still awaiting a review.
     pub fn acknowledge_recoveries(&self) -> Result<Vec<Recovered>> {
         let mut pending = self.recoveries()?;
         pending.retain(|it| it.needs_review);

@@ -20,10 +20,10 @@ use crate::context::error::{Result, invalid};
 use crate::deployment::record::LastBackup;
 use crate::model::{Backup, Cluster, ClusterState};
 
-/// A chosen copy that is in `backups/` or in the database.
+/// A chosen copy that has been stored in `backups/` or in the database.
 pub(crate) struct Imported {
     pub(crate) backup: LastBackup,
-    /// Names the copy for the operator.
+    /// The copy's name in messages to the operator.
     pub(crate) name: String,
     pub(super) source: CopySource,
     pub(super) losses: Vec<String>,
@@ -32,13 +32,16 @@ pub(crate) struct Imported {
 }
 
 impl Imported {
-    /// The history of a cluster that is about to be restored from this copy. The lineage changes
-    /// only then, so that a loss is not given up before it has been reported.
+    /// Returns the history of a cluster that is about to be restored from this copy.
+    ///
+    /// Lost writes are marked as given up in the lineage only at this point, so that no loss is
+    /// forgotten before it has been reported.
     pub(super) fn begin_restore(&self, history: RestoreHistory) -> RestoreHistory {
         RestoreHistory { stage: self.stage.clone(), lineage: self.lineage.clone(), ..history }
     }
 
     /// Like [`Self::begin_restore`], for a copy that may lack the cluster's last writes.
+    /// `is_attended` is whether an operator's command began the recovery.
     pub(crate) fn begin_recovery(
         &self,
         history: RestoreHistory,
@@ -58,7 +61,8 @@ impl Imported {
 }
 
 impl Copies {
-    /// Fails unless one of `keys` opens a service cluster's copy.
+    /// Stores the chosen copy where the cluster's backups are kept, unless it is in the database
+    /// already. For a service cluster, this fails unless one of `keys` decrypts the copy.
     pub(crate) fn import(
         &self,
         id: &str,

@@ -1,4 +1,8 @@
-//! The catalog of a cluster's copies, and the choice among them.
+//! Finds the copies of a cluster's state, and chooses the copy to restore.
+//!
+//! A *copy* is any backup of the cluster, wherever it is kept. `catalog` lists the copies of all
+//! sources, `choice` picks the best one without I/O, and `import` makes that copy the backup which
+//! the cluster's next first HSM restores. `history` stores the decision.
 //!
 //! ```text
 //! a surviving daemon ─────────────┐

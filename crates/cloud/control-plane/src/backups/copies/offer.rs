@@ -1,4 +1,4 @@
-//! Gives a customer a state that their cluster has lost, as one of its backups.
+//! Offers writes that a customer's cluster has lost to the customer, as an additional backup.
 
 use std::fs::File;
 use std::path::Path;
@@ -16,8 +16,8 @@ use crate::files;
 use crate::model::{Backup, Cluster, ClusterState};
 
 impl Copies {
-    /// Adds a file to the backups of a customer's cluster, and tells the customer. Returns the backup's
-    /// id, or `None` if the cluster has been deleted.
+    /// Adds a file to the backups of a customer's cluster, and tells the customer. Returns the
+    /// backup's id, or `None` if the cluster has been deleted.
     pub fn offer(&self, id: &str, path: &Path) -> Result<Option<String>> {
         let context = &self.context;
         let cluster = context.run(context.database.get::<Cluster>(id))?;

@@ -1,4 +1,5 @@
-//! The backup store as a source of copies. The caller reads the store.
+//! The interface through which the backup store serves as a source of copies. This crate does not
+//! read the store itself: the caller implements [`CopyStore`].
 
 use std::fs::File;
 use std::io;
@@ -10,40 +11,44 @@ use casemate_sdk::backup_chain::Link;
 use super::choice::{Candidate, Catalog, CopySource, choose};
 use crate::backups::lineage::{Fork, Position};
 
-/// Writes a copy into an empty file. `false` means that an object proved corrupt, and that another
-/// listing will say so.
+/// Writes a copy into an empty file.
+///
+/// Returns `false` if a stored object turned out to be corrupt. The caller then lists the store
+/// again, and the new listing reports the damage.
 pub type Download<'a> = Box<dyn Fn(&mut File) -> io::Result<bool> + 'a>;
 
 /// The newest copy of a cluster in one generation of the store.
 pub struct StoreEntry<'a> {
-    /// The generation.
+    /// The number of the store's generation that holds the copy.
     pub generation: u64,
-    /// Its last link.
+    /// The copy's last link.
     pub link: Link,
-    /// What [`super::Histories::lineage`] returned for its chain.
+    /// The text from [`super::Histories::lineage`] that was stored with the copy's chain.
     pub lineage: Option<String>,
-    /// `None` if no key at hand decrypts it.
+    /// Downloads the copy. `None` if no available key decrypts it.
     pub download: Option<Download<'a>>,
 }
 
-/// What the store holds of one cluster.
+/// The copies of one cluster in the store.
 #[derive(Default)]
 pub struct StoreListing<'a> {
-    /// The newest generation first.
+    /// One entry for each generation that has a copy, newest first.
     pub entries: Vec<StoreEntry<'a>>,
-    /// Describes the unusable objects that follow the first entry.
+    /// A description of each unusable object that was written after the first entry.
     pub damage: Vec<String>,
-    /// If the operator asked for an earlier state: the last links of the newest copies.
+    /// Set if the operator asked for an earlier state. It holds the last links of the newest
+    /// copies, which the restore leaves out.
     pub left_out: Option<Vec<Link>>,
 }
 
 /// Reads an installation's backup store. The methods block.
 pub trait CopyStore {
-    /// Fails if the store cannot be read, which must not be taken for an empty store.
+    /// Lists a cluster's copies. A store that cannot be read must yield an error, never an empty
+    /// listing.
     fn list(&self, cluster: &str) -> io::Result<StoreListing<'_>>;
 }
 
-/// Opens the store for one choice.
+/// Opens the store. It is called again for each choice of a copy.
 pub type StoreOpener = Box<dyn Fn() -> io::Result<Box<dyn CopyStore>> + Send + Sync>;
 
 pub(super) fn time_of(link: &Link) -> UnixMillis {
@@ -51,11 +56,12 @@ pub(super) fn time_of(link: &Link) -> UnixMillis {
 }
 
 impl StoreListing<'_> {
-    /// Appends a candidate for each entry.
+    /// Adds a candidate for each entry to `catalog`, together with the entries' lineage.
     pub(super) fn add_to(&self, catalog: &mut Catalog) {
         for StoreEntry { generation, link, lineage, download } in &self.entries {
             let forks = lineage.as_ref().and_then(|it| serde_json::from_str::<Vec<Fork>>(it).ok());
             forks.into_iter().flatten().for_each(|fork| catalog.lineage.add(fork));
+
             let locked = "it is encrypted for a recovery key that is not at hand";
             catalog.candidates.push(Candidate {
                 source: CopySource::Store,
@@ -73,8 +79,10 @@ impl StoreListing<'_> {
     }
 }
 
-/// Writes the store's best copy of a cluster to `path`, without a database. Returns its time and
-/// what is known to be missing from it, or `None` if there is no copy.
+/// Writes the store's best copy of a cluster to `path`, without using a database.
+///
+/// Returns the copy's time and the writes that are known to be missing from it, or `None` if there
+/// is no usable copy.
 pub fn extract_copy(
     store: &dyn CopyStore,
     cluster: &str,
@@ -85,7 +93,8 @@ pub fn extract_copy(
         let mut catalog = Catalog::default();
         listing.add_to(&mut catalog);
 
-        // Only the database knows which of the older histories were given up on purpose.
+        // Only the database knows which older histories were given up on purpose. So if the newest
+        // copy comes from a recorded restore, treat all other incarnations as given up.
         let newest = catalog.candidates.first().map(|it| it.position.clone());
         if let Some(newest) = newest.filter(|it| catalog.lineage.parent(&it.incarnation).is_some())
         {

@@ -12,14 +12,17 @@ fn at(position: &str) -> Position {
     Position::at(&position[..1], position[1..].parse().unwrap())
 }
 
-/// Each fork is a child and its parent's position. Later letters are later incarnations.
+/// Builds a catalog. Each fork is given as the child incarnation and the position it was restored
+/// from. Copies of later letters get later times.
 fn catalog(recorded: &str, forks: &[(&str, &str)], copies: &[(CopySource, &str)]) -> Catalog {
     let candidate = |&(source, name): &(CopySource, &str)| {
         let position = at(name);
         let time = i64::from(name.as_bytes()[0]) * 1000 + i64::try_from(position.index).unwrap();
         Candidate { source, name: name.into(), position, time: UnixMillis(time), defect: None }
     };
-    let (candidates, recorded) = (copies.iter().map(candidate).collect(), Some(recorded.into()));
+
+    let candidates = copies.iter().map(candidate).collect();
+    let recorded = Some(recorded.into());
     let mut catalog = Catalog { candidates, recorded, ..Catalog::default() };
     for (child, parent) in forks {
         catalog.lineage.add(Fork { child: (*child).into(), parent: at(parent) });
@@ -27,7 +30,7 @@ fn catalog(recorded: &str, forks: &[(&str, &str)], copies: &[(CopySource, &str)]
     catalog
 }
 
-/// The chosen copy, and then the first word of each loss.
+/// Returns the chosen copy's name, followed by the first word of each loss.
 fn outcome(catalog: &Catalog) -> String {
     let choice = choose(catalog).unwrap();
     let losses = choice.losses.iter().filter_map(|it| it.split(' ').next());

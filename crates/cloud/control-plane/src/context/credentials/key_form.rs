@@ -1,4 +1,5 @@
-//! How the recovery key is held, which the credentials remember so that a rotation repeats it.
+//! The form in which the operator holds the recovery key. The credentials remember the form, so
+//! that a rotation can give the new key the same one.
 
 use std::fmt;
 
@@ -12,9 +13,9 @@ pub enum KeyForm {
     Files {
         /// How many files there are.
         shares: u8,
-        /// How many of them make up the key.
+        /// How many of the files are needed to rebuild the key.
         threshold: u8,
-        /// Whether they have passphrases.
+        /// Whether the files are protected by passphrases.
         encrypted: bool,
     },
     /// The installation was given only the public half.

@@ -1,4 +1,4 @@
-//! Credentials that follow their file through a rotation.
+//! Lets a running process switch to a newer credentials file during a rotation.
 
 use std::ops::Deref;
 use std::path::Path;
@@ -7,8 +7,10 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use super::Credentials;
 use crate::context::error::{Result, invalid};
 
-/// Dereferences to the newest version. A step that has borrowed an earlier one can finish with it,
-/// so all are kept: four for each rotation that this process sees.
+/// The credentials of this process. Dereferencing yields the most recently loaded ones.
+///
+/// A caller may still hold a reference to earlier credentials, so they are all kept, in a linked
+/// list. The list grows by four entries for each rotation that the process lives through.
 pub(crate) struct LiveCredentials {
     first: Version,
     replacing: Mutex<()>,
@@ -38,8 +40,10 @@ impl LiveCredentials {
         version
     }
 
-    /// Takes the file if a rotation has advanced in it. `prepare` runs first, and its failure makes
-    /// the next call try again. Any other change of the file needs a restart.
+    /// Switches to the credentials in `path` if they are at a later stage of rotation.
+    ///
+    /// `prepare` runs before the switch. If it fails, nothing is switched, and the next call tries
+    /// again. Any other change of the file takes effect only after a restart.
     pub(crate) fn reload(
         &self,
         path: &Path,
@@ -47,6 +51,7 @@ impl LiveCredentials {
     ) -> Result<()> {
         let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
         let read = Credentials::read(path)?;
+
         if read.ca(0)?.certificate != self.ca(0)?.certificate {
             return Err(invalid(format!("{} is another installation's", path.display())));
         }
@@ -56,6 +61,7 @@ impl LiveCredentials {
                 path.display()
             )));
         }
+
         if read.progress() > self.progress() {
             prepare(&read)?;
             self.newest().next.get_or_init(|| Box::new(read.into()));
@@ -63,15 +69,16 @@ impl LiveCredentials {
         Ok(())
     }
 
-    /// Whether the file has a change that [`Self::reload`] does not take.
+    /// Whether the file has a new CA or recovery key that [`Self::reload`] would not pick up.
     pub(crate) fn need_restart(&self, path: &Path) -> Result<bool> {
-        let (read, used) = (Credentials::read(path)?, &**self);
+        let read = Credentials::read(path)?;
+        let used = &**self;
         let is_ahead = read.ca_version() > used.ca_version()
             || read.retired_recovery_keys.len() > used.retired_recovery_keys.len();
         Ok(is_ahead && read.progress() == used.progress())
     }
 
-    /// Makes this process log in to service clusters of any version.
+    /// Lets this process log in to service clusters with the retired versions of the secrets too.
     pub(crate) fn accept_retired_logins(&self, path: &Path) -> Result<()> {
         let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut read = Credentials::read(path)?;

@@ -1,4 +1,11 @@
-//! The front end's credentials, which are kept outside the database.
+//! The content of `credentials.json`: the secrets that the front ends keep outside the database.
+//!
+//! The file holds the installation CA, which the front ends use to authenticate to the daemons (the
+//! code calls one version of it an *authority*). It also holds the other root CAs, the secrets for
+//! the service clusters, and the public recovery key.
+//!
+//! `versions` derives passwords and keys from each version of the secrets, `rotation` replaces the
+//! secrets in stages, and `live` lets a running process follow such a rotation.
 
 mod key_form;
 mod live;
@@ -28,12 +35,14 @@ use crate::files;
 #[derive(Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Credentials {
-    /// Every version of the installation CA, oldest first. Old backups pin old versions.
+    /// Every version of the installation CA, oldest first. Old versions are kept because a cluster
+    /// that is restored from an old backup still trusts one of them.
     authorities: Vec<Ca>,
-    /// How many of them a pool's hosts may no longer present.
+    /// How many of the oldest CA versions are no longer accepted from a pool's hosts.
     #[serde(default)]
     retired_authorities: usize,
-    /// The roots of the HSM certificates. No port trusts them.
+    /// This root and the next certify the HSM certificates that customers verify. No connection
+    /// trusts them.
     pub(crate) provider_root: Ca,
     pub(crate) manufacturer_root: Ca,
     /// The trust anchor of the service clusters.
@@ -57,27 +66,33 @@ pub(crate) struct Credentials {
     /// Whether every record of the database has a MAC, so that one without is refused.
     #[serde(default)]
     pub(crate) records_authenticated: bool,
-    /// Whether a pool enforces security groups unless it is told otherwise, as since release 0.6.0.
+    /// Whether a pool enforces security groups by default. Set for installations that were created
+    /// by release 0.6.0 or later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) security_groups: bool,
-    /// Whether events have CloudTrail's error codes unless it is told otherwise, as since release 0.8.0.
+    /// Whether events have CloudTrail's error codes by default. Set for installations that were
+    /// created by release 0.8.0 or later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) cloudtrail_error_codes: bool,
-    /// Whether the default quotas on objects and bytes are enforced, as since release 0.8.0.
+    /// Whether the default quotas on objects and bytes are enforced. Set for installations that
+    /// were created by release 0.8.0 or later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) usage_quotas: bool,
-    /// Whether the default quota on stored bytes is enforced, as since release 0.9.0.
+    /// Whether the default quota on stored bytes is enforced. Set for installations that were
+    /// created by release 0.9.0 or later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) storage_quota: bool,
     /// Whether the service clusters are created in FIPS mode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fips_mode: bool,
-    /// What `rotate credentials` has replaced, oldest first. Old backups and disks need it.
+    /// The versions of the secrets that `rotate credentials` has replaced, oldest first. Old
+    /// backups and disks still need them.
     #[serde(rename = "retired_generations", default, skip_serializing_if = "Vec::is_empty")]
     retired_versions: Vec<SecretsVersion>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rotation: Option<Rotation>,
-    /// Set in the memory of a command that restores a service cluster from before a rotation.
+    /// Whether to try the retired secrets too when logging in. Never stored: a command sets it to
+    /// restore a service cluster from before a rotation.
     #[serde(skip)]
     pub(crate) accepts_retired_logins: bool,
 }
@@ -125,11 +140,13 @@ impl Credentials {
             )),
             _ => invalid(error.to_string()),
         })?;
+
         let text = casemate_keyfile::decode_text(&content);
         // The parser's own message could quote a secret.
         let credentials: Self = serde_json::from_slice(text.expose()).map_err(|error| {
             invalid(format!("{}: malformed credentials at line {}", path.display(), error.line()))
         })?;
+
         credentials.newest_authority()?;
         Ok(credentials)
     }
@@ -139,7 +156,7 @@ impl Credentials {
         Ok(casemate_secrets::write(path, Kind::Credentials, &Zeroizing::new(text))?)
     }
 
-    /// Writes the public roots into `directory`, unless they are there.
+    /// Writes the public root certificates into `directory`, unless the files are up to date.
     pub(crate) fn publish_roots(&self, directory: &Path) -> Result<()> {
         let service: String =
             self.in_use().map(|it| it.service_root.certificate.as_str()).collect();
@@ -182,7 +199,7 @@ impl Credentials {
         self.ca(self.ca_version())?.authority()
     }
 
-    /// The version whose public key a cluster has pinned.
+    /// Finds the version of the installation CA whose public key a cluster has pinned.
     pub(crate) fn pinned_authority(&self, public_key: &[u8]) -> Result<Authority> {
         let mut all = self.authorities.iter().rev().filter_map(|ca| ca.authority().ok());
         all.find(|authority| authority.public_key() == public_key)
@@ -216,15 +233,19 @@ impl Credentials {
         Ok(())
     }
 
-    /// Repeats the rotations that `later` has seen.
+    /// Applies the rotations that `later`, a newer file of the same installation, has been through.
+    /// `later` is left in an unspecified state.
     pub(crate) fn catch_up(&mut self, later: &mut Self) -> Result<()> {
         for key in later.retired_recovery_keys()?.iter().chain([&later.recovery_key()?]) {
             self.advance_recovery_key(key)?;
         }
+
         if self.recovery_key == later.recovery_key {
             self.recovery_key_form = later.recovery_key_form;
             later.new_key_file().inspect(|file| self.set_new_key_file(file));
         }
+
+        // The CAs and secrets are taken over only if both files agree on the CAs that they share.
         let mut pairs = self.authorities.iter().zip(&later.authorities);
         if pairs.all(|(ours, theirs)| ours.certificate == theirs.certificate) {
             let known = self.authorities.len().min(later.authorities.len());

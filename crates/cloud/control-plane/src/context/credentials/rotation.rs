@@ -1,6 +1,7 @@
-//! The stages of `rotate credentials` in the credentials file. It does no I/O.
+//! How the credentials file changes at each stage of `rotate credentials`. This module does no I/O.
 //!
-//! Front ends may be one stage apart, so each stage accepts what its neighbours write.
+//! Front ends load the file at different moments and may be one stage apart. So each stage accepts
+//! the secrets that the stages before and after it use.
 
 use std::mem::swap;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ const KMS_CLIENT_LINKS_MAX: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RotationStage {
-    /// The new secrets are accepted. Only the backup store uses them.
+    /// The new secrets are accepted, but are only used to sign what is written to the backup store.
     Announced,
     /// The new secrets are in use, and the old ones are still accepted.
     Moving,
@@ -30,7 +31,7 @@ pub enum RotationStage {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Rotation {
     pub(super) stage: RotationStage,
-    /// Present while it is only announced.
+    /// The new secrets. They are stored here only during the stage `Announced`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) next: Option<SecretsVersion>,
     /// The version of the installation CA that this rotation added.
@@ -48,8 +49,8 @@ impl Credentials {
         self.rotation.as_ref().map(|it| it.key_file.as_path())
     }
 
-    /// Replaces the recovery key. A rotation that is under way goes on only while the current key
-    /// exists, so the rotation looks for it in `file` from now on.
+    /// Replaces the recovery key. A rotation that is under way continues only if the current key's
+    /// file exists, so the rotation is pointed to `file`.
     pub(crate) fn set_recovery_key(
         &mut self,
         key: &[u8],
@@ -68,7 +69,8 @@ impl Credentials {
         }
     }
 
-    /// Grows with each stage of each rotation.
+    /// Returns a number that grows with each stage of each rotation, so that two files can be
+    /// ordered.
     pub(crate) fn progress(&self) -> usize {
         let step = match self.stage() {
             Some(RotationStage::Moving) => 0,
@@ -79,13 +81,17 @@ impl Credentials {
         4 * self.retired_versions.len() + step
     }
 
-    /// Equal for two files at the same stage of the same rotation. It reveals no secret.
+    /// Returns a value that is equal for two files at the same stage of the same rotation. The
+    /// value reveals no secret.
     pub(crate) fn fingerprint(&self) -> String {
         let newest = self.versions().next().unwrap_or_else(|| self.current());
         format!("{}-{:.16}", self.progress(), newest.derive("fingerprint").as_str())
     }
 
-    /// The recovery key changes at once, so that the old one never opens the new secrets.
+    /// Generates new secrets and a new installation CA, and enters the stage `Announced`.
+    ///
+    /// The recovery key is replaced at once, so that the old recovery key never decrypts a backup
+    /// of the new secrets.
     pub(crate) fn begin_rotation(
         &mut self,
         recovery_key: &[u8],
@@ -95,8 +101,10 @@ impl Credentials {
         if self.rotation.is_some() {
             return Err(invalid("a rotation of the credentials is under way"));
         }
+
         self.replace_recovery_key(recovery_key)?;
         self.recovery_key_form = form;
+
         self.rotation = Some(Rotation {
             stage: RotationStage::Announced,
             next: Some(SecretsVersion::generate(self.retired_versions.len() + 1)?),
@@ -126,18 +134,22 @@ impl Credentials {
                 return Ok(());
             }
         };
+
         self.rotation = Some(rotation);
         Ok(())
     }
 
+    /// Makes `next` the current secrets, retires the former ones, and replaces the other root CAs.
     fn activate(&mut self, mut next: SecretsVersion) -> Result<()> {
         swap(&mut self.service_root, &mut next.service_root);
         swap(&mut self.service_admin_password, &mut next.service_admin_password);
         swap(&mut self.service_secret, &mut next.service_secret);
         self.retired_versions.push(next);
+
         let name = |role| format!("Casemate {role} {}", self.retired_versions.len() + 1);
         self.provider_root = Ca::generate(&name("provider root"))?;
         self.manufacturer_root = Ca::generate(&name("manufacturer root"))?;
+
         let (root, link) = self.kms_client_root.successor(&name("KMS client CA"))?;
         self.kms_client_root = root;
         self.kms_client_links.insert(0, link);
@@ -145,7 +157,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Takes everything that a rotation changes, except the recovery key and the installation CAs.
+    /// Takes over everything from `later`, except for the recovery keys and the installation CAs.
     pub(super) fn take_secrets_of(&mut self, later: &mut Self) {
         let has_newer_key = self.recovery_key != later.recovery_key;
         if let Some(file) = self.new_key_file().filter(|_| has_newer_key) {
@@ -175,7 +187,7 @@ mod tests {
         serde_json::from_slice(&serde_json::to_vec(credentials).unwrap()).unwrap()
     }
 
-    /// The file before a rotation, at its three stages, and after it.
+    /// Returns the credentials before a rotation, at each of its three stages, and after it.
     fn stages() -> Vec<Credentials> {
         let mut credentials = Credentials::generate(&recovery_key()).unwrap();
         credentials.records_authenticated = false;
@@ -200,10 +212,12 @@ mod tests {
                 let (written, keys) = (writer.record_keys().current, reader.record_keys());
                 let mut known = keys.accepted.iter().chain([&keys.current]);
                 assert!(known.any(|key| key.expose() == written.expose()));
+
                 let numbers = |it: &Credentials| Vec::from_iter(it.in_use().map(|it| it.number));
                 let has_same = numbers(writer).iter().all(|it| numbers(reader).contains(it))
                     && numbers(writer).len() == numbers(reader).len();
                 assert_eq!(writer.login_epoch() == reader.login_epoch(), has_same);
+
                 let password = writer.current().admin_password;
                 assert!(reader.accepted().iter().any(|it| it.admin_password == password));
                 assert!(passphrases(reader).contains(current_passphrase(&passphrases(writer))));
@@ -220,9 +234,11 @@ mod tests {
         assert_eq!(required, [false, false, false, true, true]);
         assert!(new.record_keys().accepted.is_empty() && new.accepted().len() == 1);
         assert_eq!(new.trusted_authorities(), 1..2);
-        // These are settings and no secrets, so every stage keeps them.
+
+        // These are settings instead of secrets, so every stage keeps them.
         assert!(all.iter().all(|it| it.security_groups && it.cloudtrail_error_codes));
         assert!(all.iter().all(|it| it.usage_quotas && it.storage_quota));
+
         let [mut before, after] = [old, new].map(|it| serde_json::to_value(it).unwrap());
         for setting in
             ["security_groups", "cloudtrail_error_codes", "usage_quotas", "storage_quota"]

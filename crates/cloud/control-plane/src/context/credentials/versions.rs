@@ -1,4 +1,5 @@
-//! The versions of the service secrets, and what derives from each.
+//! The versions of the service secrets, and the passwords, passphrases and keys that are derived
+//! from each version. Every `rotate credentials` adds a version.
 
 use casemate_crypto::{Hash, Secret, hmac};
 use casemate_database::RecordKeys;
@@ -9,13 +10,15 @@ use super::{Credentials, RotationStage};
 use crate::context::error::Result;
 use crate::context::pki::Ca;
 
-/// Begins a list of passphrases, as `casemate-hsmd` reads it.
+/// The first line of a list of passphrases, in the format that `casemate-hsmd` reads.
 const PASSPHRASE_LIST_HEADER: &str = "casemate/passphrases/v1\n";
-/// A disk that has missed this many rotations no longer opens.
+/// The length limit of a list of passphrases. A disk that has missed this many rotations can no
+/// longer be decrypted.
 const PASSPHRASES_MAX: usize = 16;
 const RECORD_KEY: &str = "record-mac";
 
-/// A version other than the current one, whose fields are at the top level of the file.
+/// A retired or announced version of the secrets. The current version's fields are stored at the
+/// top level of the credentials file instead.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SecretsVersion {
     pub(super) service_root: Ca,
@@ -45,10 +48,10 @@ impl SecretsVersion {
     }
 }
 
-/// The service secrets of any version.
+/// A borrowed view of one version of the service secrets.
 #[derive(Clone, Copy)]
 pub(crate) struct Logins<'a> {
-    /// Counted from 0.
+    /// The version's number, counted from 0.
     pub(crate) number: usize,
     pub(crate) service_root: &'a Ca,
     pub(crate) admin_password: &'a str,
@@ -71,7 +74,8 @@ impl Logins<'_> {
     }
 }
 
-/// The passphrase that seals, out of what [`Credentials::passphrases`] returned.
+/// Returns the passphrase under which a disk is sealed from now on, which is the first in the
+/// result of [`Credentials::passphrases`].
 pub(crate) fn current_passphrase(passphrases: &str) -> &str {
     let list = passphrases.strip_prefix(PASSPHRASE_LIST_HEADER);
     list.and_then(|it| it.lines().next()).unwrap_or(passphrases)
@@ -91,7 +95,7 @@ impl Credentials {
         Some(self.rotation.as_ref()?.next.as_ref()?.logins(self.retired_versions.len() + 1))
     }
 
-    /// The newest first.
+    /// Returns the retired versions, newest first.
     fn retired(&self) -> impl Iterator<Item = Logins<'_>> {
         self.retired_versions.iter().enumerate().rev().map(|(number, it)| it.logins(number))
     }
@@ -101,12 +105,13 @@ impl Credentials {
         self.announced().into_iter().chain([self.current()]).chain(self.retired())
     }
 
-    /// The current version, the announced one, and this many retired ones.
+    /// Returns the current version, any announced version, and the `count` newest retired versions.
     fn with_retired(&self, count: usize) -> impl Iterator<Item = Logins<'_>> {
         [self.current()].into_iter().chain(self.announced()).chain(self.retired().take(count))
     }
 
-    /// How many retired versions the rotation has yet to move away from.
+    /// Returns how many retired versions are still in use: one during the stage `Moving`, and
+    /// otherwise none.
     fn leaving(&self) -> usize {
         usize::from(self.stage() == Some(RotationStage::Moving))
     }
@@ -116,28 +121,30 @@ impl Credentials {
         self.with_retired(self.leaving())
     }
 
-    /// The versions in which this process expects a service cluster, the current one first.
+    /// Returns the versions that this process tries when it connects to a service cluster, the
+    /// current one first.
     pub(crate) fn accepted(&self) -> Vec<Logins<'_>> {
         let count = if self.accepts_retired_logins { usize::MAX } else { self.leaving() };
         self.with_retired(count).collect()
     }
 
-    /// The oldest version that a record or a service cluster may be in.
+    /// Returns the oldest version that a database record or a service cluster may still use.
     pub(crate) fn oldest_in_use(&self) -> usize {
         self.retired_versions.len().saturating_sub(self.leaving())
     }
 
-    /// Changes whenever a version begins or ceases to be in use.
+    /// Returns a number that changes whenever a version comes into use or goes out of use.
     pub(crate) fn login_epoch(&self) -> usize {
         let is_announced = self.stage() == Some(RotationStage::Announced);
         self.oldest_in_use() + self.retired_versions.len() + usize::from(is_announced)
     }
 
+    /// Returns the keys for the MACs of the database's records.
     pub(crate) fn record_keys(&self) -> RecordKeys {
         self.record_keys_since(self.oldest_in_use())
     }
 
-    /// Also accepts the records of version `oldest` and later.
+    /// Like [`Self::record_keys`], but accepts the MACs of every version from `oldest` on.
     pub(crate) fn record_keys_since(&self, oldest: usize) -> RecordKeys {
         let others = self.with_retired(usize::MAX).skip(1).filter(|it| it.number >= oldest);
         RecordKeys {
@@ -147,8 +154,11 @@ impl Credentials {
         }
     }
 
-    /// A daemon's current passphrase, listed with the others under which its disk may be sealed.
-    /// No record says which that is, so an old database locks no HSM out.
+    /// Returns a daemon's current passphrase, in a list with the other passphrases under which its
+    /// disk may be sealed. A single passphrase is returned without the list's header.
+    ///
+    /// The daemon finds the right passphrase itself. No record says which it is, so an old database
+    /// cannot lock an HSM out.
     pub(crate) fn passphrases(
         &self,
         passphrase: impl Fn(Logins<'_>) -> Result<Zeroizing<String>>,

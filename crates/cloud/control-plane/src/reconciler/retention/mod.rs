@@ -1,4 +1,5 @@
-//! Expires backups, and forgets deleted clusters.
+//! The retention job, which expires and destroys customers' backups and removes the records of
+//! deleted clusters. The decisions are in `rules`.
 
 mod rules;
 
@@ -25,19 +26,22 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// Returns `false` while deletions are held back.
+    /// Runs the job once. Returns `false` if deletions are held back.
     pub(super) fn sweep(&self) -> Result<bool> {
         let Some(now) = self.deletions.time()? else { return Ok(false) };
         self.context.run(self.expire(now))?;
         self.purge()
     }
 
+    /// Advances the state of each backup whose time has come, and removes the records of clusters
+    /// that were deleted more than `GRACE` ago.
     async fn expire(&self, now: UnixMillis) -> casemate_database::Result<()> {
         let database = &self.context.database;
         let clusters = self.clusters.cluster_table.read().await?;
         let deployments = self.clusters.deployment_table.read().await?;
         let backups = self.backups.table.read().await?;
 
+        // The backup that a cluster would restore never expires.
         let newest = rules::newest(backups.records(), |backup| {
             let last = deployments.get(&backup.cluster_id).and_then(|it| it.backup.as_ref());
             last.is_some_and(|it| it.content == backup.content)
@@ -77,7 +81,8 @@ impl Retention {
         Ok(())
     }
 
-    /// Removes deleted backups, and destroys the content that nothing needs any more.
+    /// Removes the records of deleted backups, and destroys the content that nothing needs any
+    /// more. Returns `false` if deletions were held back in the meantime.
     fn purge(&self) -> Result<bool> {
         let context = &self.context;
         if context
@@ -88,8 +93,9 @@ impl Retention {
             return Ok(true);
         }
 
-        // References move between these tables, so they are read while nobody writes. Content that has
-        // none then can get one only from a merge, which suspends deletions first.
+        // References to content move between these tables, so they are read under the lock that
+        // excludes all writers. Content without a reference at that moment can get one only from a
+        // merge, and a merge suspends deletions first.
         let (backups, uses) = context.run(async {
             let mut lock = context.database.begin().await?;
             let clusters = self.clusters.cluster_table.read().await?;

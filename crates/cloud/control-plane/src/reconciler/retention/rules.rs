@@ -1,4 +1,5 @@
-//! When a backup expires, and when content that several backups may share is destroyed. No I/O.
+//! Decides when a backup expires, and when content that several backups may share is destroyed.
+//! This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +12,8 @@ const DAY: Duration = Duration::from_hours(24);
 /// How long an expired backup can be restored, and a deleted cluster stays listed.
 pub(super) const GRACE: Duration = Duration::from_hours(7 * 24);
 
-/// The id of each cluster's newest ready backup among those that `is_restored` accepts.
+/// Returns the id of each cluster's newest ready backup, which is exempt from expiry. Only backups
+/// for which `is_restored` is true count, and copies from other regions do not.
 pub(super) fn newest<'a>(
     backups: impl Iterator<Item = &'a BackupSummary>,
     is_restored: impl Fn(&BackupSummary) -> bool,
@@ -25,7 +27,10 @@ pub(super) fn newest<'a>(
     newest.into_values().map(|(_, id)| id).collect()
 }
 
-/// The backup as it should be at `now`. `cluster_days` is its cluster's present retention.
+/// Returns the backup in the state that it should have at `now`.
+///
+/// `cluster_days` is the current retention of the backup's cluster, if the cluster still has a
+/// record. A copy from another region keeps its own retention.
 pub(super) fn aged(
     mut backup: BackupSummary,
     cluster_days: Option<u16>,
@@ -34,8 +39,10 @@ pub(super) fn aged(
 ) -> BackupSummary {
     let own_days = cluster_days.filter(|_| backup.source.is_none());
     backup.retention_days = own_days.unwrap_or(backup.retention_days);
+
     let age = now.since(backup.source.as_ref().map_or(backup.created, |source| source.copied));
     let expired = age > u32::from(backup.retention_days) * DAY;
+
     match backup.state {
         BackupState::Ready if expired && !backup.never_expires && !is_newest => {
             (backup.state, backup.delete_at) = (BackupState::PendingDeletion, Some(now + GRACE));
@@ -62,8 +69,10 @@ pub(super) struct Removal<'a> {
     pub(super) destroys_content: bool,
 }
 
-/// The deleted backups whose records can go. Content that is in use keeps at least one record,
-/// through which it is destroyed later.
+/// Returns the deleted backups whose records can be removed.
+///
+/// Content that is still in use keeps at least one record, so that a later run finds the content
+/// and destroys it.
 pub(super) fn removals<'a>(
     backups: impl Iterator<Item = &'a BackupSummary>,
     uses: &Uses,
@@ -71,6 +80,7 @@ pub(super) fn removals<'a>(
     let (deleted, kept): (Vec<_>, Vec<_>) =
         backups.partition(|it| it.state == BackupState::Deleted && !uses.sources.contains(&it.id));
     let mut recorded = BTreeSet::from_iter(kept.into_iter().map(|it| &it.content));
+
     let mut removals = Vec::new();
     for backup in deleted {
         let is_last = !recorded.contains(&backup.content);
@@ -112,7 +122,8 @@ mod tests {
         assert!(newest(all.iter(), |_| false).is_empty());
     }
 
-    /// Every assignment of two contents, three states and their uses to three backups.
+    /// Tries every combination of two contents, three states and both kinds of use, for three
+    /// backups.
     #[test]
     fn content_is_destroyed_exactly_if_nothing_needs_it_and_otherwise_keeps_a_record() {
         use BackupState::{Deleted, PendingDeletion, Ready};
@@ -125,10 +136,12 @@ mod tests {
                 sources: BTreeSet::from_iter((case & 1 != 0).then(|| "1".into())),
                 contents: BTreeSet::from_iter((case & 2 != 0).then(|| "a".into())),
             };
+
             let removals = removals(all.iter(), &uses);
             let is_live =
                 |it: &&BackupSummary| it.state != Deleted || uses.sources.contains(&it.id);
             assert!(!removals.iter().any(|it| is_live(&it.backup)), "{case}");
+
             for BackupSummary { content, .. } in &all {
                 let records = all.iter().filter(|it| it.content == *content);
                 let live = records.clone().filter(is_live).count();
