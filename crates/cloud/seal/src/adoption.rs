@@ -1,4 +1,5 @@
-//! Opens an installation's files that another host, or a lost seal of this one, has sealed.
+//! Takes over an installation's files that were sealed by another host, or by a seal that this host
+//! has lost. The recovery key decrypts them.
 
 use std::path::Path;
 
@@ -8,18 +9,21 @@ use casemate_installation::recovery_key::key_files::KeyFiles;
 
 use crate::{host, scope, unlock};
 
-/// Whether this host, which must not be locked, cannot open the sealed credentials.
+/// Whether the credentials are sealed under a key that this host does not have. The host must not
+/// be locked.
 pub fn is_needed(config: &Config) -> bool {
     let file = config.hsms.credentials_file();
     casemate_secrets::is_under_host_seal(&file) && casemate_secrets::read(&file).is_err()
 }
 
-/// Writes the files again as this host keeps them. Returns whether that is sealed.
+/// Decrypts the service files with the recovery key, and writes them again under this host's seal,
+/// or in plaintext if it has none. Returns whether they are now sealed.
 pub fn adopt(config_file: &Path, config: &Config, files: &KeyFiles) -> Result<bool> {
     let key = unlock::recover_key(config, files)?;
     scope::follow_as_new(config_file, config);
 
-    // The credentials have the key, so they come last, and an interrupted run can be repeated.
+    // The old key is recovered from the credentials file. That file is rewritten last, so that an
+    // interrupted run can be repeated.
     for (path, kind) in host::services_paths(config).rev() {
         if let Some(content) = casemate_secrets::read_with(&path, &key)? {
             casemate_secrets::write(&path, kind, content.expose())?;

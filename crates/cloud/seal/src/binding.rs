@@ -1,4 +1,5 @@
-//! The ways in which a host gets its key at a boot.
+//! The ways in which a host obtains its machine key at boot: from a TPM, a Tang server or a
+//! passphrase.
 
 use std::str::FromStr;
 
@@ -11,12 +12,13 @@ use zeroize::Zeroizing;
 
 /// The name of the systemd credential.
 pub(crate) const TPM_NAME: &str = "casemate-cloud-key";
-/// Clevis starts dozens of programs, which takes seconds on a busy machine.
+/// The timeout for Clevis, the client of a Tang server. Clevis starts dozens of programs, which
+/// takes seconds on a busy machine.
 const TANG_SECONDS: u32 = 15;
 const PASSPHRASE_ROUNDS: u32 = 600_000;
 const PASSPHRASE_CONTEXT: &[u8] = b"casemate machine key";
 
-/// The machine's key, encrypted for one provider.
+/// The machine key, encrypted so that one provider can release it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "provider", rename_all = "snake_case")]
 pub enum Binding {
@@ -29,9 +31,9 @@ pub enum Binding {
     },
     /// A Tang server.
     Tang {
-        /// Where it answers.
+        /// The server's URL.
         url: String,
-        /// Of its signing key.
+        /// The thumbprint of the server's signing key.
         thumbprint: String,
         /// The output of Clevis.
         jwe: String,
@@ -47,7 +49,7 @@ pub enum Binding {
     },
 }
 
-/// A server, and the thumbprint of its signing key.
+/// A Tang server's URL and the thumbprint of its signing key, parsed from `URL=THUMBPRINT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TangServer {
     url: String,
@@ -61,12 +63,14 @@ impl FromStr for TangServer {
         let is_in = |text: &str, marks: &str| {
             text.chars().all(|it| it.is_ascii_alphanumeric() || marks.contains(it))
         };
+
         let (url, thumbprint) = text.trim().rsplit_once('=').unwrap_or((text, ""));
         let location = ["http://", "https://"].iter().find_map(|it| url.strip_prefix(it));
         if !location.is_some_and(|it| !it.is_empty() && is_in(it, "-._:/[]")) {
             return Err("the URL must have the form http://HOST:PORT");
         }
-        // SHA-1's and SHA-256's.
+
+        // These are the lengths of a SHA-1 and a SHA-256 thumbprint in Base64.
         if ![27, 43].contains(&thumbprint.len()) || !is_in(thumbprint, "-_") {
             return Err("add = and the thumbprint that `tang-show-keys` prints on that server");
         }
@@ -74,7 +78,8 @@ impl FromStr for TangServer {
     }
 }
 
-/// Returns the credential, and passes systemd's warnings on.
+/// Encrypts `key` with the TPM, and returns it as a systemd credential. Any warnings from systemd
+/// are logged.
 pub(crate) fn encrypt_with_tpm(key: &Secret, pcrs: &str) -> Result<String> {
     let sealed = tpm::seal(TPM_NAME, pcrs, key.expose()).context("cannot use the TPM")?;
     sealed.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -125,7 +130,7 @@ impl Binding {
         }
     }
 
-    /// Its name in messages.
+    /// The binding's name in messages.
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Tpm { .. } => "the TPM",
@@ -134,12 +139,12 @@ impl Binding {
         }
     }
 
-    /// Whether it releases the key without an operator.
+    /// Whether the binding releases the key without an operator.
     pub(crate) const fn is_unattended(&self) -> bool {
         !matches!(self, Self::Passphrase { .. })
     }
 
-    /// Asks the provider once.
+    /// Asks the provider for the machine key, without retrying.
     pub(crate) fn release(&self, passphrase: Option<&Passphrase>) -> Result<Secret> {
         match self {
             Self::Tpm { credential, .. } => Ok(tpm::unseal(TPM_NAME, credential.as_bytes())?),

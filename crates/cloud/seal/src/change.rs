@@ -1,4 +1,5 @@
-//! Changes of an unlocked host's seal. After an interruption at any point, every secret still opens.
+//! Changes the seal of an unlocked host. The steps are ordered so that every secret can still be
+//! decrypted after an interruption at any point.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +17,7 @@ use crate::{memory, report, unlock};
 
 const FILES_MAX: usize = 512;
 
-/// A seal that this process has opened, and that no other can change meanwhile.
+/// A decrypted seal. No other process can change the seal while this value exists.
 pub(crate) struct Seal {
     memory: Memory,
     secrets: Secrets,
@@ -24,12 +25,14 @@ pub(crate) struct Seal {
     had_plaintext: bool,
 }
 
-/// Whether a file of this name holds a key with which a pool's host obtains its HSM's passphrase.
+/// Whether `name` is the configuration file of a pool host. Such a file holds the key with which
+/// the host obtains its HSM's passphrase.
 pub(crate) fn is_host_configuration(name: &str) -> bool {
     name.starts_with("standby") && Path::new(name).extension().is_some_and(|it| it == "toml")
 }
 
-/// The name under which a file can be sealed.
+/// Returns the name under which the file at `path` is kept in the seal. Fails if the file cannot be
+/// sealed.
 pub fn name_of(path: &Path) -> Result<String> {
     let is_plain = |it: &&str| it.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c));
     let name = path.file_name().and_then(|it| it.to_str()).filter(is_plain);
@@ -46,7 +49,8 @@ pub fn name_of(path: &Path) -> Result<String> {
 }
 
 impl Seal {
-    /// A host without a seal gets one when it is bound.
+    /// Locks and decrypts the host's seal. On a host without a seal, the result is empty and has no
+    /// key until [`Self::bind`] is called.
     pub(crate) fn open() -> Result<Self> {
         let memory = Memory::acquire()?;
         if !Stored::exists() {
@@ -60,36 +64,42 @@ impl Seal {
         let mut secrets =
             secrets.ok_or_else(|| format!("this machine's key does not open {SEAL_FILE}"))?;
 
-        // An interrupted change may have left the keys in the other order.
+        // Publish the keys again, because an interrupted `bind` may have left them in the wrong
+        // order.
         memory.publish(&secrets)?;
-        // Deleting a link is how the operator deletes a secret.
+        // The operator deletes a secret by deleting its link.
         secrets.files.retain(|name, _| memory::is_linked(name));
         Ok(Self { memory, secrets, bindings: stored.bindings, had_plaintext: stored.had_plaintext })
     }
 
+    /// Writes the seal to disk, and updates the decrypted files in memory and the report.
     fn save(&self) -> Result<()> {
         let stored = Stored::new(&self.secrets, self.bindings.clone(), self.had_plaintext)?;
         stored.write()?;
         exposures::open()?;
         self.memory.publish(&self.secrets)?;
+
         let Ok(last) = SealReport::read() else { return Ok(()) };
         let report = report::new(Some(&stored), last.failures);
         self.memory.announce(&SealReport { time: last.time, ..report })
     }
 
-    /// Records, with the next change, that this disk has held a secret in plaintext.
+    /// Notes that this disk has held a secret in plaintext. The note is saved with the next change.
     pub(crate) const fn note_plaintext(&mut self) {
         self.had_plaintext = true;
     }
 
-    /// Gives the host a new key, once each of its bindings has released it. The caller then writes
-    /// the service's files again, and calls [`Self::forget_former_key`].
+    /// Gives the host a new machine key, after testing that each unattended binding releases it.
+    ///
+    /// `bindings` creates the bindings for the new key. The caller must then rewrite the service
+    /// files and call [`Self::forget_former_key`].
     pub(crate) fn bind(
         &mut self,
         bindings: impl FnOnce(&Secret) -> Result<Vec<Binding>>,
     ) -> Result<()> {
         let key = Secret::random(KEY_BYTES);
         let bindings = bindings(&key)?;
+
         let trial =
             Stored::new(&Secrets::under(Secret::from_slice(key.expose())), bindings, false)?;
         let (report, _) = unlock::test(&trial);
@@ -97,7 +107,8 @@ impl Seal {
             return Err(format!("nothing was changed, because of {faults}").into());
         }
 
-        // A front end writes under the first key, which must be one that the disk can give back.
+        // A front end encrypts with the first published key. Until the seal is saved, only the old
+        // key would survive a reboot, so the old key stays first if there is one.
         match self.secrets.key.is_empty() {
             true => self.memory.put_keys(&key, &self.secrets.key)?,
             false => self.memory.put_keys(&self.secrets.key, &key)?,
@@ -114,12 +125,13 @@ impl Seal {
         self.bindings.iter().any(|it| !it.is_unattended())
     }
 
-    /// Whether the service's files may still be under the key that [`Self::bind`] replaced.
+    /// Whether the service files may still be encrypted under the key that [`Self::bind`] replaced.
     pub(crate) fn has_former_key(&self) -> bool {
         !self.secrets.former_key.is_empty()
     }
 
-    /// Call it only once no file is under that key.
+    /// Drops the former key. Call this only after every service file has been rewritten under the
+    /// new key.
     pub(crate) fn forget_former_key(&mut self) -> Result<()> {
         self.secrets.former_key = Secret::from_slice(&[]);
         self.save()
@@ -131,14 +143,17 @@ impl Seal {
         if self.secrets.files.len() >= FILES_MAX && !self.secrets.files.contains_key(name) {
             return Err(format!("a seal holds at most {FILES_MAX} files").into());
         }
+
         self.had_plaintext |= is_host_configuration(name)
             && memory::link_of(name).symlink_metadata().is_ok_and(|it| it.is_file());
+
         self.secrets.files.insert(name.into(), file);
         self.save()?;
         memory::link(name)
     }
 
-    /// Stores the files in plaintext again. The service's files must be so already.
+    /// Writes the seal's files in plaintext again, and deletes the seal. The service files must be
+    /// in plaintext already.
     pub(crate) fn remove(self) -> Result<()> {
         for (name, file) in &self.secrets.files {
             memory::write_for(
@@ -147,6 +162,7 @@ impl Seal {
                 file.content.expose(),
             )?;
         }
+
         fs::remove_file(SEAL_FILE).context(SEAL_FILE)?;
         self.memory.remove(|_| true)
     }

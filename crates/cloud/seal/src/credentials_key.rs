@@ -1,5 +1,6 @@
-//! The key of `installation seal-credentials`, which seals only the credentials. The service gets it
-//! from systemd, and root's commands from the TPM.
+//! The TPM-bound key of `installation seal-credentials`, which seals only the credentials.
+//!
+//! The service gets the key from systemd. Commands that run as root get it from the TPM.
 
 use std::path::Path;
 
@@ -13,15 +14,15 @@ use nix::unistd::Uid;
 use crate::binding;
 use crate::binding::TPM_NAME;
 
-/// Gives the service that key.
+/// The systemd drop-in that passes the key to the service.
 pub(crate) const DROP_IN: &str = "/etc/systemd/system/casemate-cloud.service.d/sealing.conf";
 
-/// A new key, encrypted by the TPM.
+/// Generates a key, and returns it encrypted by the TPM.
 pub(crate) fn generate(pcrs: &str) -> Result<String> {
     binding::encrypt_with_tpm(&Secret::random(32), pcrs)
 }
 
-/// Makes this process use the key in `file`. Only root can.
+/// Decrypts the key in `file` with the TPM, and makes this process use it. This needs root.
 pub(crate) fn decrypt(file: &Path) -> Result<()> {
     let encrypted = std::fs::read(file).context(file.display())?;
     let key = tpm::unseal(TPM_NAME, &encrypted).context(format!(
@@ -31,7 +32,7 @@ pub(crate) fn decrypt(file: &Path) -> Result<()> {
     Ok(keys::use_tpm_key(&key)?)
 }
 
-/// Loads the key, and returns whether the credentials have one.
+/// Loads the key into this process. Returns `false` if the credentials do not use such a key.
 pub fn load(hsms: &HostingConfig) -> Result<bool> {
     let credentials = hsms.credentials_file();
     let file = keys::tpm_key_file(&credentials);

@@ -1,4 +1,5 @@
-//! Seals only the credentials, and only with the TPM.
+//! `installation seal-credentials`: seals only the credentials file, under a key that is bound to
+//! the TPM. The host gets no seal of its own.
 
 use std::path::Path;
 
@@ -14,26 +15,27 @@ use crate::{host, systemd, transfer};
 
 const UNIT: &str = "casemate-cloud.service";
 
-/// How [`seal`] leaves the credentials.
+/// The state of the credentials after [`seal`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Sealed {
-    /// There are none yet, and the host has its key.
+    /// There are no credentials yet. The host has its key, and will seal them when they are
+    /// created.
     OnceCreated,
-    /// They are sealed, and the disk had them in plaintext.
+    /// The credentials are now sealed, but the disk held them in plaintext before.
     AfterPlaintext,
-    /// They were sealed already, or have arrived through standard input.
+    /// The credentials were sealed already, or came from standard input.
     WithoutPlaintext,
 }
 
-/// The packaged service, which gets the key from systemd.
+/// The systemd unit of the packaged service, which gets the key from systemd.
 #[derive(Clone, Copy)]
 pub struct Unit {
-    /// Whether to configure and restart it.
+    /// Whether to configure and restart the unit.
     pub is_managed: bool,
 }
 
-/// Gives the host a key under `pcrs`, unless it has one, and seals the credentials. If it
-/// `imports`, they come from standard input.
+/// Seals the credentials. A host without a key first gets one that is bound to `pcrs`. If `imports`
+/// is set, the credentials are read from standard input.
 pub fn seal(config: &Config, pcrs: &str, imports: bool, unit: Unit) -> Result<Sealed> {
     if config.driver == DriverKind::Kubernetes {
         return Err(host::ON_KUBERNETES.into());
@@ -52,7 +54,8 @@ pub fn seal(config: &Config, pcrs: &str, imports: bool, unit: Unit) -> Result<Se
     }
     as_root(|| credentials_key::decrypt(key_file))?;
 
-    // The service has the key before the file needs it, so an interruption leaves both usable.
+    // Give the service the key before the file is encrypted, so that the service can read the file
+    // even if this command is interrupted.
     let was_plain = host::is_unsealed(path);
     if unit.configure(Some(key_file))? || is_new || was_plain {
         unit.systemctl(&["try-restart", UNIT])?;
@@ -84,12 +87,14 @@ pub fn undo(config: &Config, unit: Unit) -> Result<()> {
 }
 
 impl Unit {
-    /// Returns whether the unit has changed.
+    /// Writes the drop-in that loads `key_file`, or removes the drop-in for `None`. Returns whether
+    /// the unit has changed.
     fn configure(self, key_file: Option<&Path>) -> Result<bool> {
         let wanted = key_file.map(drop_in).transpose()?;
         if !self.is_managed || std::fs::read_to_string(DROP_IN).ok() == wanted {
             return Ok(false);
         }
+
         let path = Path::new(DROP_IN);
         as_root(|| {
             wanted.map_or_else(|| remove(path), |it| files::write(path, files::PUBLIC, &it))
@@ -109,7 +114,9 @@ fn drop_in(key_file: &Path) -> Result<String> {
     let is_plain = |it: &&str| it.chars().all(|c| c.is_alphanumeric() || "/._-+@".contains(c));
     let file = key_file.to_str().filter(is_plain);
     let file = file.ok_or("the credentials' path may contain only letters, digits and /._-+@")?;
-    // Some versions of systemd decrypt under the unit's own device policy.
+
+    // `DeviceAllow` is needed because some versions of systemd decrypt the credential under the
+    // unit's own device policy.
     Ok(format!(
         "[Unit]\nRequiresMountsFor={file}\n\n[Service]\nLoadCredentialEncrypted={TPM_NAME}:{file}\nDeviceAllow=/dev/tpmrm0 rw\n"
     ))

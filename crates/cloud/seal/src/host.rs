@@ -1,4 +1,4 @@
-//! Puts all of a host's secrets under its seal, or takes them out again.
+//! Moves all of a host's secrets under its seal, or stores them in plaintext again.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,16 +19,18 @@ use crate::scope::PACKAGED_CREDENTIALS;
 use crate::stored::{SecretFile, Stored};
 use crate::{credentials_key, systemd, unlock};
 
-/// The state of Secure Boot, which no update of the kernel changes.
+/// PCR 7 measures the state of Secure Boot, which a kernel update does not change.
 const DEFAULT_PCRS: &str = "7";
 pub(crate) const ON_KUBERNETES: &str =
     "on Kubernetes the credentials are a Secret, which the cluster must encrypt";
 
-/// The configuration under the host's seal. A host that runs only HSMs has none.
+/// Loads the configuration of the installation that the host's seal protects. Returns `None` on a
+/// host that runs only HSMs.
 pub fn configuration(file: &Path) -> Result<Option<Config>> {
     check_root()?;
 
-    // With credentials, a new key needs the configuration that says where they are.
+    // A host with credentials cannot do without the configuration, which is needed to find them and
+    // encrypt them under a new key.
     let is_bare = [file, Path::new(config::INSTALLED), Path::new(PACKAGED_CREDENTIALS)]
         .iter()
         .all(|it| !it.exists());
@@ -49,28 +51,33 @@ pub fn configuration(file: &Path) -> Result<Option<Config>> {
     Ok(Some(config))
 }
 
-/// The PCRs for a new key: the `chosen` ones, or else those to which the host is bound now.
+/// Returns the PCRs for a new key: the `chosen` ones, or else the ones to which the host is bound
+/// now, or else the default.
 pub fn choose_pcrs(chosen: Option<&str>, config: Option<&Config>) -> String {
     let bindings = as_root(Stored::read).map(|it| it.bindings).unwrap_or_default();
     let bound = bindings.iter().find_map(|it| match it {
         Binding::Tpm { pcrs, .. } => Some(pcrs.as_str()),
         _ => None,
     });
+
     let file = config.map(|it| tpm_key_file(&it.hsms.credentials_file()));
     let credentials_key = file.and_then(|it| fs::read_to_string(it).ok());
     tpm::choose_pcrs(chosen.or(bound), credentials_key.as_deref(), DEFAULT_PCRS)
 }
 
-/// What the disk's free blocks may keep after [`seal_all`].
+/// What may remain in the disk's free blocks after [`seal_all`].
 pub struct Remnants {
-    /// Secrets that were in plaintext.
+    /// Whether secrets were on the disk in plaintext.
     pub has_plaintext: bool,
-    /// A seal that a former passphrase opens, and credentials under its key.
+    /// Whether the disk held a seal that a former passphrase decrypts, and credentials under that
+    /// seal's key.
     pub has_former_passphrase: bool,
 }
 
-/// Seals every secret that is in plaintext. With `bindings`, the host first gets a new key, which
-/// they release.
+/// Seals every secret that is in plaintext.
+///
+/// If `bindings` is given, the host first gets a new machine key, and the closure creates the
+/// bindings for that key.
 pub fn seal_all(
     config: Option<&Config>,
     bindings: Option<impl FnOnce(&Secret) -> Result<Vec<Binding>>>,
@@ -87,19 +94,21 @@ pub fn seal_all(
         }
     }
 
-    // A seal remembers one former key, so an interrupted change ends first.
+    // A seal keeps only one former key, so finish any interrupted change of the key first.
     if seal.has_former_key() {
         seal_services_files(config)?;
         as_root(|| seal.forget_former_key())?;
     }
+
     let mut has_former_passphrase = false;
     if let Some(bindings) = bindings {
-        // Fails before the change if one of them does not open.
+        // Reading the service files here fails before the key changes, if any of them cannot be
+        // decrypted.
         has_former_passphrase = !services_files(config)?.is_empty() && seal.has_passphrase();
         as_root(|| seal.bind(bindings))?;
     }
 
-    // The former key stays until the service's files are under the new one.
+    // The former key is kept until the service files are encrypted under the new one.
     let had_plaintext = config.is_some_and(|it| !plaintext_of(it).is_empty());
     seal_services_files(config)?;
     let has_moved = as_root(|| {
@@ -120,7 +129,7 @@ pub fn seal_file(name: &str, file: SecretFile) -> Result<()> {
     as_root(|| Seal::open()?.put(name, file))
 }
 
-/// Fails if [`seal_all`] had to leave a secret in plaintext.
+/// Fails if a secret is still in plaintext, because [`seal_all`] could not seal it.
 pub fn check_no_plaintext(config: &Config) -> Result<()> {
     match plaintext_of(config).first() {
         Some(file) => Err(format!(
@@ -163,13 +172,15 @@ fn refuse_swap() -> Result<()> {
     )))
 }
 
-/// Those that exist of the secrets that the service itself writes, which are encrypted in place. The credentials come first.
+/// Returns the existing service files, the credentials first. These are the secrets that the
+/// service itself writes, and they are encrypted in place.
 pub(crate) fn services_paths(config: &Config) -> impl DoubleEndedIterator<Item = (PathBuf, Kind)> {
     let credentials = (config.hsms.credentials_file(), Kind::Credentials);
     let identity = (config.generated_identity(), Kind::ApiIdentity);
     [credentials, identity].into_iter().filter(|(path, _)| path.exists())
 }
 
+/// Reads and decrypts the service files.
 fn services_files(config: Option<&Config>) -> Result<Vec<(PathBuf, Kind, Secret)>> {
     let read = |(path, kind): (PathBuf, Kind)| {
         let content = Secret::from_slice(&casemate_secrets::read(&path)?);
@@ -185,8 +196,11 @@ fn seal_services_files(config: Option<&Config>) -> Result<()> {
     Ok(())
 }
 
-/// Puts an installation that was restored beside another `cloud.toml`, and is the host's own now, under
-/// the machine key. Only then does its recovery key unlock the host.
+/// Encrypts the service files under the machine key if they are under a derived key, but now belong
+/// to the host's own installation.
+///
+/// This happens when an installation was restored with another `cloud.toml` first. Only after this
+/// step does the installation's recovery key unlock the host.
 pub fn take_over(config: &Config) -> Result<()> {
     let form = casemate_secrets::form(&config.hsms.credentials_file());
     let is_own =
@@ -197,7 +211,8 @@ pub fn take_over(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Seals what the configuration names, and what the packaged units read. Returns whether there was any.
+/// Moves files into the seal: the secrets that the configuration refers to, and the configurations
+/// of pool hosts and the relay. Returns whether any file was moved.
 fn seal_named_files(seal: &mut Seal, config: Option<&Config>) -> Result<bool> {
     let named = config.map(crate::plaintext_secrets).unwrap_or_default();
     let mut has_moved = false;
@@ -206,6 +221,7 @@ fn seal_named_files(seal: &mut Seal, config: Option<&Config>) -> Result<bool> {
         let path = entry.path();
         let is_file = entry.file_type()?.is_file();
         let Some(name) = change::name_of(&path).ok().filter(|_| is_file) else { continue };
+
         let group = named.contains(&path).then(|| SERVICE_GROUP.to_owned());
         if group.is_some() || change::is_host_configuration(&name) || name == "relay.toml" {
             let content = Secret::from_vec(fs::read(&path).context(path.display())?);

@@ -1,7 +1,17 @@
-//! Keeps a host's secrets off its disk (docs/operate/sealed-credentials.md).
+//! Keeps a host's secrets from being stored on its disk in plaintext
+//! (docs/operate/sealed-credentials.md).
 //!
-//! A [`binding`] releases the machine's key, which opens the [`stored`] secrets into memory.
-//! Their paths are links to there, so every program reads them as files.
+//! A sealed host has a random *machine key*. Its *seal* is the file `/etc/casemate/seal.json`
+//! ([`stored`]), which holds secret files encrypted under that key. The seal also holds one or more
+//! *bindings* ([`binding`]), each of which is the machine key encrypted by a TPM, a Tang server or
+//! a passphrase.
+//!
+//! After a boot the host is *locked*, until a binding releases the key ([`unlock`]). The secret
+//! files are then decrypted into a file system in memory. Their usual paths are symbolic links into
+//! that file system, so every program reads them as ordinary files.
+//!
+//! The files that the service itself rewrites, such as the credentials, are not kept in the seal.
+//! The `secrets` crate encrypts those *service files* in place, under the same key.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
@@ -28,7 +38,7 @@ pub use self::plaintext::plaintext_secrets;
 pub use self::report::awaited;
 pub use self::scope::covers;
 
-/// Fails if this host has a seal, and not its key.
+/// Fails if this host is locked: it has a seal, but the machine key has not been released.
 pub fn check_unlocked() -> Result<()> {
     if !is_locked() {
         return Ok(());

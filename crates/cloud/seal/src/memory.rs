@@ -1,6 +1,7 @@
-//! The opened secrets, in a ramfs, which is never swapped out.
+//! Keeps the decrypted secrets in a ramfs, which is never swapped out.
 //!
-//! Programs see it through a read-only mount. A write through a link would be lost at the next boot.
+//! Programs see the ramfs through a read-only mount, because a write through one of the links would
+//! be lost at the next boot.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
@@ -26,12 +27,12 @@ const WRITABLE: &str = "/run/casemate-seal/secrets";
 const KEYS: &str = ".keys";
 const EARLIER_KEYS: &str = ".earlier-keys";
 
-/// Whether this host has a seal, and not its key.
+/// Whether this host has a seal whose machine key has not been released yet.
 pub fn is_locked() -> bool {
     Path::new(SEAL_FILE).exists() && !Path::new(KEYS_FILE).exists()
 }
 
-/// Where programs look for the secret of this name.
+/// Returns the path in `/etc/casemate` at which programs look for the secret `name`.
 pub(crate) fn link_of(name: &str) -> PathBuf {
     Path::new(SEAL_FILE).with_file_name(name)
 }
@@ -40,7 +41,7 @@ pub(crate) fn is_linked(name: &str) -> bool {
     fs::read_link(link_of(name)).is_ok_and(|it| it == Path::new(READABLE).join(name))
 }
 
-/// Replaces whatever is at the secret's path.
+/// Atomically replaces whatever is at the secret's path with a link into the ramfs.
 pub(crate) fn link(name: &str) -> Result<()> {
     let path = link_of(name);
     let temporary = link_of(".link");
@@ -59,15 +60,17 @@ pub(crate) fn group_id(name: &str) -> Result<u32> {
     Ok(Group::from_name(name)?.ok_or_else(|| format!("there is no group {name}"))?.gid.as_raw())
 }
 
-/// Replaces a file of root's. Only `group` can also read it.
+/// Replaces a file with one that root owns and that only root and `group` can read.
 pub(crate) fn write_for(path: &Path, group: Option<&str>, content: &[u8]) -> Result<()> {
     let (id, mode) = group.map_or(Ok((0, 0o600)), |it| group_id(it).map(|id| (id, 0o640)))?;
-    // The playbook restarts a service whose files are newer than its process.
+    // Leave an unchanged file alone, because the Ansible playbook restarts a service whose files
+    // are newer than its process.
     if path.symlink_metadata().is_ok_and(|it| it.is_file() && it.gid() == id)
         && fs::read(path).map(Zeroizing::new).is_ok_and(|it| *it == content)
     {
         return Ok(());
     }
+
     let write = || {
         let file = PendingFile::create(path, files::PRIVATE)?;
         fchown(file.file(), Some(0), Some(id))?;
@@ -77,13 +80,13 @@ pub(crate) fn write_for(path: &Path, group: Option<&str>, content: &[u8]) -> Res
     write().context(path.display())
 }
 
-/// The right to change the seal and its secrets, which one process has at a time.
+/// An exclusive lock on the seal and on the decrypted secrets in memory.
 pub(crate) struct Memory {
     _lock: File,
 }
 
 impl Memory {
-    /// Only root can.
+    /// Waits for the lock, and mounts the ramfs if needed. This needs root.
     pub(crate) fn acquire() -> Result<Self> {
         for directory in [WRITABLE, READABLE] {
             DirBuilder::new().recursive(true).mode(0o700).create(directory).context(directory)?;
@@ -109,7 +112,7 @@ impl Memory {
         Path::new(WRITABLE).join(name)
     }
 
-    /// The machine's key, and its former one if that is still here.
+    /// Returns the published keys: the machine key, and the former key while one is being replaced.
     pub(crate) fn keys(&self) -> Result<Vec<Secret>> {
         let keys = Zeroizing::new(fs::read(self.path(KEYS)).context(KEYS_FILE)?);
         Ok(keys.chunks(KEY_BYTES).map(Secret::from_slice).collect())
@@ -120,7 +123,8 @@ impl Memory {
         write_for(&self.path(KEYS), Some(SERVICE_GROUP), &keys)
     }
 
-    /// The keys come last, because they mark the host as unlocked.
+    /// Writes the decrypted secrets into the ramfs, and removes any others. The keys are written
+    /// last, because their file marks the host as unlocked.
     pub(crate) fn publish(&self, secrets: &Secrets) -> Result<()> {
         for (name, file) in &secrets.files {
             write_for(&self.path(name), file.group.as_deref(), file.content.expose())?;
@@ -130,7 +134,7 @@ impl Memory {
         self.put_keys(&secrets.key, &secrets.former_key)
     }
 
-    /// Deletes opened secrets by their names.
+    /// Deletes the files in the ramfs for whose names `is_unwanted` is true.
     pub(crate) fn remove(&self, is_unwanted: impl Fn(&str) -> bool) -> Result<()> {
         for entry in fs::read_dir(self.path(""))? {
             let entry = entry?;
@@ -141,6 +145,7 @@ impl Memory {
         Ok(())
     }
 
+    /// Writes the report to both report files.
     pub(crate) fn announce(&self, report: &SealReport) -> Result<()> {
         let writable = |file: &str| self.path(&file[READABLE.len() + 1..]);
         let mut content = serde_json::to_vec(report)?;
@@ -149,7 +154,8 @@ impl Memory {
         file.file().set_permissions(Permissions::from_mode(public))?;
         file.commit(&content)?;
 
-        // Pool hosts keep this one open, so one write covers all that it had.
+        // Pool hosts keep this file open, so it is overwritten in place. The padding lets a single
+        // write cover all of the old content.
         let mut options = File::options();
         let file = options.write(true).create(true).open(writable(HOSTS_REPORT_FILE))?;
         file.set_permissions(Permissions::from_mode(public))?;

@@ -1,4 +1,4 @@
-//! Describes the result of a test of the bindings.
+//! Builds the report on a test of the bindings.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,13 @@ use casemate_control_plane::seal_report::SealReport;
 use crate::binding::Binding;
 use crate::stored::Stored;
 
+/// Builds this machine's report. `failures` has the error of each binding that failed, by name.
 pub(crate) fn new(stored: Option<&Stored>, mut failures: BTreeMap<String, String>) -> SealReport {
     let first = stored.and_then(|it| it.bindings.first());
     if stored.is_some() && first.is_none() {
         failures.insert("the seal".into(), "it has no binding".into());
     }
+
     SealReport {
         machine: nix::unistd::gethostname().unwrap_or_default().display().to_string(),
         time: Timestamp::now().seconds(),
@@ -23,7 +25,7 @@ pub(crate) fn new(stored: Option<&Stored>, mut failures: BTreeMap<String, String
     }
 }
 
-/// Why this host is locked.
+/// Explains why this host is locked.
 pub fn awaited() -> String {
     let report = SealReport::read();
     report.map_or_else(|_| "casemate-unseal.service has not run".into(), |it| it.awaited())

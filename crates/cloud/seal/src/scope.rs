@@ -1,4 +1,8 @@
-//! Decides how a command's installation uses the host's seal.
+//! Decides under which key a command stores its installation's secrets on a sealed host.
+//!
+//! The host's own installation, configured in `/etc/casemate`, uses the machine key. Any other
+//! installation on the host, such as a restored copy, uses a key that is derived from the machine
+//! key, or no key.
 
 use std::path::{Path, PathBuf};
 
@@ -12,15 +16,16 @@ pub(crate) const PACKAGED_CREDENTIALS: &str = "/var/lib/casemate-cloud/credentia
 /// Where a command gets credentials if its configuration has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// It does not.
+    /// The command creates no credentials.
     None,
-    /// They are new, so they open nothing that exists.
+    /// The command generates new credentials, which give access to nothing that exists.
     Generated,
-    /// They are from a backup, which may be of this host's own installation.
+    /// The command takes credentials from a backup, which may be of this host's own installation.
     Restored,
 }
 
-/// Whether the configuration is the one that `installation seal` reads.
+/// Whether the file is in the seal's directory, like the configuration that `installation seal`
+/// reads.
 pub fn covers(config_file: &Path) -> bool {
     std::path::absolute(config_file).is_ok_and(|it| it.parent() == Path::new(SEAL_FILE).parent())
 }
@@ -36,14 +41,15 @@ fn installed() -> Option<Config> {
     Config::load(Path::new(config::INSTALLED)).ok()
 }
 
-/// A copy of the host's configuration names the same installation.
+/// Whether the configuration is of the host's own installation. A copy of the host's configuration
+/// counts too, because it names the same credentials file.
 fn is_hosts_own(config_file: &Path, config: &Config) -> bool {
     let own = || installed().map_or_else(|| PACKAGED_CREDENTIALS.into(), |it| credentials_of(&it));
     covers(config_file) || credentials_of(config) == own()
 }
 
-/// For an installation other than the host's own. Credentials that exist keep their form, because
-/// other users or machines may have to read them.
+/// Chooses the protection for an installation other than the host's own. Existing credentials keep
+/// their form, because other users or machines may have to read them.
 fn of_another(credentials: &Path, form: Option<Form>, origin: Origin) -> Protection {
     match (form, origin) {
         (Some(Form::MachineKey), _) => Protection::MachineKey,
@@ -54,10 +60,11 @@ fn of_another(credentials: &Path, form: Option<Form>, origin: Origin) -> Protect
     }
 }
 
-/// Makes this process seal what it writes, if the host has a seal now or gets one later.
+/// Chooses how this process seals the secrets that it writes. The choice applies whenever the host
+/// has a seal, even one that is created later.
 pub fn follow(config_file: &Path, config: &Config, origin: Origin) {
     let file = credentials_of(config);
-    // The empty file of a damaged installation is replaced like a missing one.
+    // An empty credentials file, as in a damaged installation, is treated like a missing one.
     let is_present = file.metadata().is_ok_and(|it| it.len() > 0);
     let form = is_present.then(|| casemate_secrets::form(&file).unwrap_or(Form::Plaintext));
 
@@ -69,7 +76,7 @@ pub fn follow(config_file: &Path, config: &Config, origin: Origin) {
     }
 }
 
-/// Like [`follow`], for credentials that are sealed by another host now.
+/// Like [`follow`], but ignores the present form of the credentials, which another host has sealed.
 pub(crate) fn follow_as_new(config_file: &Path, config: &Config) {
     match is_hosts_own(config_file, config) {
         true => Protection::MachineKey.apply(),
@@ -77,12 +84,17 @@ pub(crate) fn follow_as_new(config_file: &Path, config: &Config) {
     }
 }
 
-/// Call it as the service's user, who must be able to open what the command will write.
+/// Checks that the service's user can read the key for the files that the command will write. Call
+/// this as that user.
+///
+/// If the key is unreadable, generated credentials are stored without the seal, and restored
+/// credentials are refused.
 pub fn check_access(origin: Origin) -> Result<()> {
     let is_derived = matches!(Protection::current(), Protection::DerivedKey(_));
     if !is_derived || !keys::has_host_seal() || keys::is_machine_key_readable() {
         return Ok(());
     }
+
     match origin {
         Origin::None => {}
         Origin::Generated => Protection::None.apply(),

@@ -1,4 +1,5 @@
-//! `seal.json`: the bindings of the machine's key, and the secrets under that key.
+//! The format of `seal.json`, which holds the bindings of the machine key and the secrets that are
+//! encrypted under that key.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,17 +18,19 @@ const FORMER_KEY: &[u8] = b"former key";
 const EARLIER_KEYS: &[u8] = b"earlier keys";
 const EARLIER_KEYS_MAX: usize = 256;
 
-/// Each secret is a hexadecimal envelope.
+/// The content of `seal.json`. Each secret is encrypted under the machine key and stored in
+/// hexadecimal.
 #[derive(Serialize, Deserialize)]
 pub struct Stored {
     version: u32,
-    /// Each of them is enough.
+    /// Any one of the bindings is enough to release the machine key.
     pub(crate) bindings: Vec<Binding>,
     /// Whether this disk has held the credentials or a pool host's key in plaintext.
     pub(crate) had_plaintext: bool,
-    /// It has content only while the service's files may still be under that key.
+    /// The previous machine key. The plaintext is empty unless the service files may still be under
+    /// that key.
     former_key: String,
-    /// Release 0.8 has none.
+    /// The replaced machine keys. Absent in a seal that release 0.8 wrote.
     earlier_keys: Option<String>,
     files: BTreeMap<String, StoredFile>,
 }
@@ -41,20 +44,21 @@ struct StoredFile {
 /// The plaintext of [`Stored`].
 pub(crate) struct Secrets {
     pub(crate) key: Secret,
-    /// It may be empty.
+    /// The previous machine key while a change of the key is unfinished, and otherwise empty.
     pub(crate) former_key: Secret,
-    /// The keys that were replaced, the newest first. A change of the key rewrites only the files of
-    /// the host's own installation, and those of another must still open.
+    /// The replaced machine keys, concatenated with the newest first. A change of the key rewrites
+    /// only the files of the host's own installation, and another installation's files must stay
+    /// readable.
     pub(crate) earlier_keys: Secret,
-    /// By their names in `/etc/casemate`.
+    /// The sealed files, by their names in `/etc/casemate`.
     pub(crate) files: BTreeMap<String, SecretFile>,
 }
 
 /// One file of a seal, in plaintext.
 pub struct SecretFile {
-    /// Who reads it besides root.
+    /// The group that may read the file, besides root.
     pub group: Option<String>,
-    /// Its bytes.
+    /// The file's content.
     pub content: Secret,
 }
 
@@ -72,6 +76,7 @@ impl Secrets {
     }
 }
 
+/// Returns the associated data that binds a file's ciphertext to its name and group.
 fn context(name: &str, group: Option<&String>) -> Vec<u8> {
     format!("file/{name}/{}", group.map_or("", String::as_str)).into_bytes()
 }
@@ -92,6 +97,7 @@ impl Stored {
             let content = encrypt(&context(name, group.as_ref()), content)?;
             files.insert(name.clone(), StoredFile { group: group.clone(), content });
         }
+
         let former_key = encrypt(FORMER_KEY, &secrets.former_key)?;
         let earlier_keys = Some(encrypt(EARLIER_KEYS, &secrets.earlier_keys)?);
         Ok(Self { version: VERSION, bindings, had_plaintext, former_key, earlier_keys, files })
@@ -103,11 +109,13 @@ impl Stored {
             let opened = hex::decode(text).ok().map(|it| cipher.decrypt_envelope(context, &it));
             opened.and_then(std::result::Result::ok).ok_or("this key does not open the seal")
         };
+
         let mut secrets = Secrets::under(Secret::from_slice(key.expose()));
         secrets.former_key = decrypt(FORMER_KEY, &self.former_key)?;
         if let Some(earlier_keys) = &self.earlier_keys {
             secrets.earlier_keys = decrypt(EARLIER_KEYS, earlier_keys)?;
         }
+
         for (name, StoredFile { group, content }) in &self.files {
             let content = decrypt(&context(name, group.as_ref()), content)?;
             secrets.files.insert(name.clone(), SecretFile { group: group.clone(), content });
@@ -120,7 +128,7 @@ impl Stored {
         Path::new(SEAL_FILE).exists()
     }
 
-    /// Fails if a newer release has written the file.
+    /// Reads the host's seal. Fails if the file has the format of a newer release.
     pub(crate) fn read() -> Result<Self> {
         let content = Zeroizing::new(std::fs::read(SEAL_FILE).context(SEAL_FILE)?);
         let stored: Self = serde_json::from_slice(&content).context(SEAL_FILE)?;

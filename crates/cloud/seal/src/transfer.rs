@@ -18,12 +18,13 @@ const INPUT_BYTES_MAX: usize = 1 << 20;
 const STANDARD_INPUT: &str = "/proc/self/fd/0";
 const STANDARD_OUTPUT: &str = "/proc/self/fd/1";
 
-/// A redirection may have made the stream a file on the host's disk.
+/// Reports an exposure if a shell redirection has made the standard stream a file on this host's
+/// disk.
 fn note_stream(stream: &str, secret: Exposed<'_>) -> Result<()> {
     as_root(|| Ok(exposures::note(Path::new(stream), secret)?))
 }
 
-/// The credentials in plaintext, for standard output.
+/// Returns the credentials in plaintext, for the caller to write to standard output.
 pub fn export(config: &Config) -> Result<Zeroizing<Vec<u8>>> {
     load_key(config)?;
     let content = casemate_secrets::read(&config.hsms.credentials_file())?;
@@ -31,7 +32,7 @@ pub fn export(config: &Config) -> Result<Zeroizing<Vec<u8>>> {
     Ok(content)
 }
 
-/// Seals the credentials that standard input has.
+/// Reads credentials from standard input, and stores them sealed.
 pub fn import(config: &Config) -> Result<()> {
     if !load_key(config)? {
         return Err("this host has no seal: choose --tpm, --tang or --passphrase first".into());
@@ -39,7 +40,7 @@ pub fn import(config: &Config) -> Result<()> {
     replace(&config.hsms.credentials_file(), &read_credentials()?)
 }
 
-/// Returns whether this host has a key for its credentials.
+/// Loads the key for the credentials, and returns whether this host has one.
 fn load_key(config: &Config) -> Result<bool> {
     check_root()?;
     let has_seal = casemate_secrets::has_host_seal();
@@ -50,6 +51,7 @@ fn load_key(config: &Config) -> Result<bool> {
     Ok(has_seal || has_key)
 }
 
+/// Writes imported credentials, unless the present ones are newer or of another installation.
 pub(crate) fn replace(path: &Path, imported: &[u8]) -> Result<()> {
     if let Ok(present) = casemate_secrets::read(path) {
         RestoredCredentials::parse(imported)?
@@ -58,7 +60,9 @@ pub(crate) fn replace(path: &Path, imported: &[u8]) -> Result<()> {
     Ok(casemate_secrets::write(path, Kind::Credentials, imported)?)
 }
 
-/// Call it before a configuration with a private key is printed. `host` is the pool's host that gets it, if any does.
+/// Reports an exposure if standard output is on this host's disk. Call this before printing a
+/// configuration with a private key. `host` is the pool host for which the configuration is meant,
+/// if any.
 pub fn note_printed_key(host: Option<Ipv4Addr>) -> Result<()> {
     let is_own = host.is_some_and(|it| weakness::is_own_address(&it.to_string()));
     note_stream(STANDARD_OUTPUT, if is_own { Exposed::PoolHostKey } else { Exposed::Replaceable })
@@ -70,6 +74,7 @@ pub fn read_secret(name: &str) -> Result<Zeroizing<Vec<u8>>> {
     if casemate_keyfile::decode_text(&content).expose().trim_ascii().is_empty() {
         return Err("standard input is empty, so nothing was changed".into());
     }
+
     let is_hosts = change::is_host_configuration(name);
     note_stream(
         STANDARD_INPUT,

@@ -1,4 +1,5 @@
-//! Gets the machine's key after a boot, and then tests that the next boot will get it too.
+//! Obtains the machine key after a boot, and then keeps testing that the next boot will obtain it
+//! too.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,13 +24,15 @@ use crate::{host, report, weakness};
 
 const LOG_TARGET: &str = "casemate_cloud::seal::unlock";
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// After this time, a waiting host reads its seal again.
+/// How long a locked host asks its providers before it reads the seal again.
 const ROUND: Duration = Duration::from_secs(20);
 const SWAP_PAUSE: Duration = Duration::from_secs(1);
+/// How often the bindings are tested while they all work.
 const CHECK_SECONDS: i64 = 300;
 const RECHECK_PAUSE: Duration = Duration::from_secs(10);
 
-/// Asks all unattended providers at once, so that a silent one delays no other.
+/// Asks all unattended providers for the key in parallel, so that one that does not answer delays
+/// no other. With `repeats`, each provider is asked until it succeeds.
 fn ask(stored: &Stored, repeats: bool) -> Receiver<(String, Result<Secret>)> {
     let (sender, answers) = mpsc::channel();
     for binding in stored.bindings.iter().filter(|it| it.is_unattended()) {
@@ -49,7 +52,8 @@ fn ask(stored: &Stored, repeats: bool) -> Receiver<(String, Result<Secret>)> {
     answers
 }
 
-/// Has every unattended provider release the key. Returns one that opens the seal, if any does.
+/// Asks every unattended provider for the key once. Returns a report, and the key if any provider
+/// released one that decrypts the seal.
 pub(crate) fn test(stored: &Stored) -> (SealReport, Option<Secret>) {
     let mut failures = BTreeMap::new();
     let mut working = None;
@@ -62,13 +66,16 @@ pub(crate) fn test(stored: &Stored) -> (SealReport, Option<Secret>) {
     (report::new(Some(stored), failures), working)
 }
 
-/// Like [`test()`], and tells `status`.
+/// Like [`test()`], but also writes the report that `status` reads.
 pub(crate) fn check(memory: &Memory) -> Result<(SealReport, Option<Secret>)> {
     let (report, key) = test(&Stored::read()?);
     memory.announce(&report).map(|()| (report, key))
 }
 
-/// Unlocks with the key that a binding releases. `passphrase` is asked only if the binding needs it, and is then returned.
+/// Unlocks the host with the key that a binding releases.
+///
+/// `passphrase` is called only if the seal has a passphrase binding, and the passphrase is then
+/// returned.
 pub fn with_binding(passphrase: impl FnOnce() -> Result<Passphrase>) -> Result<Option<Passphrase>> {
     let stored = Stored::read()?;
     let attended = stored.bindings.iter().find(|it| !it.is_unattended());
@@ -87,7 +94,8 @@ fn release_unattended() -> Result<Secret> {
     })
 }
 
-/// Unlocks a front end with the recovery key. Returns whether the host has kept its seal.
+/// Unlocks a front end with the recovery key. Returns whether the host has kept its seal, which is
+/// replaced if the recovered key does not decrypt it.
 pub fn with_recovery_keys(config_file: &Path, files: &KeyFiles) -> Result<bool> {
     let config = host::configuration(config_file)?.ok_or_else(|| {
         format!(
@@ -100,7 +108,7 @@ pub fn with_recovery_keys(config_file: &Path, files: &KeyFiles) -> Result<bool> 
     as_root(|| unlock_credentials(&Memory::acquire()?, key))
 }
 
-/// The key that has sealed the installation's credentials.
+/// Uses the recovery key in `files` to recover the key under which the credentials are sealed.
 pub(crate) fn recover_key(config: &Config, files: &KeyFiles) -> Result<Secret> {
     let mut private = Vec::new();
     for key in files.read()? {
@@ -109,33 +117,45 @@ pub(crate) fn recover_key(config: &Config, files: &KeyFiles) -> Result<Secret> {
     Ok(casemate_secrets::recover_key(&config.hsms.credentials_file(), &private)?)
 }
 
-/// Opens the seal's secrets into memory.
+/// Decrypts the seal's secrets into memory.
 fn unlock(memory: &Memory, key: &Secret) -> Result<()> {
     memory.publish(&Stored::read()?.open(key)?)
 }
 
-/// Unlocks with the key of the credentials. If that does not open the seal, the host gets one with
-/// neither a binding nor a file. Returns whether it has kept its seal.
+/// Unlocks the host with the key that was recovered from the credentials, and returns whether the
+/// host has kept its seal.
+///
+/// If that key does not decrypt the seal, the seal is saved as `seal.json.damaged` and replaced by
+/// one without bindings or files.
 fn unlock_credentials(memory: &Memory, key: Secret) -> Result<bool> {
     if let Ok(secrets) = Stored::read().and_then(|it| it.open(&key)) {
         return memory.publish(&secrets).map(|()| true);
     }
+
     if Stored::exists() {
         std::fs::copy(SEAL_FILE, Path::new(SEAL_FILE).with_added_extension("damaged"))?;
     }
+
     let secrets = Secrets::under(key);
-    // Nothing says any more what this disk has held.
+    // What this disk has held is no longer known, so assume that it has held plaintext.
     Stored::new(&secrets, Vec::new(), true)?.write()?;
     memory.publish(&secrets)?;
     check(memory).map(|_| false)
 }
 
-/// Runs until the host has no seal. The service is ready once the host is unlocked.
+/// The main loop of `casemate-unseal.service`, which unlocks the host and then tests the bindings
+/// periodically.
+///
+/// The service is reported as ready once the host is unlocked. Returns when the host no longer has
+/// a seal.
 pub fn watch() -> Result<()> {
-    let mut said = String::new();
+    let mut last_reason = String::new();
     while is_locked() {
-        if let Err(error) = await_key(&mut said) {
-            say(&report::new(None, [("its seal".into(), error.to_string())].into()), &mut said)?;
+        if let Err(error) = await_key(&mut last_reason) {
+            report_locked(
+                &report::new(None, [("its seal".into(), error.to_string())].into()),
+                &mut last_reason,
+            )?;
             thread::sleep(RETRY_PAUSE);
         }
     }
@@ -163,7 +183,8 @@ pub fn watch() -> Result<()> {
     Ok(())
 }
 
-/// Swap keeps what was written to it after it is turned off.
+/// Checks for unencrypted swap every second. Swap keeps what was written to it even after it is
+/// turned off, so a short use must be recorded too.
 fn watch_swap() {
     let mut has_failed = false;
     loop {
@@ -176,8 +197,9 @@ fn watch_swap() {
     }
 }
 
-/// One round. An operator's command may unlock the host meanwhile.
-fn await_key(said: &mut String) -> Result<()> {
+/// Asks the providers for up to `ROUND`, and unlocks the host if one releases the key. Also returns
+/// early if an operator's command unlocks the host.
+fn await_key(last_reason: &mut String) -> Result<()> {
     let stored = Stored::read()?;
     let start = Instant::now();
     let answers = ask(&stored, true);
@@ -185,7 +207,7 @@ fn await_key(said: &mut String) -> Result<()> {
     failures.retain(|name, _| stored.bindings.iter().any(|it| it.name() == name));
 
     while is_locked() && start.elapsed() < ROUND {
-        say(&report::new(Some(&stored), failures.clone()), said)?;
+        report_locked(&report::new(Some(&stored), failures.clone()), last_reason)?;
         match answers.recv_timeout(RETRY_PAUSE) {
             Ok((_, Ok(key))) => return unlock(&Memory::acquire()?, &key),
             Ok((name, Err(error))) => drop(failures.insert(name, error.to_string())),
@@ -196,17 +218,19 @@ fn await_key(said: &mut String) -> Result<()> {
     Ok(())
 }
 
-fn say(report: &SealReport, said: &mut String) -> Result<()> {
+/// Publishes and logs why the host is locked, unless the reason is the same as `last_reason`.
+fn report_locked(report: &SealReport, last_reason: &mut String) -> Result<()> {
     let awaited = report.awaited();
-    if awaited == *said {
+    if awaited == *last_reason {
         return Ok(());
     }
+
     let memory = Memory::acquire()?;
     if is_locked() {
         memory.announce(report)?;
         tracing::warn!(target: LOG_TARGET, "this machine is locked, because {awaited}");
         signals::notify(&format!("STATUS=Locked, because {awaited}"));
     }
-    *said = awaited;
+    *last_reason = awaited;
     Ok(())
 }

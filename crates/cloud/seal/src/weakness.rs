@@ -1,4 +1,4 @@
-//! Reports the bindings that a thief of the disk can open.
+//! Reports bindings from which a thief of the disk could obtain the machine key.
 
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
@@ -16,7 +16,8 @@ use crate::stored::Stored;
 /// Where Debian's and Red Hat's packages keep Tang's keys, each under its thumbprint.
 const TANG_KEYS: [&str; 2] = ["/var/lib/tang", "/var/db/tang"];
 
-/// Call it once this passphrase has unlocked the host. `source` is the file that it came from.
+/// Reports a passphrase that is easy to guess, or whose file `source` is on the host's disk. Call
+/// this after the passphrase has unlocked the host.
 pub fn note_passphrase(passphrase: &Passphrase, source: Option<&Path>) -> Result<()> {
     if is_trivial(passphrase.expose()) {
         exposures::note_weak_binding("a passphrase that is easy to guess".into())?;
@@ -24,7 +25,8 @@ pub fn note_passphrase(passphrase: &Passphrase, source: Option<&Path>) -> Result
     Ok(source.map_or(Ok(()), |file| exposures::note(file, Exposed::MachinePassphrase))?)
 }
 
-/// Call it as root, while the host is unlocked.
+/// Reports each Tang binding whose server is this host itself. Call this as root, while the host is
+/// unlocked.
 pub fn note_own_tang_servers() -> Result<()> {
     for binding in Stored::read()?.bindings {
         let Binding::Tang { url, thumbprint, .. } = binding else { continue };
@@ -43,10 +45,11 @@ fn host_of(url: &str) -> &str {
     authority.trim_start_matches('[').split(end).next().unwrap_or_default()
 }
 
+/// Whether a name or address resolves to this machine.
 pub(crate) fn is_own_address(host: &str) -> bool {
-    let ip = |it: SockaddrStorage| {
-        let v4 = it.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
-        v4.or_else(|| Some(it.as_sockaddr_in6()?.ip().into()))
+    let ip = |address: SockaddrStorage| {
+        let v4 = address.as_sockaddr_in().map(|address| IpAddr::from(address.ip()));
+        v4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
     };
     let own = Vec::from_iter(getifaddrs().into_iter().flatten().filter_map(|it| ip(it.address?)));
     let mut addresses = (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip());

@@ -20,7 +20,10 @@ const REMOTE: [FsType; 5] = [
     FsType(0x0102_1997),
 ];
 
-/// Whole disks, as their directories in sysfs. `None` if the kernel names no device, as for Btrfs, ZFS and overlays.
+/// The whole disks that store something in plaintext, each as its directory in sysfs.
+///
+/// The set is empty for encrypted, remote or in-memory storage. `None` means that the disks are
+/// unknown, because the kernel names no device, as for Btrfs, ZFS and overlays.
 type Disks = Option<BTreeSet<PathBuf>>;
 
 fn has_type(path: &Path, types: &[FsType]) -> bool {
@@ -39,12 +42,14 @@ pub fn is_in_memory(path: &Path) -> bool {
     has_type(path, &[TMPFS_MAGIC, RAMFS])
 }
 
-/// Whether one stolen disk may reveal both files. They need not exist yet.
+/// Whether one stolen disk may reveal both files. The files need not exist yet.
 #[must_use]
 pub fn share_a_disk(first: &Path, second: &Path) -> bool {
     overlap(&under_file(first), &under_file(second))
 }
 
+/// Whether two sets of disks may have a disk in common. Unknown disks are assumed to include every
+/// disk that is not attached by USB.
 fn overlap(first: &Disks, second: &Disks) -> bool {
     let is_usb = |disk: &PathBuf| disk.iter().any(|it| it.as_encoded_bytes().starts_with(b"usb"));
     match (first, second) {
@@ -56,12 +61,14 @@ fn overlap(first: &Disks, second: &Disks) -> bool {
 
 /// The paths of the active swap areas that are not known to be encrypted or in memory.
 pub fn unencrypted_swap() -> io::Result<Vec<String>> {
-    // A kernel without swap lacks the file.
+    // A kernel without support for swap has no `/proc/swaps`.
     if !Path::new(SWAPS).exists() && Path::new("/proc/meminfo").exists() {
         return Ok(Vec::new());
     }
+
     let table = fs::read_to_string(SWAPS);
     let table = table.map_err(|error| io::Error::other(format!("{SWAPS}: {error}")))?;
+
     let areas = table.lines().skip(1).filter_map(|line| line.split_whitespace().next());
     let areas = areas.map(|it| it.replace("\\040", " "));
     Ok(areas.filter(|it| !is_safe_area(Path::new(SYSFS), Path::new(it))).collect())
@@ -71,13 +78,14 @@ fn is_safe_area(sys: &Path, area: &Path) -> bool {
     let disks = match (area.metadata(), area.strip_prefix("/dev")) {
         (Ok(found), _) if found.file_type().is_block_device() => under_number(found.rdev()),
         (Ok(found), _) => under_number(found.dev()),
-        // A service with private devices sees the device only in sysfs.
+        // A service with systemd's `PrivateDevices` sees the device only in sysfs.
         (Err(_), Ok(name)) => under_device(&sys.join("class/block").join(name)),
         (Err(_), Err(_)) => None,
     };
     disks.is_some_and(|it| it.is_empty())
 }
 
+/// Returns the disks that store `path`, or its nearest existing ancestor.
 fn under_file(path: &Path) -> Disks {
     let path = std::path::absolute(path).ok()?;
     let (path, found) = path.ancestors().find_map(|it| Some((it, it.metadata().ok()?)))?;
@@ -92,7 +100,8 @@ fn under_number(device: u64) -> Disks {
     under_device(&Path::new(SYSFS).join(format!("dev/block/{}:{}", major(device), minor(device))))
 }
 
-/// `device` is a directory of sysfs.
+/// Returns the disks below a block device, following partitions, loop devices and stacked devices.
+/// `device` is the device's directory in sysfs.
 fn under_device(device: &Path) -> Disks {
     let device = device.canonicalize().ok()?;
     let read = |name| fs::read_to_string(device.join(name)).unwrap_or_default();

@@ -26,7 +26,7 @@ pub enum Kind {
     TlsKey,
 }
 
-/// What a thief of the disk finds.
+/// The form in which a thief of the disk would find the credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sealing {
@@ -38,18 +38,18 @@ pub enum Sealing {
     Sealed,
 }
 
-/// Needs no key.
+/// Reads from a file's header which kind of key it is stored under. No key is needed.
 pub fn form(path: &Path) -> io::Result<Form> {
     Ok(Form::of(&read_up_to(path, HEADER_BYTES as u64)?))
 }
 
-/// Whether a machine key opens the file.
+/// Whether the file is encrypted under some host's machine key, or a key derived from one.
 #[must_use]
 pub fn is_under_host_seal(path: &Path) -> bool {
     matches!(form(path), Ok(Form::MachineKey | Form::DerivedKey))
 }
 
-/// Needs no key.
+/// Reports whether the credentials are sealed. No key is needed.
 pub fn sealing(credentials: &Path) -> io::Result<Sealing> {
     let has_key = has_host_seal() || keys::tpm_key_file(credentials).exists();
     Ok(match form(credentials)? {
@@ -59,20 +59,21 @@ pub fn sealing(credentials: &Path) -> io::Result<Sealing> {
     })
 }
 
-/// Replaces a secret file. It writes ciphertext if this process has a key for the file.
+/// Replaces a secret file. The content is encrypted if this process has a key for the file.
 pub fn write(path: &Path, kind: Kind, content: &[u8]) -> io::Result<()> {
     let Some(sealed) = seal(path, kind, content)? else {
         return write_plaintext(path, kind, content);
     };
 
-    // The replaced file stays in the disk's free blocks.
+    // The plaintext file that is replaced stays in the disk's free blocks.
     if kind == Kind::Credentials && form(path).is_ok_and(|it| it == Form::Plaintext) {
         exposures::note(path, Exposed::Credentials(&read(path)?))?;
     }
     replace(path, &sealed)
 }
 
-/// Like [`write()`], for a file that must be read without a key. A sealed host reports it.
+/// Like [`write()`], for a file that must be readable without a key. On a sealed host, this reports
+/// an exposure.
 pub fn write_plaintext(path: &Path, kind: Kind, content: &[u8]) -> io::Result<()> {
     let exposed = match kind {
         Kind::Credentials => Exposed::Credentials(content),
@@ -82,7 +83,8 @@ pub fn write_plaintext(path: &Path, kind: Kind, content: &[u8]) -> io::Result<()
     replace(path, content)
 }
 
-/// `None` if this process has no key for the file.
+/// Encrypts `content` with the key that applies to the file, or returns `None` if there is no such
+/// key.
 fn seal(path: &Path, kind: Kind, content: &[u8]) -> io::Result<Option<Vec<u8>>> {
     let sealed = match (kind, keys::transient_key(path), keys::tpm_key()) {
         (_, Some(key), _) => Form::Transient.seal(key, content),
@@ -120,7 +122,7 @@ fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     replace().map_err(at(path))
 }
 
-/// The plaintext, whether the file is sealed or not.
+/// Reads a secret file, and decrypts it if it is sealed.
 pub fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     let content = read_up_to(path, BYTES_MAX)?;
     let opened = match (Form::of(&content), keys::tpm_key()) {
@@ -148,7 +150,8 @@ fn open_for_host(content: &[u8]) -> io::Result<Option<Secret>> {
     Ok(open(&keys::machine_keys()?).or_else(|| open(&keys::earlier_keys())))
 }
 
-/// The key that sealed these credentials, if one of `keys` is the recovery key that they name.
+/// Recovers the key under which a credentials file is sealed. One of `keys` must be the recovery
+/// key that the credentials name.
 pub fn recover_key(credentials: &Path, keys: &[hybrid::PrivateKey]) -> io::Result<Secret> {
     let content = read_up_to(credentials, BYTES_MAX)?;
     HostSealed::parse(&content).and_then(|it| it.recover_key(keys)).ok_or_else(|| {
@@ -160,12 +163,14 @@ pub fn recover_key(credentials: &Path, keys: &[hybrid::PrivateKey]) -> io::Resul
     })
 }
 
-/// The plaintext, if the result of [`recover_key`] opens the file.
+/// Reads a file with a key from [`recover_key`]. Returns `None` if the key does not decrypt the
+/// file.
 pub fn read_with(path: &Path, key: &Secret) -> io::Result<Option<Secret>> {
     let content = read_up_to(path, BYTES_MAX)?;
     Ok(HostSealed::parse(&content).and_then(|it| it.open(key.expose())))
 }
 
+/// Builds the error for a file that this host cannot decrypt.
 fn foreign(path: &Path, content: &[u8]) -> io::Error {
     let remedy = match Form::of(content) {
         Form::MachineKey | Form::DerivedKey => {
@@ -179,7 +184,8 @@ fn foreign(path: &Path, content: &[u8]) -> io::Error {
 fn read_up_to(path: &Path, limit: u64) -> io::Result<Zeroizing<Vec<u8>>> {
     let read = || {
         let file = File::open(path)?;
-        // A buffer that grew would leave copies behind.
+        // Allocate the whole buffer first, because growing it would leave copies of the secret in
+        // freed memory.
         let size = usize::try_from(file.metadata()?.len().min(limit)).unwrap_or_default();
         let mut content = Zeroizing::new(Vec::with_capacity(size + 1));
         file.take(limit).read_to_end(&mut content).map(|_| content)

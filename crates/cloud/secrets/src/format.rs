@@ -1,4 +1,4 @@
-//! The forms of a sealed file (docs/internals/formats.md#sealed-credentials).
+//! The formats of a sealed file (docs/internals/formats.md#sealed-credentials).
 
 use casemate_crypto::{Error, Hash, Secret, aes, hybrid, kdf};
 use serde::Deserialize;
@@ -9,21 +9,22 @@ pub(crate) const HEADER_BYTES: usize = 30;
 pub(crate) const KEY_BYTES: usize = 32;
 pub(crate) const SALT_BYTES: usize = 16;
 
-/// Tells one installation's derived key from another's.
+/// The value that makes one installation's derived key differ from another's.
 pub(crate) type Salt = [u8; SALT_BYTES];
 
 /// The key under which a file is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// None.
+    /// The file is not encrypted.
     Plaintext,
-    /// One that only the writing process had.
+    /// A key that existed only in the memory of the process that wrote the file.
     Transient,
-    /// The one that `installation seal-credentials` has bound to the TPM.
+    /// The key that `installation seal-credentials` has bound to the TPM.
     Tpm,
     /// The machine key.
     MachineKey,
-    /// One that derives from the machine key. The recovery key that unwraps it opens nothing else on the host.
+    /// A key that is derived from the machine key. The recovery key that recovers this key decrypts
+    /// nothing else on the host.
     DerivedKey,
 }
 
@@ -43,7 +44,8 @@ impl Form {
         }
     }
 
-    /// For the forms that have only an envelope after their header.
+    /// Encrypts a file in the form `Transient` or `Tpm`, which is a header followed by the
+    /// ciphertext.
     pub(crate) fn seal(self, key: &aes::Key, content: &[u8]) -> Result<Vec<u8>, Error> {
         Ok([self.header(), &key.encrypt_envelope(self.header(), content)?].concat())
     }
@@ -53,13 +55,13 @@ impl Form {
     }
 }
 
-/// A file under a host's seal.
+/// The parts of a file in the form `MachineKey` or `DerivedKey`.
 pub(crate) struct HostSealed<'a> {
     form: Form,
     salt: &'a [u8],
-    /// The file's key, encrypted for the recovery key. It is empty except in the credentials.
+    /// The file's key, encrypted for the recovery key. Empty in every file but the credentials.
     wrapped: &'a [u8],
-    /// All that precedes the envelope.
+    /// All bytes before the envelope. They are authenticated with it.
     head: &'a [u8],
     envelope: &'a [u8],
 }
@@ -78,7 +80,8 @@ fn file_key(machine_key: &[u8], salt: &[u8]) -> Secret {
 }
 
 impl<'a> HostSealed<'a> {
-    /// With a `salt`, the file is under a derived key.
+    /// Encrypts a file under the machine key or, if `salt` is given, under a key derived from it.
+    /// With a `recovery_key`, the file also carries its key encrypted for that recovery key.
     pub(crate) fn encode(
         machine_key: &[u8],
         salt: Option<&Salt>,
@@ -104,13 +107,14 @@ impl<'a> HostSealed<'a> {
             Form::DerivedKey => SALT_BYTES,
             _ => return None,
         };
+
         let (salt, rest) = sealed.get(HEADER_BYTES..)?.split_at_checked(salt_bytes)?;
         let (length, rest) = rest.split_first_chunk()?;
         let (wrapped, envelope) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
         Some(Self { form, salt, wrapped, head: sealed.strip_suffix(envelope)?, envelope })
     }
 
-    /// `key` is a machine key, or the result of [`Self::recover_key`].
+    /// Decrypts the file. `key` is a machine key, or the result of [`Self::recover_key`].
     pub(crate) fn open(&self, key: &[u8]) -> Option<Secret> {
         let open =
             |key: &[u8]| aes::Key::new(key).ok()?.decrypt_envelope(self.head, self.envelope).ok();
@@ -123,7 +127,7 @@ impl<'a> HostSealed<'a> {
     }
 }
 
-/// The public recovery key that plaintext credentials name.
+/// Extracts the public recovery key from plaintext credentials.
 pub(crate) fn recovery_key_in(credentials: &[u8]) -> Option<Vec<u8>> {
     #[derive(Deserialize)]
     struct Members {

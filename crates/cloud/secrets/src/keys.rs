@@ -11,12 +11,13 @@ use zeroize::Zeroizing;
 
 use crate::format::{self, SALT_BYTES, Salt};
 
-/// It exists on a host that `installation seal` has sealed.
+/// The host's seal. The file exists on a host that `installation seal` has sealed.
 pub const SEAL_FILE: &str = "/etc/casemate/seal.json";
-/// The machine key, and then its former one while that is being replaced. It is read at each use,
-/// so a running front end follows a change.
+/// The file in memory that holds the machine key, followed by the former key during a change of the
+/// key. It is read at each use, so that a running front end follows a change.
 pub const KEYS_FILE: &str = "/run/casemate-secrets/.keys";
-/// The keys that the machine key has replaced. Another installation's files may still be under them.
+/// The file in memory that holds the replaced machine keys. Another installation's files may still
+/// be encrypted under them.
 pub const EARLIER_KEYS_FILE: &str = "/run/casemate-secrets/.earlier-keys";
 /// The group of the packaged service, which may read those two files.
 pub const SERVICE_GROUP: &str = "casemate-cloud";
@@ -27,32 +28,35 @@ static PROTECTION: RwLock<Protection> = RwLock::new(Protection::None);
 static TPM_KEY: OnceLock<aes::Key> = OnceLock::new();
 static TRANSIENT_KEY: OnceLock<(PathBuf, aes::Key)> = OnceLock::new();
 
-/// What a process does with its installation's secrets whenever the host has a seal.
+/// How a process encrypts its installation's secrets whenever the host has a seal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protection {
-    /// It does not use the seal.
+    /// The installation does not use the seal.
     None,
-    /// It is the host's own installation, whose recovery key also unlocks the host.
+    /// The installation is the host's own and uses the machine key, so its recovery key also
+    /// unlocks the host.
     MachineKey,
-    /// It is another installation, with a key of its own.
+    /// The installation is not the host's own, and uses a key that is derived from the machine key
+    /// with this salt.
     DerivedKey([u8; SALT_BYTES]),
 }
 
 impl Protection {
-    /// For the installation whose credentials have this absolute path.
+    /// Returns the derived key's protection for the installation whose credentials have this
+    /// absolute path.
     #[must_use]
     pub fn derived_for(credentials: &Path) -> Self {
         let digest = sha256(&[credentials.as_os_str().as_encoded_bytes()]);
         Self::DerivedKey(digest.first_chunk().copied().unwrap_or_default())
     }
 
-    /// That of this process.
+    /// Returns the protection that this process uses.
     #[must_use]
     pub fn current() -> Self {
         *PROTECTION.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes it that of this process.
+    /// Makes this process use this protection.
     pub fn apply(self) {
         *PROTECTION.write().unwrap_or_else(PoisonError::into_inner) = self;
     }
@@ -71,16 +75,18 @@ pub fn has_host_seal() -> bool {
     Protection::current() != Protection::None && Path::new(SEAL_FILE).exists()
 }
 
-/// Whether the host is unlocked, and this process's user can read its key without a capability.
+/// Whether the host is unlocked, and the file permissions let this process's user read the machine
+/// key.
 #[must_use]
 pub fn is_machine_key_readable() -> bool {
     access(KEYS_FILE, AccessFlags::R_OK).is_ok()
 }
 
-/// The machine key, and then its former one.
+/// Reads the machine key, followed by the former key if there is one.
 pub(crate) fn machine_keys() -> io::Result<Zeroizing<Vec<u8>>> {
     std::fs::read(KEYS_FILE).map(Zeroizing::new).map_err(|error| {
-        // `NotFound` would say that the credentials are missing.
+        // Change the error's kind, because callers take `NotFound` to mean that the credentials are
+        // missing.
         io::Error::other(match error.kind() {
             io::ErrorKind::NotFound => "this machine is locked".into(),
             io::ErrorKind::PermissionDenied => {
@@ -100,13 +106,14 @@ pub(crate) fn earlier_keys() -> Zeroizing<Vec<u8>> {
     std::fs::read(EARLIER_KEYS_FILE).unwrap_or_default().into()
 }
 
-/// Names the machine key, and reveals nothing of it.
+/// Returns an id for the machine key that reveals nothing about the key.
 pub(crate) fn machine_key_id() -> io::Result<String> {
     let id = format::derive(machine_key()?.expose(), "casemate/machine-key-id/v1", &[]);
     Ok(hex::encode(&id[..8]))
 }
 
-/// The systemd credential that holds the key of `installation seal-credentials`.
+/// Returns the path of the systemd credential that holds the key of
+/// `installation seal-credentials`.
 #[must_use]
 pub fn tpm_key_file(credentials: &Path) -> PathBuf {
     credentials.with_added_extension("tpm")
@@ -129,7 +136,8 @@ pub fn no_tpm_key(credentials: &Path) -> io::Error {
     io::Error::other(format!("{path} is sealed by the TPM: run this command as root"))
 }
 
-/// Seals the secrets in this absolute directory under a key that ends with this process.
+/// Makes this process seal the secrets under `directory` with a random key that is lost when the
+/// process exits. The path must be absolute.
 pub fn use_transient_key(directory: &Path) -> io::Result<()> {
     let key = aes::Key::new(Secret::random(KEY_BYTES).expose()).map_err(io::Error::other)?;
     let set = TRANSIENT_KEY.set((directory.into(), key));

@@ -1,7 +1,10 @@
 //! Writes and reads the files in which a cloud keeps its secrets (docs/reference/sealing.md).
 //!
-//! Every secret goes through [`write()`], which seals it if it can. On a sealed host, a secret that
-//! must stay in plaintext is reported, and kept in the host's record of [`exposures`].
+//! Every secret is written through [`write()`], which encrypts it if the process has a key for it
+//! ([`keys`]). Usually that is the *machine key* of a host that the `seal` crate has sealed.
+//!
+//! On a sealed host, a secret that still reaches the disk in plaintext is reported, and added to
+//! the host's record of [`exposures`].
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 

@@ -1,9 +1,10 @@
 //! Recognizes a passphrase that a thief of the disk would guess at once.
 
-/// How many characters a passphrase needs, without those that are predictable.
+/// How many characters a passphrase needs, not counting the predictable ones.
 pub const CHARACTERS_MIN: usize = 12;
 
-/// Whether too few characters remain without those that continue a run, as in `aaa` and `123`, or repeat an earlier part.
+/// Whether a passphrase has too few unpredictable characters. A character is predictable if it
+/// continues a run, as in `aaa` or `123`, or repeats an earlier part of the passphrase.
 #[must_use]
 pub fn is_trivial(passphrase: &[u8]) -> bool {
     let characters: zeroize::Zeroizing<Vec<i64>> = match str::from_utf8(passphrase) {

@@ -1,19 +1,21 @@
-//! Decides which exposures still open something on the disk.
+//! Decides which recorded exposures would still help a thief of the disk. This module does no I/O.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// One line of the record. With neither key, it counts for as long as the disk is in use.
+/// One exposure, stored as one line of the record. An entry that names neither a recovery key nor a
+/// machine key is permanent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// The secret and its place, for the operator.
+    /// A description of the secret and where it was, for the operator.
     pub(super) what: String,
-    /// It opens the installation that has had the recovery key with this fingerprint.
+    /// If set, the secret gives access to the installation that has or had the recovery key with
+    /// this fingerprint.
     pub(super) recovery_key: Option<String>,
-    /// Set if it is a file of that recovery key.
+    /// Set if the secret is a file with that recovery key, or with a share of it.
     pub(super) share: Option<Share>,
-    /// It opens whatever is sealed under the machine key with this id.
+    /// If set, the secret gives access to whatever is sealed under the machine key with this id.
     pub(super) machine_key: Option<String>,
 }
 
@@ -34,6 +36,8 @@ impl Entry {
             || self.machine_key.as_deref() == Some(machine_key)
     }
 
+    /// Whether enough different shares of the same recovery key are exposed to rebuild it. Always
+    /// true for an entry that is not a share.
     fn has_enough_shares(&self, all: &[Self]) -> bool {
         let of_same_key = all.iter().filter(|it| it.recovery_key == self.recovery_key);
         let numbers = BTreeSet::from_iter(of_same_key.filter_map(|it| Some(it.share?.number)));
@@ -41,7 +45,8 @@ impl Entry {
     }
 }
 
-/// Describes the entries that open an installation with these recovery keys, under this machine key.
+/// Describes the entries that still give access to an installation that has or had these recovery
+/// keys, on a host with this machine key.
 pub(super) fn still_open(
     all: &[Entry],
     recovery_keys: &[String],
@@ -52,7 +57,10 @@ pub(super) fn still_open(
     Vec::from_iter(BTreeSet::from_iter(open))
 }
 
-/// The permanent entries that follow once credentials are under this machine key, because their file stays in the free blocks.
+/// Returns permanent versions of the entries that expose this machine key alone.
+///
+/// They are added once credentials are written under the key. Replacing the key no longer helps
+/// then, because the old credentials file stays in the disk's free blocks.
 pub(super) fn weaknesses(all: &[Entry], machine_key: &str) -> Vec<Entry> {
     let is_weakness =
         |it: &&Entry| it.recovery_key.is_none() && it.machine_key.as_deref() == Some(machine_key);

@@ -1,7 +1,7 @@
-//! The secrets that have been on a sealed host's disk in plaintext.
+//! Records *exposures*: secrets that have been on a sealed host's disk in plaintext.
 //!
-//! Deleting a file does not erase it, so the record only grows. An entry stops counting once its
-//! secret opens nothing on this disk.
+//! Deleting a file does not erase it from the disk, so entries are never removed from the record.
+//! An entry stops counting once its secret no longer gives access to anything on this disk.
 
 mod entry;
 mod record;
@@ -23,16 +23,16 @@ static WATCHED: OnceLock<Watched> = OnceLock::new();
 
 struct Watched {
     credentials: Vec<PathBuf>,
-    /// The seal, the credentials and the HSMs' directories.
+    /// The paths whose disks are watched: the seal, the credentials and the HSMs' directories.
     places: Vec<PathBuf>,
 }
 
-/// A secret in plaintext, by what it opens.
+/// The kind of a secret that is in plaintext.
 #[derive(Clone, Copy)]
 pub enum Exposed<'a> {
-    /// These credentials, which open their installation's HSMs.
+    /// The content of a credentials file, which gives access to the installation's HSMs.
     Credentials(&'a [u8]),
-    /// One file of a recovery key, which opens the credentials.
+    /// One file of a recovery key. The key decrypts the sealed credentials.
     RecoveryKey {
         /// SHA-256 of the public key.
         key: [u8; 32],
@@ -45,16 +45,16 @@ pub enum Exposed<'a> {
     MachinePassphrase,
     /// The key with which a pool's host on this machine obtains its HSM's passphrase.
     PoolHostKey,
-    /// One that opens nothing on the disk, so that replacing it is enough.
+    /// A secret that decrypts nothing on the disk, so that replacing the secret is enough.
     Replaceable,
 }
 
-/// Makes this process report the secrets that it finds or puts on the disks of the seal and of
-/// these installations. Call it before the process gives up root.
+/// Makes this process report the secrets that it finds or puts on the disks that hold the seal,
+/// `credentials` or `directories`. Call this before the process gives up root.
 pub fn watch(credentials: Vec<PathBuf>, directories: Vec<PathBuf>) {
     let places = [vec![SEAL_FILE.into()], credentials.clone(), directories].concat();
     WATCHED.get_or_init(|| Watched { credentials, places });
-    // A user who cannot write the record learns of that with the first entry.
+    // A failure is ignored here. It is reported when the first entry cannot be written.
     drop(open());
 }
 
@@ -65,8 +65,11 @@ pub fn is_exposed(path: &Path) -> bool {
     Path::new(SEAL_FILE).exists() && WATCHED.get().is_some_and(is_beside)
 }
 
-/// Reports a secret that is at `path`, or is about to be written there, if that [`is_exposed`].
-/// It fails if an installation under the seal would go on claiming to survive a stolen disk.
+/// Warns about a secret that is at `path` or is about to be written there, and records it, if the
+/// path [`is_exposed`].
+///
+/// For an installation under the seal, this fails if the entry cannot be written. The installation
+/// would otherwise keep claiming to survive a stolen disk.
 pub fn note(path: &Path, secret: Exposed<'_>) -> io::Result<()> {
     if !is_exposed(path) {
         return Ok(());
@@ -76,7 +79,7 @@ pub fn note(path: &Path, secret: Exposed<'_>) -> io::Result<()> {
     let path = path.display();
     let entry = match secret {
         Exposed::Credentials(content) => {
-            // An empty or damaged file holds none.
+            // An empty or damaged file holds no credentials.
             let Some(recovery_key) = recovery_key_in(content) else { return Ok(()) };
             Entry {
                 recovery_key: Some(fingerprint(&recovery_key)),
@@ -111,7 +114,8 @@ pub fn note(path: &Path, secret: Exposed<'_>) -> io::Result<()> {
     add(&entry)
 }
 
-/// A rotation meets its key at each of its stages.
+/// Whether this process has not warned about `what` yet. A rotation reads the same key file at each
+/// stage, and should warn only once.
 fn is_new_to_this_process(what: &str) -> bool {
     static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     REPORTED.lock().unwrap_or_else(PoisonError::into_inner).insert(what.into())
@@ -131,9 +135,12 @@ pub fn note_swap() -> io::Result<()> {
     Ok(())
 }
 
-/// Before there are credentials, a new machine key ends it.
+/// Builds the entry for something that reveals the machine key.
+///
+/// While the host has no credentials, the entry counts only until the machine key is replaced.
+/// Otherwise it is permanent.
 fn weakness(what: String) -> Entry {
-    let is_empty = WATCHED.get().is_some_and(|it| !it.credentials.iter().any(|it| it.exists()));
+    let is_empty = WATCHED.get().is_some_and(|it| !it.credentials.iter().any(|file| file.exists()));
     Entry {
         machine_key: keys::machine_key_id().ok().filter(|_| is_empty),
         ..Entry::permanent(what)
@@ -150,7 +157,8 @@ fn add(entry: &Entry) -> io::Result<()> {
     }
 }
 
-/// Call it before credentials are written under the machine key.
+/// Makes the entries that reveal the current machine key permanent. Call this before credentials
+/// are written under that key.
 pub(crate) fn make_weaknesses_permanent() -> io::Result<()> {
     let weaknesses = entry::weaknesses(&record::read()?, &keys::machine_key_id()?);
     weaknesses.iter().try_for_each(record::append)
@@ -160,7 +168,8 @@ fn fingerprint(public_key: &[u8]) -> String {
     hex::encode(sha256(&[public_key]))
 }
 
-/// What still opens the installation that has, or has had, these public recovery keys.
+/// Describes the exposures that still give access to the installation that has, or has had, these
+/// public recovery keys.
 pub fn still_open(recovery_keys: &[Vec<u8>]) -> io::Result<Vec<String>> {
     let fingerprints = Vec::from_iter(recovery_keys.iter().map(|it| fingerprint(it)));
     Ok(entry::still_open(&record::read()?, &fingerprints, &keys::machine_key_id()?))

@@ -1,4 +1,4 @@
-//! The record's file, with one JSON object on each line.
+//! The file in which exposures are recorded, with one JSON object on each line.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -11,18 +11,18 @@ use nix::unistd::{Group, Uid};
 use super::entry::Entry;
 use crate::keys::{SEAL_FILE, SERVICE_GROUP};
 
-/// Root and the service's group append to it, and everyone reads it.
+/// The path of the record. Root and the service's group can append to it, and everyone can read it.
 pub const FILE: &str = "/etc/casemate/seal.json.exposures";
 const BYTES_MAX: u64 = 256 << 10;
 
-/// It stays open, so that a command still appends after it has given up root.
+/// The record's file. It stays open, so that a command can still append after giving up root.
 static OPENED: OnceLock<File> = OnceLock::new();
 
 fn named(error: io::Error) -> io::Error {
     io::Error::other(format!("{FILE}: {error}"))
 }
 
-/// Opens the record of a sealed host for appending. Root creates it.
+/// On a sealed host, opens the record for appending. Root creates the file if needed.
 pub fn open() -> io::Result<()> {
     if OPENED.get().is_none() && Path::new(SEAL_FILE).exists() {
         let file = File::options().append(true).create(true).open(FILE).map_err(named)?;
@@ -39,18 +39,20 @@ fn share_with_service(file: &File) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(0o664))
 }
 
-/// Adds the entry durably, unless the record has it.
+/// Appends the entry durably, unless the record already has it.
 pub(super) fn append(entry: &Entry) -> io::Result<()> {
     if read()?.contains(entry) {
         return Ok(());
     }
+
     open()?;
     let Some(mut file) = OPENED.get() else { return Ok(()) };
 
-    // A full record counts as an exposure.
+    // The entry can be dropped, because `parse` reports a full record as a permanent exposure.
     if file.metadata()?.len() >= BYTES_MAX {
         return Ok(());
     }
+
     let line = serde_json::to_string(entry)? + "\n";
     file.write_all(line.as_bytes()).and_then(|()| file.sync_all()).map_err(named)?;
     File::open(Path::new(FILE).with_file_name("."))?.sync_all()
@@ -64,6 +66,8 @@ pub(super) fn read() -> io::Result<Vec<Entry>> {
     }
 }
 
+/// Parses the record. A damaged line or a full file counts as a permanent exposure of an unknown
+/// secret.
 fn parse(content: &[u8]) -> Vec<Entry> {
     let unknown =
         || Entry::permanent(format!("an unknown secret, because {FILE} is damaged or full"));
