@@ -230,8 +230,8 @@ async fn new_cluster(
     })
 }
 
-/// Adds an HSM to the API's record of a cluster, for an unknown daemon that the cluster itself
-/// lists as a member.
+/// Adds an HSM to the API's record of a cluster, for an unknown daemon that the planner has found
+/// to belong to that cluster.
 pub(crate) fn enlist(context: &Context, cluster: &str, daemon: &Unknown) -> Result<()> {
     context.runtime.block_on(async {
         let mut transaction = context.database.begin().await?;
