@@ -1,5 +1,7 @@
-//! The contents that merged backups need. Backups share content, so a lost history can refer to
-//! content from before the histories diverged, which the database may have destroyed since.
+//! Finds the stored contents that merged backup records need.
+//!
+//! Several backups can share one content. A lost history can therefore refer to content from before
+//! the histories diverged, which the database may have destroyed since.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +12,16 @@ use crate::clusters::is_service_cluster;
 use crate::deployment::record::Deployment;
 use crate::model::{Backup, BackupState};
 
-/// The backup that only the lost side of a conflict has. Its content stays until the decision.
+/// If a conflict is about a backup that only the lost history has, returns that backup. Its content
+/// must be kept until the operator decides the conflict.
 pub(crate) fn absent_backup(conflict: &Conflict) -> Option<Backup> {
     let [kept, lost] = (conflict.table == Backup::TABLE).then(|| conflict.values())??;
     serde_json::from_value(lost).ok().filter(|_| kept.is_null())
 }
 
 impl Backups {
-    /// Names the blobs that a merge's records may need, and that the database lacks.
+    /// Returns the names of the contents that the merged records may need and that the database
+    /// lacks.
     pub async fn contents_to_merge(&self, merge: &Merge) -> Result<BTreeSet<String>> {
         let mut names = BTreeSet::new();
         for [base, lost, _] in merge.versions::<Backup>()? {
@@ -27,8 +31,9 @@ impl Backups {
         }
 
         for versions in merge.versions::<Deployment>()? {
-            let [base, lost, _] = versions
-                .map(|it| Some(it.filter(|it| !is_service_cluster(&it.id))?.backup?.content));
+            let [base, lost, _] = versions.map(|it| {
+                Some(it.filter(|record| !is_service_cluster(&record.id))?.backup?.content)
+            });
             names.extend(lost.filter(|it| Some(it) != base.as_ref()));
         }
 
@@ -37,7 +42,8 @@ impl Backups {
         Ok(names)
     }
 
-    /// Once a conflict is decided against a backup, has retention destroy the content that was kept.
+    /// Frees the content of a backup that the operator has decided not to bring back. The backup is
+    /// recorded as deleted, so that the retention job destroys the content.
     pub async fn release_content(conflict: &Conflict, transaction: &mut Transaction) -> Result<()> {
         if let Some(backup) = absent_backup(conflict)
             && transaction.get::<Backup>(&backup.id).await?.is_none()

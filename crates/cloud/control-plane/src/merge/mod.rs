@@ -1,7 +1,14 @@
-//! How clusters, backups and networks merge.
+//! The rules by which `restore merge` brings back lost writes to clusters, backups and networks.
 //!
-//! Placement follows the daemons that exist. A cluster that has daemons in the database keeps them:
-//! the reconciler adopts the members that it does not know, or names `cluster adopt`.
+//! A merge compares three versions of a record: the *base* from before two histories diverged, the
+//! *lost* version from the history that the database no longer has, and the *current* version in
+//! the database. The `database` crate combines them field by field. This module declares the
+//! control plane's tables to that crate, and keeps the merged records consistent with each other.
+//! In docs/internals/backup-and-restore.md, it belongs to "The path of a merge".
+//!
+//! A cluster that has daemons in the database keeps them, whatever the lost history recorded. The
+//! reconciler then adopts any members that the database does not know, or asks the operator to run
+//! `cluster adopt`.
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 
 pub(crate) mod contents;
@@ -25,6 +32,7 @@ const BACKUP: Shape = Shape {
     has_waiting_period: true,
     ..Shape::TAGGED
 };
+/// The `derived` fields describe the cluster's HSMs, so `follow_daemons` sets them.
 const CLUSTER: Shape = Shape {
     derived: &[
         "state",
@@ -39,7 +47,8 @@ const CLUSTER: Shape = Shape {
     ..Shape::TAGGED
 };
 
-/// A backup that the lost history destroyed is due once deletions resume.
+/// Merges backup records. A backup that the lost history destroyed is not removed by the merge. It
+/// becomes pending deletion, and is destroyed once deletions resume.
 fn plan_backup(draft: &mut Draft<'_>) -> Result<()> {
     for mut backup in draft.merge::<Backup>(&BACKUP)? {
         let exists = |it: &Backup| it.state != BackupState::Deleted;
@@ -58,7 +67,10 @@ fn plan_backup(draft: &mut Draft<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The lost record of a cluster's daemons, if the database has had none of its own since.
+/// Returns the lost history's record of a cluster's daemons if that record should be brought back.
+///
+/// That is so only if the database records no daemons for the cluster, and the cluster's last
+/// backup is still that of the base.
 fn returning_daemons([base, lost, current]: [Option<Deployment>; 3]) -> Option<Deployment> {
     let current = current.unwrap_or_default();
     let is_idle = current.instances.is_empty() && current.backup == base.and_then(|it| it.backup);
@@ -66,17 +78,24 @@ fn returning_daemons([base, lost, current]: [Option<Deployment>; 3]) -> Option<D
     Some(Deployment { revision: lost.revision.max(current.revision) + 1, ..lost })
 }
 
-/// Whether the lost history's HSMs can join the database's record.
+/// Whether the lost history's HSMs can be added to the cluster: the database either lacks the
+/// cluster, or has it undeleted and without HSMs.
 fn takes_hsms(cluster: &Merged<Cluster>) -> bool {
     let is_empty = |it: &Cluster| it.hsms.is_empty() && it.deleted.is_none();
     cluster.added().is_some() || cluster.current.as_ref().is_some_and(is_empty)
 }
 
-/// Takes what describes the HSMs from the history whose daemons the cluster has.
+/// Takes the fields that describe a cluster's HSMs from the history whose daemons the cluster will
+/// have. Only the tags and the retention keep their merged values.
+///
+/// If the lost history deleted an HSM or the cluster, the merge does not repeat that, and reports a
+/// conflict instead.
 fn follow_daemons(merged: &mut Merged<Cluster>, has_lost_daemons: bool) {
     let Some(current) = &merged.current else { return };
     let lost = merged.lost.as_ref().filter(|it| it.deleted.is_none());
     let mut placed = lost.filter(|_| has_lost_daemons).unwrap_or(current).clone();
+
+    // If the lost history initialized the cluster with the same CSR, keep its certificates.
     if let Some(lost) =
         lost.filter(|it| it.certificates.cluster_csr == placed.certificates.cluster_csr)
         && placed.trust_anchor.is_none()
@@ -85,6 +104,7 @@ fn follow_daemons(merged: &mut Merged<Cluster>, has_lost_daemons: bool) {
         placed.certificates.clone_from(&lost.certificates);
     }
 
+    // Find what the lost history deleted and the database still has.
     let has = |cluster: Option<&Cluster>, id: &str| {
         cluster
             .iter()
@@ -104,13 +124,15 @@ fn follow_daemons(merged: &mut Merged<Cluster>, has_lost_daemons: bool) {
         let Cluster { tags, retention_days, .. } = version.take().unwrap_or_else(|| placed.clone());
         *version = Some(Cluster { tags, retention_days, ..placed.clone() });
     }
+
     if !deleted.is_empty() {
         merged
             .flag(format!("the lost history deleted {deleted}, which only the owner can do again"));
     }
 }
 
-/// A cluster and its daemons come back together. Otherwise the reconciler would create new HSMs.
+/// Merges a cluster together with the record of its daemons. If the cluster came back alone, the
+/// reconciler would create new HSMs for it.
 fn plan_cluster(draft: &mut Draft<'_>, provider: Ipv4Net, on_hosts: bool) -> Result<()> {
     let cluster = draft.merge::<Cluster>(&CLUSTER)?.pop();
     let daemons = draft.merge::<Deployment>(&Shape::PLAIN)?.pop();
@@ -119,6 +141,8 @@ fn plan_cluster(draft: &mut Draft<'_>, provider: Ipv4Net, on_hosts: bool) -> Res
 
     if let Some(mut cluster) = cluster {
         follow_daemons(&mut cluster, daemons.is_some());
+
+        // Bring back the network interfaces of the returning HSMs, with their addresses.
         for id in cluster.result.iter().flat_map(|it| &it.hsms).filter_map(Hsm::interface_id) {
             if let (None, Some(lost)) =
                 (draft.get::<NetworkInterface>(id)?, draft.lost::<NetworkInterface>(id)?)
@@ -139,8 +163,10 @@ fn plan_cluster(draft: &mut Draft<'_>, provider: Ipv4Net, on_hosts: bool) -> Res
     daemons.iter().try_for_each(|it| draft.put_lost(it))
 }
 
-/// The rules for clusters, backups and networks, given the provider's network and whether the HSMs
-/// run on a pool of hosts. [`crate::Backups::contents_to_merge`] must be stored first.
+/// Returns the merge rules for the control plane's tables.
+///
+/// `provider` is the provider's network, and `on_hosts` is whether the HSMs run on a pool. The
+/// contents that [`crate::Backups::contents_to_merge`] names must be stored before the merge.
 #[must_use]
 pub fn merge_rules(provider: Ipv4Net, on_hosts: bool) -> Vec<Rules> {
     const REGION: &[&str] = &["account", "region"];
@@ -158,7 +184,8 @@ pub fn merge_rules(provider: Ipv4Net, on_hosts: bool) -> Vec<Rules> {
         }),
         Rules::appended(&[ServiceCluster::TABLE]),
         Rules::quiet(&[AbandonedChain::TABLE]),
-        // `SecretsKey::follow_merges` follows once the service cluster has that key.
+        // `KeyInUse` is updated later by `SecretsKey::follow_merges`, once the service cluster has
+        // the key.
         Rules::skipped(&[
             Allocation::TABLE,
             RestoreHistory::TABLE,

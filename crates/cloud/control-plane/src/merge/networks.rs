@@ -1,4 +1,5 @@
-//! Merges an account's networks in one region, and keeps their addresses and references whole.
+//! Merges an account's VPCs, subnets, security groups and network interfaces in one region. A
+//! change that would assign an address twice or leave a dangling reference becomes a conflict.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -19,34 +20,37 @@ pub(super) fn allocation(pool: &str, owner: &str, address: Ipv4Addr) -> Allocati
     Allocation { pool: pool.into(), owner: owner.into(), address }
 }
 
-/// The ids of the networks and groups to which the scope's records refer.
+/// Returns the ids of the VPCs, subnets and security groups to which the records in `scope` refer.
 fn referenced(draft: &mut Draft<'_>, scope: Option<&str>) -> Result<BTreeSet<String>> {
     let mut ids = BTreeSet::from_iter(draft.list::<Subnet>(scope)?.into_iter().map(|it| it.vpc_id));
-    for it in draft.list::<NetworkInterface>(scope)? {
-        ids.extend(it.groups.into_iter().chain([it.subnet_id]));
+    for interface in draft.list::<NetworkInterface>(scope)? {
+        ids.extend(interface.groups.into_iter().chain([interface.subnet_id]));
     }
+
     for it in
         draft.list::<Cluster>(scope)?.into_iter().filter(|it| it.state != ClusterState::Deleted)
     {
         ids.extend(it.subnets.into_values().chain([it.security_group]));
     }
+
     ids.extend(draft.list::<SecurityGroup>(scope)?.into_iter().map(|it| it.vpc_id));
     Ok(ids)
 }
 
-/// Plans the deletions among `merged`, and returns the rest.
+/// Plans the deletions among `merged`, and returns the other changes. The deletion of a record that
+/// is still in use becomes a conflict.
 fn delete_unused<R: Record + Clone>(
     draft: &mut Draft<'_>,
     merged: Vec<Merged<R>>,
 ) -> Result<Vec<Merged<R>>> {
     let (deleted, rest): (Vec<_>, _) = merged.into_iter().partition(|it| it.deleted().is_some());
-    for mut it in deleted {
-        if let Some(record) = it.deleted()
+    for mut deletion in deleted {
+        if let Some(record) = deletion.deleted()
             && referenced(draft, Some(&record.scope()))?.contains(&record.id())
         {
-            it.hold("the lost history deleted it, but it is in use");
+            deletion.hold("the lost history deleted it, but it is in use");
         }
-        draft.accept(&it)?;
+        draft.accept(&deletion)?;
     }
     Ok(rest)
 }
@@ -70,6 +74,8 @@ fn plan_subnet(draft: &mut Draft<'_>, mut merged: Merged<Subnet>, provider: Ipv4
             _ => merged.hold("its addresses are taken, or its VPC no longer exists"),
         }
     }
+
+    // A changed binding to a relay's link is checked like a new binding.
     let link = merged.current.as_ref().and_then(|it| it.link.clone());
     if let Some(subnet) = merged.result.as_mut().filter(|it| it.link != link) {
         let before = Subnet { link, ..subnet.clone() };
@@ -86,6 +92,7 @@ fn plan_subnet(draft: &mut Draft<'_>, mut merged: Merged<Subnet>, provider: Ipv4
                 .delete::<Allocation>(&allocation(&subnet.id, GATEWAY, Ipv4Addr::UNSPECIFIED).id());
         }
     }
+
     draft.accept(&merged)
 }
 
@@ -98,7 +105,9 @@ fn plan_group(draft: &mut Draft<'_>, mut merged: Merged<SecurityGroup>) -> Resul
             merged.hold("its name is taken, or its VPC no longer exists");
         }
     }
-    // One revocation must suffice for a rule that both histories added.
+
+    // If both histories added the same rule, keep only one copy, so that a single revocation
+    // removes the rule.
     merged.adjust(|group| {
         for rule in std::mem::take(&mut group.rules) {
             if group.rules.iter().all(|it| {
@@ -108,6 +117,7 @@ fn plan_group(draft: &mut Draft<'_>, mut merged: Merged<SecurityGroup>) -> Resul
             }
         }
     });
+
     draft.accept(&merged)
 }
 
@@ -120,6 +130,7 @@ fn plan_interface(draft: &mut Draft<'_>, mut merged: Merged<NetworkInterface>) -
             _ => merged.hold("its address is taken, or its subnet no longer exists"),
         }
     }
+
     if let Some(interface) = &mut merged.result {
         let (groups, count) =
             (draft.list::<SecurityGroup>(Some(&interface.scope()))?, interface.groups.len());
@@ -129,17 +140,21 @@ fn plan_interface(draft: &mut Draft<'_>, mut merged: Merged<NetworkInterface>) -
             merged.flag("one of its security groups no longer exists");
         }
     }
+
     draft.accept(&merged)
 }
 
-/// Deletions come first, because they free names and addresses.
+/// Plans the merge of one account's networks in one region. Deletions are planned first, because
+/// they free names and addresses.
 pub(super) fn plan(draft: &mut Draft<'_>, provider: Ipv4Net) -> Result<()> {
     let mut interfaces = draft.merge::<NetworkInterface>(&INTERFACE)?;
-    // An HSM's interface comes and goes with that HSM.
+    // An interface that belongs to an HSM is added and removed with that HSM, so it is skipped
+    // here.
     interfaces.retain(|it| match (&it.lost, &it.current) {
         (Some(only), None) | (None, Some(only)) => only.is_customers,
         _ => true,
     });
+
     for merged in &interfaces {
         match (&merged.current, &merged.result) {
             (Some(it), None) => {
@@ -149,11 +164,14 @@ pub(super) fn plan(draft: &mut Draft<'_>, provider: Ipv4Net) -> Result<()> {
             (None, _) => {}
         }
     }
+
     let interfaces = delete_unused(draft, interfaces)?;
     let groups = draft.merge(&GROUP).and_then(|it| delete_unused(draft, it))?;
     let mut subnets =
         draft.merge::<Subnet>(&Shape::TAGGED).and_then(|it| delete_unused(draft, it))?;
     let vpcs = draft.merge(&VPC).and_then(|it| delete_unused(draft, it))?;
+
+    // Plan the remaining changes so that each record follows the records that it refers to.
     vpcs.into_iter().try_for_each(|it| plan_vpc(draft, it))?;
     subnets.sort_by_key(|it| it.result.as_ref().is_some_and(|it| it.link.is_some()));
     subnets.into_iter().try_for_each(|it| plan_subnet(draft, it, provider))?;
