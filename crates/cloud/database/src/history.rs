@@ -1,4 +1,8 @@
-//! The table of the event history. It holds opaque batches, takes no lock, and is not exported.
+//! The table of the event history, in which accounts look up their recent events. It has nothing to
+//! do with the histories of a backup.
+//!
+//! Each row is a batch of encoded events, which this crate does not interpret. Writes to the table
+//! exclude no other writer, and backups leave the table out.
 
 use casemate_aws_wire::{AccountId, UnixSeconds};
 
@@ -16,20 +20,20 @@ const SCHEMA: Schema = Schema {
          CREATE INDEX event_history_streams ON event_history (account, notable, second, id, size);",
     )],
 };
-/// What a row and its index entries take besides the batch.
+/// The space that a row and its index entries take in addition to the batch's own bytes.
 const ROW_BYTES: usize = 200;
 const ROWS_PER_INSERT: usize = 128;
 const ROWS_PER_DELETE: usize = 1000;
 
-/// Events of one account from one second, or from a few.
+/// A batch of one account's events from one second, or from a few seconds.
 pub struct HistoryBatch {
     /// The account that received the events.
     pub account: AccountId,
-    /// Whether they are changes and failed calls.
+    /// Whether the batch holds changes and failed calls, as opposed to successful reads.
     pub notable: bool,
-    /// The second of the last of them.
+    /// The time of the batch's last event.
     pub second: UnixSeconds,
-    /// Unique among the account's batches of that second.
+    /// An id that is unique among the account's batches of that second.
     pub id: i64,
     /// The encoded events.
     pub bytes: Vec<u8>,
@@ -38,22 +42,25 @@ pub struct HistoryBatch {
 /// Which batches to read. The default selects all.
 #[derive(Default)]
 pub struct HistoryFilter {
-    /// Leaves out successful reads.
+    /// Whether to leave out the batches of successful reads.
     pub notable_only: bool,
-    /// A batch that begins with this is left out unless its head contains all `parts`.
+    /// The prefix of the batches that can be filtered. Such a batch is left out unless its first
+    /// `head_bytes` bytes contain all `parts`. Batches without the prefix are always selected.
     pub mark: &'static [u8],
-    /// The length of that head.
+    /// How many bytes at the start of a batch are searched for `parts`.
     pub head_bytes: u16,
-    /// What the head must contain.
+    /// The byte sequences that the start of a batch must contain.
     pub parts: Vec<[u8; 4]>,
 }
 
 impl HistoryFilter {
-    /// Its parameters are the mark as `$6` and then the parts, if there are any.
+    /// The SQL condition for `mark` and `parts`, which is empty if there are no parts. It takes the
+    /// mark as `$6`, and the parts as the following parameters.
     fn condition(&self, engine: Engine) -> String {
         if self.parts.is_empty() {
             return String::new();
         }
+
         let head = format!("substr(bytes, 1, {})", self.head_bytes);
         let contains = |parameter| match engine {
             Engine::Sqlite => format!("instr({head}, ${parameter}) > 0"),
@@ -63,7 +70,8 @@ impl HistoryFilter {
         format!("AND (substr(bytes, 1, {}) <> $6 OR {all})", self.mark.len())
     }
 
-    /// The end of a query for the account `$1`, from the second `$2` to the batch `($3, $4)`.
+    /// The clauses from `FROM` to `ORDER BY` of a query for the batches of the account `$1`. They
+    /// select from the second `$2` up to, but not including, the second `$3` and id `$4`.
     fn newest_first(&self, condition: &str) -> String {
         let kind = if self.notable_only { "AND notable = 1" } else { "" };
         format!(
@@ -73,18 +81,19 @@ impl HistoryFilter {
     }
 }
 
-/// The notable batches of an account, or its other ones.
+/// A summary of one *stream*: all notable batches of an account, or all its other batches.
 pub struct HistoryStream {
     account: AccountId,
     notable: i64,
-    /// The space that they take.
+    /// The space that the stream's batches take.
     pub bytes: i64,
-    /// The second of the oldest.
+    /// The time of the stream's oldest batch.
     pub first_second: UnixSeconds,
 }
 
 impl HistoryStream {
-    /// Appends the sums of some batches, which may continue the last stream.
+    /// Adds a row of sums to `streams`. If the row is about the last stream in the list, it is
+    /// added to that stream.
     fn add(streams: &mut Vec<Self>, sums: &Row) -> Result<()> {
         let account = AccountId::new(sums.text(0)?);
         let notable = sums.integer(1)?;
@@ -108,7 +117,9 @@ impl Database {
     /// Stores the batches that are not yet stored.
     pub async fn add_history(&self, mut batches: &[HistoryBatch]) -> Result<()> {
         let mut writer = self.writer(Purpose::Write, Exclude::Nobody).await?;
-        // Powers of two, so that few statements are prepared.
+
+        // Each statement inserts a power of two of rows, so that only a few different statements
+        // must be prepared.
         while let Some(power) = batches.len().min(ROWS_PER_INSERT).checked_ilog2() {
             let rows;
             (rows, batches) = batches.split_at(1 << power);
@@ -121,11 +132,12 @@ impl Database {
             }
             writer.connection.execute(insert).await?;
         }
+
         self.commit(&mut writer).await
     }
 
-    /// An account's batches since `first_second` whose second and id sort before `before`, newest
-    /// first.
+    /// Reads up to `limit` of an account's batches, the newest first. It selects those from
+    /// `first_second` on whose second and id sort before `before`.
     pub async fn history(
         &self,
         account: &AccountId,
@@ -142,6 +154,7 @@ impl Database {
         if !filter.parts.is_empty() {
             select = filter.parts.iter().fold(select.bytes(filter.mark), |it, part| it.bytes(part));
         }
+
         let mut batches = Vec::new();
         for row in self.read(select).await? {
             batches.push(HistoryBatch {
@@ -155,8 +168,11 @@ impl Database {
         Ok(batches)
     }
 
-    /// The second that [`Self::history`] reaches after it has examined `count` batches, if there are
-    /// more. As its `first_second`, it bounds the work of a query that leaves out most batches.
+    /// The second that [`Self::history`] would reach after examining `count` batches, or `None` if
+    /// there are no more than that.
+    ///
+    /// Passing the result as `first_second` limits the work of a query that filters out most
+    /// batches.
     pub async fn history_second_after(
         &self,
         account: &AccountId,
@@ -173,7 +189,8 @@ impl Database {
         rows.first().map(|row| row.integer(0).map(UnixSeconds)).transpose()
     }
 
-    /// The streams of all accounts. Each statement adds up a limited number of batches.
+    /// Summarizes the streams of all accounts. It takes several statements, each of which adds up a
+    /// limited number of batches.
     pub async fn history_streams(&self) -> Result<Vec<HistoryStream>> {
         const KEY: &str = "account, notable, second, id";
         let find_end = format!(
@@ -207,8 +224,8 @@ impl Database {
         }
     }
 
-    /// Deletes a stream's oldest batches, until it has at most `bytes` and none before
-    /// `first_second`. It uses short transactions.
+    /// Deletes a stream's oldest batches, until the stream takes at most `bytes` and has no batch
+    /// before `first_second`. It deletes in several short transactions.
     pub async fn trim_history(
         &self,
         stream: &HistoryStream,
@@ -220,9 +237,11 @@ impl Database {
                       WHERE account = $1 AND notable = $2 ORDER BY second, id LIMIT $3";
         let delete = "DELETE FROM event_history \
                       WHERE account = $1 AND notable = $2 AND (second, id) <= ($3, $4)";
+
         let mut left = stream.bytes;
         loop {
-            let (mut last, mut is_done) = (None, false);
+            let mut last = None;
+            let mut is_done = false;
             for row in self.read(of_stream(select).integer(ROWS_PER_DELETE)).await? {
                 is_done = left <= bytes && UnixSeconds(row.integer(0)?) >= first_second;
                 if is_done {
@@ -230,6 +249,7 @@ impl Database {
                 }
                 (left, last) = (left - row.integer(2)?, Some((row.integer(0)?, row.integer(1)?)));
             }
+
             let Some((second, id)) = last else { return Ok(()) };
             let mut writer = self.writer(Purpose::Write, Exclude::Nobody).await?;
             writer.connection.execute(of_stream(delete).integer(second).integer(id)).await?;

@@ -1,7 +1,8 @@
-//! Collects the evidence about writes that two histories share, but that their base lacks.
+//! Collects the evidence about writes that two histories share, but that their base lacks. The
+//! *base* is the last backup that both histories have.
 //!
 //! The backup is always a little behind the database, so two histories rarely diverge exactly at a
-//! backup. [`Fork`] decides from this evidence which records those last shared writes concern.
+//! backup. [`Fork`] uses this evidence to find the records that were written in between.
 
 use std::collections::BTreeSet;
 
@@ -38,8 +39,9 @@ pub(super) struct Unshipped {
 }
 
 impl Unshipped {
-    /// Describes the changes that the merge may miss. Without the journal, only an increment shows
-    /// a write that the lost history has undone.
+    /// Returns a warning if the merge may miss changes. That is so if the journal does not reach
+    /// back to the base and the first lost backup is a full one, because only an increment shows a
+    /// write that the lost history has undone.
     pub(super) fn gap(&self) -> Option<String> {
         let period = [self.base_time, self.first_lost.position.time];
         let [from, until] = period.map(|time| Timestamp(time).iso8601());
@@ -90,8 +92,11 @@ impl Archive {
         later.map_or(Ok(None), |line| self.first_point(line.generation))
     }
 
-    /// Returns `None` if the histories diverged exactly at `base`, because one of them got the
-    /// base through a restore or a merge. `lost` and `current` are the histories' ancestries.
+    /// Finds the period after `base` in which the histories diverged. `lost` and `current` are
+    /// their ancestries.
+    ///
+    /// Returns `None` if they diverged exactly at `base`, because one of them got the base through
+    /// a restore or a merge.
     pub(super) fn unshipped(
         &self,
         base: &Point,
@@ -149,7 +154,8 @@ impl Archive {
         Ok(comparison.differing())
     }
 
-    /// Reads the first lost backup and the database's journal.
+    /// Finds the records that were written between the base and the fork, from the first lost
+    /// backup and the database's journal.
     pub(super) fn fork(
         &self,
         base: &Point,

@@ -1,4 +1,8 @@
-//! Finds the open histories' ends and bases, and reads their records for a merge.
+//! Reads what a merge needs from the store.
+//!
+//! For each open history, that is two states of the database: the history's *end*, which is its
+//! last backup, and its *base*, the last backup that it shares with the running database. The
+//! records in which they differ are the lost writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -27,22 +31,22 @@ pub(super) struct Point {
     pub(super) generation: u64,
     pub(super) position: Position,
     pub(super) ancestry: Ancestry,
-    /// Its chain, up to it.
+    /// The objects of the point's chain, up to and including the point.
     pub(super) objects: Vec<Object>,
-    /// The restore point that follows it in its line.
+    /// The next restore point in the same generation, if there is one.
     pub(super) next: Option<NextPoint>,
 }
 
-/// What a merge has to read.
+/// The histories that a merge brings back, and what it cannot bring back.
 #[derive(Default)]
 pub struct LostHistories {
-    /// In the order in which they merge.
+    /// The open histories, in the order in which they are merged.
     pub histories: Vec<LostHistory>,
-    /// What the database has after all of them.
+    /// The writes that the database will contain once all these histories are merged.
     pub merged: Ancestry,
     /// The generations that have the lost writes.
     pub generations: Vec<u64>,
-    /// Why lost writes cannot be read.
+    /// Describes the lost writes that the merge cannot read, or may miss.
     pub gaps: Vec<String>,
     /// Every history of the store, with its verdict after the merge.
     pub afterwards: Vec<StoredHistory>,
@@ -54,21 +58,22 @@ pub struct LostHistory {
     base: Option<Point>,
     /// Set if the two histories may share writes that the base lacks.
     unshipped: Option<Unshipped>,
-    /// How well that state is known.
+    /// How well the base matches the state from which the histories diverged.
     pub certainty: Base,
-    /// Whether credentials that have been retired since signed one of the two.
+    /// Whether the base or the end was signed with credentials that have been retired since.
     pub has_retired_signer: bool,
 }
 
 impl LostHistory {
-    /// The position of its last backup.
+    /// The database position of the history's last backup.
     #[must_use]
     pub const fn end(&self) -> &Position {
         &self.end.position
     }
 }
 
-/// Keeps blobs in files, because they can be large.
+/// Collects the wanted blobs from a backup's entries. It writes them to files, because they can be
+/// large.
 struct Spool<'a> {
     directory: &'a Path,
     wanted: &'a BTreeSet<String>,
@@ -83,6 +88,7 @@ impl Spool<'_> {
         {
             std::fs::remove_file(file)?;
         }
+
         if let Entry::BlobPart { name, part, bytes } = entry {
             if *part == 0 && self.wanted.contains(name) {
                 self.count += 1;
@@ -102,7 +108,7 @@ pub(super) fn other_key(generation: u64) -> Error {
 }
 
 impl Archive {
-    /// Fails unless one of the recovery keys opens the generation.
+    /// Fails if none of the recovery keys can decrypt the generation.
     pub fn check_key(&self, generation: u64) -> Result<()> {
         match self.catalog.find(&layout::claim(generation))? {
             Ok(it) if !self.keys.contains_key(&it.header.recipient) => Err(other_key(generation)),
@@ -110,14 +116,15 @@ impl Archive {
         }
     }
 
-    /// The last intact restore point of a line that `is_wanted` accepts.
+    /// Finds the last intact restore point of a history that `is_wanted` accepts.
     fn last_point(
         &self,
         history: &DatabaseHistory,
         is_wanted: impl Fn(&Position) -> Result<bool>,
     ) -> Result<Option<Point>> {
         let generation = history.line.generation;
-        let (stream, mut next) = (Stream::new(generation, METADATA), None);
+        let stream = Stream::new(generation, METADATA);
+        let mut next = None;
         for chain in self.catalog.chains(&stream)?.into_iter().rev() {
             let mut objects = self.planner(generation, None).walk(&stream, chain, None)?.objects;
             while let Some(last) = objects.last() {
@@ -125,10 +132,12 @@ impl Archive {
                     last.verified.header.cursor.as_ref().filter(|_| last.is_point())
                 {
                     let cursor: Cursor = serde_json::from_str(cursor)?;
-                    let (ancestry, position) = (cursor.ancestry_in(history), cursor.position);
+                    let ancestry = cursor.ancestry_in(history);
+                    let position = cursor.position;
                     if is_wanted(&position)? {
                         return Ok(Some(Point { generation, position, ancestry, objects, next }));
                     }
+
                     let before = objects[..objects.len() - 1].iter().rposition(Object::is_point);
                     let objects = objects[before.map_or(0, |it| it + 1)..].to_vec();
                     let is_full = before.is_none();
@@ -140,6 +149,8 @@ impl Archive {
         Ok(None)
     }
 
+    /// Finds the base for the lost history that ends at `end`, and checks that the recovery keys
+    /// can decrypt both. `current` is the database's ancestry.
     fn with_base(
         &self,
         end: Point,
@@ -147,9 +158,11 @@ impl Archive {
         current: &Ancestry,
         database: &Database,
     ) -> Result<LostHistory> {
-        let (shared, mut candidates) = (end.ancestry.shared_with(current), Vec::new());
+        let shared = end.ancestry.shared_with(current);
+        let mut candidates = Vec::new();
         for history in tree.histories.iter().filter(|it| end.ancestry.revision(&it.line) > 0) {
-            // The database can have a backup's writes without the record of its shipment.
+            // The database may have a backup's writes but have lost its record of shipping them.
+            // Its journal then shows that it has them.
             let is_shared = |it: &Position| {
                 Ok(it.number <= shared.revision(&history.line)
                     || it.number <= end.ancestry.revision(&history.line)
@@ -157,6 +170,7 @@ impl Archive {
             };
             candidates.extend(self.last_point(history, is_shared)?);
         }
+
         let best =
             tree.best_base(&Vec::from_iter(candidates.iter().map(|it| &it.ancestry)), &shared);
         let certainty = match best {
@@ -165,6 +179,7 @@ impl Archive {
             None => Base::Unknown,
         };
         let base = best.map(|(index, _)| candidates.swap_remove(index));
+
         let unshipped = match &base {
             Some(base) => {
                 self.unshipped(base, certainty, [&end.ancestry, current], tree, database)?
@@ -183,6 +198,8 @@ impl Archive {
         Ok(LostHistory { end, base, unshipped, certainty, has_retired_signer })
     }
 
+    /// Finds the histories to merge. Each is compared with the database as it will be after the
+    /// histories before it are merged.
     fn find_lost(
         &self,
         database: &Database,
@@ -195,10 +212,13 @@ impl Archive {
                  names this signer, and the older ones"
             )));
         }
+
         let review = Review::new(&self.catalog, database)?;
         let (tree, before) =
             review.combine(&memory.unwrap_or_default(), &ledger.unwrap_or_default());
-        let (mut lost, mut current) = (LostHistories::default(), before.clone());
+
+        let mut lost = LostHistories::default();
+        let mut current = before.clone();
         while let Some((history, until)) = tree.next_to_merge(&current) {
             let end = self.last_point(history, |it| Ok(it.number <= until))?;
             if end.as_ref().is_none_or(|it| it.position.number < until) {
@@ -206,15 +226,18 @@ impl Archive {
                 lost.gaps
                     .push(format!("the end of generation {generation} is damaged in the store"));
             }
+
             if let Some(end) = end {
                 lost.merged.join(&end.ancestry);
                 let history = self.with_base(end, &tree, &current, database)?;
                 lost.gaps.extend(history.unshipped.as_ref().and_then(Unshipped::gap));
                 lost.histories.push(history);
             }
+
             lost.merged.add(&history.line, until);
             current.join(&lost.merged);
         }
+
         for DatabaseHistory { line, .. } in &tree.histories {
             if current.revision(line) > before.revision(line) {
                 self.check_key(line.generation)?;
@@ -224,12 +247,14 @@ impl Archive {
         Ok(LostHistories { afterwards: histories::list(&review.survey, &tree, &current), ..lost })
     }
 
-    /// Fails unless the recovery keys open every generation that the merge needs.
+    /// Finds the histories that `database` lacks. Fails unless the recovery keys can decrypt every
+    /// generation that the merge needs.
     pub fn lost_histories(&self, database: &Database) -> Result<LostHistories> {
         let runtime = &self.catalog.runtime;
         let memory = runtime.block_on(database.get(Memory::ID))?;
         let mut lost =
             self.find_lost(database, memory, runtime.block_on(database.get(Ledger::ID))?)?;
+
         let known = runtime.block_on(stores::read(database))?;
         if let Marked::Moved(mark) = self.catalog.mark(&self.catalog.claims()?)?
             && known.must_heed(&mark, self.catalog.store.address())
@@ -241,8 +266,9 @@ impl Archive {
         Ok(lost)
     }
 
-    /// The same check, for a database whose credentials are not at hand yet. Returns whether a
-    /// history reaches back to retired credentials.
+    /// Runs the checks of [`Self::lost_histories`] before the database's credentials are available,
+    /// and so without verifying its records' MACs. Returns whether a history reaches back to
+    /// retired credentials.
     pub fn check_merge(&self, database: &Database) -> Result<bool> {
         let runtime = &self.catalog.runtime;
         let memory = runtime.block_on(database.get_unverified(Memory::ID))?;
@@ -254,6 +280,7 @@ impl Archive {
             .any(|it| it.has_retired_signer))
     }
 
+    /// Like `read_intact`, but fails at a damaged object.
     pub(super) fn read_entries(
         &self,
         objects: &[Object],
@@ -262,7 +289,8 @@ impl Archive {
         self.read_intact(objects, visit)?.map_or(Ok(()), |damage| Err(Error::Other(damage)))
     }
 
-    /// Stops at a damaged object, and describes it.
+    /// Decrypts backups of the database, and calls `visit` with each entry. At a damaged object, it
+    /// stops and returns a description of that object.
     pub(super) fn read_intact(
         &self,
         objects: &[Object],
@@ -271,7 +299,8 @@ impl Archive {
         let Catalog { store, runtime, .. } = &self.catalog;
         let reads = stream::iter(objects).map(|it| store.fetch(&it.listed, OBJECT_BYTES_MAX));
         let mut reads = std::pin::pin!(reads.buffered(PARALLEL_REQUESTS));
-        // An object can end in the middle of a line.
+
+        // An object can end in the middle of a line, so the rest of the line waits here.
         let mut pending = Vec::new();
         for Object { listed, verified, .. } in objects {
             let bytes = runtime.block_on(reads.next()).unwrap_or(Ok(Err(Fault::Missing)))?;
@@ -280,6 +309,7 @@ impl Archive {
                 Ok(content) => pending.extend_from_slice(content.expose()),
                 Err(fault) => return Ok(Some(format!("{} {fault}", listed.name))),
             }
+
             let end = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |it| it + 1);
             for entry in serde_json::Deserializer::from_slice(&pending[..end]).into_iter() {
                 visit(entry?)?;
@@ -290,7 +320,9 @@ impl Archive {
     }
 
     /// Copies the `wanted` blobs of a history's end into files in `directory`, which it creates.
-    /// The result lacks those that the history does not have, and those in damaged contents.
+    ///
+    /// Returns the files by the blobs' names. A blob is left out if the history does not have it,
+    /// or if its part of the `contents` stream is damaged.
     pub fn read_lost_blobs(
         &self,
         history: &LostHistory,
@@ -300,12 +332,15 @@ impl Archive {
         let Point { generation, objects, .. } = &history.end;
         std::fs::create_dir(directory)?;
         let mut spool = Spool { directory, wanted, files: BTreeMap::new(), count: 0 };
-        // A blob never changes, so the order does not matter, and the contents are often not needed.
+
+        // The database's own chain is read first, because it often has all wanted blobs. A blob
+        // never changes, so the order does not affect the result.
         self.read_entries(objects, &mut |entry| spool.take(&entry))?;
         let mut found = std::mem::take(&mut spool.files);
         if found.len() == wanted.len() {
             return Ok(found);
         }
+
         let (contents, _) = self.planner(*generation, None).contents(objects)?;
         for batch in contents.split_inclusive(|it| it.verified.header.end != End::Nothing) {
             match self.read_intact(batch, &mut |entry| spool.take(&entry))? {
@@ -316,11 +351,12 @@ impl Archive {
         Ok(found)
     }
 
-    /// Reads and verifies a history's changes.
+    /// Compares a history's end with its base, and returns the merge of the differences.
     pub fn read_lost(&self, history: &LostHistory, database: &Database) -> Result<Merge> {
         let LostHistory { end, base, unshipped, certainty, .. } = history;
         let runtime = &self.catalog.runtime;
         let _context = runtime.enter();
+
         // Without a base, the history is compared with the database itself.
         let read_base = |visit: &mut dyn FnMut(Entry) -> Result<()>| {
             if let Some(base) = base {
@@ -333,9 +369,12 @@ impl Archive {
             }
             Ok(())
         };
+
         let fork = base.as_ref().zip(unshipped.as_ref());
         let fork =
             fork.map(|(base, unshipped)| self.fork(base, unshipped, database)).transpose()?;
+
+        // The base is read twice, so that only the changed records are kept in memory.
         let mut changes = Comparison::new(fork.unwrap_or_default());
         read_base(&mut |entry| {
             changes.index(entry);
@@ -349,6 +388,7 @@ impl Archive {
             changes.add_base(entry);
             Ok(())
         })?;
+
         let base_time = base.as_ref().map_or(UnixMillis::EPOCH, |it| it.position.time);
         let period = (base_time, &end.position);
         Ok(runtime.block_on(Merge::new(database, changes, *certainty, period))?)

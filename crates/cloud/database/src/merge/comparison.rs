@@ -1,5 +1,5 @@
-//! Finds the records in which the end of a lost history differs from its base, from the entries of
-//! their backups. It does no I/O, and keeps the content of the changed records only.
+//! Finds the records that a lost history changed, by comparing the backup at its end with the
+//! backup at its base. This module does no I/O, and keeps only the changed records in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::rule::Base;
 use crate::Entry;
 use crate::authentication::mac;
 
-/// A table and an id.
+/// Identifies a record by its table and its id.
 pub(super) type Name = (String, String);
 
 pub(super) fn name(table: &str, id: &str) -> Name {
@@ -25,39 +25,46 @@ pub(super) struct Stored {
     pub(super) body: String,
 }
 
-/// A record that the lost history wrote. `None` means that it does not exist.
+/// The versions of a record that the lost history wrote. `None` means that the record does not
+/// exist in that version.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Change {
-    /// Before the histories diverged.
+    /// The version from before the histories diverged.
     pub(super) base: Option<Stored>,
-    /// At the end of the lost history.
+    /// The version at the end of the lost history.
     pub(super) lost: Option<Stored>,
+    /// How reliable `base` is for this record.
     pub(super) certainty: Base,
-    /// The database's version when the merge began, if the base is not exact.
+    /// The database's version when the merge began. It is kept only if the base is not exact.
     pub(super) seen: Option<Stored>,
     /// Whether the record is in neither the base nor the first lost backup, although the journal
     /// suggests that it was written between them.
     pub(super) is_unstored: bool,
 }
 
-/// What a lost history did.
+/// Everything that a lost history changed.
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) records: BTreeMap<Name, Change>,
-    /// Of every record of the base.
+    /// The digest of every record in the base. A planner uses it to tell whether the database has
+    /// changed a record that the lost history did not touch.
     pub(super) digests: BTreeMap<Name, [u8; 32]>,
     pub(super) certainty: Base,
-    /// Whether these are an operator's decision of a conflict.
+    /// Whether the changes come from an operator's decision of a conflict, and not from a backup.
     pub(super) is_decided: bool,
-    /// The times of the base and of the end.
+    /// The times of the base and of the lost history's end.
     pub(super) period: (UnixMillis, UnixMillis),
 }
 
-/// Takes the base for [`Self::index`], then the lost state, and the base again for [`Self::add_base`].
+/// Compares two states of the database in three passes over their entries.
+///
+/// 1. [`Self::index`] takes the base, and keeps only a digest of each record.
+/// 2. [`Self::add_lost`] takes the lost state, and keeps the records that differ.
+/// 3. [`Self::add_base`] takes the base again, and keeps its versions of those records.
 pub struct Comparison {
     pub(super) changes: Changes,
     pub(super) fork: Fork,
-    /// The records of the base that the lost state has not had yet.
+    /// The records of the base that have not appeared in the lost state so far.
     unseen: BTreeSet<Name>,
 }
 
@@ -71,14 +78,14 @@ fn record(entry: Entry) -> Option<(Name, Option<Stored>)> {
     }
 }
 
-/// A new MAC is no change of a record.
+/// Hashes a record without its MAC, because a new MAC alone does not count as a change.
 pub(super) fn digest(stored: &Stored) -> [u8; 32] {
     sha256(&[mac::split(&stored.body).0.as_bytes()])
 }
 
 impl Comparison {
-    /// The records of `fork` count as changed, because the lost history may have undone a write
-    /// that the base lacks.
+    /// Starts a comparison. The records in `fork` always count as changed, because the lost history
+    /// may have undone a write to them that the base lacks.
     #[must_use]
     pub fn new(fork: Fork) -> Self {
         let names = fork.shared.union(&fork.doubtful);
@@ -86,7 +93,7 @@ impl Comparison {
         Self { changes: Changes { records, ..Changes::default() }, fork, unseen: BTreeSet::new() }
     }
 
-    /// Takes an entry of the base.
+    /// First pass: takes one entry of the base.
     pub fn index(&mut self, entry: Entry) {
         let Some((name, stored)) = record(entry) else { return };
         if let Some(stored) = stored {
@@ -98,10 +105,11 @@ impl Comparison {
         }
     }
 
-    /// Takes an entry of the lost state.
+    /// Second pass: takes one entry of the lost state.
     pub fn add_lost(&mut self, entry: Entry) {
         let Some((name, lost)) = record(entry) else { return };
         self.unseen.remove(&name);
+
         let Changes { records, digests, .. } = &mut self.changes;
         if digests.get(&name).copied() != lost.as_ref().map(digest)
             || self.fork.shared.contains(&name)
@@ -113,14 +121,14 @@ impl Comparison {
         }
     }
 
-    /// The names of the records in which the lost state differs from the base. It needs no call of
-    /// [`Self::add_base`].
+    /// The names of the records in which the lost state differs from the base. This needs only the
+    /// first two passes.
     #[must_use]
     pub fn differing(self) -> BTreeSet<Name> {
         self.changes.records.into_keys().chain(self.unseen).collect()
     }
 
-    /// Takes an entry of the base.
+    /// Third pass: takes one entry of the base.
     pub fn add_base(&mut self, entry: Entry) {
         if let Some((name, base)) = record(entry)
             && (self.unseen.contains(&name) || self.changes.records.contains_key(&name))
@@ -134,10 +142,12 @@ impl Comparison {
 mod tests {
     use super::*;
 
-    /// `a1` is the record `a` with the body `1`, and `a-` its deletion.
+    /// Parses a list of entries. `a1` is the record `a` with the body `1`, and `a-` is its
+    /// deletion.
     fn entries(text: &str) -> impl Iterator<Item = Entry> {
         text.split(' ').map(|word| {
-            let (table, id) = (String::new(), word[..1].to_owned());
+            let table = String::new();
+            let id = word[..1].to_owned();
             match &word[1..] {
                 "-" => Entry::Deleted { table, id },
                 body => Entry::Record { table, id, scope: String::new(), body: body.into() },
@@ -147,12 +157,14 @@ mod tests {
 
     #[test]
     fn only_the_differences_and_the_writes_just_before_the_fork_are_found() {
-        let (base, lost) = ("a1 b1 c1 d1 d- a2 g1 h1", "a3 c2 e1 f1 g1 h1 c1 f- h-");
+        let base = "a1 b1 c1 d1 d- a2 g1 h1";
+        let lost = "a3 c2 e1 f1 g1 h1 c1 f- h-";
         let mut comparison =
             Comparison::new(Fork { shared: [name("", "g")].into(), ..Fork::default() });
         entries(base).for_each(|entry| comparison.index(entry));
         entries(lost).for_each(|entry| comparison.add_lost(entry));
         entries(base).for_each(|entry| comparison.add_base(entry));
+
         let body = |stored: Option<Stored>| stored.map_or_else(|| "-".into(), |it| it.body);
         let changes = comparison.changes.records.into_iter();
         let changes = changes.map(|((_, id), it)| id + &body(it.base) + &body(it.lost));

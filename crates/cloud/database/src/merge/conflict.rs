@@ -1,4 +1,5 @@
-//! What a merge could not decide. It stays on record until the operator does.
+//! A *conflict* is a change that a merge could not decide. It is stored as a record until the
+//! operator decides it.
 
 use casemate_aws_wire::AccountId;
 use serde::{Deserialize, Serialize};
@@ -10,13 +11,14 @@ use crate::{Migration, Record, Schema};
 pub(crate) const SCHEMA: Schema =
     Schema { component: "merge-conflicts", migrations: &[Migration::Tables(&[Conflict::TABLE])] };
 
-/// Members that hold an encrypted secret.
+/// The members of records that hold an encrypted secret. Their values are not shown to the
+/// operator.
 const SECRETS: [&str; 3] = ["secret", "password", "next_password"];
 
 /// A conflict about one record.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Conflict {
-    /// The same in a merge and in its plan.
+    /// The conflict's id. A dry run shows the same id as the merge that follows it.
     pub id: String,
     /// The record's owner. It is empty for the provider's records.
     pub account: AccountId,
@@ -27,9 +29,9 @@ pub struct Conflict {
     /// Why the merge could not decide.
     pub reason: String,
     pub(super) scope: String,
-    /// The record as the merge left it, or `null`.
+    /// The record as the merge left it, or `null` if it does not exist.
     pub(super) kept: Value,
-    /// The record with the lost history's values, or `null`.
+    /// The record that the operator can choose instead, with the lost history's values, or `null`.
     pub(super) lost: Value,
 }
 
@@ -56,8 +58,10 @@ fn without_secrets(name: &str, value: &Value) -> Value {
 }
 
 impl Conflict {
-    /// The members that differ, as the merge kept them and as the lost history has them. `null` is
-    /// a record that does not exist. `None` if there is no other value to choose.
+    /// The members that differ, first as the merge kept them and then as the lost history has them.
+    ///
+    /// `null` stands for a record that does not exist. Returns `None` if there is no other value to
+    /// choose.
     #[must_use]
     pub fn values(&self) -> Option<[Value; 2]> {
         let shown = |record: &Value| match record {

@@ -1,6 +1,9 @@
-//! The plan for records that belong together. It does no I/O: a planner that asks for a record
-//! which has not been observed gets none, and runs again once it has been. So a planner must not
-//! read a clock or generate an id, or each run could ask for other records.
+//! The [`Draft`], on which a planner works out the writes for one unit of related records.
+//!
+//! A draft does no I/O. If the planner asks for a record that has not been read yet, it gets
+//! `None`, and the draft notes the request. The merge then reads the record, and runs the planner
+//! again from the start. So a planner must not read a clock or generate an id, or each run could
+//! ask for other records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +18,7 @@ use crate::unknown::Type;
 use crate::writes::Write;
 use crate::{Record, Result, Writes, members, records};
 
-/// Records by name. `None` is one that does not exist.
+/// Records by name. `None` stands for a record that does not exist.
 pub(super) type Rows = BTreeMap<Name, Option<Stored>>;
 
 /// A read of one table.
@@ -26,6 +29,7 @@ pub(super) enum Query {
     All,
 }
 
+/// The reads that the merge has made for a planner so far, and their results.
 #[derive(Default)]
 pub(super) struct Observed {
     pub(super) queries: BTreeSet<(String, Query)>,
@@ -35,15 +39,15 @@ pub(super) struct Observed {
 /// What a merge does about a record.
 #[derive(Clone)]
 pub enum Effect {
-    /// It applies the change that the text describes.
+    /// The merge applies the change that the text describes.
     Merged(String),
-    /// It leaves the change out, for this reason.
+    /// The merge leaves the change out, for this reason.
     Left(String),
-    /// It leaves the decision to the operator.
+    /// The merge leaves the decision to the operator.
     Conflict(Box<Conflict>),
 }
 
-/// A line of a merge's plan.
+/// One line of a merge's report.
 #[derive(Clone)]
 pub struct Reported {
     /// The record's table.
@@ -54,29 +58,34 @@ pub struct Reported {
     pub account: AccountId,
     /// The record's region, or empty.
     pub region: Region,
-    /// What happens to it.
+    /// What the merge does about the record.
     pub effect: Effect,
 }
 
-/// One record under the rule. `None` means that it does not exist.
+/// The three versions of one record, and the result of merging them. A planner may change the
+/// result before it passes this to [`Draft::accept`].
+///
+/// `None` means that the record does not exist in that version.
 pub struct Merged<R> {
-    /// Before the histories diverged.
+    /// The version from before the histories diverged.
     pub base: Option<R>,
-    /// At the end of the lost history.
+    /// The version at the end of the lost history.
     pub lost: Option<R>,
-    /// In the database.
+    /// The version that the database has now.
     pub current: Option<R>,
     /// What the merge writes.
     pub result: Option<R>,
     /// What the operator can choose instead, if there is a conflict.
     pub alternative: Option<R>,
-    /// Whether the database has changed more than its derived members, or may have.
+    /// Whether the database has changed the record since the base, or may have. Changes of derived
+    /// members do not count.
     pub has_changed: bool,
     reasons: Vec<String>,
     whole: Whole,
 }
 
-/// The versions of a [`Merged`] before a planner changes them, with their unknown members.
+/// The versions of a [`Merged`] as JSON, before a planner changes them. Unlike the typed versions,
+/// they keep the members that this release does not know.
 struct Whole {
     lost: Value,
     current: Value,
@@ -100,19 +109,19 @@ impl<R: Clone> Merged<R> {
         !self.reasons.is_empty()
     }
 
-    /// Makes it a conflict.
+    /// Makes the record a conflict, without changing the result.
     pub fn flag(&mut self, reason: impl Into<String>) {
         self.reasons.push(reason.into());
     }
 
-    /// Makes it a conflict, in which the database's record stays.
+    /// Makes the record a conflict, and keeps the database's version as the result.
     pub fn hold(&mut self, reason: impl Into<String>) {
         self.result.clone_from(&self.current);
         self.whole.result.clone_from(&self.whole.current);
         self.flag(reason);
     }
 
-    /// Changes the result and its alternative alike.
+    /// Applies `change` to both the result and the alternative.
     pub fn adjust(&mut self, change: impl Fn(&mut R)) {
         self.result.iter_mut().chain(&mut self.alternative).for_each(change);
     }
@@ -125,16 +134,19 @@ pub(super) struct Plan {
     pub(super) lines: Vec<Reported>,
 }
 
-/// What a planner works on. Its reads see its own writes.
+/// A planner's view of the database, in which it collects the writes for one unit. Reads through
+/// the draft see the draft's earlier writes.
 pub struct Draft<'a> {
     changes: &'a Changes,
     names: &'a [Name],
     observed: &'a Observed,
     /// The owner of the unit's records, if they do not name one themselves.
     pub account: AccountId,
+    /// The reads that the planner has asked for, and that have not been made yet.
     pub(super) unobserved: BTreeSet<(String, Query)>,
     pub(super) plan: Plan,
-    /// Each table that was merged, with its members and its shape.
+    /// Each table that was merged, with its members and its shape. Only `Rules::mistakes` uses
+    /// this.
     pub(super) shapes: Vec<(&'static str, &'static [&'static str], Shape)>,
 }
 
@@ -142,18 +154,21 @@ pub(super) fn parse<R: Record>(stored: Option<&Stored>) -> Result<Option<R>> {
     Ok(stored.map(|it| serde_json::from_str(&it.body)).transpose()?)
 }
 
-/// Through its type, which fills in the members that an earlier release did not write.
+/// Converts a stored record to JSON by way of its Rust type. That fills in the defaults of members
+/// that an earlier release did not write, so that versions by different releases compare equal.
 fn normalized<R: Record>(stored: &Stored) -> Result<Value> {
     completed(&serde_json::from_str::<R>(&stored.body)?, &[&stored.body])
 }
 
-/// With the unknown members of its earlier versions.
+/// Converts a record to JSON, and adds the members of its `earlier` versions that this release does
+/// not know.
 fn completed<R: Record>(record: &R, earlier: &[&str]) -> Result<Value> {
     let content = Type::of::<R>().rewrite(&record.id(), serde_json::to_string(record)?, earlier)?;
     Ok(serde_json::from_str(&content)?)
 }
 
-/// What a planner has made of the first of `earlier` that exists, with the unknown members.
+/// Converts a planner's version of a record to JSON, or to `null` if there is none. The members
+/// that this release does not know are taken from those `earlier` versions that exist.
 fn planned<R: Record>(record: Option<&R>, earlier: [&Value; 3]) -> Result<Value> {
     let earlier =
         Vec::from_iter(earlier.iter().filter(|it| !it.is_null()).map(|it| it.to_string()));
@@ -161,6 +176,8 @@ fn planned<R: Record>(record: Option<&R>, earlier: [&Value; 3]) -> Result<Value>
     record.map_or(Ok(Value::Null), |it| completed(it, &earlier))
 }
 
+/// Merges the base, lost and current version of a record. The rule runs once with each preference,
+/// and there is a conflict if the two results differ.
 fn apply_rule<R: Record>(
     shape: &Shape,
     versions: &[Value; 3],
@@ -173,6 +190,7 @@ fn apply_rule<R: Record>(
         Base::Exact => "both histories changed it",
         _ => "the histories differ, and the store lacks the state from which they diverged",
     };
+
     Ok(Merged {
         has_changed: certainty >= Base::Doubtful || shape.differs(base, current),
         reasons: Vec::from_iter((result != alternative).then(|| reason.into())),
@@ -191,18 +209,20 @@ impl<'a> Draft<'a> {
         Self { changes, names, observed, account, unobserved, plan, shapes }
     }
 
-    /// Whether the operator has chosen these changes, so that mere caution must not hold them back.
+    /// Whether the operator has chosen these changes. A planner must then skip the checks that hold
+    /// a change back only as a precaution.
     #[must_use]
     pub const fn is_decided(&self) -> bool {
         self.changes.is_decided
     }
 
-    /// When the lost history ends.
+    /// The time of the lost history's last backup.
     #[must_use]
     pub const fn end_time(&self) -> UnixMillis {
         self.changes.period.1
     }
 
+    /// Requests a read for the planner's next run, unless it has been made.
     fn ask(&mut self, table: &str, query: Query) {
         let query = (table.to_owned(), query);
         if !self.observed.queries.contains(&query) {
@@ -210,6 +230,7 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The database's version of a record, without the draft's writes.
     fn before(&mut self, name: &Name) -> Option<&'a Stored> {
         if !self.observed.rows.contains_key(name) {
             self.ask(&name.0, Query::Id(name.1.clone()));
@@ -217,14 +238,14 @@ impl<'a> Draft<'a> {
         self.observed.rows.get(name)?.as_ref()
     }
 
-    /// The record with this id.
+    /// Reads the record with this id.
     pub fn get<R: Record>(&mut self, id: &str) -> Result<Option<R>> {
         let name = name(R::TABLE, id);
         let before = self.before(&name);
         parse(self.plan.writes.get(&name).map_or(before, Option::as_ref))
     }
 
-    /// The records of a scope, or all.
+    /// Reads the records of `scope`, or the whole table.
     pub fn list<R: Record>(&mut self, scope: Option<&str>) -> Result<Vec<R>> {
         let rows = self.rows(R::TABLE, scope).into_iter();
         rows.map(|it| Ok(serde_json::from_str(&it.body)?)).collect()
@@ -250,14 +271,15 @@ impl<'a> Draft<'a> {
             || self.before(&name).map(digest) != self.changes.digests.get(&name).copied()
     }
 
-    /// Whether the base lacks a record, or may.
+    /// Whether the base lacks a record, or may lack it.
     #[must_use]
     pub fn is_new<R: Record>(&self, id: &str) -> bool {
         self.changes.certainty == Base::Unknown
             || !self.changes.digests.contains_key(&name(R::TABLE, id))
     }
 
-    /// The lost version of a record that the lost history changed, also outside this unit.
+    /// The lost history's version of a record, if that history changed it. The record need not be
+    /// in this unit.
     pub fn lost<R: Record>(&self, id: &str) -> Result<Option<R>> {
         parse(self.lost_row(&name(R::TABLE, id)))
     }
@@ -266,13 +288,14 @@ impl<'a> Draft<'a> {
         self.changes.records.get(name)?.lost.as_ref()
     }
 
-    /// Writes a record without reporting it. It keeps the unknown members of the version that it
-    /// replaces, or else of the lost one.
+    /// Writes a record without reporting it. Members that this release does not know are kept from
+    /// the version that it replaces, or else from the lost version.
     pub fn put<R: Record>(&mut self, record: &R) -> Result<()> {
         self.write(Type::of::<R>(), records::Stored::of_record(record)?)
     }
 
-    /// Like [`Self::put`], for a record that was made from its lost version.
+    /// Like [`Self::put`], but for a record that was made from its lost version. The unknown
+    /// members are taken from that version.
     pub fn put_lost<R: Record>(&mut self, record: &R) -> Result<()> {
         let name = name(R::TABLE, &record.id());
         let lost = self.lost_row(&name).cloned();
@@ -280,7 +303,7 @@ impl<'a> Draft<'a> {
         self.put(record)
     }
 
-    /// Makes each of the writes without reporting it.
+    /// Applies `writes` without reporting them.
     pub fn apply(&mut self, writes: Writes) -> Result<()> {
         for write in writes.0 {
             match write {
@@ -295,7 +318,8 @@ impl<'a> Draft<'a> {
         let records::Stored { id, scope, mut body } = row;
         let name = (record_type.table.to_owned(), id);
         if body.starts_with('{') {
-            let (before, lost) = (self.before(&name), self.lost_row(&name));
+            let before = self.before(&name);
+            let lost = self.lost_row(&name);
             let replaced = self.plan.writes.get(&name).and_then(Option::as_ref).or(before);
             let earlier = Vec::from_iter(replaced.into_iter().chain(lost).map(|it| &*it.body));
             body = record_type.rewrite(&name.1, body, &earlier)?;
@@ -309,10 +333,12 @@ impl<'a> Draft<'a> {
         self.plan.writes.insert(name(R::TABLE, id), None);
     }
 
-    /// Takes deletions, and whole records that only the lost history changed, without a report.
+    /// Copies the unit's wanted changes as whole records, without reporting them. A change is
+    /// copied if the database has not changed the record, or if the change is a deletion.
     pub(super) fn copy(&mut self, is_wanted: fn(&Change) -> bool) {
         for name in self.names {
-            let (change, current) = (&self.changes.records[name], self.before(name));
+            let change = &self.changes.records[name];
+            let current = self.before(name);
             let is_free =
                 current == change.base.as_ref() || change.lost.is_none() && change.base.is_some();
             if is_free && change.base != change.lost && is_wanted(change) {
@@ -321,14 +347,18 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Applies the rule to the unit's records of one table. Nothing is written before [`Self::accept`].
+    /// Merges the versions of each of the unit's records in the table of `R`. Nothing is written
+    /// until the planner passes a result to [`Self::accept`].
     pub fn merge<R: Record>(&mut self, shape: &Shape) -> Result<Vec<Merged<R>>> {
         self.shapes.push((R::TABLE, members::top_level::<R>(), *shape));
+
+        // Collects the base, lost and current version of each record, by the record's identity.
         let mut found = BTreeMap::<String, ([Value; 3], Base)>::new();
         let mut scopes = BTreeSet::new();
         for name in self.names.iter().filter(|it| it.0 == R::TABLE) {
             let change = &self.changes.records[name];
-            // The lost history cannot have removed such a record, so it never had it.
+            // Such a record cannot be created and removed between two backups. So the lost history
+            // never had it, and has not deleted it.
             if shape.has_waiting_period && change.is_unstored && change.lost.is_none() {
                 continue;
             }
@@ -343,8 +373,9 @@ impl<'a> Draft<'a> {
                 scopes.insert(stored.scope.as_str());
             }
         }
+
         if let Some(identity) = shape.identity {
-            // The database may have renamed a record.
+            // The database may have renamed a record, so its current version is found by identity.
             for scope in scopes {
                 for stored in self.rows(R::TABLE, Some(scope)) {
                     let value = normalized::<R>(stored)?;
@@ -352,12 +383,14 @@ impl<'a> Draft<'a> {
                 }
             }
         }
+
         // The lost history cannot have deleted what was created after its end.
         let is_later = |it: &Value| it["created"].as_i64().map(UnixMillis) > Some(self.end_time());
         found.retain(|_, ([base, lost, current], _)| {
             !(base.is_null() && lost.is_null() && is_later(current))
         });
         found.retain(|_, ([base, lost, _], certainty)| base != lost || *certainty != Base::Exact);
+
         found
             .values()
             .map(|(versions, certainty)| apply_rule(shape, versions, *certainty))
@@ -379,17 +412,20 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Writes and reports the result, and records its conflict.
+    /// Writes and reports the result of a merged record. If there is a conflict, it also stores and
+    /// reports that.
     pub fn accept<R: Record>(&mut self, merged: &Merged<R>) -> Result<()> {
         let Merged { lost, current, result, alternative, reasons, base, whole, .. } = merged;
         let Some(record) = [result, current, lost, base].into_iter().flatten().next() else {
             return Ok(());
         };
+
         let before = &whole.current;
         let kept = planned(result.as_ref(), [&whole.result, before, &whole.lost])?;
         if *before != kept {
             if let Some(current) = current {
-                // Another record may have taken its name already.
+                // Deletes the record under its current name, unless the plan has already given that
+                // name to another record.
                 self.plan.writes.entry(name(R::TABLE, &current.id())).or_default();
             }
             if let Some(result) = result {
@@ -405,9 +441,11 @@ impl<'a> Draft<'a> {
             };
             self.report(record, Effect::Merged(what))?;
         }
+
         if reasons.is_empty() {
             return Ok(());
         }
+
         let reason = reasons.join("; ");
         let (account, _) = self.owner(record)?;
         let subject = serde_json::to_vec(&(

@@ -1,4 +1,4 @@
-//! Finds the records whose version at the fork of two histories is not the base's.
+//! Finds the records that were written after the base of two histories, but before they forked.
 //!
 //! ```text
 //!   base          fork      first lost backup
@@ -32,8 +32,8 @@ pub struct Fork {
     pub(super) shared: BTreeSet<Name>,
     /// Records whose version at the fork is unknown.
     pub(super) doubtful: BTreeSet<Name>,
-    /// The records of the other two sets in which the first lost backup shows no change. Only the
-    /// times in the journal suggest that the lost history ever had such a write.
+    /// Those records of the other two sets for which the first lost backup shows no change. Only
+    /// the times in the journal suggest that the lost history ever had a write to them.
     pub(super) unconfirmed: BTreeSet<Name>,
 }
 
@@ -53,16 +53,18 @@ pub struct FirstLost {
 /// The records that the database's journal names after the base.
 #[derive(Clone, Default)]
 pub struct WrittenSinceBase {
-    /// In revisions that are older than the first lost backup.
+    /// The records in revisions that are older than the first lost backup.
     before: BTreeSet<Name>,
-    /// In the first later revisions. These also number the last writes before the fork.
+    /// The records in the first revisions after those. These revisions can also contain the last
+    /// writes before the fork.
     boundary: BTreeSet<Name>,
-    /// In all other revisions.
+    /// The records in all later revisions.
     after: BTreeSet<Name>,
 }
 
 impl Fork {
-    /// Combines the two sources. `written` is `None` if the journal does not reach back to the base.
+    /// Combines the two sources. `written` is `None` if the journal does not reach back to the
+    /// base.
     #[must_use]
     pub fn new(written: Option<WrittenSinceBase>, first_lost: FirstLost) -> Self {
         let FirstLost { changed, is_full, is_direct } = first_lost;

@@ -1,9 +1,17 @@
-//! Brings the writes of a lost history into a database that is in use.
+//! Brings the writes of a lost history back into a database that has been used since the loss.
 //!
-//! A [`Comparison`] finds the records that the lost history changed, and [`Rules`] group them into
-//! units. For each unit, a pure planner applies one rule to every record, and checks what the
-//! records require of each other. A unit is observed and planned again in the transaction that
-//! writes it.
+//! When a database is rolled back, the writes after that point survive only in the backup store.
+//! They are the *lost history*. Its *base* is the last backup that it shares with the database.
+//! This is a three-way merge of the base, the lost history's end, and the database:
+//!
+//! 1. A [`Comparison`] finds the records that the lost history changed.
+//! 2. [`Rules`], which each crate declares for its tables, group those records into *units* of
+//!    related records, such as a key with its aliases and grants.
+//! 3. For each unit, the crate's *planner* runs on a [`Draft`]. The planner is a pure function. It
+//!    applies the common rule of `rule.rs` to every record, and checks what the records require of
+//!    each other. What it cannot decide becomes a [`Conflict`] for the operator.
+//! 4. Each unit is planned again and written in one transaction, so that concurrent writes cannot
+//!    invalidate its plan.
 
 mod comparison;
 mod conflict;
@@ -34,11 +42,12 @@ use crate::unknown::Type;
 use crate::{Database, Encrypted, Error, Ledger, Position, Record, Result, Secrets, Transaction};
 
 const PROGRESS: &str = "progress";
-/// How often a planner may run for one unit. Each run reads all that the last one asked for.
+/// How often a planner may run for one unit. Before each run, the merge reads all records that the
+/// previous run asked for.
 const RUNS_MAX: usize = 256;
 
-/// The last unit that a merge has written. A repeated merge continues after it, so that it does
-/// not undo what the owners have done with the returned records.
+/// The last unit that a merge has written. A repeated merge continues after that unit, so that it
+/// does not undo what owners have meanwhile done with the records that have returned.
 #[derive(Serialize, Deserialize)]
 struct Progress {
     history: String,
@@ -57,22 +66,26 @@ impl Record for Progress {
     }
 }
 
-/// The writes that a merge would make.
+/// The writes that a dry run has planned so far. Later units are planned as if they had been made.
 #[derive(Default)]
 pub struct Preview(Rows);
 
 /// The merge of one lost history.
 pub struct Merge {
     database: Database,
-    /// Identifies the end of the history.
+    /// Identifies the end of the lost history, and is the id of the merge's `Progress` record.
     history: String,
     changes: Changes,
-    /// The changes that are left out because a version is not authentic, with the cause.
+    /// The records that are left out because one of their versions is not authentic, with the
+    /// cause.
     refused: BTreeMap<Name, String>,
 }
 
 impl Merge {
-    /// `base_time` is the time of the base, and `end` the position of the lost state.
+    /// Creates the merge from a finished comparison, and verifies the MACs of the changed records.
+    ///
+    /// `base_time` is the time of the base, and `end` is the position of the lost history's last
+    /// backup.
     pub async fn new(
         database: &Database,
         found: Comparison,
@@ -87,12 +100,15 @@ impl Merge {
             changes: Changes { certainty, period: (base_time, end.time), ..changes },
             refused: BTreeMap::new(),
         };
+
         let tables = record_tables(&mut database.shared.pool.connection()).await?;
         for (name, mut change) in records {
             change.certainty =
                 if fork.doubtful.contains(&name) { Base::Doubtful } else { certainty };
             change.is_unstored = change.base.is_none() && fork.unconfirmed.contains(&name);
-            // This also keeps a name from a backup out of SQL.
+
+            // Only existing tables are queried, which also keeps a table name from a backup out of
+            // SQL.
             if tables.contains(&name.0) {
                 change.seen = database
                     .select(&name.0, Selection::Id(&name.1))
@@ -102,6 +118,7 @@ impl Merge {
             } else if change.lost.is_none() {
                 continue;
             }
+
             match merge.admit(&name, change, fork.shared.contains(&name)) {
                 Err(Error::Refused(refusal)) => {
                     merge
@@ -114,7 +131,7 @@ impl Merge {
         Ok(merge)
     }
 
-    /// The merge that gives a conflict's record the lost history's values.
+    /// Creates the merge that resolves a conflict in favour of the lost history's values.
     pub async fn deciding(database: &Database, conflict: &Conflict) -> Result<Self> {
         let [base, lost] = [&conflict.kept, &conflict.lost].map(|it| {
             (!it.is_null()).then(|| Stored { scope: conflict.scope.clone(), body: it.to_string() })
@@ -122,6 +139,7 @@ impl Merge {
         let records =
             [(name(&conflict.table, &conflict.record), Change { base, lost, ..Change::default() })]
                 .into();
+
         let period = database.now().await.map(|now| (now, now))?;
         let changes = Changes { records, is_decided: true, period, ..Changes::default() };
         Ok(Self {
@@ -132,16 +150,22 @@ impl Merge {
         })
     }
 
-    /// The store signs what the database held, so a backup can contain a forged record.
+    /// Verifies the MAC of each version of a changed record, and adds the change to the merge.
+    ///
+    /// The backup's signature is not enough: it covers whatever the database held, including a
+    /// forged record. `is_own_base` says that the database has not written the record since the
+    /// fork, so that its version is the true base.
     fn admit(&mut self, name: &Name, mut change: Change, is_own_base: bool) -> Result<()> {
         for stored in [&mut change.base, &mut change.lost, &mut change.seen].into_iter().flatten() {
             *stored = self.verified(name, stored)?;
         }
+
         if is_own_base {
             change.base.clone_from(&change.seen);
             self.changes.digests.remove(name);
             self.changes.digests.extend(change.base.as_ref().map(|it| (name.clone(), digest(it))));
         }
+
         match change.certainty {
             Base::Exact => change.seen = None,
             Base::Earlier | Base::Doubtful => {}
@@ -151,13 +175,13 @@ impl Merge {
         Ok(())
     }
 
-    /// The record without its MAC.
+    /// Verifies a record's MAC, and returns the record without it.
     fn verified(&self, (table, id): &Name, Stored { scope, body }: &Stored) -> Result<Stored> {
         let body = self.database.shared.authenticator.verify(Place { table, id, scope }, body)?;
         Ok(Stored { scope: scope.clone(), body: body.into_owned() })
     }
 
-    /// The time of the base, or the epoch.
+    /// The time of the base, or the Unix epoch if there is no base.
     #[must_use]
     pub const fn base_time(&self) -> UnixMillis {
         self.changes.period.0
@@ -173,8 +197,8 @@ impl Merge {
         }
     }
 
-    /// Each changed record of a table: the base, the lost version, and the database's version if
-    /// the base is not exact.
+    /// Returns three versions of each changed record of a table: the base, the lost version, and
+    /// the database's version. The last is filled in only if the base is not exact.
     pub fn versions<R: Record>(&self) -> Result<Vec<[Option<R>; 3]>> {
         let changes = self.changes.records.iter().filter(|it| it.0.0 == R::TABLE);
         changes
@@ -184,8 +208,11 @@ impl Merge {
             .collect()
     }
 
-    /// Gives equal secrets in one member equal ciphertexts, so that encrypting one again is no
-    /// change. Their context must be the record's id. What cannot be decrypted stays as it is.
+    /// Makes the merge compare one encrypted member by its plaintext, so that a secret that was
+    /// only encrypted again does not count as changed.
+    ///
+    /// It does so by giving equal secrets the same ciphertext in all versions. The encryption
+    /// context must be the record's id. A secret that cannot be decrypted stays as it is.
     pub async fn compare_as_plaintext<R: Record>(
         &mut self,
         secrets: &Secrets,
@@ -201,6 +228,7 @@ impl Merge {
                     *encrypted = known.entry(digest).or_insert_with(|| encrypted.clone()).clone();
                 }
             };
+
             if let Some(mut current) = self.database.get::<R>(id).await? {
                 unify(&mut current).await;
             }
@@ -214,19 +242,21 @@ impl Merge {
         Ok(())
     }
 
-    /// Whether a version of some record is not authentic.
+    /// Whether any record was left out because one of its versions is not authentic.
     #[must_use]
     pub fn has_refusals(&self) -> bool {
         !self.refused.is_empty()
     }
 
-    /// The changes that are in no unit, so that none is dropped silently.
+    /// Reports the changes that are in no unit, so that none is dropped silently: those that are
+    /// not authentic, and those in tables that `rules` do not cover.
     #[must_use]
     pub fn left_out(&self, rules: &[Rules]) -> Vec<Reported> {
         let is_unknown =
             |name: &&Name| rules.iter().all(|it| !it.tables().contains(&name.0.as_str()));
         let unknown = self.changes.records.keys().filter(is_unknown);
         let unknown = unknown.map(|it| (it.clone(), "this release does not know its table".into()));
+
         let line = |((table, id), what)| Reported {
             table,
             id,
@@ -248,6 +278,8 @@ impl Merge {
         Ok(units)
     }
 
+    /// Runs a unit's planner until it has every record that it asks for. `earlier` holds the writes
+    /// of a dry run's previous units, which take precedence over the database.
     async fn plan(
         &self,
         connection: &mut Connection,
@@ -262,6 +294,7 @@ impl Merge {
             if unobserved.is_empty() {
                 return planned.map(|()| plan);
             }
+
             for (table, query) in unobserved {
                 let (selection, first, count) = match &query {
                     Query::Id(id) => (Selection::Id(id), id.as_str(), 1),
@@ -275,6 +308,7 @@ impl Merge {
                     let stored = self.verified(&name, &Stored { scope, body })?;
                     observed.rows.insert(name, Some(stored));
                 }
+
                 let planned = earlier
                     .range(name(&table, first)..)
                     .take(count)
@@ -286,7 +320,7 @@ impl Merge {
         Err(Error::EndlessPlan(unit.key.1.clone()))
     }
 
-    /// Plans a unit as if the writes of `preview` had been made, and adds its own.
+    /// Plans a unit as if the writes in `preview` had been made, and adds the unit's writes to it.
     pub async fn preview(&self, unit: &Unit<'_>, preview: &mut Preview) -> Result<Vec<Reported>> {
         let connection = &mut self.database.shared.pool.connection();
         let Plan { writes, lines } = self.plan(connection, unit, &preview.0).await?;
@@ -294,7 +328,8 @@ impl Merge {
         Ok(lines)
     }
 
-    /// Plans and writes a unit, in a transaction that excludes every other writer.
+    /// Plans and writes a unit, and records the merge's progress. `tx` must exclude every other
+    /// writer.
     pub async fn write(&self, unit: &Unit<'_>, tx: &mut Transaction) -> Result<Vec<Reported>> {
         let Plan { writes, lines } = self.plan(tx.connection(), unit, &Rows::new()).await?;
         for ((table, id), row) in writes {
@@ -305,13 +340,14 @@ impl Merge {
                 None => tx.delete_where(&table, "id = $1", &[&id]).await?,
             }
         }
+
         if !self.changes.is_decided {
             tx.put(&Progress { history: self.history.clone(), unit: unit.key.clone() }).await?;
         }
         Ok(lines)
     }
 
-    /// Forgets how far merges have come, once their histories are closed.
+    /// Deletes the record of this merge's progress. Call it once the history is closed.
     pub async fn finish(&self) -> Result<()> {
         self.database.delete::<Progress>(&self.history).await
     }

@@ -1,37 +1,42 @@
-//! The rule for every record: what only one history changed is taken, and what both changed
-//! differently is a conflict. `null` stands for whatever does not exist.
+//! The three-way merge of one record, which is the same for every table.
+//!
+//! A change that only one history made is taken. If both histories changed the same thing
+//! differently, that is a conflict. Records are JSON values here, and `null` stands for a record or
+//! member that does not exist.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-/// How well the state is known from which two histories diverged.
+/// How well the merge knows the state from which two histories diverged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Base {
-    /// Exactly.
+    /// The base is exactly that state.
     #[default]
     Exact,
-    /// Only an earlier state is. What seems to be the database's own change may be a shared one
-    /// that the lost history undid, so it is a conflict.
+    /// The base is an earlier state. What looks like the database's own change may then be a shared
+    /// change that the lost history undid, so it is a conflict.
     Earlier,
     /// The record may have been written between the base and the fork, and again by the database.
     /// Even a version that equals the base may then be the database's own change, such as the
     /// deletion of a record that the base never had. So every difference is a conflict.
     Doubtful,
-    /// Not at all. Every difference between two versions of a record is a conflict.
+    /// There is no base. Every difference between two versions of a record is a conflict.
     Unknown,
 }
 
-/// How the top-level members of a table's records merge. By default, each is one value.
+/// Says how the top-level members of a table's records merge. By default, each member merges as one
+/// indivisible value.
 #[derive(Clone, Copy)]
 pub struct Shape {
-    /// The maps and lists whose elements merge one by one.
+    /// The members that are maps or lists whose elements merge one by one.
     pub sets: &'static [&'static str],
-    /// Members that count as one value.
+    /// Groups of members that merge as one value, so that all come from the same history.
     pub together: &'static [&'static [&'static str]],
-    /// Members that never conflict, because they are derived or the table's owner combines them.
+    /// Members that never conflict, because they are derived or the table's planner combines them.
     pub derived: &'static [&'static str],
-    /// The member that identifies a record within its scope, if its id is only a name.
+    /// The member that identifies a record within its scope, for a table in which the id is a name
+    /// that can change.
     pub identity: Option<&'static str>,
     /// Whether a record is removed only after a waiting period, and after the backup store has the
     /// request. No history can have both created and removed such a record between two backups.
@@ -39,13 +44,13 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// Of a record in which each member is one value.
+    /// The shape of a record in which each member is one value.
     pub const PLAIN: Self =
         Self { sets: &[], together: &[], derived: &[], identity: None, has_waiting_period: false };
-    /// Of a record whose only set is its tags.
+    /// The shape of a record whose only set is its tags.
     pub const TAGGED: Self = Self { sets: &["tags"], ..Self::PLAIN };
 
-    /// The members that it names.
+    /// All members that the shape names.
     pub(super) fn members(&self) -> impl Iterator<Item = &'static str> {
         let lists = self.together.iter().copied().chain([self.sets, self.derived]);
         lists.flatten().copied().chain(self.identity)
@@ -72,12 +77,14 @@ pub(super) fn differing<'a>(one: &'a Value, other: &'a Value) -> impl Iterator<I
     members([one, other]).into_iter().filter(move |it| one[it] != other[it])
 }
 
-/// An element of a list can change in place if it has an id.
+/// What identifies an element of a list: its `id` if it has one, so that the element can change in
+/// place, and otherwise its whole value.
 fn identity(element: &Value) -> &Value {
     element.get("id").unwrap_or(element)
 }
 
-/// There is a conflict if the results for the two preferences differ.
+/// The merge rule, with a preference for the history that wins if both made a change. A record is
+/// in conflict if the two preferences give different results.
 #[derive(Clone, Copy)]
 pub(super) struct Rule {
     pub(super) certainty: Base,
@@ -104,10 +111,12 @@ impl Rule {
         versions[if self.takes_lost(&versions) { 1 } else { 2 }]
     }
 
+    /// Merges a map or a list element by element.
     fn set(self, versions @ [base, lost, current]: [&Value; 3]) -> Value {
         if base == current || base == lost || lost == current {
             return self.choose(versions).clone();
         }
+
         let (Value::Array(lost), Value::Array(current)) = (lost, current) else {
             let chosen = members(versions)
                 .into_iter()
@@ -117,6 +126,7 @@ impl Rule {
                 .map(|(key, it)| (key, it.clone()))
                 .collect();
         };
+
         let known = Vec::from_iter(current.iter().map(identity));
         let keys =
             known.iter().copied().chain(lost.iter().map(identity).filter(|it| !known.contains(it)));
@@ -137,15 +147,19 @@ impl Rule {
             return if may_be_deleted && !self.prefers_lost { current } else { lost }.clone();
         }
 
-        // The database has no version that the lost history's deletion would discard.
+        // The lost history deleted the record, and the database has no change of its own that the
+        // deletion would discard.
         if is_doubtful && lost.is_null() && !shape.differs(base, current) {
             return Value::Null;
         }
 
+        // One history deleted the record. A change of only derived members does not count against
+        // that.
         if lost.is_null() || current.is_null() {
             let compared = versions.map(|it| if shape.differs(base, it) { it } else { base });
             return if self.takes_lost(&compared) { lost } else { current }.clone();
         }
+
         let mut merged = Map::new();
         for name in members([lost, current]) {
             let group = shape.together.iter().copied().find(|it| it.contains(&name));
@@ -179,10 +193,10 @@ mod tests {
         [false, true].map(|prefers_lost| Rule { certainty, prefers_lost }.record(&SHAPE, versions))
     }
 
-    /// Every combination of a few values, and no record.
+    /// Returns records with every combination of a few values, and `null` for an absent record.
     fn records() -> Vec<Value> {
-        let (tags, lists) =
-            ([json!({}), json!({ "a": 1 }), json!({ "a": 2, "b": 1 })], [json!([]), json!([1])]);
+        let tags = [json!({}), json!({ "a": 1 }), json!({ "a": 2, "b": 1 })];
+        let lists = [json!([]), json!([1])];
         let record = |n: usize| json!({ "tags": tags[n % 3], "list": lists[n / 3 % 2], "policy": n / 6 % 2, "ids": n / 12 });
         (0..24).map(record).chain([Value::Null]).collect()
     }
@@ -206,7 +220,8 @@ mod tests {
         }
     }
 
-    /// The result without a conflict must be right whichever version the record had at the fork.
+    /// A result without a conflict must be right for any version that the record could have had at
+    /// the fork.
     #[test]
     fn a_doubtful_record_merges_without_a_conflict_only_if_the_fork_does_not_matter() {
         let records = records();

@@ -1,4 +1,5 @@
-//! What the owner of a table declares for a merge.
+//! The declarations with which a crate says how its tables merge: which records belong to one unit,
+//! and which planner merges them.
 
 use serde_json::Value;
 
@@ -6,14 +7,15 @@ use super::comparison::{Change, Changes, Name};
 use super::draft::{Draft, Observed};
 use crate::Result;
 
-/// Independent records in one transaction, which excludes every other writer.
+/// How many independent records go into one unit. A unit's transaction excludes every other writer,
+/// so it must stay short.
 const BATCH: usize = 100;
 
 type Planner = Box<dyn Fn(&mut Draft<'_>) -> Result<()>>;
-/// A table, and the members whose values name the unit of each of its records.
+/// A table, and the members whose values say to which unit each of its records belongs.
 type Grouping = (&'static str, &'static [&'static str]);
 
-/// How some tables merge.
+/// How a group of tables merges.
 pub struct Rules {
     tables: Vec<&'static str>,
     /// Empty if the records are independent.
@@ -23,13 +25,14 @@ pub struct Rules {
 
 /// Changed records that are planned and written together.
 pub struct Unit<'a> {
-    /// The index of its rules, and its name. Units merge in this order.
+    /// The index of the unit's `Rules`, and the unit's name. Units merge in the order of this key.
     pub(super) key: (usize, String),
     pub(super) names: Vec<Name>,
     pub(super) planner: &'a Planner,
 }
 
-/// An interrupted merge has stored such a name, so its form must not change.
+/// Builds a unit's name from the values of a record's grouping members. An interrupted merge has
+/// stored such a name as its progress, so the format must not change.
 fn unit_name(members: &[&str], record: &Value) -> String {
     match members {
         [member] => record[member].to_string(),
@@ -38,8 +41,11 @@ fn unit_name(members: &[&str], record: &Value) -> String {
 }
 
 impl Rules {
-    /// Each table comes with some members, and the records that have equal values in them belong
-    /// together. `planner` must be a pure function that always calls [`Draft::merge`] for each table.
+    /// Creates the rules for tables whose records depend on each other.
+    ///
+    /// `groupings` lists each table with some of its members. Records with equal values in those
+    /// members form one unit. `planner` must be a pure function that always calls [`Draft::merge`]
+    /// for each table.
     pub fn new(
         groupings: &'static [(&'static str, &'static [&'static str])],
         planner: impl Fn(&mut Draft<'_>) -> Result<()> + 'static,
@@ -48,25 +54,27 @@ impl Rules {
         Self { tables, groupings, planner: Some(Box::new(planner)) }
     }
 
-    /// Tables that are derived from others, or describe running processes.
+    /// Rules for tables that are not merged, because they are derived from other tables or describe
+    /// running processes.
     #[must_use]
     pub fn skipped(tables: &'static [&'static str]) -> Self {
         Self { tables: tables.into(), groupings: &[], planner: None }
     }
 
-    /// Logs, to which the lost records are added.
+    /// Rules for logs: the lost history's new records are added, and nothing else changes.
     #[must_use]
     pub fn appended(tables: &'static [&'static str]) -> Self {
         Self::copied(tables, |it| it.base.is_none())
     }
 
-    /// Sessions, which end as they did in the lost history, and never return.
+    /// Rules for sessions: the lost history's deletions are repeated, but no lost session returns.
     #[must_use]
     pub fn ended(tables: &'static [&'static str]) -> Self {
         Self::copied(tables, |it| it.lost.is_none())
     }
 
-    /// Bookkeeping, in which the database's record silently stays if both histories changed it.
+    /// Rules for bookkeeping: lost changes are copied without a report. If both histories wrote a
+    /// record, the database's version stays, and there is no conflict.
     #[must_use]
     pub fn quiet(tables: &'static [&'static str]) -> Self {
         Self::copied(tables, |_| true)
@@ -80,22 +88,27 @@ impl Rules {
         Self { planner: Some(Box::new(planner)), ..Self::skipped(tables) }
     }
 
-    /// The tables that it covers.
+    /// The tables that these rules cover.
     #[must_use]
     pub fn tables(&self) -> &[&'static str] {
         &self.tables
     }
 
-    /// For tests: where the declarations, the planner and the record types disagree.
+    /// Lists where the declarations, the planner and the record types disagree. Only tests call
+    /// this.
     pub fn mistakes(&self) -> Result<Vec<String>> {
-        let (changes, observed) = (Changes::default(), Observed::default());
-        let (mut draft, mut mistakes) = (Draft::new(&changes, &[], &observed), Vec::new());
+        let changes = Changes::default();
+        let observed = Observed::default();
+        let mut draft = Draft::new(&changes, &[], &observed);
+        let mut mistakes = Vec::new();
         self.planner.iter().try_for_each(|planner| planner(&mut draft))?;
+
         for (table, _) in self.groupings {
             if draft.shapes.iter().all(|it| it.0 != *table) {
                 mistakes.push(format!("the planner does not merge {table}"));
             }
         }
+
         for (table, members, shape) in draft.shapes {
             let Some((_, unit)) = self.groupings.iter().find(|it| it.0 == table) else {
                 mistakes.push(format!("the planner merges {table}, which is not declared"));
@@ -111,6 +124,8 @@ impl Rules {
         Ok(mistakes)
     }
 
+    /// Groups the changed records of these tables into units, sorted by name. `index` is the
+    /// position of these rules among all rules.
     pub(super) fn units(&self, index: usize, changes: &Changes) -> Result<Vec<Unit<'_>>> {
         let Some(planner) = &self.planner else { return Ok(Vec::new()) };
         let mut keyed = Vec::new();
@@ -129,11 +144,13 @@ impl Rules {
             };
             keyed.push((key, name));
         }
+
         keyed.sort();
         let groups = match self.groupings {
             [] => Vec::from_iter(keyed.chunks(BATCH)),
             _ => Vec::from_iter(keyed.chunk_by(|one, other| one.0 == other.0)),
         };
+
         let unit = |group: &[(String, &Name)]| {
             let names = group.iter().map(|it| it.1.clone()).collect();
             Some(Unit { key: (index, group.last()?.0.clone()), names, planner })

@@ -1,5 +1,7 @@
-//! The changes that callers have made since the histories diverged. The lost history may have
-//! forbidden them, and the merge cannot undo them, so it reports them.
+//! Finds the changes that callers have made since the histories diverged.
+//!
+//! The lost history may have revoked the permission for such a change. The merge cannot undo the
+//! change, so it reports it in a conflict for the owner to review.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,19 +22,24 @@ const AUTHORITIES: [&str; 5] = [
     "/sessionContext/webIdFederationData/federatedProvider",
 ];
 
-/// The first changes since the histories diverged, by each authority on which they depended: an
-/// access key's or account's id, a user's or role's unique id, or a provider's or resource's ARN.
+/// The first few changes since the histories diverged, listed under each *authority* on which they
+/// depended.
+///
+/// An authority is a source of permissions: the id of an access key or an account, the unique id of
+/// a user or a role, or the ARN of an identity provider or a resource.
 #[derive(Default)]
 pub struct InterimCalls(BTreeMap<String, BTreeSet<String>>);
 
 impl InterimCalls {
-    /// Reads the events and sessions that only the database has.
+    /// Collects the changes from the events and sessions that the database has and the lost history
+    /// does not.
     pub async fn read(database: &Database, merge: &Merge) -> Result<Self> {
         let mut calls = Self::default();
         for Account { id, .. } in database.all().await? {
             let add = &mut |event: &str| calls.add_event(event);
             casemate_events::visit_own_changes(database, merge, &id, add).await?;
         }
+
         let sessions = database.list::<AccessKey>(SESSIONS).await?;
         for session in sessions.iter().filter(|it| !merge.knows::<AccessKey>(&it.id)) {
             calls.add_session(session);
@@ -51,28 +58,35 @@ impl InterimCalls {
     fn add_event(&mut self, event: &str) {
         let event: Value = serde_json::from_str(event).unwrap_or_default();
         let caller = &event["userIdentity"];
-        // The services' and the operator's changes have no access key, and need no permission.
+        // Changes by a service or by the operator have no access key, and need no permission.
         if caller["accessKeyId"].as_str().is_none_or(str::is_empty) {
             return;
         }
+
         let [time, name] =
             ["eventTime", "eventName"].map(|it| event[it].as_str().unwrap_or_default());
-        // An event has each parameter as it was sent too, with a capital letter.
+
+        // An event also repeats each parameter as it was sent, with a capital letter. Those copies
+        // are left out.
         let parameters =
             event["requestParameters"].as_object().cloned().unwrap_or_default().into_iter();
         let parameters =
             Value::from_iter(parameters.filter(|it| it.0.starts_with(char::is_lowercase)));
-        // The owner would only be asked to review its own changes.
+
+        // A root user's changes are not listed under the account's own resources, because the owner
+        // would only be asked to review their own changes.
         let is_owner =
             |it: &Value| caller["type"] == "Root" && caller["accountId"] == it["accountId"];
         let resources = event["resources"].as_array().into_iter().flatten();
         let resources = resources.filter(|it| !is_owner(it)).map(|it| &it["ARN"]);
+
         let call = format!("{time} {name} {parameters}");
         let authorities = AUTHORITIES.iter().filter_map(|it| caller.pointer(it)).chain(resources);
         authorities.filter_map(Value::as_str).for_each(|it| self.add(it, &call));
     }
 
-    /// A role's session outlasts the permission to assume the role, so it counts as a change.
+    /// Adds the creation of a role session. It counts as a change, because the session outlasts the
+    /// permission to assume the role.
     fn add_session(&mut self, key: &AccessKey) {
         let Some(session) = &key.session else { return };
         let Some(source) = &session.source else { return };
@@ -86,15 +100,19 @@ impl InterimCalls {
         }
     }
 
-    /// The first changes that depended on any of these authorities.
+    /// Lists the first changes that depended on any of these authorities, or returns `None` if
+    /// there are none.
     pub(super) fn describe(&self, authorities: &[String]) -> Option<String> {
         let all = BTreeSet::from_iter(authorities.iter().filter_map(|it| self.0.get(it)).flatten());
         let first = Vec::from_iter(all.into_iter().take(CALLS_SHOWN).map(String::as_str));
         (!first.is_empty()).then(|| first.join(", "))
     }
 
-    /// Makes a conflict of a record whose `permissions` the merge changes, if calls depended on its
-    /// `authorities`. An event lacks a request's context, so no policy can be evaluated again.
+    /// Makes a record a conflict if the merge changes its `permissions`, and callers have meanwhile
+    /// made changes that depended on its `authorities`.
+    ///
+    /// The merge cannot check whether the new permissions would have allowed those changes, because
+    /// an event lacks the request context that a policy needs.
     pub fn review<R: Clone, P: PartialEq>(
         &self,
         draft: &Draft<'_>,

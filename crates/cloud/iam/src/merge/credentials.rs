@@ -1,4 +1,5 @@
-//! Which lost access keys may return, and what follows from those that a merge revokes.
+//! Merges access keys: decides which lost keys may return, and ends the sessions of keys that the
+//! lost history revoked.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,11 @@ use crate::events::KeyOwner;
 use crate::records::{AccessKey, Entity, SESSIONS};
 use crate::revocation::Cutoff;
 
-/// A key's secret never changes, although its ciphertext does.
+/// `secret` never conflicts: a key's secret never changes, although its ciphertext can.
 const ACCESS_KEY: Shape = Shape { derived: &["secret", "deactivations"], ..Shape::PLAIN };
 
-/// Whether the operator has revoked such credentials while this one was lost.
+/// Whether the operator has revoked credentials since the loss, in a way that would have covered
+/// this key.
 fn is_cut_off(draft: &mut Draft<'_>, key: &AccessKey) -> Result<bool> {
     let mut is_cut_off = false;
     for id in Cutoff::ids_for(key) {
@@ -32,7 +34,11 @@ fn has_changed_sibling(draft: &mut Draft<'_>, key: &AccessKey) -> Result<bool> {
             .any(|it| it.principal_id == key.owner && draft.has_changed::<KeyOwner>(&it.id())))
 }
 
-/// Its owner could not see a lost key, and so could not revoke it.
+/// Checks an access key that only the lost history has.
+///
+/// The owner could not see the key after the loss, and so could not revoke it. If the key's user
+/// has changed since, the key therefore returns inactive. `users` tells, by unique id, whether each
+/// user has changed.
 fn check_returning(
     draft: &mut Draft<'_>,
     merged: &mut Merged<AccessKey>,
@@ -43,10 +49,12 @@ fn check_returning(
         merged.result = None;
         return draft.report(&key, Effect::Left("the operator has revoked it since".into()));
     }
+
     let Some(has_changed) = users.get(&key.owner) else {
         merged.hold("its user no longer exists");
         return Ok(());
     };
+
     if key.active
         && !draft.is_decided()
         && (*has_changed || merged.has_changed || has_changed_sibling(draft, &key)?)
@@ -57,8 +65,8 @@ fn check_returning(
     Ok(())
 }
 
-/// Ends the sessions that a revoked key has obtained in the meantime, and reports their changes
-/// and its own.
+/// Handles a key that the merge revokes. It ends the sessions that the key has obtained since the
+/// loss, and reports the changes that the key and those sessions have made.
 fn check_revoked(
     draft: &mut Draft<'_>,
     merged: &mut Merged<AccessKey>,
@@ -66,6 +74,7 @@ fn check_revoked(
     sessions: &[AccessKey],
 ) -> Result<()> {
     let Some(key) = merged.current.as_ref().filter(|_| !draft.is_decided()) else { return Ok(()) };
+
     let mut revoked = vec![key.id.clone()];
     for session in sessions {
         let source = session.session.as_ref().and_then(|it| it.source.as_ref());
@@ -76,12 +85,14 @@ fn check_revoked(
             revoked.push(session.id.clone());
         }
     }
+
     if let Some(made) = calls.describe(&revoked) {
         merged.flag(format!("it is revoked again, but the changes that it made in the meantime stay, beginning with {made}"));
     }
     Ok(())
 }
 
+/// Whether the merge revokes a key that the database has, because the lost history revoked it.
 fn is_revoked(key: &Merged<AccessKey>) -> bool {
     let is_active = |key: &Option<AccessKey>| key.as_ref().is_some_and(|it| it.active);
     key.current.is_some()
@@ -90,17 +101,19 @@ fn is_revoked(key: &Merged<AccessKey>) -> bool {
         && (is_active(&key.base) || is_active(&key.current))
 }
 
-/// `merged_entities` tells, by unique id, whether the database has changed them.
+/// Merges the access keys of one account. `merged_entities` tells, by unique id, whether the
+/// database has changed each entity that was just merged.
 pub(super) fn plan(
     draft: &mut Draft<'_>,
     merged_entities: &BTreeMap<String, bool>,
     calls: &InterimCalls,
 ) -> Result<()> {
     let mut keys = draft.merge::<AccessKey>(&ACCESS_KEY)?;
-    // The holder of a lost session asks for another.
-    keys.retain(|it| {
-        it.current.is_some() || it.lost.as_ref().is_some_and(|it| it.session.is_none())
+    // Lost sessions do not return, because their holders can simply request new ones.
+    keys.retain(|key| {
+        key.current.is_some() || key.lost.as_ref().is_some_and(|lost| lost.session.is_none())
     });
+
     let mut users = BTreeMap::new();
     if let Some(AccessKey { account, .. }) = keys.iter().find_map(Merged::added) {
         users.insert(account.to_string(), false);
@@ -110,14 +123,17 @@ pub(super) fn plan(
             users.insert(user.unique_id, has_changed);
         }
     }
+
     for key in &mut keys {
         let lost = key.lost.as_ref().map_or(0, |it| it.deactivations);
         key.adjust(|it| it.deactivations = it.deactivations.max(lost));
+        // In a conflict, a key that the lost history revoked stays revoked until the decision.
         if key.is_conflict() && !key.lost.as_ref().is_some_and(|it| it.active) {
             key.result.iter_mut().filter(|it| it.active).for_each(AccessKey::deactivate);
         }
         check_returning(draft, key, &users)?;
     }
+
     let sessions =
         if keys.iter().any(is_revoked) { draft.list(Some(SESSIONS))? } else { Vec::new() };
     for key in &mut keys {

@@ -1,4 +1,5 @@
-//! Keeps the names of merged entities unique, and their references whole.
+//! Merges an account's entities (users, groups, roles and policies) and its instance profiles.
+//! After the merge, names are still unique, and every reference leads to an entity that exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ const ENTITY: Shape = Shape {
 const PROFILE: Shape = Shape { identity: Some("unique_id"), ..Shape::TAGGED };
 const NAME_TAKEN: &str = "its name is taken";
 
-/// The other records of the same account.
+/// The account's records in the same table that are not among `merged`.
 fn untouched<R: Record>(draft: &mut Draft<'_>, merged: &[Merged<R>]) -> Result<Vec<R>> {
     let any = merged.iter().flat_map(|it| [&it.current, &it.lost]).flatten().next();
     let Some(scope) = any.map(R::scope) else { return Ok(Vec::new()) };
@@ -30,7 +31,7 @@ fn results<'a, R>(merged: &'a [Merged<R>], others: &'a [R]) -> impl Iterator<Ite
     merged.iter().flat_map(|it| &it.result).chain(others)
 }
 
-/// A record that would get a name which another has.
+/// Finds a merged record that would get a name which another record already has.
 fn name_clash<'a, R: Record>(
     merged: &'a mut [Merged<R>],
     others: &[R],
@@ -45,28 +46,30 @@ fn references(entity: &Entity) -> impl Iterator<Item = &String> {
     entity.groups.iter().chain(&entity.attached).chain(&entity.boundary)
 }
 
-/// What a reference to it can hold.
+/// The two forms in which another entity can refer to this one.
 fn handles(entity: &Entity) -> [String; 2] {
     [entity.unique_id.clone(), entity.arn()]
 }
 
-/// A deleted group or policy to which a reference remains.
+/// Finds a group or policy that the merge would delete, although another entity still refers to it.
 fn deleted_in_use<'a>(
     merged: &'a mut [Merged<Entity>],
     others: &[Entity],
 ) -> Option<&'a mut Merged<Entity>> {
     let used = BTreeSet::from_iter(results(merged, others).flat_map(references).cloned());
     let broken = &used - &results(merged, others).flat_map(handles).collect();
-    merged
-        .iter_mut()
-        .find(|it| it.deleted().into_iter().flat_map(handles).any(|it| broken.contains(&it)))
+    merged.iter_mut().find(|it| {
+        it.deleted().into_iter().flat_map(handles).any(|handle| broken.contains(&handle))
+    })
 }
 
-/// Leaves out the lost history's references to what is gone, or is another policy of that name.
+/// Removes the lost history's references to entities that are gone, or whose name now belongs to
+/// another policy. Each affected entity becomes a conflict.
 fn drop_broken_references(merged: &mut [Merged<Entity>], others: &[Entity]) {
     let absent = merged.iter().filter(|it| it.result.is_none()).flat_map(|it| &it.lost);
     let present = &BTreeSet::from_iter(results(merged, others).flat_map(handles))
         - &absent.flat_map(handles).collect();
+
     for entity in merged {
         let (Some(result), current) = (&mut entity.result, &entity.current) else { continue };
         let is_whole = |target: &&String| {
@@ -75,14 +78,17 @@ fn drop_broken_references(merged: &mut [Merged<Entity>], others: &[Entity]) {
                 || current.iter().flat_map(references).any(|it| it == *target)
         };
         let broken = Vec::from_iter(references(result).filter(|it| !is_whole(it)).cloned());
+
         result.groups.retain(|it| !broken.contains(it));
         result.attached.retain(|it| !broken.contains(it));
         if result.boundary.as_ref().is_some_and(|it| broken.contains(it)) {
             result.boundary = current.as_ref().and_then(|it| it.boundary.clone());
         }
+
         if !broken.is_empty() {
             entity.flag(format!("it refers to {}, which has not returned", broken.join(" and ")));
-            // A returning role must not have more permissions than it had.
+            // A lost role stays out altogether. Without one of its policies or its boundary, it
+            // could have more permissions than it had.
             entity.result.take_if(|it| entity.current.is_none() && it.trust_policy.is_some());
         }
     }
@@ -96,10 +102,11 @@ fn permissions(entity: &Entity) -> impl PartialEq + use<> {
     (entity.arn(), tags, inline, attached, boundary, groups, trust_policy, document)
 }
 
-/// The unique ids of an entity and of those that refer to it, directly or through a group.
+/// The unique ids of `entity` and of the entities that refer to it, directly or through a group.
 fn dependents(entity: &Entity, all: &[Entity]) -> Vec<String> {
     let handles = handles(entity);
-    let direct = all.iter().filter(|it| references(it).any(|it| handles.contains(it)));
+    let direct =
+        all.iter().filter(|other| references(other).any(|target| handles.contains(target)));
     let direct = BTreeSet::from_iter(direct.chain([entity]).map(|it| it.unique_id.clone()));
     let members = all.iter().filter(|it| !it.groups.is_disjoint(&direct));
     members.map(|it| &it.unique_id).chain(&direct).cloned().collect()
@@ -114,10 +121,14 @@ fn plan_profiles(draft: &mut Draft<'_>) -> Result<()> {
     profiles.iter().try_for_each(|it| draft.accept(it))
 }
 
-/// Returns, by unique id, whether the database has changed a merged entity or it is in conflict.
+/// Merges the entities and instance profiles of one account.
+///
+/// Returns, for each merged entity by unique id, whether the database has changed it or it is in
+/// conflict.
 pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<BTreeMap<String, bool>> {
     let mut merged = draft.merge::<Entity>(&ENTITY)?;
     let others = untouched(draft, &merged)?;
+
     for entity in &mut merged {
         let Some(user) = entity.deleted() else { continue };
         let keys = draft.list::<AccessKey>(Some(&user.unique_id))?;
@@ -127,6 +138,8 @@ pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<BTreeM
             entity.hold("the lost history deleted it, but it has a new access key");
         }
     }
+
+    // Holding one entity back can cause another clash, so this repeats until none is left.
     loop {
         if let Some(entity) = deleted_in_use(&mut merged, &others) {
             entity.hold("the lost history deleted it, but it is in use");
@@ -138,7 +151,9 @@ pub(super) fn plan(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<BTreeM
             break;
         }
     }
+
     drop_broken_references(&mut merged, &others);
+
     let mut changed = BTreeMap::new();
     let before = Vec::from_iter(merged.iter().filter_map(|it| it.current.clone()).chain(others));
     for entity in &mut merged {

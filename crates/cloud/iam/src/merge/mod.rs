@@ -1,4 +1,8 @@
-//! How IAM's records merge. Those of one account belong together.
+//! Declares how IAM's records merge when lost writes are brought back from the backup store.
+//!
+//! The records of one account form one unit. The planner merges the account, its entities, its
+//! access keys and its identity providers, in that order. `casemate_database::Merge` runs the
+//! planner, and applies the common three-way rule.
 
 mod calls;
 mod credentials;
@@ -30,15 +34,19 @@ fn plan_account(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
     use AccountState::{Closed, Deleted, Deleting, Suspended};
     for mut account in draft.merge::<Account>(&ACCOUNT)? {
         if let (Some(lost), Some(current)) = (account.lost.clone(), account.current.clone()) {
-            let (delete_at, is_gone) =
-                (draft.end_time(), |state| matches!(state, Deleting | Deleted));
+            let delete_at = draft.end_time();
+            let is_gone = |state| matches!(state, Deleting | Deleted);
             account.adjust(|it| {
                 it.suspensions = lost.suspensions.max(current.suspensions);
-                // The deletion is repeated once deletions resume, and can be cancelled until then.
+                // The merge deletes nothing. The account is closed instead, so that its deletion
+                // runs once deletions resume, and can be cancelled until then.
                 if is_gone(it.state) && !is_gone(current.state) {
                     it.state = Closed { delete_at };
                 }
             });
+
+            // In a conflict about whether the account is active, it is suspended until the
+            // decision.
             if let (Some(result), Some(other)) = (&mut account.result, &account.alternative)
                 && result.is_active()
                 && !other.is_active()
@@ -46,9 +54,11 @@ fn plan_account(draft: &mut Draft<'_>, calls: &InterimCalls) -> Result<()> {
                 result.state = Suspended;
             }
         } else if account.lost.is_none() {
-            // No history removes an account's record.
+            // An account's record is never removed, so its absence from the lost history is not a
+            // deletion.
             continue;
         }
+
         draft.account = account.lost.as_ref().map(|it| it.id.clone()).unwrap_or_default();
         calls.review(draft, &mut account, Account::is_active, |it| vec![it.id.to_string()]);
         draft.accept(&account)?;

@@ -1,4 +1,5 @@
-//! Merges a key in all its regions, with its aliases and grants, and renews what is derived from them.
+//! Merges one KMS key in all its regions, together with its aliases and grants. It also updates the
+//! records that are derived from those, such as key counts and indexes.
 
 use std::collections::BTreeSet;
 
@@ -27,12 +28,14 @@ const KEY: Shape = Shape {
 const ALIAS: Shape = Shape { derived: &["created", "updated"], ..Shape::PLAIN };
 const KEY_GONE: &str = "its key no longer exists";
 
-/// The merge destroys nothing. A key that the lost history deleted is due once deletions resume.
+/// If the lost history deleted a key, schedules that deletion for `time` instead of carrying it
+/// out. A merge destroys nothing, so the key is deleted only once the operator resumes deletions.
 fn postpone_deletion(key: &mut Merged<Key>, time: UnixMillis) {
     let Some(current) = key.current.clone().filter(|_| key.lost.is_none()) else { return };
     if !key.is_conflict() && !object_ids(&key.current).is_subset(&object_ids(&key.base)) {
         key.hold("the lost history deleted it, but it has new material");
     }
+
     let due = Key {
         enabled: false,
         deletion: Some(Deletion { window_days: 0, at: Some(time) }),
@@ -42,6 +45,8 @@ fn postpone_deletion(key: &mut Merged<Key>, time: UnixMillis) {
     key.alternative.get_or_insert(due);
 }
 
+/// Makes a returning key a conflict if its custom key store is gone, or if another key now uses the
+/// same external key.
 fn check_store(draft: &mut Draft<'_>, key: &mut Merged<Key>) -> Result<()> {
     let Some(added @ Key { store: Some(store), .. }) = key.added() else { return Ok(()) };
     if draft.get::<Store>(store)?.is_none() && draft.get::<ExternalStore>(store)?.is_none() {
@@ -64,16 +69,23 @@ fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) 
         materials::combine(key);
     }
     check_store(draft, key)?;
+
+    // The aliases and the timer are derived, so they start from the database's values.
     let (aliases, timer) =
         key.current.as_ref().map(|it| (it.aliases.clone(), it.timer)).unwrap_or_default();
     key.adjust(|it| (it.aliases, it.timer) = (aliases.clone(), timer));
+
+    // In a conflict, the key is enabled only if both choices have it enabled.
     if let (Some(result), Some(other)) = (&mut key.result, &key.alternative) {
         result.enabled &= other.enabled;
     }
+
     calls.review(draft, key, |it| (it.policy.clone(), it.tags.clone()), |it| vec![it.arn()]);
     draft.accept(key)?;
+
     let kept = object_ids(&key.result);
-    // The database may have the disposal that precedes a creation, without its cancellation.
+    // A disposal is written before material is created, and cancelled afterwards. The database may
+    // have the disposal without its cancellation, so it is cancelled here.
     kept.iter().for_each(|id| draft.delete::<Disposal>(id));
     for object in key.current.iter().flat_map(materials::objects) {
         if !kept.contains(&object.id) && !draft.is_decided() {
@@ -84,25 +96,30 @@ fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) 
             ))?;
         }
     }
+
     for owner in key.added().into_iter().flat_map(KeyCount::owners) {
         let before = draft.get(&owner)?;
         draft.put(&KeyCount::changed(owner, before.as_ref(), 1))?;
     }
+
     key.result.clone().map_or(Ok(()), |it| save(draft, it))
 }
 
 /// Gives all regions of a multi-Region key the replicas and the rotations of both histories.
 fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>], now: UnixMillis) -> Result<()> {
-    // A region that both histories know has the material of both.
+    // The model is preferably a region that both histories have, because its merged key has the
+    // material of both.
     let shared = keys
         .iter()
         .max_by_key(|it| (it.result.is_some(), it.lost.is_some(), it.current.is_some()));
     let Some(Merged { result: Some(model), base, lost, .. }) = shared else { return Ok(()) };
+
     let primary = |key: &Key| key.regions.as_ref().map(|it| it.primary.clone());
     let is_unmoved = base.as_ref().and_then(primary) == primary(model);
     let Some(primary) = primary(lost.as_ref().filter(|_| is_unmoved).unwrap_or(model)) else {
         return Ok(());
     };
+
     let known =
         keys.iter().flat_map(|it| [&it.lost, &it.current]).flatten().flat_map(|it| &it.regions);
     let mut family = Vec::new();
@@ -110,16 +127,18 @@ fn unite_regions(draft: &mut Draft<'_>, keys: &[Merged<Key>], now: UnixMillis) -
     {
         family.extend(draft.get::<Key>(&path(region, &model.id))?);
     }
+
     let replicas =
         BTreeSet::from_iter(family.iter().map(|it| it.region.clone()).filter(|it| *it != primary));
     for mut key in family {
-        // A primary key owns the shared material, so it waits for its replicas.
+        // A primary key owns the shared material, so its deletion waits until it has no replicas.
         if let Some(deletion) =
             key.deletion.as_mut().filter(|_| key.region == primary && !replicas.is_empty())
         {
             deletion.at = None;
         }
-        // Material that a region has alone stays in the HSMs, because the merge destroys nothing.
+        // If only this region has some material, that stays in the HSMs, because the merge destroys
+        // nothing.
         let regions = Regions { primary: primary.clone(), replicas: replicas.clone() };
         key.follow(model, Some(regions), now);
         save(draft, key)?;
@@ -134,6 +153,7 @@ fn plan_alias(draft: &mut Draft<'_>, mut merged: Merged<Alias>) -> Result<()> {
     {
         merged.hold(KEY_GONE);
     }
+
     for (alias, is_attached) in [(&merged.current, false), (&merged.result, true)] {
         if let Some(alias) = alias
             && let Some(mut key) = draft.get::<Key>(&key_of(alias))?
@@ -143,10 +163,14 @@ fn plan_alias(draft: &mut Draft<'_>, mut merged: Merged<Alias>) -> Result<()> {
             save(draft, key)?;
         }
     }
+
     draft.accept(&merged)
 }
 
-/// The key's owner could not see a lost grant, and so could not revoke it.
+/// Merges one grant.
+///
+/// The key's owner could not see a lost grant, and so could not revoke it. A lost grant therefore
+/// does not return if its key has changed since the loss.
 fn plan_grant(
     draft: &mut Draft<'_>,
     mut merged: Merged<Grant>,
@@ -155,8 +179,10 @@ fn plan_grant(
 ) -> Result<()> {
     let Some(grant) = merged.lost.clone().or_else(|| merged.current.clone()) else { return Ok(()) };
     draft.account = AccountId::new(Arn::parse(&grant.key_arn).map_or("", |it| it.account));
+
     if merged.added().is_some() {
-        let key = keys.iter().find(|it| it.result.iter().any(|it| it.id() == grant.scope()));
+        let key =
+            keys.iter().find(|key| key.result.iter().any(|result| result.id() == grant.scope()));
         let has_changed =
             key.map_or_else(|| draft.has_changed::<Key>(&grant.scope()), |it| it.has_changed);
         if draft.get::<Key>(&grant.scope())?.is_none() {
@@ -165,10 +191,12 @@ fn plan_grant(
             merged.hold("its key may have changed since, so it has not returned");
         }
     }
-    // No other operation of a grant creates anything.
+
+    // `CreateGrant` is the only operation of a grant that creates something which outlasts it.
     if grant.terms.operations.iter().any(|it| it == "CreateGrant") {
         calls.review(draft, &mut merged, |_| (), |it| vec![it.key_arn.clone()]);
     }
+
     draft.accept(&merged)?;
     draft.apply(match &merged.result {
         Some(grant) => writes::save_grant(grant)?,

@@ -1,4 +1,5 @@
-//! A merged key keeps the material of both histories.
+//! Merges the key material of a KMS key. The merged key keeps the material of both histories,
+//! because data may have been encrypted under either.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,8 @@ fn find<'a>(key: &'a Key, id: &str) -> Option<&'a Material> {
     materials(key).find(|material| material.id == id)
 }
 
-/// The newest rotation of either history stays current.
+/// Adds the lost history's material to `key`. Rotations are ordered by time, so the newest rotation
+/// of either history becomes the current one.
 fn unite(key: &mut Key, base: Option<&Key>, lost: &Key) {
     let time = |material: &Material| material.rotated.map(|(time, _)| time);
     for material in &lost.materials {
@@ -36,12 +38,15 @@ fn unite(key: &mut Key, base: Option<&Key>, lost: &Key) {
             key.materials.insert(later.unwrap_or(key.materials.len()), added);
         }
     }
+
     let is_new = |it: &&Material| base.iter().all(|base| find(base, &it.id).is_none());
     let pending = lost.pending_material.as_ref().filter(is_new);
     if key.pending_material.is_none() && pending.is_some_and(|it| find(key, &it.id).is_none()) {
         key.pending_material = pending.cloned();
     }
-    // Imported material that was deleted or imported again.
+
+    // If only the lost history deleted an imported material, or imported it again, take that
+    // change.
     for material in key.all_materials() {
         let before = base.and_then(|base| find(base, &material.id));
         if let Some(after) = find(lost, &material.id)
@@ -61,7 +66,8 @@ pub(super) fn object_ids(key: &Option<Key>) -> BTreeSet<String> {
     key.iter().flat_map(objects).map(|it| it.id.clone()).collect()
 }
 
-/// Completes the rule where both histories have changed a key's material.
+/// Combines the materials if both histories have changed them, in which case the common rule would
+/// keep only one side. A change that cannot be combined becomes a conflict.
 pub(super) fn combine(key: &mut Merged<Key>) {
     let (base, Some(lost), Some(result)) = (key.base.clone(), key.lost.clone(), &key.result) else {
         return;
@@ -70,12 +76,14 @@ pub(super) fn combine(key: &mut Merged<Key>) {
     if base.iter().chain([result]).any(|it| stored(it) == stored(&lost)) {
         return;
     }
+
     key.adjust(|it| unite(it, base.as_ref(), &lost));
+
     let presence = |key: &Key, id: &str| find(key, id).map(|it| it.object.is_some());
     let is_left =
         |id: &str| base.iter().chain(&key.result).all(|it| presence(it, id) != presence(&lost, id));
     if materials(&lost).chain(base.iter().flat_map(materials)).any(|it| is_left(&it.id)) {
-        // The HSMs keep the material that the operator does not choose.
+        // Whichever version the operator chooses, the other material stays in the HSMs.
         if let (Some(other), Some(current)) = (&mut key.alternative, &key.current) {
             (other.materials, other.pending_material) = (lost.materials, lost.pending_material);
             unite(other, None, current);
@@ -84,22 +92,24 @@ pub(super) fn combine(key: &mut Merged<Key>) {
     }
 }
 
-/// What lost histories did to key material, which is named by its `CKA_ID`.
+/// The key material that lost histories added or deleted, by its `CKA_ID`.
 #[derive(Default)]
 pub struct LostMaterial {
-    /// What only they have on record, each with its service cluster and the ARN of its key.
+    /// The material that only the lost histories have, each with its service cluster and the ARN of
+    /// its key.
     pub added: BTreeMap<String, (String, String)>,
-    /// What they deleted on purpose.
+    /// The material that the lost histories deleted on purpose.
     pub deleted: BTreeSet<String>,
 }
 
 impl LostMaterial {
-    /// Compares their keys with those that the database has now.
+    /// Compares the keys in `merges` with those that the database has now.
     pub async fn of(database: &Database, merges: &[Merge]) -> Result<Self> {
         let mut found = Self::default();
         for merge in merges {
             for [base, lost, _] in merge.versions::<Key>()? {
-                // A replica shares the material of its primary key, unless it was imported.
+                // Deleting a replica deletes no material, because it shares that of its primary
+                // key. Imported material is the exception.
                 if base
                     .iter()
                     .chain(&lost)
@@ -107,9 +117,11 @@ impl LostMaterial {
                 {
                     found.deleted.extend(&object_ids(&base) - &object_ids(&lost));
                 }
+
                 let Some(lost) = lost else { continue };
                 let current = database.get(&lost.id()).await?;
-                // Unless the database has deleted the key, a conflict may yet be decided for this material.
+                // The material is wanted unless the database has deleted the key. Even in a
+                // conflict, the operator may still choose it.
                 let is_wanted = current.is_some() || base.is_none();
                 let known = &object_ids(&base) | &object_ids(&current);
                 for object in objects(&lost).filter(|it| is_wanted && !known.contains(&it.id)) {
@@ -130,7 +142,8 @@ mod tests {
     use super::*;
     use crate::model::key::RotationType;
 
-    /// A material's id is the time of its rotation, and 0 is the first.
+    /// Builds a key with one material for each time. The time is also the material's id, and 0
+    /// stands for the first material, which no rotation has created.
     fn key(times: &[i64]) -> Key {
         let material = |time: &i64| Material {
             id: time.to_string(),
@@ -157,7 +170,8 @@ mod tests {
     #[test]
     fn the_rotations_of_both_histories_stay_and_the_newest_is_current() {
         let ids = |key: Key| key.materials.into_iter().map(|it| it.id).collect::<Vec<_>>();
-        let (base, lost) = (key(&[0]), key(&[0, 1, 2]));
+        let base = key(&[0]);
+        let lost = key(&[0, 1, 2]);
         assert_eq!(ids(merged(Some(&base), &lost, &base)), ["0", "1", "2"]);
         let both = merged(None, &lost, &key(&[0, 3]));
         assert_eq!(ids(merged(Some(&base), &lost, &both)), ["0", "1", "2", "3"]);

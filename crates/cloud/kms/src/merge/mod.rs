@@ -1,4 +1,8 @@
-//! How KMS's records merge. A key belongs together with its replicas, aliases and grants.
+//! Declares how KMS's records merge when lost writes are brought back from the backup store.
+//!
+//! An account's custom key stores form one unit, and merge first. A key forms one unit with its
+//! replicas, aliases and grants. `casemate_database::Merge` runs the planners, and applies the
+//! common three-way rule.
 
 mod family;
 mod materials;
@@ -27,8 +31,11 @@ use crate::object_counts::{self, ObjectCount};
 pub const SCHEMAS: &[&Schema] =
     &[&SCHEMA, &EXTERNAL_SCHEMA, &remarks::SCHEMA, &deadline::SCHEMA, &object_counts::SCHEMA];
 
-/// Takes the lost disposals of objects that only the lost history had. Those of `shared` material
-/// follow from its key.
+/// Brings back the lost *disposals*, the records that schedule the destruction of an object in an
+/// HSM.
+///
+/// Disposals of `shared` material are left out. That material belongs to a merged key, and the
+/// key's planner decides about it.
 fn plan_disposals(draft: &mut Draft<'_>, shared: &BTreeSet<String>) -> Result<()> {
     for merged in draft.merge::<Disposal>(&Shape::PLAIN)? {
         let disposal =
@@ -43,8 +50,11 @@ pub async fn migrate(database: &Database) -> Result<()> {
     database.migrate_all(SCHEMAS).await
 }
 
-/// Returns the `shared` material for [`merge_rules`]. Without `secrets`, the merge compares
-/// ciphertexts.
+/// Prepares `merge` for KMS's tables, and returns the `shared` argument of [`merge_rules`]: the
+/// material of every key that the lost history changed.
+///
+/// With `secrets`, the key stores' credentials are compared as plaintext. Without, their
+/// ciphertexts are compared.
 pub async fn prepare_merge(
     merge: &mut Merge,
     secrets: Option<&Secrets>,
@@ -71,9 +81,9 @@ pub fn merge_rules(shared: BTreeSet<String>, calls: Arc<InterimCalls>) -> Vec<Ru
         Rules::appended(&[OuterKey::TABLE]),
         Rules::new(
             &[(Key::TABLE, &["id"]), (Alias::TABLE, &["key_id"]), (Grant::TABLE, &["key_id"])],
-            move |it| family::plan(it, &calls, now),
+            move |draft| family::plan(draft, &calls, now),
         ),
-        Rules::new(&[(Disposal::TABLE, &["id"])], move |it| plan_disposals(it, &shared)),
+        Rules::new(&[(Disposal::TABLE, &["id"])], move |draft| plan_disposals(draft, &shared)),
         Rules::quiet(&[LastUse::TABLE]),
         Rules::skipped(&[
             Retirable::TABLE,

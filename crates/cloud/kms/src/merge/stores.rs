@@ -16,8 +16,9 @@ const EXTERNAL_STORE: Shape = Shape {
     ..Shape::PLAIN
 };
 
-/// A store stays disconnected if either history disconnected it. A failure since the loss is
-/// forgotten, because an outdated password causes one.
+/// Decides a merged store's connection state. The store is disconnected if either history
+/// disconnected it. A failure since the loss is cleared, because the rolled-back password may have
+/// caused it.
 fn connection(
     base: Option<ConnectionState>,
     lost: ConnectionState,
@@ -30,11 +31,14 @@ fn connection(
     }
 }
 
-/// The cluster has the password of either history, depending on whether it was rolled back too. A
-/// login tries both.
+/// Combines the connection state and the passwords of a store that both histories have.
+///
+/// The cluster may have either history's password, depending on whether it was rolled back too. So
+/// the lost password becomes `next_password`, and a login tries both.
 fn combine(store: &mut Store, base: Option<&Store>, lost: &Store, current: &Store) {
     store.state = connection(base.map(|it| it.state), lost.state, store.state);
     store.error_code.take_if(|_| store.state != ConnectionState::Failed);
+
     let is_new =
         lost.password != current.password && base.is_none_or(|it| it.password != lost.password);
     let is_changing = store.next_password.is_some() && store.next_password == lost.next_password;
@@ -44,7 +48,10 @@ fn combine(store: &mut Store, base: Option<&Store>, lost: &Store, current: &Stor
     }
 }
 
-/// A store whose name is taken returns under its id, because its keys need it.
+/// Runs the checks that both kinds of store share, and writes the result.
+///
+/// If a store's name has been taken, the store returns with its id as its name, because its keys
+/// need it.
 fn accept<S: Record + Clone>(
     draft: &mut Draft<'_>,
     mut merged: Merged<S>,
@@ -56,9 +63,11 @@ fn accept<S: Record + Clone>(
     {
         merged.hold("the lost history deleted it, but it still has keys");
     }
+
     if merged.deleted().is_some_and(|it| Some(state(it)) != merged.base.as_ref().map(state)) {
         merged.hold("the lost history deleted it, but its connection has changed since");
     }
+
     if let (Some(base), Some(lost), None) = (&merged.base, &merged.lost, &merged.current)
         && state(base) != state(lost)
         && !merged.is_conflict()
@@ -66,8 +75,10 @@ fn accept<S: Record + Clone>(
         merged.alternative.clone_from(&merged.lost);
         merged.hold("the lost history changed its connection, but it has been deleted since");
     }
+
     if let Some(store) = &mut merged.result {
-        let (id, scope) = (store.id(), store.scope());
+        let id = store.id();
+        let scope = store.scope();
         let mut names = Vec::from_iter(
             draft.list::<Store>(Some(&scope))?.into_iter().map(|it| (it.id, it.name)),
         );
@@ -79,16 +90,19 @@ fn accept<S: Record + Clone>(
             merged.flag("its name is taken");
         }
     }
+
     merged.result.iter().try_for_each(|it| draft.put(it))?;
     draft.accept(&merged)
 }
 
 pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
-    let (stores, external) =
-        (draft.merge::<Store>(&STORE)?, draft.merge::<ExternalStore>(&EXTERNAL_STORE)?);
+    let stores = draft.merge::<Store>(&STORE)?;
+    let external = draft.merge::<ExternalStore>(&EXTERNAL_STORE)?;
+
     // A store that is renamed or deleted frees its name for another.
     stores.iter().try_for_each(|it| free_name(draft, it))?;
     external.iter().try_for_each(|it| free_name(draft, it))?;
+
     for mut store in stores {
         if let (base, Some(lost), Some(current)) =
             (store.base.clone(), store.lost.clone(), store.current.clone())
@@ -105,9 +119,10 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
         }
         accept(draft, store, |it| &mut it.name, |it| it.state)?;
     }
+
     for mut store in external {
         if let [base, Some(lost)] =
-            [&store.base, &store.lost].map(|it| it.as_ref().map(|it| it.state))
+            [&store.base, &store.lost].map(|version| version.as_ref().map(|it| it.state))
         {
             store.adjust(|it| {
                 it.state = connection(base, lost, it.state);
@@ -119,6 +134,8 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Writes a store's merged version in place of its current one, so that the later checks of names
+/// see the state after the merge.
 fn free_name<S: Record>(draft: &mut Draft<'_>, merged: &Merged<S>) -> Result<()> {
     let Some(current) = &merged.current else { return Ok(()) };
     draft.delete::<S>(&current.id());
