@@ -44,11 +44,11 @@ pub const RECORD_ALLOWANCE_BYTES: usize = 4096;
 /// Lookups of uncached access keys per second and client address, which bounds the queries that
 /// unauthenticated requests cause.
 pub const LOOKUPS_PER_SECOND: u32 = 200;
-/// Access keys and sessions that a front end caches on use, beyond those that fit in
-/// `limits.preload_mib`, and within `limits.on_use_mib`.
+/// Access keys and sessions that a front end caches at their first use, if they did not fit in
+/// `limits.preload_mib`. `limits.on_use_mib` also bounds this cache.
 pub const CREDENTIALS_CACHED: usize = 65_536;
-/// Accounts whose users, roles and policies a front end caches on use, beyond those that fit in
-/// `limits.preload_mib`, and within `limits.on_use_mib`.
+/// Accounts whose users, roles and policies a front end caches at their first use, if they did not
+/// fit in `limits.preload_mib`. `limits.on_use_mib` also bounds this cache.
 pub const ACCOUNTS_CACHED: usize = 10_000;
 /// Client ids of an OIDC provider.
 pub const CLIENT_IDS_PER_PROVIDER: usize = 100;

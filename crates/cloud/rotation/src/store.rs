@@ -11,9 +11,10 @@ use casemate_installation::recovery_key;
 
 use crate::Steps;
 
+/// A group of the backup's streams.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Streams {
-    /// The files, the database and the service clusters.
+    /// The installation's own state: its credentials, its database and its service clusters.
     Own,
     /// The customers' clusters.
     Customers,

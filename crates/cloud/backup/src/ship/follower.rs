@@ -251,8 +251,8 @@ impl Follower {
         (self.chain, self.renewal) = (self.next_chain(), None);
     }
 
-    /// Adds the changes since a renewal's full backup to the new chain, and continues in that
-    /// chain.
+    /// Switches to a new chain whose full backup was taken in the background. The changes that were
+    /// made during that backup become the new chain's first increment.
     ///
     /// The new chain gets its first restore point only here, once it has caught up with the old
     /// one. A restore can therefore always take the newest chain that has a restore point.

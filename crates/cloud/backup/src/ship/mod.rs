@@ -92,7 +92,8 @@ pub trait Host: Send + Sync {
     fn deletion_time(&self) -> Option<UnixMillis>;
     /// Records that retention has deleted this folder.
     fn chain_deleted(&self, folder: &str);
-    /// Records that objects have left this stream's folder, and that a new chain replaces them.
+    /// Records that objects are missing from this stream's folder, and that a new chain replaces
+    /// them.
     fn objects_lost(&self, folder: &str);
 }
 

@@ -32,7 +32,9 @@ const BACKUP: Shape = Shape {
     has_waiting_period: true,
     ..Shape::TAGGED
 };
-/// The `derived` fields describe the cluster's HSMs, so `follow_daemons` sets them.
+/// The `derived` fields describe the cluster's HSMs, and are not merged one by one. The HSMs'
+/// daemons come from one of the two histories, and `follow_daemons` copies all of these fields from
+/// that history.
 const CLUSTER: Shape = Shape {
     derived: &[
         "state",

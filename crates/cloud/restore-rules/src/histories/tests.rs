@@ -400,7 +400,8 @@ impl World {
         if store.backups.iter().filter(|it| in_line(it)).count() > 1 {
             store.backups.remove(store.backups.iter().rposition(in_line).unwrap());
             store.end_line_with(&store.backup(&line, u64::MAX).clone());
-            // Invalidates the claim, so that no database continues the line.
+            // A database adds to a generation only while the store's claim of that generation has
+            // the digest that the database has noted. Clearing it forces a new generation.
             store
                 .claims
                 .iter_mut()
