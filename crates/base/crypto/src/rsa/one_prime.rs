@@ -201,6 +201,10 @@ fn context() -> Result<Owned<ffi::BN_CTX>, Error> {
 }
 
 #[cfg(test)]
+#[path = "../../tests/timing/one_prime.rs"]
+mod timing;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

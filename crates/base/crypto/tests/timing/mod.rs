@@ -12,6 +12,7 @@ use std::time::Duration;
 use casemate_crypto::rsa::PrivateKey;
 use casemate_crypto::{Secret, random};
 
+mod control;
 mod welch;
 
 use welch::{Verdict, compare};
@@ -22,7 +23,6 @@ const PER_CLASS: usize = 512;
 /// Measurements of the first run: of the whole decryption, which takes a millisecond, and of what takes microseconds.
 const WHOLE: usize = 400;
 const PADDING: usize = 16_000;
-const DOUBLINGS_MAX: u32 = 8;
 
 /// A way in which padding is wrong.
 #[derive(Clone, Copy, Debug)]
@@ -110,21 +110,12 @@ fn measure(wrong: Wrong, measurements: usize, operation: Operation) -> Verdict {
     compare((measurements, Duration::ZERO), prepare, |input| (operation(&key, &input), input))
 }
 
-/// Doubles the sample until the control's leak shows: a smaller one proves nothing on this machine.
-fn sample_that_finds(wrong: Wrong, first: usize, control: Operation) -> usize {
-    let found = (0..=DOUBLINGS_MAX).map(|doublings| first << doublings).find(|&measurements| {
-        let verdict = measure(wrong, measurements, control);
-        println!("control, {wrong:?}, {measurements} measurements: {verdict:?}");
-        matches!(verdict, Verdict::Leak(_))
-    });
-    assert!(found.is_some(), "{wrong:?}: the control's leak was not found");
-    found.unwrap()
+fn sample_that_finds(wrong: Wrong, first: usize, leaky: Operation) -> usize {
+    control::sample_that_finds(wrong, first, |measurements| measure(wrong, measurements, leaky))
 }
 
 fn expect_no_leak(wrong: Wrong, measurements: usize, operation: Operation) {
-    let verdict = measure(wrong, measurements, operation);
-    println!("ours, {wrong:?}, {measurements} measurements: {verdict:?}");
-    assert!(matches!(verdict, Verdict::None(_)), "{wrong:?}: {verdict:?}");
+    control::expect_no_leak(wrong, measurements, measure(wrong, measurements, operation));
 }
 
 /// As it is written in haste: a search that stops at the first zero, and a comparison that returns early.
