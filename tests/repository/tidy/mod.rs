@@ -15,6 +15,7 @@ mod messages;
 mod names;
 mod reach;
 mod releases;
+mod review_page;
 mod secret_files;
 mod size;
 mod slow_tests;

@@ -18,18 +18,16 @@ const EXEMPT: [(&str, &str); 4] = [
 /// The extensions of handwritten files.
 const EXTENSIONS: [&str; 8] = [".rs", ".c", ".h", ".java", ".py", ".sh", ".md", ".toml"];
 
+/// Counts lines without the blank ones and `//` comments.
+pub(super) fn lines_of_rust(text: &str) -> usize {
+    let lines = text.lines().map(str::trim_start);
+    lines.filter(|line| !line.is_empty() && !line.starts_with("//")).count()
+}
+
 /// Counts the lines to which the limits apply. Rust's blank lines and `//` comments are left out,
 /// so that explaining a file never forces its author to split it.
 fn counted_lines(file: &File) -> usize {
-    let lines = file.text.lines();
-    if !file.is_rust() {
-        return lines.count();
-    }
-
-    lines
-        .map(str::trim_start)
-        .filter(|line| !line.is_empty() && !line.starts_with("//"))
-        .count()
+    if file.is_rust() { lines_of_rust(&file.text) } else { file.text.lines().count() }
 }
 
 fn check(tree: &Tree) -> Vec<Violation> {
