@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import serialization
+from installation import Cloud
 from kms_keys import assert_decrypts, encrypt, import_material, public_key, state
 from processes import run, wait_for
 from tenant import policy, refused
@@ -92,18 +93,13 @@ def test_a_keys_calls_are_counted_by_caller_and_shown_before_it_is_stopped(accou
 
 
 @pytest.mark.slow
-def test_a_chart_that_cannot_cover_its_period_says_so(root):
-    key, other = create_key(root), create_key(root)
-    encrypt(root.kms, key)
-    visitor = visit(root)
-
-    def is_cut_short():
-        for _ in range(200):
-            encrypt(root.kms, other, EncryptionContext={"padding": "x" * 6000})
-        return "too many events" in (text := visitor.get(f"keys/{key}").text) and "no cryptographic call" in text
-
-    wait_for(is_cut_short, timeout=600)
-    assert "was called in the last 30 days" in visitor.post(f"keys/{key}", action="disable").text
+def test_more_aliases_than_one_call_returns_are_shown_before_a_key_is_stopped():
+    with Cloud(kms={"aliases_per_key": 200, "writes_per_second": 0}) as cloud:
+        account = cloud.create_account()
+        key = create_key(account)
+        for number in range(101):
+            account.kms.create_alias(AliasName=f"alias/name-{number}", TargetKeyId=key)
+        assert visit(account).post(f"keys/{key}", action="disable").text.count("alias/name-") == 101
 
 
 def test_tags_and_the_public_key(root):

@@ -16,6 +16,7 @@ from memory_s3 import MemoryS3
 from postgres import Postgres
 from processes import wait_for
 from tenant import refused
+from visitor import visit
 
 pytestmark = pytest.mark.slow
 
@@ -96,6 +97,12 @@ def test_a_rare_event_is_on_the_first_page_after_a_million_reads(engine):
             assert first_page("ResourceName", name) == ([read, change, request_id(rare)], False)
         for attribute in {"EventName": "GetKeyPolicy", "EventId": read, "Username": "auditor", "AccessKeyId": user.credentials["AccessKeyId"]}.items():
             assert first_page(*attribute) == ([read], False), attribute
+
+        # The console skips the same batches.
+        visitor = visit(account)
+        assert read in visitor.get("events", kind="all", key=key["KeyId"]).text
+        chart = visitor.get(f"keys/{key['KeyId']}", period="month").text
+        assert "no cryptographic call to this key" in chart and "are left out" not in chart
 
         # Release 0.6 writes batches without an index.
         lines = [line for it in batches for line in gzip.decompress(it).splitlines(keepends=True) if b'"Encrypt"' in line]

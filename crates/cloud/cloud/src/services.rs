@@ -63,7 +63,8 @@ pub(crate) fn start(backend: &Backend, events: &Events) -> Result<Services> {
     gateway.register(Arc::new(cloud_hsm), rate());
     let tagging = Arc::new(Tagging::new(database.clone()));
     gateway.register(tagging.clone(), rate());
-    let cloud_trail = CloudTrail::new(database.clone(), Arc::clone(&events.history));
+    let history = Arc::clone(&events.history);
+    let cloud_trail = CloudTrail::new(database.clone(), history, config.event_log.history_days);
     gateway.register(Arc::new(cloud_trail), AccountLimiter::new(CloudTrail::CALLS_PER_SECOND));
 
     let secrets = backend.secrets();

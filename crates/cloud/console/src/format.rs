@@ -8,9 +8,9 @@ use serde::Deserialize;
 
 const DAY_MILLIS: i64 = 86_400_000;
 
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "WireTime")]
-pub(crate) struct Time(Timestamp);
+pub(crate) struct Time(pub(crate) Timestamp);
 
 /// IAM sends times as text, and the other services as numbers.
 #[derive(Deserialize)]
@@ -50,6 +50,16 @@ impl Time {
 
     pub(crate) fn day(&self) -> String {
         format!("{:.10}", self.0.iso8601())
+    }
+
+    /// The time to the second, in the form that a `datetime-local` field takes.
+    pub(crate) fn field(&self) -> String {
+        format!("{:.19}", self.0.iso8601())
+    }
+
+    /// The time to the second, such as "2030-01-31 12:00:00 UTC".
+    pub(crate) fn exact(&self) -> String {
+        format!("{} UTC", self.field().replace('T', " "))
     }
 
     /// The whole days until this time. The result is negative for a time in the past.
@@ -116,6 +126,12 @@ pub(crate) fn count(number: impl Display) -> String {
 pub(crate) fn principal(arn: &str) -> &str {
     let resource = casemate_aws_wire::Arn::parse(arn).map_or(arn, |arn| arn.resource);
     resource.split_once('/').map_or(resource, |(_, name)| name)
+}
+
+/// Like [`principal`], but keeps the whole ARN of a caller outside `account`, who could otherwise
+/// pass for a user of the same name.
+pub(crate) fn caller<'a>(arn: &'a str, account: &str) -> &'a str {
+    if arn.split(':').nth(4) == Some(account) { principal(arn) } else { arn }
 }
 
 /// Encodes a DER SubjectPublicKeyInfo as PEM.

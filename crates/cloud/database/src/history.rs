@@ -189,6 +189,18 @@ impl Database {
         rows.first().map(|row| row.integer(0).map(UnixSeconds)).transpose()
     }
 
+    /// The second of an account's oldest notable batch, or of its oldest other batch.
+    pub async fn history_start(
+        &self,
+        account: &AccountId,
+        notable: bool,
+    ) -> Result<Option<UnixSeconds>> {
+        let select = "SELECT second FROM event_history \
+                      WHERE account = $1 AND notable = $2 ORDER BY second LIMIT 1";
+        let rows = self.read(Statement::new(select).text(account).integer(notable)).await?;
+        rows.first().map(|row| row.integer(0).map(UnixSeconds)).transpose()
+    }
+
     /// Summarizes the streams of all accounts. It takes several statements, each of which adds up a
     /// limited number of batches.
     pub async fn history_streams(&self) -> Result<Vec<HistoryStream>> {

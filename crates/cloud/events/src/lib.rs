@@ -35,7 +35,8 @@ mod writers;
 use casemate_database::{Migration, Record as _, Rules, Schema};
 
 pub use history::{
-    EventHistory, Page, Position, Query, Term, head, source_member, visit_own_changes,
+    EventHistory, Oldest, Page, Position, Query, Resource, Term, head, source_member,
+    visit_own_changes,
 };
 pub use kind::Kind;
 pub use log::{

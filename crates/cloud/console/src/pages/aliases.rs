@@ -33,8 +33,18 @@ struct List<'a> {
     pager: Pager,
 }
 
+/// Every alias of a key.
 pub(super) async fn of_key(cx: &Context<'_>, id: &str) -> Result<Aliases> {
-    cx.call(KMS, "ListAliases", json!({ "KeyId": id, "Limit": 100 })).await
+    let mut all = Aliases { aliases: Vec::new(), next_marker: None };
+    loop {
+        let input = json!({ "KeyId": id, "Limit": 100, "Marker": all.next_marker });
+        let page: Aliases = cx.call(KMS, "ListAliases", input).await?;
+        all.aliases.extend(page.aliases);
+        all.next_marker = page.next_marker;
+        if all.next_marker.is_none() {
+            return Ok(all);
+        }
+    }
 }
 
 /// Adds the `alias/` prefix to a name, unless the user has already typed it.

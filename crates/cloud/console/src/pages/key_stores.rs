@@ -63,12 +63,23 @@ struct ExternalForm<'a> {
     cx: &'a Context<'a>,
 }
 
+async fn page(cx: &Context<'_>, marker: Option<&str>) -> Result<Stores> {
+    cx.call(KMS, "DescribeCustomKeyStores", json!({ "Marker": marker })).await
+}
+
+/// Every key store of the region.
 pub(super) async fn describe(cx: &Context<'_>) -> Result<Stores> {
-    cx.call(KMS, "DescribeCustomKeyStores", json!({ "Marker": cx.marker() })).await
+    let mut all = page(cx, None).await?;
+    while let Some(marker) = all.next_marker.take() {
+        let next = page(cx, Some(&marker)).await?;
+        all.custom_key_stores.extend(next.custom_key_stores);
+        all.next_marker = next.next_marker;
+    }
+    Ok(all)
 }
 
 pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
-    let Stores { custom_key_stores: stores, next_marker } = describe(cx).await?;
+    let Stores { custom_key_stores: stores, next_marker } = page(cx, cx.marker()).await?;
     Content::new("Custom key stores", &List { cx, stores, pager: cx.pager(next_marker.as_deref()) })
 }
 

@@ -1,7 +1,7 @@
 //! Searching and creating KMS keys.
 
 use askama::Template;
-use casemate_aws_wire::{Error, Result};
+use casemate_aws_wire::{Code, Error, Result};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -48,6 +48,20 @@ struct List<'a> {
     states: &'a [(&'a str, &'a str)],
     found: &'a Found,
     pager: Pager,
+}
+
+/// Returns the ARN or id of the key that `alias` names now. `alias` is a name or an ARN.
+pub(super) async fn named_by(cx: &Context<'_>, alias: &str) -> Result<String> {
+    let Some(start) = alias.find("alias/aws/") else {
+        return Ok(Key::describe(cx, alias).await?.arn);
+    };
+
+    // `DescribeKey` would create an AWS managed key that does not exist yet.
+    let name = &alias[start..];
+    let found: Found = cx.call(KMS, "SearchKeys", json!({ "Query": name })).await?;
+    let key = found.keys.into_iter().find(|key| key.aliases.iter().any(|it| it == name));
+    let missing = || Error::new(Code::NotFoundException, format!("No key has the alias {name}."));
+    key.map(|it| it.key_id).ok_or_else(missing)
 }
 
 pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {

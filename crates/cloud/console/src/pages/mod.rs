@@ -110,6 +110,7 @@ enum Page<'a> {
     Roles,
     Role,
     Events,
+    EventsCsv,
 }
 
 impl<'a> Page<'a> {
@@ -139,6 +140,7 @@ impl<'a> Page<'a> {
             ["roles"] => Self::Roles,
             ["roles", "details"] => Self::Role,
             ["events"] => Self::Events,
+            ["events", "csv"] => Self::EventsCsv,
             _ => return None,
         })
     }
@@ -169,7 +171,8 @@ impl<'a> Page<'a> {
             | Self::Keys
             | Self::PublicKey(_)
             | Self::Roles
-            | Self::Events => Err(unknown_action()),
+            | Self::Events
+            | Self::EventsCsv => Err(unknown_action()),
         };
         action?.perform(cx).await
     }
@@ -195,7 +198,7 @@ impl<'a> Page<'a> {
             Self::User => user::show(cx, reply).await,
             Self::Roles => identities::roles(cx).await,
             Self::Role => role::show(cx).await,
-            Self::Events => events::list(cx).await,
+            Self::Events | Self::EventsCsv => events::list(cx).await,
         }
     }
 }
@@ -210,6 +213,10 @@ pub(crate) async fn serve(cx: &Context<'_>, path: &str) -> Result<Response> {
             Err(error) => Err(error),
         },
         Some(Page::PublicKey(id)) if !cx.is_post => match key::public_key(cx, id).await {
+            Ok(download) => return Ok(download),
+            Err(error) => Err(error),
+        },
+        Some(Page::EventsCsv) if !cx.is_post => match events::download(cx).await {
             Ok(download) => return Ok(download),
             Err(error) => Err(error),
         },

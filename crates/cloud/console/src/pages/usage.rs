@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::aliases::{self, Aliases};
+use super::events::Oldest;
 use crate::context::{CLOUDTRAIL, Context, KMS};
 use crate::format::{self, Time};
 
@@ -14,15 +15,12 @@ type Period = (&'static str, &'static str, u32);
 
 const DAY: Period = ("day", "24 hours", 86_400);
 const PERIODS: [Period; 3] = [("hour", "1 hour", 3600), DAY, ("month", "30 days", 30 * 86_400)];
-/// The calls that fail when a key is disabled or deleted.
-const OPERATIONS: &str = "Decapsulate Decrypt DeriveSharedSecret Encapsulate Encrypt GenerateDataKey \
-    GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext GenerateDataKeyWithoutPlaintext \
-    GenerateMac GetPublicKey ReEncrypt Sign Verify VerifyMac";
 const RECENT_DAYS: i64 = 30;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Tracked {
+    key_creation_date: Time,
     key_last_usage: LastUse,
 }
 
@@ -62,8 +60,7 @@ pub(super) struct Caller {
 impl Caller {
     /// Returns the caller's short name, or the full ARN if the caller is in another account.
     pub(super) fn name(&self, cx: &Context<'_>) -> &str {
-        let is_own = self.arn.split(':').nth(4) == Some(&cx.caller.account);
-        if is_own { format::principal(&self.arn) } else { &self.arn }
+        format::caller(&self.arn, &cx.caller.account)
     }
 }
 
@@ -71,7 +68,9 @@ impl Caller {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Calls {
     pub(super) since: Time,
-    /// Whether the account has too many events to count the whole period.
+    pub(super) until: Time,
+    oldest: Oldest,
+    /// Whether the count stopped before the start of the period, and so begins at `since`.
     pub(super) truncated: bool,
     pub(super) intervals: Vec<Interval>,
     pub(super) callers: Vec<Caller>,
@@ -85,6 +84,11 @@ impl Calls {
             calls: counts().map(|it| it.calls).sum(),
             errors: counts().map(|it| it.errors).sum(),
         }
+    }
+
+    /// The address at which the event history lists the counted calls to the key `id`.
+    pub(super) fn events_url(&self, cx: &Context<'_>, id: &str) -> String {
+        format!("{}/events?kind=cryptographic&key={id}&from={}", cx.base, self.since.field())
     }
 
     pub(super) fn peak(&self) -> u32 {
@@ -105,6 +109,8 @@ pub(super) struct Usage {
     pub(super) last: Result<LastUse>,
     pub(super) calls: Result<Calls>,
     period: Period,
+    /// When the key was created, if the principal may read its last use.
+    created: Option<Time>,
 }
 
 impl Usage {
@@ -114,11 +120,18 @@ impl Usage {
 
         let input = json!({
             "ResourceArn": format!("arn:aws:kms:{}:{}:key/{id}", cx.region, cx.caller.account),
-            "EventNames": Vec::from_iter(OPERATIONS.split(' ')),
             "Seconds": period.2,
         });
         let calls = cx.call(CLOUDTRAIL, "CountEvents", input).await;
-        Self { last: last.map(|it| it.key_last_usage), calls, period }
+        let created = last.as_ref().ok().map(|it| it.key_creation_date);
+        Self { last: last.map(|it| it.key_last_usage), calls, period, created }
+    }
+
+    /// Says which calls of the counted period the event history may have lost, if any.
+    pub(super) fn gap(&self) -> Option<String> {
+        let calls = self.calls.as_ref().ok()?;
+        let start = self.created.map_or(calls.since, |created| created.max(calls.since));
+        calls.oldest.gap_after(start, true)
     }
 
     /// For each period: whether it is selected, its name and its title.

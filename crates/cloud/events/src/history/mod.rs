@@ -11,11 +11,13 @@
 
 pub(crate) mod batches;
 mod changes;
+mod cursor;
 mod index;
 mod own_changes;
 mod pace;
 mod quota;
 mod recent;
+mod resource;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -25,13 +27,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use casemate_aws_wire::{AccountId, Error, Result, Timestamp, UnixMillis, ids};
+use casemate_aws_wire::{AccountId, Error, Result, Timestamp, UnixMillis, UnixSeconds, ids};
 use casemate_database::{Database, Record as _};
+use serde::Serialize;
 
 use self::batches::Packed;
 pub(crate) use self::changes::ChangeBatch;
 pub use self::index::Term;
 pub use self::own_changes::visit_own_changes;
+pub use self::resource::Resource;
 pub use self::search::{Page, Position, Query, head, source_member};
 use crate::Kind;
 use crate::log::{EventSettings, ExpiryClock, clear_for_reuse};
@@ -92,6 +96,17 @@ pub(crate) fn next_order() -> u64 {
     LAST.fetch_add(1, Ordering::Relaxed)
 }
 
+/// The seconds of an account's oldest events other than changes. The history cannot tell whether
+/// there were no earlier events, or whether pruning or a restore has removed them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Oldest {
+    /// The oldest event of [`Kind::Read`].
+    pub read: Option<UnixSeconds>,
+    /// The oldest event of [`Kind::Notable`].
+    pub notable: Option<UnixSeconds>,
+}
+
 /// Adds this front end's events to the history, and searches the events of all front ends.
 pub struct EventHistory {
     database: Database,
@@ -118,6 +133,20 @@ impl EventHistory {
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
+    }
+
+    /// Returns how far back the account's stored events reach.
+    pub async fn oldest(&self, account: &AccountId) -> Result<Oldest> {
+        Ok(Oldest {
+            read: self.database.history_start(account, false).await?,
+            notable: self.database.history_start(account, true).await?,
+        })
+    }
+
+    /// Takes the lock that long searches share, if the search `is_long`. A source's first query
+    /// takes no lock, so that a short search never waits for other searches.
+    async fn turn(&self, is_long: bool) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        if is_long { Some(self.long_search.lock().await) } else { None }
     }
 
     fn pending(&self) -> MutexGuard<'_, Pending> {

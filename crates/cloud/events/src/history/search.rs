@@ -11,21 +11,20 @@ use casemate_aws_wire::{AccountId, Error, Region, Result, UnixSeconds};
 use casemate_crypto::digest::sha256;
 use casemate_database::{HistoryFilter, Record as _};
 
-use super::{ChangeBatch, EventHistory, Term, batches, changes, index};
+use super::cursor::{BATCHES_PER_QUERY, Cursor, Reached};
+use super::{ChangeBatch, EventHistory, Resource, Term, batches, changes, index};
 use crate::{Kind, PendingEvent, gzip};
 
 /// How many of the events that wait for the relay a search reads. More accumulate only while no
 /// front end can write its log, and those are found once the relay has moved them.
 const PENDING_PER_SEARCH: usize = 1000;
-const BATCHES_PER_QUERY: usize = 100;
 /// A search that has decompressed this many bytes of one source finishes the second that it is
-/// reading, and returns a position to continue from.
+/// reading, and returns a position to continue from. In a search for a [`Resource`], only the
+/// resource's own events count.
 const BYTES_PER_SEARCH: usize = 8 << 20;
 /// A search stops in the same way after this time in one source. Skipped batches add no bytes, so
 /// only this limit bounds a search that skips most of them.
-const TIME_PER_SOURCE: Duration = Duration::from_secs(5);
-/// How many batches one database query may examine while it filters them by their index.
-const BATCHES_PER_WINDOW: usize = 5000;
+pub(super) const TIME_PER_SOURCE: Duration = Duration::from_secs(5);
 /// The events of these services are listed in every region.
 const GLOBAL_SERVICES: [&str; 4] = ["iam", "sts", "signin", "casemate"];
 
@@ -40,6 +39,12 @@ pub struct Position {
 }
 
 impl Position {
+    /// The second of the event at this position.
+    #[must_use]
+    pub const fn second(self) -> UnixSeconds {
+        self.second
+    }
+
     /// Parses a pagination token that `Display` has written.
     #[must_use]
     pub fn parse(token: &str) -> Option<Self> {
@@ -67,8 +72,19 @@ pub struct Query {
     pub limit: usize,
     /// Index terms that every matching event has. A batch that lacks any of them is skipped.
     pub terms: Vec<Term>,
+    /// Restricts the search to one resource's events.
+    pub resource: Option<Resource>,
     /// Decides from an event's JSON whether the event matches.
     pub matches: Box<dyn Fn(&str) -> bool + Send + Sync>,
+}
+
+impl Query {
+    /// The newest second that can be on the page.
+    #[must_use]
+    pub fn last(&self) -> UnixSeconds {
+        let end = *self.seconds.end();
+        self.before.map_or(end, |before| before.second.min(end))
+    }
 }
 
 /// The result of a search.
@@ -112,18 +128,13 @@ struct Scan {
 }
 
 impl Scan {
-    /// The newest second that can be on the page.
-    fn last(&self) -> UnixSeconds {
-        let end = *self.query.seconds.end();
-        self.query.before.map_or(end, |before| before.second.min(end))
-    }
-
     /// Adds an event to `found` if it matches the query and is among the newest matches.
     fn offer(&mut self, second: UnixSeconds, order: u64, event: &str) {
         let before = self.query.before;
         if !self.query.seconds.contains(&second)
             || before.is_some_and(|before| (second, order) > (before.second, before.order))
             || !self.scopes.iter().any(|member| head(event).contains(member))
+            || self.query.resource.as_ref().is_some_and(|it| !it.is_in(event))
             || !(self.query.matches)(event)
         {
             return;
@@ -153,7 +164,7 @@ impl Scan {
         // A batch that is filed after the page's range is read because it may hold older events.
         // The limits do not apply to it: if the page ended here, the next page would start at the
         // same place.
-        if second > self.last() {
+        if second > self.query.last() {
             return true;
         }
 
@@ -178,8 +189,13 @@ impl Scan {
             }
 
             let text = gzip::decompress(compressed)?;
+            let text = match &self.query.resource {
+                Some(resource) => resource.lines(&text).into(),
+                None => String::from_utf8_lossy(&text),
+            };
+
             self.progress = self.progress.map(|(last, bytes)| (last, bytes + text.len()));
-            for (order, event) in batches::events(&String::from_utf8_lossy(&text)) {
+            for (order, event) in batches::events(&text) {
                 self.offer(batches::event_second(event).unwrap_or(*second), order, event);
             }
         }
@@ -213,11 +229,17 @@ impl Scan {
 
 impl EventHistory {
     /// Returns one page of an account's events in `region` and in the global services.
-    pub async fn search(&self, account: &AccountId, region: &Region, query: Query) -> Result<Page> {
+    pub async fn search(
+        &self,
+        account: &AccountId,
+        region: &Region,
+        mut query: Query,
+    ) -> Result<Page> {
         // Publishing makes this front end's own events visible at once. Those of other front ends
         // appear within five seconds.
         self.publish_account(account).await.map_err(Error::internal)?;
 
+        query.terms.extend(query.resource.as_ref().map(Resource::term));
         let notable_only = query.notable_only;
         let region = format!(r#""awsRegion":"{region}""#);
         let scopes = GLOBAL_SERVICES.map(source_member).into_iter().chain([region]).collect();
@@ -238,17 +260,10 @@ impl EventHistory {
         Ok(self.scan_others(account, scan).await?.page())
     }
 
-    /// Takes the lock that long searches share. A source's first query takes no lock, so that a
-    /// short search never waits for other searches.
-    async fn turn(&self, scan: &Scan) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        scan.progress?;
-        Some(self.long_search.lock().await)
-    }
-
     async fn scan_changes(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
-        let (mut after, mut done) = (changes::id_prefix(account, scan.last()), false);
+        let (mut after, mut done) = (changes::id_prefix(account, scan.query.last()), false);
         while !done {
-            let _turn = self.turn(&scan).await;
+            let _turn = self.turn(scan.progress.is_some()).await;
             let page =
                 self.database.page::<ChangeBatch>(account, &after, BATCHES_PER_QUERY).await?;
             after = page.last().map(ChangeBatch::id).unwrap_or_default();
@@ -259,34 +274,27 @@ impl EventHistory {
         Ok(scan)
     }
 
-    /// Reads the batches of reads and notable events. A search with terms advances in windows of
-    /// [`BATCHES_PER_WINDOW`] batches, so that no single query examines the whole history.
+    /// Reads the batches of reads and notable events.
     async fn scan_others(&self, account: &AccountId, mut scan: Scan) -> Result<Scan> {
         let (first, notable_only) = (*scan.query.seconds.start(), scan.query.notable_only);
         let filter = HistoryFilter { notable_only, ..index::filter(&scan.query.terms) };
         let span = if notable_only { Duration::ZERO } else { batches::SPAN };
-        let end = scan.last() + span + Duration::from_secs(1);
+        let end = scan.query.last() + span + Duration::from_secs(1);
 
-        let (database, mut before) = (&self.database, (end, i64::MIN));
-        let (mut window, mut done) = (None, false);
+        let mut cursor = Cursor::new(&self.database, account, filter, first, end);
+        let mut done = false;
         while !done {
-            let _turn = self.turn(&scan).await;
-            if window.is_none() && !filter.parts.is_empty() {
-                let count = BATCHES_PER_WINDOW;
-                window =
-                    database.history_second_after(account, &filter, first, before, count).await?;
-            }
-
-            let since = window.unwrap_or(first);
-            let page = database.history(account, &filter, since, before, BATCHES_PER_QUERY).await?;
-            let next = page.get(BATCHES_PER_QUERY - 1).map(|batch| (batch.second, batch.id));
+            let _turn = self.turn(scan.progress.is_some()).await;
+            let (page, reached) = cursor.next().await?;
             let batches = page.into_iter().map(|batch| (batch.second, batch.bytes)).collect();
             (scan, done) = scan.read_in_background(batches).await?;
 
-            before = next.unwrap_or((since, i64::MIN));
-            if next.is_none() && !done {
-                done = window.take().is_none() || !scan.advance(since);
-            }
+            done = done
+                || match reached {
+                    Reached::Batch => false,
+                    Reached::Second(second) => !scan.advance(second),
+                    Reached::End => true,
+                };
         }
         Ok(scan)
     }

@@ -8,8 +8,9 @@ use casemate_aws_wire::{AccountId, Region, Timestamp, UnixMillis, UnixSeconds, i
 use casemate_database::Database;
 use serde_json::{Value, json};
 
-use super::EventHistory;
+use super::recent::BYTES_PER_PASS;
 use super::search::{Position, Query};
+use super::{EventHistory, Oldest, Resource};
 use crate::{EventLog, EventSettings, Kind, PendingEvent, Relay, Writer};
 
 async fn front_end(directory: &tempfile::TempDir) -> Arc<EventHistory> {
@@ -47,7 +48,8 @@ async fn read_between(
         let matches = Box::new(move |event: &str| event.contains(word));
         let (seconds, terms) = (seconds.clone(), Vec::new());
         let seconds = UnixSeconds(*seconds.start())..=UnixSeconds(*seconds.end());
-        let query = Query { notable_only: false, seconds, before, limit, terms, matches };
+        let query =
+            Query { notable_only: false, seconds, before, limit, terms, resource: None, matches };
         let page = history.search(account, &Region::new("r"), query).await.unwrap();
         assert!(page.events.len() <= limit);
 
@@ -127,6 +129,51 @@ async fn a_long_search_continues_on_the_next_page() {
     }
 
     assert_eq!(read(&history, &AccountId::new("a"), 100, "needle").await, ((0..60).collect(), 2));
+}
+
+/// Adds a read of `key` with about `bytes` bytes to the account `a`.
+fn add_call(history: &EventHistory, key: &str, second: UnixSeconds, bytes: usize) {
+    let time = Timestamp(second.to_millis()).iso8601();
+    let padding = "x".repeat(bytes);
+    let head = format!(r#""eventTime":"{time}","awsRegion":"r","p":"{padding}""#);
+    let event = format!(r#"{{{head},"resources":[{{"ARN":"a:key/{key}"}}]}}"#);
+    history.add(&AccountId::new("a"), Kind::Read, event.as_bytes());
+}
+
+#[tokio::test]
+async fn only_a_resources_own_events_limit_how_far_back_they_are_read() {
+    const BUSY_BYTES: usize = BYTES_PER_PASS / 40;
+    let directory = tempfile::tempdir().unwrap();
+    let history = front_end(&directory).await;
+    let account = AccountId::new("a");
+
+    // Each call to the quiet key shares its batch with a large call to the busy key.
+    for second in (1001..=1045).map(UnixSeconds) {
+        add_call(&history, "quiet", second, 0);
+        add_call(&history, "busy", second, BUSY_BYTES);
+    }
+
+    let count = async |name| {
+        let add = |count: &mut u32, _, _: &str| *count += 1;
+        history.visit_recent(&account, Resource::new(name), UnixSeconds(1000), 0, add).await
+    };
+    assert_eq!(count(":key/quiet").await.unwrap(), (45, UnixSeconds(1000)));
+    assert_eq!(count(":key/busy").await.unwrap(), (40, UnixSeconds(1006)));
+
+    let query = Query {
+        notable_only: false,
+        seconds: UnixSeconds::EPOCH..=UnixSeconds::MAX,
+        before: None,
+        limit: 50,
+        terms: Vec::new(),
+        resource: Some(Resource::new(":key/quiet")),
+        matches: Box::new(|_| true),
+    };
+    let page = history.search(&account, &Region::new("r"), query).await.unwrap();
+    assert_eq!((page.events.len(), page.next), (45, None));
+
+    let oldest = Oldest { read: Some(UnixSeconds(1001)), notable: None };
+    assert_eq!(history.oldest(&account).await.unwrap(), oldest);
 }
 
 #[tokio::test]

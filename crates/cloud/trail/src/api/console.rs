@@ -1,36 +1,29 @@
-//! The console's variant of `LookupEvents`, which filters the history by kind, service and words.
+//! The console's variant of `LookupEvents`, which has more filters, and says which time its answer
+//! covers.
 
-use std::time::Duration;
+use std::num::NonZeroU16;
 
 use casemate_aws_wire::{Code, Error, Output, Result, Timestamp, UnixSeconds, validate};
-use casemate_events::{EventHistory, Position, Query, head, source_member};
+use casemate_events::{EventHistory, Oldest, Position, Query, Resource};
+use casemate_iam::Call;
 use casemate_iam::policy::Access;
-use casemate_iam::{Call, DENIAL_CODES};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-const PAGE_EVENTS: usize = 50;
+use super::filter::Filter;
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    /// Changes and failed calls.
-    Notable,
-    Failed,
-    Denied,
-    All,
-}
+const PAGE_EVENTS_MAX: usize = 10_000;
 
-/// The console's filters. An empty string matches every event.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all(deserialize = "PascalCase", serialize = "camelCase"))]
 struct Search {
-    kind: Kind,
-    service: String,
-    text: String,
-    /// The last day to search, as `YYYY-MM-DD`.
-    until: String,
-    next_token: String,
+    filter: Filter,
+    /// A resource's ARN, or the end of it.
+    resource: Option<String>,
+    start_time: Option<Timestamp>,
+    end_time: Option<Timestamp>,
+    max_results: usize,
+    next_token: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -38,63 +31,63 @@ struct Search {
 struct Page {
     events: Vec<Box<RawValue>>,
     next_token: Option<String>,
+    /// The newest second that the page covers.
+    until: UnixSeconds,
+    /// The newest second that may have events on the next page.
+    continues_at: Option<UnixSeconds>,
+    oldest: Oldest,
+    history_days: NonZeroU16,
 }
 
 impl Search {
-    /// Returns a predicate that tests an event's JSON as text, without parsing it.
-    fn filter(&self) -> impl Fn(&str) -> bool + use<> {
-        let code = |start: &str| format!(r#""errorCode":"{start}"#);
-        // Each group lists alternative substrings. An event's head must contain one from every
-        // group.
-        let mut groups = match self.kind {
-            Kind::Notable | Kind::All => vec![],
-            Kind::Failed => vec![vec![code("")]],
-            Kind::Denied => vec![DENIAL_CODES.map(code).into()],
-        };
-        if !self.service.is_empty() {
-            groups.push(vec![source_member(&self.service)]);
-        }
-
-        let words: Vec<_> = self.text.split_whitespace().map(str::to_lowercase).collect();
-        move |event| {
-            let has_words = |text: String| words.iter().all(|word| text.contains(word));
-            groups.iter().all(|group| group.iter().any(|text| head(event).contains(text)))
-                && (words.is_empty() || has_words(event.to_lowercase()))
-        }
-    }
-
     fn query(&self) -> Result<Query> {
+        validate::length("text", self.filter.text.chars().count(), 0..=256)?;
+        validate::length("key", self.resource.as_ref().map_or(0, String::len), 0..=256)?;
+        validate::length("maxResults", self.max_results, 1..=PAGE_EVENTS_MAX)?;
+
+        let first = self.start_time.map_or(UnixSeconds::EPOCH, Timestamp::seconds);
+        let last = self.end_time.map_or(UnixSeconds::MAX, Timestamp::seconds);
+        if self.start_time.is_some() && first > last {
+            let message = "The start time must not be after the end time.";
+            return Err(Error::new(Code::InvalidTimeRangeException, message));
+        }
+
         let invalid =
             || Error::new(Code::InvalidMarkerException, "The pagination token is invalid.");
-        let before = match self.next_token.as_str() {
-            "" => None,
-            token => Some(Position::parse(token).ok_or_else(invalid)?),
-        };
-
-        let last = match self.until.as_str() {
-            "" => Some(UnixSeconds::MAX),
-            day => Timestamp::parse(day).map(|day| day.seconds() + Duration::from_secs(86_399)),
-        };
+        let before = self.next_token.as_deref().map(|it| Position::parse(it).ok_or_else(invalid));
 
         Ok(Query {
-            notable_only: self.kind != Kind::All,
-            seconds: UnixSeconds::EPOCH
-                ..=last.ok_or_else(|| Error::validation("Write the date as YYYY-MM-DD."))?,
-            before,
-            limit: PAGE_EVENTS,
+            notable_only: self.filter.is_notable_only(),
+            seconds: first..=last,
+            before: before.transpose()?,
+            limit: self.max_results,
             terms: Vec::new(),
-            matches: Box::new(self.filter()),
+            resource: self.resource.as_deref().map(Resource::new),
+            matches: Box::new(self.filter.predicate()),
         })
     }
 }
 
-pub(super) async fn events(history: &EventHistory, call: &Call<'_>) -> Result<Output> {
+pub(super) async fn events(
+    history: &EventHistory,
+    history_days: NonZeroU16,
+    call: &Call<'_>,
+) -> Result<Output> {
     let search: Search = call.input.parse()?;
-    validate::length("text", search.text.chars().count(), 0..=256)?;
+    let query = search.query()?;
     call.record_parameters(&search);
     call.authorize(&Access::new("cloudtrail:LookupEvents", "*"))?;
 
-    let page = history.search(&call.caller.account, call.region, search.query()?).await?;
-    let events = page.events.into_iter().flat_map(RawValue::from_string).collect();
-    call.reply(&Page { events, next_token: page.next.map(|next| next.to_string()) })
+    let account = &call.caller.account;
+    let until = query.last().min(Timestamp::now().seconds());
+    let page = history.search(account, call.region, query).await?;
+
+    call.reply(&Page {
+        events: page.events.into_iter().flat_map(RawValue::from_string).collect(),
+        next_token: page.next.map(|next| next.to_string()),
+        until,
+        continues_at: page.next.map(Position::second),
+        oldest: history.oldest(account).await?,
+        history_days,
+    })
 }

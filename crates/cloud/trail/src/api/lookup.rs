@@ -189,6 +189,7 @@ impl Request {
             before: token.map(|token| Position::parse(token).ok_or_else(invalid)).transpose()?,
             limit,
             terms: attributes.iter().filter_map(Attribute::term).collect(),
+            resource: None,
             matches: Box::new(move |record| {
                 let holds = |event| conditions.iter().all(|it| (it.holds)(&event, &it.value));
                 conditions.iter().all(|condition| record.contains(&condition.hint))

@@ -2,9 +2,11 @@
 
 mod console;
 mod counts;
+mod filter;
 mod lookup;
 mod public_keys;
 
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Output, Protocol, Result};
@@ -36,22 +38,24 @@ const OPERATIONS: &[Operation<Handler>] = &[
 pub struct CloudTrail {
     database: Database,
     history: Arc<EventHistory>,
+    history_days: NonZeroU16,
 }
 
 impl CloudTrail {
     /// The rate limit per account. It bounds how much reading of the history one tenant can cause.
     pub const CALLS_PER_SECOND: u32 = 10;
 
-    /// Creates the service. The database must have [`crate::SCHEMA`].
+    /// Creates the service. The database must have [`crate::SCHEMA`]. `history_days` is the age
+    /// at which events leave the history.
     #[must_use]
-    pub fn new(database: Database, history: Arc<EventHistory>) -> Self {
-        Self { database, history }
+    pub fn new(database: Database, history: Arc<EventHistory>, history_days: NonZeroU16) -> Self {
+        Self { database, history, history_days }
     }
 
     /// Serves `LookupEvents`. Calls from the console take different filters than calls to the API.
     async fn look_up(&self, call: &Call<'_>) -> Result<Output> {
         if call.origin.console {
-            console::events(&self.history, call).await
+            console::events(&self.history, self.history_days, call).await
         } else {
             lookup::events(&self.history, call).await
         }

@@ -1,0 +1,168 @@
+//! The filters of the console's event history. They test an event's JSON as text, without parsing
+//! it, and so rely on the order of its members.
+
+use casemate_events::{Kind, head, source_member};
+use casemate_iam::DENIAL_CODES;
+use serde::{Deserialize, Serialize};
+
+/// The operations that fail when their key is disabled or deleted.
+const CRYPTOGRAPHIC: [&str; 15] = [
+    "Decapsulate",
+    "Decrypt",
+    "DeriveSharedSecret",
+    "Encapsulate",
+    "Encrypt",
+    "GenerateDataKey",
+    "GenerateDataKeyPair",
+    "GenerateDataKeyPairWithoutPlaintext",
+    "GenerateDataKeyWithoutPlaintext",
+    "GenerateMac",
+    "GetPublicKey",
+    "ReEncrypt",
+    "Sign",
+    "Verify",
+    "VerifyMac",
+];
+
+/// Returns the text between the first `start` and the next quote. The values that are read this
+/// way never contain an escape sequence.
+pub(super) fn text_after<'a>(json: &'a str, start: &str) -> Option<&'a str> {
+    Some(json.split_once(start)?.1.split_once('"')?.0)
+}
+
+pub(super) fn operation(head: &str) -> &str {
+    text_after(head, r#""eventName":""#).unwrap_or_default()
+}
+
+pub(super) fn error_code(head: &str) -> Option<&str> {
+    text_after(head, r#""errorCode":""#)
+}
+
+pub(super) fn is_cryptographic(head: &str) -> bool {
+    CRYPTOGRAPHIC.contains(&operation(head))
+}
+
+/// Whether the console made this call only to show a page. A failed read does not count, because an
+/// auditor looks for refusals. Nor does a cryptographic call, which is a use of the key.
+fn is_console_read(event: &str) -> bool {
+    // These members follow the request's parameters, which could imitate them.
+    let Some((_, tail)) = event.rsplit_once(r#""readOnly":"#) else { return false };
+    if !tail.contains(r#""sessionCredentialFromConsole":"true""#) {
+        return false;
+    }
+
+    let head = head(event);
+    let source = text_after(head, r#""eventSource":""#).unwrap_or_default();
+    let failed = error_code(head).is_some();
+    let kind = Kind::of(source, operation(head), tail.starts_with("true"), failed);
+    kind == Kind::Read && !is_cryptographic(head)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Calls {
+    /// Changes, sign-ins and failed calls.
+    Notable,
+    Cryptographic,
+    All,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Outcome {
+    Any,
+    Succeeded,
+    /// Any error, which includes a denial.
+    Failed,
+    Denied,
+}
+
+impl Outcome {
+    fn admits(self, error_code: Option<&str>) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Succeeded => error_code.is_none(),
+            Self::Failed => error_code.is_some(),
+            Self::Denied => error_code.is_some_and(|code| DENIAL_CODES.contains(&code)),
+        }
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all(deserialize = "PascalCase", serialize = "camelCase"))]
+pub(super) struct Filter {
+    pub(super) kind: Calls,
+    outcome: Outcome,
+    /// Empty for all services.
+    service: String,
+    /// Words that must all occur in the event, in any case.
+    pub(super) text: String,
+    console_reads: bool,
+}
+
+impl Filter {
+    /// Whether no successful read can match, so that the search can skip their batches.
+    pub(super) fn is_notable_only(&self) -> bool {
+        self.kind == Calls::Notable || matches!(self.outcome, Outcome::Failed | Outcome::Denied)
+    }
+
+    pub(super) fn predicate(&self) -> impl Fn(&str) -> bool + use<> {
+        let Self { kind, outcome, console_reads, .. } = *self;
+        let source = (!self.service.is_empty()).then(|| source_member(&self.service));
+        let words = Vec::from_iter(self.text.split_whitespace().map(str::to_lowercase));
+
+        move |event| {
+            let head = head(event);
+            let has_words = |text: String| words.iter().all(|word| text.contains(word));
+            outcome.admits(error_code(head))
+                && (kind != Calls::Cryptographic || is_cryptographic(head))
+                && source.as_ref().is_none_or(|member| head.contains(member))
+                && (console_reads || !is_console_read(event))
+                && (words.is_empty() || has_words(event.to_lowercase()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Calls, Filter, Outcome};
+
+    const CONSOLE: &str = r#","sessionCredentialFromConsole":"true""#;
+    const DENIED: &str = r#""errorCode":"AccessDenied","#;
+
+    /// An event whose parameters imitate the members that the filters read.
+    fn event(name: &str, error: &str, read_only: bool, console: &str) -> String {
+        let head = format!(r#""eventSource":"kms.amazonaws.com","eventName":"{name}",{error}"#);
+        let parameters = format!(r#"{{{DENIED}"eventName":"Sign","readOnly":true{CONSOLE}}}"#);
+        format!(r#"{{{head}"requestParameters":{parameters},"readOnly":{read_only}{console}}}"#)
+    }
+
+    fn matching(kind: Calls, outcome: Outcome, console_reads: bool) -> Vec<usize> {
+        let events = [
+            event("DescribeKey", "", true, ""),
+            event("DescribeKey", "", true, CONSOLE),
+            event("DescribeKey", DENIED, true, CONSOLE),
+            event("DisableKey", "", false, CONSOLE),
+            event("Encrypt", "", true, CONSOLE),
+            event("Decrypt", r#""errorCode":"DisabledException","#, true, ""),
+        ];
+        let filter =
+            Filter { kind, outcome, service: "kms".into(), text: String::new(), console_reads };
+        let matches = filter.predicate();
+        (0..events.len()).filter(|index| matches(&events[*index])).collect()
+    }
+
+    #[test]
+    fn only_the_consoles_successful_reads_are_hidden() {
+        assert_eq!(matching(Calls::All, Outcome::Any, false), [0, 2, 3, 4, 5]);
+        assert_eq!(matching(Calls::All, Outcome::Any, true), [0, 1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn the_kind_and_the_outcome_combine() {
+        assert_eq!(matching(Calls::Cryptographic, Outcome::Any, true), [4, 5]);
+        assert_eq!(matching(Calls::Cryptographic, Outcome::Succeeded, true), [4]);
+        assert_eq!(matching(Calls::All, Outcome::Failed, true), [2, 5]);
+        assert_eq!(matching(Calls::All, Outcome::Denied, true), [2]);
+    }
+}
