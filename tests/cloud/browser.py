@@ -2,13 +2,15 @@
 
 import base64
 import contextlib
+import fcntl
+import functools
 import hashlib
 import os
 import shutil
 import ssl
 from pathlib import Path
 
-from processes import run, wait_for
+from processes import BIN, run, wait_for
 from selenium import webdriver
 from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.by import By
@@ -33,6 +35,21 @@ WIDTHS = {"phone": 375, "desktop": 1360}
 # The texts of the states, results and controls that reach beyond the window.
 OUT_OF_SIGHT = """return [...document.querySelectorAll("main, .badge, td, a, button, input, select")]
     .filter(it => it.checkVisibility() && it.getBoundingClientRect().right > arguments[0]).map(it => it.outerHTML.slice(0, 200))"""
+AXE = "axe-core@4.14.1"
+# Each rule that the page violates, with the elements that violate it.
+VIOLATIONS = """return axe.run().then(result => result.violations.map(rule => [rule.id, ...rule.nodes.map(it => `${it.html.slice(0, 200)} ${it.failureSummary}`)]))"""
+
+
+@functools.cache
+def axe_source():
+    directory = BIN / AXE
+    directory.mkdir(exist_ok=True)
+    script = directory / "node_modules/axe-core/axe.min.js"
+    with open(directory / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not script.exists():
+            run("npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix", directory, AXE, timeout=1800)
+    return script.read_text()
 
 
 def program(name):
@@ -149,12 +166,24 @@ class Browser(contextlib.AbstractContextManager):
     def resize(self, width, height):
         self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False})
 
+    def violations(self):
+        """What axe-core finds on the page, in the light and in the dark theme."""
+        if not self.driver.execute_script("return Boolean(window.axe)"):
+            self.driver.execute_script(axe_source())
+        found = []
+        for scheme in "dark", "light":
+            self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": scheme}]})
+            found += self.driver.execute_script(VIOLATIONS)
+        return found
+
     def picture(self, name):
-        """Checks that the page fits a phone and a desktop."""
+        """Checks that the page fits a phone and a desktop, and that it is accessible on both."""
         for device, width in WIDTHS.items():
             self.resize(width, 600)
             assert self.driver.execute_script(OUT_OF_SIGHT, width) == [], f"{name} on a {device}"
             if directory := os.environ.get("CASEMATE_SCREENSHOTS"):
                 self.resize(width, min(2400, self.driver.execute_script("return document.documentElement.scrollHeight")))
                 self.driver.save_screenshot(Path(directory, f"{name}-{device}.png"))
+            violations = self.violations()
+            assert not violations, f"{name} on a {device}: {violations}"
         self.driver.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
