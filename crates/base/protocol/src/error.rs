@@ -165,7 +165,9 @@ pub enum Error {
     UserExists,
     #[error("no user of that name and role exists")]
     UserNotFound,
-    #[error("the user owns keys: delete or move them first")]
+    #[error(
+        "the user owns keys, which cannot change owner: to keep them, reset the password instead"
+    )]
     UserOwnsKeys,
     #[error("the last admin cannot be deleted")]
     LastAdmin,

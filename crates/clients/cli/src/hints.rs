@@ -30,6 +30,9 @@ fn of_refusal(refusal: &Refusal) -> Option<String> {
         Refusal::UserNotFound | Refusal::ShareInvalid => {
             "`casemate user list` shows the users and their roles"
         }
+        Refusal::UserOwnsKeys => {
+            "`casemate user change-password` ends the user's logins; then log in with the new password, and let others use the keys with `casemate key share`"
+        }
         Refusal::HsmNotFound => "`casemate cluster status` lists the HSMs",
         Refusal::KeyTypeInconsistent(_) | Refusal::WrappingKeyTypeInconsistent(_) => {
             "`casemate key list --verbose` shows the key's type, and --help lists the algorithms"
