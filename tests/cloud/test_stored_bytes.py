@@ -121,7 +121,7 @@ def test_a_full_account_can_still_use_restore_and_revoke(sqlite_cloud):
     for code, growth in [
         ("LimitExceededException", lambda: create(account.client("kms", "invented-1"), Origin="EXTERNAL")),
         ("LimitExceededException", lambda: partner.kms.create_grant(KeyId=key, GranteePrincipal=partner.id, Operations=["Decrypt"])),
-        ("LimitExceededException", lambda: kms.put_key_policy(KeyId=key, Policy=policy(shared, shared))),
+        ("LimitExceededException", lambda: kms.put_key_policy(KeyId=key, Policy=policy(*[shared] * 50))),
         ("LimitExceeded", lambda: iam.put_user_policy(UserName="app", PolicyName="more", PolicyDocument=policy(EVERYTHING, DENY))),
     ]:
         with refused(code, "at most 0 MiB"):
@@ -145,6 +145,32 @@ def test_a_full_account_can_still_use_restore_and_revoke(sqlite_cloud):
     kms.put_key_policy(KeyId=key, Policy=policy(shared, DENY | {"Principal": {"AWS": partner.id}}))
     kms.revoke_grant(KeyId=key, GrantId=grant)
     iam.update_access_key(UserName="app", AccessKeyId=user.credentials["AccessKeyId"], Status="Inactive")
+
+
+def test_a_full_account_can_narrow_an_allow_within_bounds(sqlite_cloud):
+    account = sqlite_cloud.create_account()
+    kms, iam, app = account.kms, account.iam, account.create_user("app", EVERYTHING).identity[0]
+    owner, public, narrow = (EVERYTHING | {"Principal": {"AWS": it}} for it in (account.id, "*", app))
+    padding = [owner] * 60
+    short, long = create(kms, Policy=policy(owner, public)), create(kms, Policy=policy(*padding, public))
+    trust = {"Principal": {"AWS": account.id}, "Action": "sts:AssumeRole"}
+    iam.create_role(RoleName="job", AssumeRolePolicyDocument=policy(trust))
+    managed = iam.create_policy(PolicyName="allow", PolicyDocument=policy(EVERYTHING))["Policy"]["Arn"]
+    quotas(account, f"{QUOTA}=0")
+
+    one_key = policy({"Action": "kms:Decrypt", "Resource": short})
+    kms.put_key_policy(KeyId=long, Policy=policy(*padding, narrow))
+    iam.put_user_policy(UserName="app", PolicyName="inline", PolicyDocument=one_key)
+    iam.create_policy_version(PolicyArn=managed, PolicyDocument=one_key, SetAsDefault=True)
+    iam.update_assume_role_policy(RoleName="job", PolicyDocument=policy(trust | {"Principal": {"AWS": app}}))
+    with refused("LimitExceeded", "at most 0 MiB"):
+        iam.create_role(RoleName="new", AssumeRolePolicyDocument=policy(trust))
+
+    with editor(sqlite_cloud.directory) as database:
+        database.execute("UPDATE account_bytes SET body = json_set(body, '$.bytes', 4 << 20) WHERE id = :id", {"id": account.id})
+    kms.put_key_policy(KeyId=short, Policy=policy(owner, narrow))
+    with refused("LimitExceededException", "at most 0 MiB"):
+        kms.put_key_policy(KeyId=long, Policy=policy(*padding, narrow, narrow))
 
 
 def test_a_rate_of_bytes_refuses_no_deny(sqlite_cloud):

@@ -1,6 +1,9 @@
 //! Recognizes revocations: the calls that can only take access or resources away. The quotas on
 //! written and stored bytes do not refuse them, so an account that has reached a quota can still
 //! withdraw access.
+//!
+//! Narrowing an Allow withdraws access too, but it can lengthen the policy, and cannot be told from
+//! widening in general. So any *small edit* of a policy gets a bounded room beyond those quotas.
 
 use serde_json::Value;
 
@@ -37,6 +40,31 @@ const REPLACEMENTS: [&str; 6] = [
 /// The room for Deny statements in a policy that counts as a revocation. An account can have many
 /// KMS keys, so the bytes that each key policy can gain beyond the quota must be bounded.
 const DENY_BYTES_MAX: usize = 4096;
+/// The most that a small edit adds to a policy.
+const EDIT_BYTES_MAX: usize = 4096;
+
+/// How the replacement of a policy changes its size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Edit {
+    /// The policy grows by more than [`EDIT_BYTES_MAX`], or the call replaces no policy.
+    #[default]
+    Large,
+    /// The policy grows by at most [`EDIT_BYTES_MAX`]. Such edits can be repeated, so their sum
+    /// needs a limit.
+    Small,
+    /// The whole new policy has at most [`EDIT_BYTES_MAX`], so repeated edits gain nothing.
+    Bounded,
+}
+
+impl Edit {
+    const fn of(old_bytes: usize, new_bytes: usize) -> Self {
+        match new_bytes {
+            ..=EDIT_BYTES_MAX => Self::Bounded,
+            _ if new_bytes <= old_bytes + EDIT_BYTES_MAX => Self::Small,
+            _ => Self::Large,
+        }
+    }
+}
 
 /// Returns the statements of a policy that are not Deny statements, or `None` if the document
 /// cannot be read.
@@ -67,6 +95,9 @@ impl Call<'_> {
     /// `new` adds only Deny statements.
     pub fn note_replaced_policy(&self, old: &str, new: &str) {
         self.mark_revocation(adds_only_denies(old, new));
+        if self.may_replace_policy() {
+            self.details().edit = Edit::of(old.len(), new.len());
+        }
     }
 
     pub(crate) fn may_replace_policy(&self) -> bool {
@@ -89,6 +120,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_edit_is_small_by_its_growth_and_bounded_by_its_result() {
+        assert_eq!(Edit::of(10, 4096), Edit::Bounded);
+        assert_eq!(Edit::of(10, 4097), Edit::Small);
+        assert_eq!(Edit::of(20_000, 24_096), Edit::Small);
+        assert_eq!(Edit::of(20_000, 24_097), Edit::Large);
+    }
 
     #[test]
     fn a_policy_is_a_revocation_only_if_it_gains_nothing_but_a_few_denials() {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::federation::Provider;
 use crate::instance_profiles::InstanceProfile;
 use crate::records::Entity;
+use crate::revoking_calls::Edit;
 use crate::{Call, DefaultQuota, Iam, Quota};
 
 pub(crate) const SCHEMA: Schema = Schema {
@@ -40,6 +41,9 @@ const RESTORATIONS: [&str; 6] = [
     "ImportKeyMaterial",
     "RestoreBackup",
 ];
+
+/// The room beyond an account's quota for small edits of policies.
+const EDIT_RESERVE_BYTES: u64 = 4 << 20;
 
 /// An account's running count. A transaction that writes it must hold the account's lock.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -156,7 +160,14 @@ impl Call<'_> {
         let default = self.caller.basis.storage.as_ref().and_then(|it| it.default?.enforced());
         let quota = self.caller.basis.quotas.get(account, Quota::StoredBytes).or(default);
         let Some(mib) = quota.filter(|mib| bytes > u64::from(*mib) << 20) else { return Ok(()) };
-        if RESTORATIONS.contains(&self.operation) || self.is_revocation() {
+
+        let edit = self.details().edit;
+        let is_admitted_edit = match edit {
+            Edit::Bounded => true,
+            Edit::Small => bytes <= (u64::from(mib) << 20) + EDIT_RESERVE_BYTES,
+            Edit::Large => false,
+        };
+        if is_admitted_edit || RESTORATIONS.contains(&self.operation) || self.is_revocation() {
             return Ok(());
         }
 

@@ -17,6 +17,7 @@ use crate::instance_profiles::InstanceProfile;
 use crate::limits::{ENTITIES_PER_KIND, PAGE_BYTES};
 use crate::policy::{Access, tag_context};
 use crate::records::{Entity, Kind};
+use crate::revoking_calls::Edit;
 use crate::uses::LastUse;
 use crate::{Call, CallerKind, Effect, Iam, Quota, builtin};
 
@@ -137,9 +138,14 @@ impl<'a> Request<'a> {
     ///
     /// An account whose directory does not fit in a front end's cache can no longer make calls. So
     /// ordinary writes stop at three quarters of the cache's limit. The remaining room is kept for
-    /// revocations, such as adding a Deny.
+    /// revocations, such as adding a Deny, and a part of it for small edits of policies.
     pub(super) fn check_directory_size(&self, entity: &Entity) -> Result<()> {
-        let sixteenths = if self.call.is_revocation() { 15 } else { 12 };
+        let edit = self.call.details().edit;
+        let sixteenths = match edit {
+            _ if self.call.is_revocation() => 15,
+            Edit::Bounded | Edit::Small => 13,
+            Edit::Large => 12,
+        };
         let bytes_max = self.iam.database.on_use().limit() / 16 * sixteenths;
         let grows = || self.directory.get(&entity.id()).map_or(0, heap_bytes) < heap_bytes(entity);
         let is_full = self.directory.footprint() > bytes_max;

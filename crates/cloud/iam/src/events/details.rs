@@ -63,6 +63,8 @@ pub(crate) struct Details {
     pub(crate) charged_bytes: usize,
     /// The size of the records that the call writes.
     pub(crate) record_bytes: usize,
+    /// How the call changes the size of the policy that it replaces.
+    pub(crate) edit: crate::revoking_calls::Edit,
     /// The size of the events committed with those records.
     pub(super) event_bytes: usize,
     pub(super) commit: Commit,
