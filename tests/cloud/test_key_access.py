@@ -1,9 +1,13 @@
 """docs/use/cloud/console.md: the Access tab lists everybody who can use or administer a key."""
 
 import collections
+import csv
 import html
+import io
+import json
 import random
 import re
+from urllib.parse import urlencode
 
 import pytest
 from browser import Browser
@@ -23,21 +27,30 @@ REQUESTS = {
     "EnableKey": [("enable_key", {})],
 }
 
+# The kinds of rows that a caller's success does not prove, by the kind of the caller's own row.
+UNPROVEN = {"Foreign": ["Account", "Public"], "Federated": ["User", "Root"]}
+
 
 @pytest.fixture
 def root(sqlite_cloud):
     return sqlite_cloud.create_account()
 
 
-def listed(visitor, arn):
+def listed(visitor, arn, **query):
     """For each row's kind and name, the badge of each action, and the row's text under `None`."""
-    page = visitor.get(f"keys/{arn.split('/')[1]}/access")
+    page = visitor.get(f"keys/{arn.split('/')[1]}/access", **query)
     assert page.status == 200 and '<table class="audience"' in page.body, " ".join(page.text.split())
     rows = {}
     for kind, name, row in re.findall(r'<tr data-kind="(\w+)" data-name="(.*?)">(.*?)</tr>', page.body, re.DOTALL):
         badges = re.findall(r'title="(.*?)">(Allowed|Conditional)<', row)
         rows[kind, html.unescape(name)] = {action: badge for actions, badge in badges for action in actions.split(", ")} | {None: html.unescape(row)}
     return rows, page
+
+
+def downloaded(visitor, arn, **query):
+    page = visitor.fetch("GET", f"keys/{arn.split('/')[1]}/access/csv?{urlencode(query)}")
+    assert page.status == 200 and page.headers["content-type"].startswith("text/csv"), page.body
+    return list(csv.DictReader(io.StringIO(page.body.removeprefix("\ufeff"))))
 
 
 class World:
@@ -59,18 +72,24 @@ class World:
         iam.add_user_to_group(UserName="ben", GroupName="team")
         iam.attach_user_policy(UserName="cai", PolicyArn=self.managed)
         iam.put_user_permissions_boundary(UserName="dee", PermissionsBoundary=self.managed)
+        iam.attach_group_policy(GroupName="team", PolicyArn="arn:aws:iam::aws:policy/SecurityAudit")
         self.add_federated_user()
         self.add_sessions()
 
         for account in self.partner, unrelated:
             rows = [("Account", account.id), ("Public", "any other account")]
-            self.callers += [(account, rows), (account.create_user("guest", EVERYTHING), rows)]
+            guest = ("Foreign", f"arn:aws:iam::{account.id}:user/guest")
+            self.callers += [(account, rows), (account.create_user("guest", EVERYTHING), [guest, *rows])]
 
     def add_federated_user(self):
         ana, arn = self.callers[1][0], f"{self.prefix}:user/ana"
         self.root.iam.put_user_policy(UserName="ana", PolicyName="federate", PolicyDocument=policy({"Action": "sts:*", "Resource": "*"}))
         credentials = ana.sts.get_federation_token(Name="visitor", Policy=policy(EVERYTHING))["Credentials"]
-        self.callers.append((ana.using(credentials), [("Federated", arn), ("User", arn), ("Session", f"{self.sessions}:federated-user/visitor")]))
+        visitor = ("Session", f"{self.sessions}:federated-user/visitor")
+        self.callers.append((ana.using(credentials), [("Federated", arn), ("User", arn), visitor]))
+        credentials = self.root.sts.get_federation_token(Name="visitor", Policy=policy(EVERYTHING))["Credentials"]
+        arn = f"{self.prefix}:root"
+        self.callers.append((self.root.using(credentials), [("Federated", arn), ("Root", arn), visitor]))
 
     def add_sessions(self):
         for name, actions, tags in [("app", "sts:AssumeRole", []), ("job", "sts:*", [{"Key": "team", "Value": "web"}])]:
@@ -127,6 +146,19 @@ class World:
         return key
 
 
+def is_out_of_reach(conditions):
+    """Whether a row names a condition that the test's callers may be unable to meet."""
+    allows, denies = ([it for it in conditions.splitlines() if it.startswith(word)] for word in ("If ", "Unless "))
+    # The test has one address, no service's access key, and only a few session names, session tags and accounts.
+    of_caller = ["aws:PrincipalTag", "aws:userid", "aws:username", "aws:PrincipalArn", "aws:PrincipalAccount", "kms:CallerAccount"]
+    unmet = ["192.0.2.0/24", *of_caller]
+    unavoidable = ["127.0.0.0/8", "kms:ViaService", *of_caller]
+    # Of the test's two encryption contexts, a Deny can take the one that an Allow or another Deny leaves.
+    on_context = [it for it in allows + denies if "EncryptionContext" in it or "encryption context" in it]
+    is_contradictory = len(on_context) > 1
+    return is_contradictory or any(it in line for lines, texts in [(allows, unmet), (denies, unavoidable)] for line in lines for it in texts)
+
+
 def succeeds(caller, key, method, request):
     error = error_of(lambda: getattr(caller.kms, method)(KeyId=key, **request))
     assert error in (None, "AccessDeniedException"), error
@@ -134,7 +166,7 @@ def succeeds(caller, key, method, request):
 
 
 @pytest.mark.parametrize(("seed", "keys"), [(1, 4), *(pytest.param(seed, 60, marks=pytest.mark.slow) for seed in (2, 3))])
-def test_nobody_who_succeeds_is_missing_and_nobody_who_is_allowed_fails(root, seed, keys):
+def test_nobody_who_succeeds_is_missing_and_every_row_is_true(root, seed, keys):
     world, seen = World(root, seed), collections.Counter()
     visitor = visit(world.auditor)
     for _ in range(keys):
@@ -142,6 +174,7 @@ def test_nobody_who_succeeds_is_missing_and_nobody_who_is_allowed_fails(root, se
         rows, page = listed(visitor, key)
         assert "incomplete" not in page.text
 
+        proven = set()
         for caller, names in world.callers:
             for action, forms in REQUESTS.items():
                 results = [succeeds(caller, key, *form) for form in forms]
@@ -153,10 +186,19 @@ def test_nobody_who_succeeds_is_missing_and_nobody_who_is_allowed_fails(root, se
                 is_exact = names[0][0] not in ("Account", "Federated")
                 assert all(results) or own != "Allowed" or not is_exact, case
                 seen[own, any(results)] += is_exact
+                proven |= {(*name, action) for name in names if any(results) and name[0] not in UNPROVEN.get(names[0][0], [])}
+
+        for line in downloaded(visitor, key):
+            if line["Principal"].endswith("user/auditor"):
+                continue
+            for action in REQUESTS.keys() & line["Operations"].split():
+                is_proven = (line["Kind"], line["Principal"], action) in proven
+                assert is_proven or is_out_of_reach(line["Conditions"]), (action, line)
+                seen["proven", is_proven] += 1
 
     print(seen)
     assert min(seen["Allowed", True], seen["Conditional", True], seen[None, False]) > 0
-    assert seen["Conditional", False] < seen[None, False] / 2
+    assert seen["Conditional", False] < seen[None, False] / 2 and seen["proven", False] < seen["proven", True]
 
 
 def share_in_three_ways(root):
@@ -189,6 +231,121 @@ def test_each_row_names_what_decides_it(root):
     assert grant[:16] in rows["by-grant"][None] and set(rows[partner.id]) == {"Encrypt", None}
 
 
+def test_a_row_shows_its_conditions_and_its_group(root):
+    key, _, _ = share_in_three_ways(root)
+    iam, office = root.iam, {"NotIpAddress": {"aws:SourceIp": "198.51.100.0/24"}}
+    managed = iam.create_policy(PolicyName="keys", PolicyDocument=policy({"Action": "kms:*", "Resource": "*"}))["Policy"]["Arn"]
+    iam.create_group(GroupName="payments")
+    iam.attach_group_policy(GroupName="payments", PolicyArn=managed)
+    iam.put_group_policy(GroupName="payments", PolicyName="fence", PolicyDocument=policy({"Effect": "Deny", "Action": "kms:Decrypt", "Resource": "*", "Condition": office}))
+    iam.add_user_to_group(GroupName="payments", UserName="nobody")
+    grantee = root.create_user("web").identity[0]
+    root.kms.create_grant(KeyId=key, GranteePrincipal=grantee, Operations=["Decrypt"], Constraints={"EncryptionContextSubset": {"team": "web"}})
+
+    rows = {name: row[None] for name, row in by_name(listed(visit(root), key)[0]).items()}
+
+    assert 'If aws:SourceIp IpAddress "192.0.2.0/24"' in rows["in-office"]
+    assert 'If the encryption context includes {"team":"web"}' in rows["web"]
+    assert 'Unless aws:SourceIp NotIpAddress "198.51.100.0/24", by statement #1 of the inline policy fence of the group payments' in rows["nobody"]
+    assert all(it in rows["nobody"] for it in ("the policy keys (through the group payments)", "All except Decrypt", "All operations"))
+    assert rows["root"].count("All operations") == 2
+
+
+def test_the_list_does_not_overstate(root):
+    iam, partner, prefix = root.iam, root.cloud.create_account(), f"arn:aws:iam::{root.id}"
+    guest, gone = (partner.create_user(it, EVERYTHING).identity[0] for it in ("guest", "gone"))
+    for name in "auditor", "importer":
+        root.create_user(name)
+    iam.attach_user_policy(UserName="auditor", PolicyArn="arn:aws:iam::aws:policy/SecurityAudit")
+    iam.put_user_policy(UserName="importer", PolicyName="other-keys", PolicyDocument=policy({"Action": ["kms:*Import*", "kms:ReplicateKey"], "Resource": "*"}))
+    root.create_user("by-context", {"Action": "kms:*", "Resource": "*", "Condition": {"StringEquals": {"kms:EncryptionContext:a": "b"}}})
+    iam.create_service_linked_role(AWSServiceName="cloudhsm.amazonaws.com")
+    trust = policy({"Principal": {"AWS": root.id}, "Action": "sts:AssumeRole"})
+    app, _ = (iam.create_role(RoleName=it, AssumeRolePolicyDocument=trust)["Role"] for it in ("app", "other"))
+    own = {"StringEquals": {"kms:CallerAccount": root.id}}
+    decrypts = {"Action": "kms:Decrypt", "Resource": "*"}
+    statements = [
+        EVERYTHING | {"Principal": {"AWS": root.id}},
+        decrypts | {"Principal": {"AWS": [guest, gone]}},
+        decrypts | {"Principal": "*", "Condition": own | {"StringLike": {"aws:userid": f"{app['RoleId']}:*"}}},
+        decrypts | {"Principal": "*", "Condition": {"ArnEquals": {"aws:PrincipalArn": f"{prefix}:role/app"}}},
+    ]
+    key, imported = (create(root.kms, Policy=policy(*statements), Origin=it) for it in ("AWS_KMS", "EXTERNAL"))
+    for_all = create(root.kms, Policy=policy(statements[0], decrypts | {"Principal": "*", "Condition": own}))
+    partner.recreate_user("gone")
+    visitor = visit(root)
+
+    rows = listed(visitor, key)[0]
+    assert list(rows) == [("Foreign", guest), ("Role", app["Arn"]), ("Root", f"{prefix}:root"), ("User", f"{prefix}:user/by-context")]
+    assert "Decrypt" in by_name(rows)["by-context"] and "ScheduleKeyDeletion" not in by_name(rows)["by-context"]
+    rows = by_name(listed(visitor, imported)[0])
+    assert set(rows["importer"]) == {"ImportKeyMaterial", "DeleteImportedKeyMaterial", None} and "auditor" not in rows
+    assert {name for kind, name in listed(visitor, for_all)[0] if kind == "Role"} == {f"{prefix}:role/app", f"{prefix}:role/other"}
+
+
+def test_the_list_comes_first_begins_with_outsiders_and_filters(root):
+    key, _, partner = share_in_three_ways(root)
+    statements = json.loads(root.kms.get_key_policy(KeyId=key)["Policy"])["Statement"]
+    public = {"Principal": "*", "Action": "kms:GenerateDataKey", "Resource": "*"}
+    root.kms.put_key_policy(KeyId=key, Policy=policy(*statements, public))
+    visitor = visit(root)
+
+    rows, page = listed(visitor, key)
+    assert list(rows)[:2] == [("Public", "any other account"), ("Account", partner.id)]
+    assert page.text.index("Who has access") < page.text.index("Give access")
+
+    for query, names in [
+        ({"only": "outside"}, {"any other account", partner.id}),
+        ({"only": "administer"}, {"root"}),
+        ({"only": "conditional"}, {"in-office"}),
+        ({"q": "BY- decrypt", "only": "use"}, {"by-iam", "by-grant"}),
+    ]:
+        assert set(by_name(listed(visitor, key, **query)[0])) == names
+    assert "Nobody matches this filter" in visitor.get(f"keys/{key.split('/')[1]}/access", q="absent").text
+
+
+def test_the_download_has_the_filtered_list_and_says_what_it_lacks(root):
+    key, _, _ = share_in_three_ways(root)
+    (line,) = downloaded(visit(root), key, q="in-office")
+    assert list(line.values())[:5] == [f"arn:aws:iam::{root.id}:user/in-office", "User", "Use", "Conditional", "Encrypt"]
+    assert "192.0.2.0/24" in line["Conditions"] and "of the key policy" in line["Decided by"]
+
+    reader = root.create_user("reader", {"Action": "kms:GetKeyPolicy", "Resource": "*"})
+    notes = [it["Principal"].split()[-1] for it in downloaded(visit(reader), key) if it["Kind"] == "Note"]
+    assert notes == ["iam:GetAccountAuthorizationDetails", "kms:ListGrants"]
+    assert visit(root.create_user("stranger")).get(f"keys/{key.split('/')[1]}/access/csv").status == 403
+
+
+def expose(root):
+    """Keys whose policies name everybody: without limit, under a condition, and only in the own account."""
+    owner, public = EVERYTHING | {"Principal": {"AWS": root.id}}, {"Principal": "*", "Action": "kms:Decrypt", "Resource": "*"}
+    conditions = [{"IpAddress": {"aws:SourceIp": "192.0.2.0/24"}}, {"StringEquals": {"kms:CallerAccount": root.id}}]
+    return [create(root.kms, Policy=policy(owner, public | it)) for it in [{}, *({"Condition": it} for it in conditions)]]
+
+
+def test_home_and_check_policies_name_the_keys_that_any_account_may_use(root):
+    keys = expose(root)
+
+    page = visit(root).get("home")
+    assert page.ids("keys") == [f"{it.split('/')[1]}/access" for it in keys[:2]]
+    assert "Any account may use this key." in page.text and "if it meets the policy's conditions" in page.text
+    assert visit(root.create_user("lister", {"Action": "kms:ListKeys", "Resource": "*"})).get("home").ids("keys") == []
+
+    lines = {it for it in root.cloud.command("check", "policies", check=False).stdout.splitlines() if root.id in it}
+    assert lines == {f"{keys[0]}: any account may use this key.", f"{keys[1]}: any account may use this key, if it meets the policy's conditions."}
+
+
+def test_home_leads_on_to_the_keys_that_it_has_not_checked(root):
+    keys = [create(root.kms, Origin="EXTERNAL", Policy=policy(EVERYTHING | {"Principal": "*"})) for _ in range(11)]
+    visitor = visit(root)
+
+    first = visitor.get("home")
+    (link,) = (it["href"] for it in first.find("a") if "after=" in it["href"])
+    named = [it for page in (first, visitor.get(link)) for it in page.ids("keys") if it.endswith("/access")]
+
+    assert named == sorted(f"{it.split('/')[1]}/access" for it in keys)
+
+
 def test_a_variable_can_admit_another_account_and_an_alias_needs_a_permission_of_its_own(root):
     partner, admin = root.cloud.create_account(), root.create_user("admin")
     tagged = {"StringEquals": {"aws:ResourceTag/partner": "${aws:PrincipalAccount}"}}
@@ -200,7 +357,11 @@ def test_a_variable_can_admit_another_account_and_an_alias_needs_a_permission_of
 
     assert succeeds(partner, key, "encrypt", {"Plaintext": b"x"}) and rows["any other account"]["Encrypt"] == "Conditional"
     assert error_of(lambda: admin.kms.create_alias(AliasName="alias/a", TargetKeyId=key)) == "AccessDeniedException"
-    assert [rows["admin"][it] for it in ("CreateAlias", "EnableKey")] == ["Conditional", "Allowed"]
+    assert [rows["admin"].get(it) for it in ("CreateAlias", "EnableKey")] == [None, "Allowed"]
+
+    some = {"Action": "kms:CreateAlias", "Resource": "arn:aws:kms:*:*:alias/team-*"}
+    root.iam.put_user_policy(UserName="admin", PolicyName="aliases", PolicyDocument=policy(some))
+    assert by_name(listed(visit(root), key)[0])["admin"]["CreateAlias"] == "Conditional"
 
 
 def test_the_list_shows_only_what_its_viewer_may_read_and_says_so(root):
@@ -236,6 +397,7 @@ def test_the_pages_of_a_long_list_have_everybody_once(root):
         path = page.next
 
     assert len(pages) > 1 and [name for page in pages for name in page] == sorted(arns)
+    assert [it["Principal"] for it in downloaded(visitor, key) if (it["Kind"], it["Access"]) == ("User", "Use")] == sorted(arns)
 
 
 def test_only_the_console_serves_the_list(root):
@@ -246,7 +408,9 @@ def test_only_the_console_serves_the_list(root):
 
 @pytest.mark.slow
 def test_the_list_in_a_browser(root, tmp_path):
-    key, _, _ = share_in_three_ways(root)
+    key, _, partner = share_in_three_ways(root)
+    root.kms.create_grant(KeyId=key, GranteePrincipal=partner.create_user("billing").identity[0], Operations=["Decrypt"])
+    public = expose(root)[0]
     reader = root.create_user("reader", {"Action": ["kms:DescribeKey", "kms:GetKeyPolicy"], "Resource": "*"})
     for name, account, text in [("key-audience", root, "Conditional"), ("key-audience-incomplete", reader, "This list is incomplete")]:
         (tmp_path / name).mkdir()
@@ -255,3 +419,15 @@ def test_the_list_in_a_browser(root, tmp_path):
             browser.driver.get(f"{browser.url}{BASE}/keys/{key.split('/')[1]}/access")
             browser.see(text, "#audience")
             browser.picture(name)
+
+    with Browser(root.cloud.front_end, tmp_path) as browser:
+        browser.sign_in(root)
+        browser.picture("home-exposed-keys")
+        browser.click(public.split("/")[1])
+        browser.fill(only="Other accounts")
+        browser.click("Filter")
+        assert browser.text("#audience .name") == "Any other account"
+        browser.picture("key-audience-public")
+        browser.activate("Download CSV")
+        file = tmp_path / f"{public.split('/')[1]}-access.csv"
+        browser.retry(lambda: file.exists() and len(file.read_text().splitlines()) == 2)

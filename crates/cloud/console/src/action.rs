@@ -33,7 +33,7 @@ const NOTICES: &[(&str, &str)] = &[
     ("DeleteHsm", "The deletion of the HSM was requested."),
     ("DeleteImportedKeyMaterial", "The key material was deleted."),
     ("DeleteRole", "The role was deleted."),
-    ("DeleteUser", "The user was deleted."),
+    ("DeleteUser", "The user was deleted, and its sessions were ended."),
     ("DisableKey", "The key is disabled."),
     ("DisableKeyRotation", "Automatic rotation is off."),
     ("DisconnectCustomKeyStore", "The key store is disconnected."),
@@ -44,6 +44,7 @@ const NOTICES: &[(&str, &str)] = &[
     ("ModifyBackupAttributes", "The backup's expiry was changed."),
     ("ModifyCluster", "The backup retention was changed."),
     ("PutKeyPolicy", "The key policy was saved."),
+    ("PutRolePolicy", "The role's sessions were revoked. Wait 30 seconds before you assume it."),
     ("RestoreBackup", "The deletion of the backup is cancelled."),
     ("RevokeGrant", "The grant was revoked."),
     ("RotateKeyOnDemand", "The key has new material."),
@@ -77,6 +78,9 @@ pub(crate) struct Confirmation {
     /// Whether `subject` is a KMS key that will stop working. The page then also shows the key's
     /// aliases and recent use.
     pub(crate) stops_key: bool,
+    /// `User` or `Role`, if `subject` is one that will be deleted. The page then also shows the
+    /// keys that nobody could manage afterwards.
+    pub(crate) deleted_kind: Option<&'static str>,
 }
 
 /// What the browser shows after the call has succeeded.
@@ -134,6 +138,7 @@ impl Action {
                 consequence,
                 typed: false,
                 stops_key: false,
+                deleted_kind: None,
             }),
             ..self
         }
@@ -152,6 +157,16 @@ impl Action {
     pub(crate) fn stopping_key(self) -> Self {
         Self {
             confirmation: self.confirmation.map(|it| Confirmation { stops_key: true, ..it }),
+            ..self
+        }
+    }
+
+    /// Shows the keys that depend on the `User` or `Role` in the confirmation. Call this after
+    /// [`Self::confirm`].
+    pub(crate) fn deleting(self, kind: &'static str) -> Self {
+        let deleted_kind = Some(kind);
+        Self {
+            confirmation: self.confirmation.map(|it| Confirmation { deleted_kind, ..it }),
             ..self
         }
     }

@@ -22,6 +22,8 @@ pub(crate) const SCHEMA: Schema =
 /// expired, rather than that it is invalid.
 const EXPIRED_KEPT: Duration = Duration::from_hours(1);
 const PAGE: usize = 200;
+/// The most sessions that the deletion of a user ends. They are deleted under the account's lock.
+const ENDED_WITH_USER_MAX: usize = 10_000;
 
 /// An index record for one session. Its id sorts by account and expiry time, so that unexpired
 /// sessions can be counted with a range query.
@@ -102,6 +104,16 @@ pub(crate) async fn delete_root_sessions(
     let ids = Vec::from_iter(expiries.into_iter().map(|expiry| expiry.access_key_id));
     transaction.delete_many::<AccessKey>(&ids).await?;
     Ok(transaction.delete_scope::<Expiry>(account).await?)
+}
+
+/// Deletes these index records and their sessions.
+async fn delete_indexed(
+    transaction: &mut Transaction,
+    sessions: &[Expiry],
+) -> casemate_database::Result<()> {
+    let keys = Vec::from_iter(sessions.iter().map(|it| it.access_key_id.clone()));
+    transaction.delete_many::<AccessKey>(&keys).await?;
+    transaction.delete_many::<Expiry>(&Vec::from_iter(sessions.iter().map(Expiry::id))).await
 }
 
 /// Returns the start of the role chain for the new session `key`, which `caller` is obtaining.
@@ -213,6 +225,46 @@ impl Iam {
         Ok(transaction)
     }
 
+    /// Deletes the sessions, in any account, whose role chain starts with an access key of `user`.
+    /// Returns their number.
+    ///
+    /// The transaction must have locked the user's account, so that no session there can obtain
+    /// another meanwhile. Other accounts are not locked: a session that one of their roles issues
+    /// during this call remains.
+    pub(crate) async fn delete_sessions_of(
+        &self,
+        transaction: &mut Transaction,
+        user: &Entity,
+    ) -> Result<usize> {
+        let words = [user.unique_id.clone()];
+        let is_users = |key: &&AccessKey| {
+            let source = key.session.as_ref().and_then(|it| it.source.as_ref());
+            source.is_some_and(|it| it.owner == user.unique_id)
+        };
+
+        let mut sessions = Vec::new();
+        let mut after = String::new();
+        loop {
+            // Any tenant can put the user's id into a session's tags, so a match is only a hint.
+            let ids = self.database.search::<AccessKey>(SESSIONS, &after, &words, PAGE).await?;
+            let keys = self.database.get_many::<AccessKey>(&ids).await?;
+            sessions.extend(keys.iter().filter(is_users).map(Expiry::of));
+            if sessions.len() > ENDED_WITH_USER_MAX {
+                let message = format!(
+                    "The user has more than {ENDED_WITH_USER_MAX} sessions. Revoke the sessions \
+                     of its roles, and delete the user with the AWS CLI."
+                );
+                return Err(Error::new(Code::DeleteConflict, message).with_status(409));
+            }
+
+            let Some(last) = ids.get(PAGE - 1) else { break };
+            after.clone_from(last);
+        }
+
+        delete_indexed(transaction, &sessions).await?;
+        Ok(sessions.len())
+    }
+
     async fn deletion_cutoff(&self) -> casemate_database::Result<UnixMillis> {
         Ok(UnixMillis::now().min(self.database.now().await?) - EXPIRED_KEPT)
     }
@@ -257,13 +309,9 @@ impl Iam {
             return Ok(());
         }
 
-        let (keys, ids): (Vec<_>, Vec<_>) =
-            expired.iter().map(|it| (it.access_key_id.clone(), it.id())).unzip();
-
         // No decision depends on an expired session, so no account is locked.
         let mut transaction = self.database.begin_named(SESSIONS).await?;
-        transaction.delete_many::<AccessKey>(&keys).await?;
-        transaction.delete_many::<Expiry>(&ids).await?;
+        delete_indexed(&mut transaction, expired).await?;
         transaction.commit().await
     }
 }

@@ -71,7 +71,7 @@ mod tagged;
 mod usage;
 mod wire;
 
-pub use api::{action_scopes, actions};
+pub use api::{action_scopes, actions, visit_exposed_keys};
 pub use at_risk::{CalledKey, ExpiringKey, KeysAtRisk};
 pub use deleted_key::{AbsentKey, DeletedKey};
 pub use external::{EndpointConfig, Endpoints, ExternalKeys};

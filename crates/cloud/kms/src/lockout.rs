@@ -26,7 +26,7 @@ pub enum PolicyRepair {
 
 /// Whether the policy `document` lets nobody call `PutKeyPolicy` on `key`. `existing` holds the
 /// unique ids of the account's current users and roles.
-fn locks_out(key: &Key, document: &str, existing: &BTreeSet<String>) -> bool {
+pub(crate) fn locks_out(key: &Key, document: &str, existing: &BTreeSet<String>) -> bool {
     let Ok(policy) = Policy::parse(document, PolicyKind::Resource) else { return true };
     policy.locks_out("kms:PutKeyPolicy", &key.arn(), &key.principal_ids, existing)
 }

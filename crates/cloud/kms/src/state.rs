@@ -92,7 +92,7 @@ pub struct Kms {
     pub(crate) aliases: Cache<Alias>,
     /// All `Disposal` records, under the empty scope.
     pub(crate) disposals: Views<DisposalQueue>,
-    policies: ParsedPolicies,
+    pub(crate) policies: ParsedPolicies,
     pub(crate) accepts_localstack_tags: AtomicBool,
     /// The session key of each service cluster's probe.
     pub(crate) probe_keys: Mutex<BTreeMap<String, casemate_sdk::SecretKey>>,

@@ -8,7 +8,7 @@ use askama::Template;
 use casemate_aws_wire::{Error, Result};
 use serde_json::{Value, json};
 
-use super::audience::Audience;
+use super::audience::{Audience, FILTERS};
 use super::content::Content;
 use super::identities::{self, Identity};
 use super::key_metadata::Key;
@@ -16,6 +16,7 @@ use super::members::{self, Document, is_named, is_unique_id};
 use super::policy;
 use crate::action::{Action, unknown_action};
 use crate::context::{Context, KMS, Pager};
+use crate::fields;
 
 const ADMINISTRATION: &str = "CancelKeyDeletion Create* Delete* Describe* Disable* Enable* Get* \
     ImportKeyMaterial List* Put* Revoke* RotateKeyOnDemand ScheduleKeyDeletion TagResource \
@@ -61,6 +62,18 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
+    fn filters(&self) -> impl Iterator<Item = (&str, &str)> {
+        ["q", "only"].into_iter().filter_map(|name| Some((name, self.cx.query.optional(name)?)))
+    }
+
+    fn is_filtered(&self) -> bool {
+        self.filters().next().is_some()
+    }
+
+    fn download_url(&self) -> String {
+        format!("{}/csv?{}", self.cx.path, fields::encode(self.filters()))
+    }
+
     fn statements(&self, group: &Group) -> Vec<&Value> {
         self.document.statements.iter().filter(|it| is_named(it, group.sid)).collect()
     }
@@ -95,7 +108,7 @@ pub(super) async fn show(cx: &Context<'_>, key: &Key) -> Result<Content> {
         }
     }
 
-    let audience = Audience::read(cx, &key.key_id).await;
+    let audience = Audience::read(cx, &key.key_id, cx.marker()).await;
     let pager = cx.pager(audience.as_ref().ok().and_then(|it| it.next_marker.as_deref()));
     Content::new(
         "Access",

@@ -1,22 +1,36 @@
 //! The table of all principals who can use or administer a key, as `ListKeyAccess` returns them. It
 //! is part of the key's Access tab.
 
-use casemate_aws_wire::Result;
+use std::collections::BTreeSet;
+
+use casemate_aws_wire::{Arn, Error, Result};
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::context::{Context, KMS};
-use crate::{fields, format};
+use crate::response::Response;
+use crate::{csv, fields, format};
+
+/// The values of the query parameter `only`, with their labels.
+pub(super) const FILTERS: [(&str, &str); 5] = [
+    ("", "Any access"),
+    ("use", "Can use"),
+    ("administer", "Can administer"),
+    ("outside", "Other accounts"),
+    ("conditional", "Conditional"),
+];
+/// The most pages of `ListKeyAccess` in one download.
+const DOWNLOAD_PAGES: usize = 50;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Audience {
     pub(super) principals: Vec<Principal>,
     pub(super) next_marker: Option<String>,
-    /// The total number of actions that use the key.
-    uses: usize,
-    /// The total number of actions that administer the key.
-    changes: usize,
+    /// All actions that use the key.
+    uses: Vec<String>,
+    /// All actions that administer the key.
+    changes: Vec<String>,
     /// Whether the caller may not read the policies of every user and role.
     pub(super) hides_identities: bool,
     /// Whether grants are left out, because the caller may not list them.
@@ -28,57 +42,117 @@ pub(super) struct Audience {
 pub(super) struct Principal {
     pub(super) kind: String,
     pub(super) name: String,
+    pub(super) is_outsider: bool,
     /// Whether the principal's own policies were left out, so that its actual access may differ.
     pub(super) is_unread: bool,
-    actions: Vec<Permitted>,
+    abilities: Vec<Ability>,
     pub(super) reasons: Vec<String>,
 }
 
+/// One badge in the table: the actions of a column that are allowed under the same conditions.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Permitted {
-    action: String,
+pub(super) struct Ability {
     is_use: bool,
-    is_conditional: bool,
+    pub(super) actions: Vec<String>,
+    /// Empty if every request is allowed.
+    pub(super) conditions: Vec<String>,
 }
 
-/// One badge in the table: the actions of a column that a principal is allowed, either always or
-/// only under conditions.
-pub(super) struct Ability {
-    pub(super) is_conditional: bool,
-    pub(super) actions: String,
-    /// Whether `actions` lists every action of the column.
-    pub(super) is_complete: bool,
+impl Ability {
+    const fn column(&self) -> &'static str {
+        if self.is_use { "Use" } else { "Administer" }
+    }
+
+    pub(super) const fn badge(&self) -> &'static str {
+        if self.conditions.is_empty() { "Allowed" } else { "Conditional" }
+    }
+}
+
+/// Names `actions`, or those of `all` that they lack if that is much shorter.
+fn summary(actions: &[String], all: &[String]) -> String {
+    let missing = Vec::from_iter(all.iter().filter(|it| !actions.contains(it)).cloned());
+    match missing.len() {
+        0 => "All operations".into(),
+        count if 2 * count < actions.len() => format!("All except {}", missing.join(", ")),
+        _ => actions.join(", "),
+    }
 }
 
 impl Audience {
-    pub(super) async fn read(cx: &Context<'_>, id: &str) -> Result<Self> {
-        cx.call(KMS, "ListKeyAccess", json!({ "KeyId": id, "Marker": cx.marker() })).await
+    /// Reads the page after `marker`, with the filters of the request's query.
+    pub(super) async fn read(cx: &Context<'_>, id: &str, marker: Option<&str>) -> Result<Self> {
+        let input = json!({
+            "KeyId": id,
+            "Marker": marker,
+            "Query": cx.query.optional("q"),
+            "Only": cx.query.optional("only"),
+        });
+        cx.call(KMS, "ListKeyAccess", input).await
     }
 
-    /// Returns the columns "Use" and "Administer", each with the badges of `principal`.
-    pub(super) fn abilities(&self, principal: &Principal) -> [(&'static str, Vec<Ability>); 2] {
-        [("Use", true, self.uses), ("Administer", false, self.changes)].map(
-            |(label, is_use, all)| {
-                let abilities = [false, true].into_iter().filter_map(|is_conditional| {
-                    let actions = principal.actions.iter();
-                    let actions = actions
-                        .filter(|it| (it.is_use, it.is_conditional) == (is_use, is_conditional));
-                    let names = Vec::from_iter(actions.map(|it| it.action.as_str()));
-                    let (actions, is_complete) = (names.join(", "), names.len() == all);
-                    (!names.is_empty()).then_some(Ability { is_conditional, actions, is_complete })
-                });
-                (label, abilities.collect())
-            },
-        )
+    pub(super) fn summary(&self, ability: &Ability) -> String {
+        summary(&ability.actions, if ability.is_use { &self.uses } else { &self.changes })
     }
 }
 
+/// Returns all pages of the list as a CSV file, with one line for each badge. The download fails
+/// rather than leave out a page.
+pub(super) async fn download(cx: &Context<'_>, id: &str) -> Result<Response> {
+    let titles =
+        ["Principal", "Kind", "Access", "Status", "Operations", "Conditions", "Decided by"];
+    let mut table = csv::Table::new(titles);
+    let mut gaps = BTreeSet::new();
+    let mut marker = None;
+
+    for _ in 0..DOWNLOAD_PAGES {
+        let page = Audience::read(cx, id, marker.as_deref()).await?;
+        for principal in &page.principals {
+            principal.write(&mut table);
+        }
+        gaps.extend(page.hides_identities.then_some("iam:GetAccountAuthorizationDetails"));
+        gaps.extend(page.hides_grants.then_some("kms:ListGrants"));
+
+        marker = page.next_marker;
+        if marker.is_none() {
+            for permission in gaps {
+                let note = format!("This list is incomplete without the permission {permission}");
+                table.push([&note, "Note", "", "", "", "", ""]);
+            }
+            return Ok(table.download(&format!("{id}-access.csv")));
+        }
+    }
+    Err(Error::validation("The list is too long for one download. Filter it first."))
+}
+
 impl Principal {
+    /// Returns the columns "Use" and "Administer", each with its badges.
+    pub(super) fn columns(&self) -> [(&'static str, Vec<&Ability>); 2] {
+        let badges = |column| self.abilities.iter().filter(|it| it.column() == column).collect();
+        ["Use", "Administer"].map(|column| (column, badges(column)))
+    }
+
+    fn write(&self, table: &mut csv::Table<7>) {
+        for ability in &self.abilities {
+            table.push([
+                &self.name,
+                &self.kind,
+                ability.column(),
+                ability.badge(),
+                &ability.actions.join(" "),
+                &ability.conditions.join("\n"),
+                &self.reasons.join("\n"),
+            ]);
+        }
+    }
+
     pub(super) fn title(&self) -> String {
         let name = format::principal(&self.name);
         match self.kind.as_str() {
             "Federated" => format!("Federated users of {name}"),
+            "Foreign" => {
+                format!("{name} of account {}", Arn::parse(&self.name).map_or("", |it| it.account))
+            }
             "Account" => format!("Account {name}"),
             "Public" => "Any other account".into(),
             _ => name.into(),
@@ -93,6 +167,9 @@ impl Principal {
             "Session" => "Everybody who can get a session of this name",
             "Federated" => "Beyond the user's own access",
             "Service" => "The access keys that are registered for this service",
+            "Foreign" if self.name.contains(":user/") => "Only this user",
+            "Foreign" if self.name.contains(":role/") => "Only this role",
+            "Foreign" => "Only sessions of this name",
             _ => "Whomever its own policies allow",
         }
     }
@@ -107,5 +184,19 @@ impl Principal {
         };
         let query = fields::encode([("name", self.name.rsplit('/').next()?)]);
         (!self.is_unread).then(|| format!("{section}/details?{query}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::summary;
+
+    #[test]
+    fn a_summary_names_the_shorter_part() {
+        let all = ["A", "B", "C", "D"].map(String::from);
+
+        assert_eq!(summary(&all, &all), "All operations");
+        assert_eq!(summary(&all[..3], &all), "All except D");
+        assert_eq!(summary(&all[..2], &all), "A, B");
     }
 }

@@ -50,6 +50,22 @@ struct DueKey {
     last_refused_call: Option<Time>,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ExposedKeys {
+    keys: Vec<ExposedKey>,
+    next_marker: Option<String>,
+}
+
+/// A key that any account may use.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ExposedKey {
+    key_id: String,
+    alias: Option<String>,
+    is_conditional: bool,
+}
+
 /// Something that needs attention.
 struct Item {
     is_urgent: bool,
@@ -84,6 +100,17 @@ impl Item {
         let text =
             format!("Its imported material expires on {} ({}).", key.date, key.date.relative());
         Self::of_key(key, "Expires", "/import", text)
+    }
+
+    fn of_exposure(key: &ExposedKey) -> Self {
+        let limit = if key.is_conditional { ", if it meets the policy's conditions" } else { "" };
+        Self {
+            is_urgent: !key.is_conditional,
+            label: "Open to all",
+            name: key.alias.as_ref().unwrap_or(&key.key_id).clone(),
+            path: format!("keys/{}/access", key.key_id),
+            text: format!("Any account may use this key{limit}."),
+        }
     }
 
     fn of_missing_material() -> Self {
@@ -141,6 +168,8 @@ struct Page<'a> {
     failures: Vec<(&'static str, Error)>,
     items: Vec<Item>,
     has_more_keys: bool,
+    /// The URL that examines the policies of further keys, if some are left.
+    more_policies: Option<String>,
 }
 
 impl Page<'_> {
@@ -168,7 +197,8 @@ impl Page<'_> {
 
 pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
     let (sections, denied, failures, items, has_more_keys) = Default::default();
-    let mut page = Page { cx, sections, denied, failures, items, has_more_keys };
+    let mut page =
+        Page { cx, sections, denied, failures, items, has_more_keys, more_policies: None };
 
     let keys = cx.call::<Deadlines>(KMS, "ListKeyDeadlines", json!({})).await;
     if let Some(Deadlines { deletions, expiries, .. }) =
@@ -185,6 +215,15 @@ pub(super) async fn show(cx: &Context<'_>) -> Result<Content> {
             }
             Err(error) if is_denial(&error) => {}
             Err(error) => page.failures.push(("Imported material", error)),
+        }
+
+        let input = json!({ "Marker": cx.marker() });
+        match cx.call::<ExposedKeys>(KMS, "ListExposedKeys", input).await {
+            Ok(exposed) => {
+                page.items.extend(exposed.keys.iter().map(Item::of_exposure));
+                page.more_policies = cx.pager(exposed.next_marker.as_deref()).next;
+            }
+            Err(error) => page.failures.push(("Key policies", error)),
         }
     }
 

@@ -137,14 +137,23 @@ pub(super) async fn create_user(cx: &Context<'_>) -> Result<Outcome> {
 }
 
 /// Returns the action that deletes a user or a role. `kind` is `User` or `Role`.
-pub(super) fn deletion(kind: &str, name: &str) -> Action {
+pub(super) fn deletion(kind: &'static str, name: &str) -> Action {
     let (operation, verb, section) = match kind {
         "User" => ("DeleteUser", "Delete user", "users"),
         _ => ("DeleteRole", "Delete role", "roles"),
     };
-    let consequence = "Its sessions end, and its inline policies are deleted. Key policies and grants \
-        that name it stop applying, also to a new one of the same name. If it is the only one who may \
-        change a key's policy, only the operator can repair that.";
+    let sessions = match kind {
+        "User" => "Its sessions end, including those that it has in roles.",
+        _ => {
+            "Its sessions end, but sessions of other roles that they have assumed stay valid \
+             until you revoke them on those roles' pages."
+        }
+    };
+    let consequence = format!(
+        "{sessions} Its inline policies are deleted. Key policies and grants that name it stop \
+         applying, also to a new one of the same name."
+    );
+
     let action = Action::new(IAM, operation, json!({ format!("{kind}Name"): name }));
-    action.confirm(verb, name, consequence).by_typing().open(section)
+    action.confirm(verb, name, &consequence).by_typing().deleting(kind).open(section)
 }

@@ -22,6 +22,7 @@ mod key_metadata;
 mod key_stores;
 mod keys;
 mod members;
+mod orphans;
 mod permissions;
 mod policy;
 mod role;
@@ -36,6 +37,7 @@ use serde_json::Value;
 
 use self::content::Content;
 use self::key::Tab;
+use self::orphans::Orphans;
 use self::usage::Dependents;
 use crate::action::{self, Confirmation, Outcome, unknown_action};
 use crate::context::Context;
@@ -73,20 +75,27 @@ struct Question<'a> {
     cx: &'a Context<'a>,
     question: &'a Confirmation,
     dependents: Option<Dependents>,
+    orphans: Option<Orphans>,
 }
 
 impl Question<'_> {
-    /// Whether the page warns that the key is, or may be, still in use. No control gets the focus
-    /// then, because on a phone that would scroll the warning out of sight.
+    /// Whether the page warns that a key may be still in use, or may lose its last administrator.
+    /// No control gets the focus then, because on a phone that would scroll the warning out of
+    /// sight.
     fn has_warning(&self) -> bool {
         self.dependents.as_ref().is_some_and(|it| it.usage.is_recent() || it.usage.last.is_err())
+            || self.orphans.as_ref().is_some_and(|it| !it.is_clear())
     }
 }
 
 async fn ask(cx: &Context<'_>, question: &Confirmation) -> Result<Content> {
     let dependents =
         if question.stops_key { Some(Dependents::read(cx, &question.subject).await) } else { None };
-    Content::new(question.verb, &Question { cx, question, dependents })
+    let orphans = match question.deleted_kind {
+        Some(kind) => Some(Orphans::read(cx, kind, &question.subject).await),
+        None => None,
+    };
+    Content::new(question.verb, &Question { cx, question, dependents, orphans })
 }
 
 #[derive(Clone, Copy)]
@@ -101,6 +110,7 @@ enum Page<'a> {
     NewKey,
     Key(&'a str, Tab),
     PublicKey(&'a str),
+    AccessList(&'a str),
     Aliases,
     KeyStores,
     NewKeyStore,
@@ -129,6 +139,7 @@ impl<'a> Page<'a> {
             ["keys", "new"] => Self::NewKey,
             ["keys", id] => Self::Key(id, Tab::Overview),
             ["keys", id, "public-key"] => Self::PublicKey(id),
+            ["keys", id, "access", "csv"] => Self::AccessList(id),
             ["keys", id, tab] => Self::Key(id, Tab::parse(tab)?),
             ["aliases"] => Self::Aliases,
             ["key-stores"] => Self::KeyStores,
@@ -170,6 +181,7 @@ impl<'a> Page<'a> {
             | Self::Csr(_)
             | Self::Keys
             | Self::PublicKey(_)
+            | Self::AccessList(_)
             | Self::Roles
             | Self::Events
             | Self::EventsCsv => Err(unknown_action()),
@@ -190,6 +202,7 @@ impl<'a> Page<'a> {
             Self::NewKey => keys::form(cx).await,
             Self::Key(id, tab) => key::show(cx, id, tab, reply).await,
             Self::PublicKey(id) => key::show(cx, id, Tab::Overview, reply).await,
+            Self::AccessList(_) => Err(not_found()),
             Self::Aliases => aliases::list(cx).await,
             Self::KeyStores => key_stores::list(cx).await,
             Self::NewKeyStore => key_stores::form(cx).await,
@@ -217,6 +230,10 @@ pub(crate) async fn serve(cx: &Context<'_>, path: &str) -> Result<Response> {
             Err(error) => Err(error),
         },
         Some(Page::EventsCsv) if !cx.is_post => match events::download(cx).await {
+            Ok(download) => return Ok(download),
+            Err(error) => Err(error),
+        },
+        Some(Page::AccessList(id)) if !cx.is_post => match audience::download(cx, id).await {
             Ok(download) => return Ok(download),
             Err(error) => Err(error),
         },

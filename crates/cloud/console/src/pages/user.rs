@@ -115,7 +115,7 @@ pub(super) fn action(cx: &Context<'_>) -> Result<Action> {
         "delete" => call("DeleteAccessKey", None).confirm(
             "Delete access key",
             id,
-            "It cannot be activated again.",
+            "It cannot be activated again. Temporary credentials that it has obtained stay valid.",
         ),
         "delete-user" => identities::deletion("User", name),
         _ => return Err(unknown_action()),

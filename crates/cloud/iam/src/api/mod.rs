@@ -214,6 +214,12 @@ impl Iam {
                 json!({})
             }
             Outcome::Delete(entity, result) => {
+                // As at AWS, the API leaves a deleted user's role sessions valid. The console ends
+                // them, because afterwards the tenant could no longer tell them from others.
+                if call.origin.console && entity.kind == Kind::User {
+                    let ended = self.delete_sessions_of(&mut transaction, &entity).await?;
+                    call.record_additional("endedSessions", &ended.to_string());
+                }
                 transaction.delete::<Entity>(&entity.id()).await?;
                 transaction.delete::<LastUse>(&entity.unique_id).await?;
                 result

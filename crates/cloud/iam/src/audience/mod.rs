@@ -7,8 +7,10 @@
 //!
 //! - `subject` evaluates the policies for one subject.
 //! - `outsiders` builds the subjects for other accounts.
+//! - `origins` describes the policies that an evaluation cites.
 //! - `visibility` hides the users and roles whose policies the reviewer may not read.
 
+mod origins;
 mod outsiders;
 mod subject;
 mod visibility;
@@ -17,7 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use casemate_aws_wire::{Arn, Error, Result};
+use casemate_database::Views;
 
+use self::outsiders::Outsider;
 use self::subject::Candidate;
 pub use self::subject::{Subject, SubjectKind};
 use self::visibility::Viewer;
@@ -35,13 +39,14 @@ enum Source {
     /// A role session or federated user that the resource names. Holds the unique id of the role
     /// that the name is bound to, if there is one.
     Session(Option<String>),
-    Outsider(Box<Subject>),
+    Outsider(Box<Outsider>),
 }
 
 /// The subjects who might have access to one resource of the caller's account, in the order of
-/// their names.
+/// their names. Other accounts come first.
 pub struct Audience<'a> {
     viewer: Viewer<'a>,
+    directories: Arc<Views<Directory>>,
     directory: Arc<Directory>,
     sources: BTreeMap<String, Source>,
     /// For each user or role that the resource names, its unique id and the ARN under which the
@@ -71,8 +76,11 @@ impl<'a> Audience<'a> {
         let all = Vec::from_iter(in_policy.chain(grantees.iter().cloned()));
 
         let mut sources = BTreeMap::from([(Caller::root(account).arn, Source::Root)]);
-        let identities =
-            directory.entities().filter(|it| matches!(it.kind, Kind::User | Kind::Role));
+        // Nobody can assume a service-linked role.
+        let can_call = |it: &&Entity| {
+            matches!(it.kind, Kind::User | Kind::Role) && it.linked_service.is_none()
+        };
+        let identities = directory.entities().filter(can_call);
         sources.extend(identities.map(|it| (it.arn(), Source::Identity(it.unique_id.clone()))));
 
         let mut named = BTreeMap::new();
@@ -87,23 +95,33 @@ impl<'a> Audience<'a> {
             }
         }
 
-        for outsider in outsiders::of(account, policy, &all) {
-            // The tilde sorts other accounts after all ARNs.
-            sources.insert(format!("~{}", outsider.name), Source::Outsider(outsider.into()));
+        // The exclamation mark sorts before account ids, and these sort before all ARNs.
+        let public = Outsider { subject: Subject::public(policy), bound_to: None };
+        for (place, outsider) in outsiders::of(account, policy, &all) {
+            sources.insert(place, Source::Outsider(outsider.into()));
         }
-        Ok(Self { viewer: Viewer::new(call), directory, sources, named })
+        sources.insert("!".into(), Source::Outsider(public.into()));
+        Ok(Self { viewer: Viewer::new(call), directories, directory, sources, named })
     }
 
     /// Returns the next entry whose sort key is greater than `after`: that key, which can serve as
     /// a page marker, and the entry's subjects. The entry and all earlier ones are removed.
-    pub fn next_after(&mut self, after: &str) -> Result<Option<(String, Vec<Subject>)>> {
+    pub async fn next_after(&mut self, after: &str) -> Result<Option<(String, Vec<Subject>)>> {
         while let Some((place, source)) = self.sources.pop_first() {
-            if *place > *after {
+            if *place > *after && !self.is_deleted(&source).await {
                 let subjects = self.assemble(&place, source)?;
                 return Ok(Some((place, subjects)));
             }
         }
         Ok(None)
+    }
+
+    /// Whether `source` is another account's user or role that no longer exists. If that account
+    /// cannot be read, the principal is assumed to exist.
+    async fn is_deleted(&self, source: &Source) -> bool {
+        let Source::Outsider(outsider) = source else { return false };
+        let Some((account, id)) = &outsider.bound_to else { return false };
+        self.directories.latest(account).await.is_ok_and(|it| it.by_unique_id(id).is_none())
     }
 
     /// Whether `next_after` has consumed all entries.
@@ -123,7 +141,7 @@ impl<'a> Audience<'a> {
         let account = self.viewer.account();
         match source {
             Source::Root => Ok(Subject::with_federated(SubjectKind::Root, Caller::root(account))),
-            Source::Outsider(subject) => Ok(vec![*subject]),
+            Source::Outsider(outsider) => Ok(vec![outsider.subject]),
             Source::Identity(id) => match directory.by_unique_id(&id) {
                 Some(entity) => self.identity(entity, None),
                 None => Ok(Vec::new()),

@@ -10,6 +10,7 @@ use casemate_aws_wire::{AccountId, Arn, validate};
 use super::Named;
 use super::subject::{Candidate, PRINCIPAL_TAG, Subject, SubjectKind};
 use crate::policy::{Policy, PolicyKind, Principal};
+use crate::records::Kind;
 use crate::{Caller, CallerKind};
 
 const ACCOUNT_KEYS: [&str; 2] = ["aws:principalaccount", "kms:calleraccount"];
@@ -40,6 +41,13 @@ fn tested_accounts(policy: &Policy) -> Vec<(&'static str, String)> {
     in_arns.chain(alone).chain(variables.map(|it| (it, "*".into()))).collect()
 }
 
+/// Returns the ARN of the role if `arn` names a role session, and otherwise `arn`. The role's path
+/// is not known, so it is left out.
+fn principal_arn(account: &AccountId, arn: &str) -> String {
+    let role = arn.split_once(":assumed-role/").and_then(|(_, it)| it.split('/').next());
+    role.map_or_else(|| arn.into(), |role| Kind::Role.arn(account, "/", role))
+}
+
 /// Builds a caller in another `account` whose identity policy allows everything. `arn` names a
 /// user, role or session, `id` is the unique id that the ARN is bound to, and `tested` comes from
 /// `tested_accounts`.
@@ -51,7 +59,7 @@ fn candidate(
 ) -> Candidate {
     let caller = Caller {
         kind: CallerKind::User,
-        principal_arn: arn.clone(),
+        principal_arn: principal_arn(account, &arn),
         arn,
         user_id: id.into(),
         policies: allow_all(),
@@ -71,35 +79,66 @@ fn candidate(
     Candidate { caller, open }
 }
 
-/// Returns one subject for each other account that the resource mentions, and one subject for all
-/// remaining accounts.
-pub(super) fn of(own: &AccountId, policy: &Policy, named: &[Named<'_>]) -> Vec<Subject> {
+/// A subject outside the resource's account.
+pub(super) struct Outsider {
+    pub(super) subject: Subject,
+    /// For a named user or role, its account and the unique id that its name is bound to.
+    pub(super) bound_to: Option<(AccountId, String)>,
+}
+
+/// Builds the subject for the root user of `account` and for its principals that the resource does
+/// not name.
+fn whole_account(account: &str, tested: &[(&'static str, String)]) -> Subject {
+    let kind =
+        if account == ANY_OTHER_ACCOUNT { SubjectKind::Public } else { SubjectKind::Account };
+    let id = &AccountId::new(account);
+    let root = Candidate { caller: Caller::root(id), ..candidate(id, String::new(), "", tested) };
+    let anybody = candidate(id, format!("arn:aws:iam::{id}:user/*"), "", tested);
+    Subject::new(kind, account.into(), vec![root, anybody])
+}
+
+impl Subject {
+    /// Returns the subject for all accounts that `policy` does not mention.
+    #[must_use]
+    pub fn public(policy: &Policy) -> Self {
+        whole_account(ANY_OTHER_ACCOUNT, &tested_accounts(policy))
+    }
+}
+
+/// Returns one subject for each other account that the resource mentions, and one for each
+/// principal that it names there. Each comes with a sort key that starts with the account's id.
+pub(super) fn of(
+    own: &AccountId,
+    policy: &Policy,
+    named: &[Named<'_>],
+) -> BTreeMap<String, Outsider> {
     let tested = tested_accounts(policy);
     let mentioned = tested.iter().map(|(_, it)| it.as_str()).filter(|it| validate::is_account(it));
-    let mut accounts =
-        BTreeMap::from_iter(mentioned.chain([ANY_OTHER_ACCOUNT]).map(|it| (it, BTreeSet::new())));
+    let mut accounts = BTreeSet::from_iter(mentioned);
+
+    let mut outsiders = BTreeMap::new();
     for (principal, ids) in named {
-        match principal {
-            Principal::Account(id) => drop(accounts.entry(id).or_default()),
-            Principal::Arn(arn) => {
-                let account = Arn::parse(arn).map_or(ANY_OTHER_ACCOUNT, |it| it.account);
-                accounts.entry(account).or_default().insert((arn, ids.0.get(arn)));
-            }
-            Principal::Everyone | Principal::External(_) => {}
+        if let Principal::Account(id) = principal {
+            accounts.insert(id);
         }
+        let Principal::Arn(arn) = principal else { continue };
+        let Some(parsed) = Arn::parse(arn).filter(|it| it.account != own) else { continue };
+
+        let account = AccountId::new(parsed.account);
+        let id = ids.0.get(arn).cloned();
+        let unique_id = id.as_deref().unwrap_or_default();
+        // A name that was deleted and reused can be bound to two ids.
+        let place = format!("{account}/{arn}/{unique_id}");
+
+        let candidates = vec![candidate(&account, arn.clone(), unique_id, &tested)];
+        let subject = Subject::new(SubjectKind::Foreign, arn.clone(), candidates);
+        outsiders.insert(place, Outsider { subject, bound_to: id.map(|id| (account, id)) });
     }
+
     accounts.remove(own.as_str());
-
-    let subject = |(id, principals): (&str, BTreeSet<(&String, Option<&String>)>)| {
-        let account = AccountId::new(id);
-        let one = |arn: String, id: &str| candidate(&account, arn, id, &tested);
-        let named =
-            principals.into_iter().map(|(arn, id)| one(arn.clone(), id.map_or("", |it| it)));
-        let root = Candidate { caller: Caller::root(&account), ..one(String::new(), "") };
-        let anybody = one(format!("arn:aws:iam::{id}:user/*"), "");
-
-        let kind = if id == ANY_OTHER_ACCOUNT { SubjectKind::Public } else { SubjectKind::Account };
-        Subject::new(kind, id.into(), named.chain([root, anybody]).collect())
-    };
-    accounts.into_iter().map(subject).collect()
+    for account in accounts {
+        let subject = whole_account(account, &tested);
+        outsiders.insert(account.into(), Outsider { subject, bound_to: None });
+    }
+    outsiders
 }

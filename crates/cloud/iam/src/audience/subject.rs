@@ -8,8 +8,10 @@ use std::collections::BTreeSet;
 
 use casemate_aws_wire::AccountId;
 
+use super::origins;
 use crate::policy::{
-    Access, Certainty, Outlook, PrincipalMatch, foresee, is_never_set, tag_values,
+    Access, Certainty, Outlook, PrincipalMatch, Unknowns, foresee, foresee_on_all, is_never_set,
+    tag_values,
 };
 use crate::{Caller, CallerKind};
 
@@ -41,10 +43,20 @@ pub enum SubjectKind {
     Session,
     /// The federated users that a user or the root user obtains.
     Federated,
+    /// One user, role or session of another account, which the resource names.
+    Foreign,
     /// Any principal of one other account, as far as that account's own policies permit.
     Account,
     /// Any principal of any account that the resource does not mention.
     Public,
+}
+
+impl SubjectKind {
+    /// Whether the callers belong to another account than the resource.
+    #[must_use]
+    pub const fn is_outsider(self) -> bool {
+        matches!(self, Self::Foreign | Self::Account | Self::Public)
+    }
 }
 
 /// An example caller of a subject.
@@ -85,7 +97,17 @@ impl Candidate {
                 Some(known) => self.open.contains(known),
                 None => !is_fixed(key) && !is_never_set(key),
             };
-        foresee(caller, &Access { context: &context, ..*access }, possible_grant, &is_open)
+        let unknowns = Unknowns { is_open: &is_open, prefixes: &self.prefixes() };
+        foresee(caller, &Access { context: &context, ..*access }, possible_grant, &unknowns)
+    }
+
+    /// Returns the keys that end with the name of a session, each with the text before that name.
+    fn prefixes(&self) -> Vec<(&'static str, String)> {
+        let caller = &self.caller;
+        let user_id = caller.user_id.strip_suffix('*').map(|it| ("aws:userid", it));
+        let arn = caller.arn.strip_suffix('*').map(|it| ("aws:principalarn", it));
+        let arn = arn.filter(|_| caller.kind == CallerKind::FederatedUser);
+        user_id.into_iter().chain(arn).map(|(key, prefix)| (key, prefix.into())).collect()
     }
 
     /// Builds a federated user that `issuer` has obtained. The issuer chooses the session's tags,
@@ -103,10 +125,8 @@ impl Candidate {
     }
 
     fn may_federate(&self) -> bool {
-        let allows = |policy: &std::sync::Arc<crate::policy::Policy>| {
-            policy.may_allow("sts:GetFederationToken")
-        };
-        self.caller.kind == CallerKind::Root || self.caller.policies.iter().any(allows)
+        let prefix = format!("arn:aws:sts::{}:federated-user/", self.caller.account);
+        foresee_on_all(&self.caller, "sts:GetFederationToken", &prefix) != Certainty::Denied
     }
 }
 
@@ -144,6 +164,24 @@ impl Subject {
         let open = [PRINCIPAL_TAG, "aws:userid"].into();
         let candidate = Candidate { caller: Caller { policies, boundary, tags, ..caller }, open };
         Self { is_unread: true, ..Self::new(kind, name, vec![candidate]) }
+    }
+
+    /// Describes the IAM policy that a citation names, and how that policy applies to the subject.
+    /// Returns `None` for the assumed policies of another account.
+    #[must_use]
+    pub fn describe_policy(&self, name: &str) -> Option<String> {
+        self.candidates.iter().find_map(|it| origins::describe(&it.caller, name))
+    }
+
+    /// Whether the subject's IAM policies allow `action` on all, some or none of the resources
+    /// whose ARNs start with `prefix`.
+    #[must_use]
+    pub fn foresee_on_all(&self, action: &str, prefix: &str) -> Certainty {
+        if self.is_unread {
+            return Certainty::Conditional;
+        }
+        let results = self.candidates.iter().map(|it| foresee_on_all(&it.caller, action, prefix));
+        results.max().unwrap_or_default()
     }
 
     /// Evaluates `access` for each of the subject's candidates, and returns the most permissive

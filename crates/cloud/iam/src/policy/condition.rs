@@ -16,6 +16,9 @@ use super::time::{Date, EXACT_CURRENT_TIME, EXACT_ISSUE_TIME};
 /// 2^53. From here on, an `f64` cannot tell neighboring integers apart.
 const EXACT_INTEGERS_END: f64 = 9_007_199_254_740_992.0;
 
+/// The most characters of a condition that an access review shows.
+const SHOWN_CHARACTERS: usize = 300;
+
 /// The condition keys whose values are ARNs of this installation.
 const ARN_KEYS: [&str; 7] = [
     "aws:federatedprovider",
@@ -190,10 +193,21 @@ pub(crate) struct Requirement<'a> {
 #[derive(Debug)]
 pub(super) struct Condition {
     pub(super) key: String,
+    /// The condition as an access review shows it, such as `aws:SourceIp IpAddress "10.0.0.0/8"`.
+    pub(super) text: String,
     quantifier: Quantifier,
     negated: bool,
     if_exists: bool,
     tests: Vec<Test>,
+}
+
+fn describe(operator: &str, key: &str, values: &[String]) -> String {
+    let mut text = format!(r#"{key} {operator} "{}""#, values.join(r#"", ""#));
+    if let Some((end, _)) = text.char_indices().nth(SHOWN_CHARACTERS) {
+        text.replace_range(end.., "…");
+    }
+    text.shrink_to_fit();
+    text
 }
 
 impl Condition {
@@ -217,7 +231,9 @@ impl Condition {
 
         let tests = values.iter().map(|value| Test::parse(base, value, with_variables));
         let tests = tests.collect::<Result<_, _>>()?;
-        Ok(Self { key: key.to_lowercase(), quantifier, negated, if_exists: base != name, tests })
+        let text = describe(operator, key, values);
+        let key = key.to_lowercase();
+        Ok(Self { key, text, quantifier, negated, if_exists: base != name, tests })
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
@@ -226,7 +242,16 @@ impl Condition {
             Test::Binary(bytes) => pattern::list_bytes(bytes),
             Test::Number(..) | Test::Date(..) | Test::Bool(_) | Test::Address(_) => 0,
         });
-        pattern::text_bytes(&self.key) + pattern::list_bytes(&self.tests) + tests.sum::<usize>()
+        let texts = pattern::text_bytes(&self.key) + pattern::text_bytes(&self.text);
+        texts + pattern::list_bytes(&self.tests) + tests.sum::<usize>()
+    }
+
+    /// Whether the result is the same for all values of the key that start with `prefix`, because
+    /// none of them matches.
+    pub(super) fn matches_none_with(&self, prefix: &str) -> bool {
+        self.tests
+            .iter()
+            .all(|it| matches!(it, Test::Text(_, it) if it.matches_none_with(prefix)))
     }
 
     /// The key, if `ForAllValues` is applied to it.

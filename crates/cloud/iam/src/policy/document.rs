@@ -220,12 +220,13 @@ impl Statement {
             })
         };
         let holds = |condition: &Condition| {
-            !budget.is_exhausted()
-                && request.applies(self.denies, || condition.is_satisfied(request, self.denies))
+            let test = || condition.is_satisfied(request, self.denies);
+            !budget.is_exhausted() && request.applies(self.denies, Some(condition), test)
         };
+        let covers_resources = || self.resources.as_ref().is_none_or(covers_resource);
 
         self.actions.selects(|tokens| pattern::matches(tokens, action.clone(), budget))
-            && request.applies(self.denies, || self.resources.as_ref().is_none_or(covers_resource))
+            && request.applies(self.denies, None, covers_resources)
             && self.conditions.iter().all(holds)
     }
 }
@@ -303,12 +304,6 @@ impl Policy {
     /// Every principal that the policy names.
     pub fn principals(&self) -> impl Iterator<Item = &Principal> {
         self.statements.iter().flat_map(|s| &s.principals).flat_map(|element| &element.values)
-    }
-
-    /// Whether any Allow statement covers `action`, regardless of its resources and conditions.
-    pub(crate) fn may_allow(&self, action: &str) -> bool {
-        let action = action.to_ascii_lowercase();
-        self.statements.iter().any(|it| !it.denies && it.has_action(&action))
     }
 
     /// Whether a resource or a condition uses the condition key `key` as a policy variable. `key`
@@ -389,8 +384,10 @@ impl Policy {
             } else {
                 named <= verdict.allowed
             };
+            // An access review cites every statement that applies, not only the first.
+            request.assumption.inspect(|it| it.begin_statement());
             if named == PrincipalMatch::None
-                || decided
+                || (decided && request.assumption.is_none())
                 || !statement.covers(request)
                 || request.budget.is_exhausted()
             {
@@ -402,12 +399,13 @@ impl Policy {
                 let denies = statement.denies;
                 let delegates = !denies && named == PrincipalMatch::Account;
                 let statement = statement.label(position);
-                assumption.cite(Citation { policy, statement, denies, delegates });
+                let conditions = assumption.take_conditions();
+                assumption.cite(Citation { policy, statement, denies, delegates, conditions });
             }
             if statement.denies {
-                verdict.denied_by = Some(statement.label(position));
+                verdict.denied_by.get_or_insert_with(|| statement.label(position));
             } else {
-                verdict.allowed = named;
+                verdict.allowed = verdict.allowed.max(named);
             }
         }
         verdict

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::condition::Condition;
 use super::outlook::Assumption;
 use super::{Access, Budget};
 use crate::caller::Caller;
@@ -37,12 +38,17 @@ impl<'a> Evaluation<'a> {
         Self { assumption: Some(assumption), ..self }
     }
 
-    /// Runs `test` to decide whether one part of a statement (a condition, or the resources)
-    /// applies. Under an assumption, the assumed result is used instead if `test` reads a key whose
-    /// value is unknown.
-    pub(super) fn applies(&self, denies: bool, test: impl FnOnce() -> bool) -> bool {
+    /// Runs `test` to decide whether one part of a statement applies: a `condition`, or else the
+    /// resources. Under an assumption, the assumed result is used instead if `test` reads a key
+    /// whose value is unknown.
+    pub(super) fn applies(
+        &self,
+        denies: bool,
+        condition: Option<&Condition>,
+        test: impl FnOnce() -> bool,
+    ) -> bool {
         match self.assumption {
-            Some(assumption) => assumption.applies(denies, test),
+            Some(assumption) => assumption.applies(denies, condition, test),
             None => test(),
         }
     }

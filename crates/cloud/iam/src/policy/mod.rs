@@ -5,6 +5,7 @@
 //! - [`decide`] combines all policies that apply to a request, an [`Access`], into an allow or a
 //!   [`Denial`]. A [`Budget`] bounds the work.
 //! - `outlook` runs the same evaluator for all possible requests at once, for access reviews.
+//!   `reach` does the like for all resources of one type.
 //! - `warnings`, `scopes`, `dead_arns` and `lockout` find valid policies that do not do what their
 //!   author probably meant.
 
@@ -22,6 +23,7 @@ mod lockout;
 mod outlook;
 mod pattern;
 mod principal;
+mod reach;
 mod scopes;
 mod syntax;
 #[cfg(test)]
@@ -38,10 +40,11 @@ pub use denial::{Denial, PolicyType};
 pub(crate) use document::ExternalTrust;
 pub use document::{MalformedPolicy, Policy, PolicyKind};
 pub use ids::PrincipalIds;
-pub(crate) use outlook::foresee;
 pub use outlook::{Certainty, Citation, Outlook};
+pub(crate) use outlook::{Unknowns, foresee};
 pub use pattern::Wildcard;
 pub use principal::{Principal, PrincipalMatch};
+pub(crate) use reach::foresee_on_all;
 pub use scopes::{ActionScope, ResourceType};
 
 /// A function that returns the values of a condition key, or an empty list if the request lacks the

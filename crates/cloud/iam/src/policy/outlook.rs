@@ -8,9 +8,10 @@
 
 use std::cell::{Cell, RefCell};
 
+use super::condition::Condition;
 use super::decision::decide_on;
 use super::evaluation::Evaluation;
-use super::{Access, Budget, Denial, PrincipalMatch};
+use super::{Access, Budget, Denial, PrincipalIds, PrincipalMatch, ResourcePolicy};
 use crate::caller::{Caller, CallerKind};
 
 /// Whether a caller may perform an action, weakest first.
@@ -37,6 +38,8 @@ pub struct Citation {
     /// Whether the statement allows only the caller's account as a whole, which leaves the decision
     /// to that account's identity policies.
     pub delegates: bool,
+    /// The statement's conditions that only some requests meet, in words.
+    pub conditions: Vec<String>,
 }
 
 /// The result for one caller and action.
@@ -48,27 +51,66 @@ pub struct Outlook {
     pub citations: Vec<Citation>,
 }
 
-/// The state of one of the two runs: which keys are open, and in whose favour their conditions are
-/// decided.
+/// What is not known about the requests of a caller.
+pub(crate) struct Unknowns<'a> {
+    /// Says which condition keys are open.
+    pub(crate) is_open: &'a dyn Fn(&str) -> bool,
+    /// Open keys whose value is known to start with a certain text, each with that text.
+    pub(crate) prefixes: &'a [(&'static str, String)],
+}
+
+/// The state of one run: which keys are open, and in whose favour their conditions are decided.
 pub(super) struct Assumption<'a> {
-    is_open: &'a dyn Fn(&str) -> bool,
+    unknowns: &'a Unknowns<'a>,
     favours_caller: bool,
     has_read_open_key: Cell<bool>,
+    /// The conditions of the current statement whose result was assumed.
+    assumed: RefCell<Vec<String>>,
     citations: RefCell<Vec<Citation>>,
 }
 
-impl Assumption<'_> {
-    pub(super) fn note_key(&self, key: &str) {
-        self.has_read_open_key.set(self.has_read_open_key.get() || (self.is_open)(key));
+impl<'a> Assumption<'a> {
+    fn new(unknowns: &'a Unknowns<'a>, favours_caller: bool) -> Self {
+        let (has_read_open_key, assumed, citations) = Default::default();
+        Self { unknowns, favours_caller, has_read_open_key, assumed, citations }
     }
 
-    /// Whether a part of a statement applies. `test` decides, unless it reads an open key. Then the
-    /// result is whichever helps the caller in the favourable run, and whichever hurts them in the
-    /// other.
-    pub(super) fn applies(&self, denies: bool, test: impl FnOnce() -> bool) -> bool {
+    pub(super) fn note_key(&self, key: &str) {
+        self.has_read_open_key.set(self.has_read_open_key.get() || (self.unknowns.is_open)(key));
+    }
+
+    /// Whether a part of a statement applies: a `condition`, or else the resources. `test` decides,
+    /// unless its result depends on an open key. Then the result is whichever helps the caller in
+    /// the favourable run, and whichever hurts them in the other.
+    pub(super) fn applies(
+        &self,
+        denies: bool,
+        condition: Option<&Condition>,
+        test: impl FnOnce() -> bool,
+    ) -> bool {
         self.has_read_open_key.set(false);
         let result = test();
-        if self.has_read_open_key.get() { denies != self.favours_caller } else { result }
+        if !self.has_read_open_key.get() || condition.is_some_and(|it| self.is_settled(it)) {
+            return result;
+        }
+
+        let text = condition.map_or("a variable in its Resource matches", |it| &it.text);
+        self.assumed.borrow_mut().push(text.into());
+        denies != self.favours_caller
+    }
+
+    /// Whether the known start of an open key's value already decides `condition`.
+    fn is_settled(&self, condition: &Condition) -> bool {
+        let mut prefixes = self.unknowns.prefixes.iter();
+        prefixes.any(|(key, prefix)| *key == condition.key && condition.matches_none_with(prefix))
+    }
+
+    pub(super) fn begin_statement(&self) {
+        self.assumed.borrow_mut().clear();
+    }
+
+    pub(super) fn take_conditions(&self) -> Vec<String> {
+        self.assumed.take()
     }
 
     pub(super) fn cite(&self, citation: Citation) {
@@ -76,8 +118,25 @@ impl Assumption<'_> {
     }
 }
 
-/// Evaluates `access` for all possible requests of `caller`. `is_open` says which condition keys
-/// are open.
+/// Returns every Deny statement that applies to some request. A decision would stop at the first
+/// policy that has one.
+fn possible_denies(caller: &Caller, access: &Access<'_>, unknowns: &Unknowns<'_>) -> Vec<Citation> {
+    let assumption = Assumption::new(unknowns, false);
+    let budget = Budget::default();
+    let request = Evaluation::new(caller, access, &budget).assuming(&assumption);
+
+    if let ResourcePolicy::Optional(policy, ids) | ResourcePolicy::Required(policy, ids) =
+        access.policy
+    {
+        policy.evaluate(&request, ids);
+    }
+    for policy in caller.policies.iter().chain(caller.boundary.iter().flatten()) {
+        policy.evaluate(&request, PrincipalIds::NONE);
+    }
+    assumption.citations.take().into_iter().filter(|it| it.denies).collect()
+}
+
+/// Evaluates `access` for all possible requests of `caller`.
 ///
 /// `access.grant` is the closest match among the KMS grants that cover every request.
 /// `possible_grant` is the closest among those that cover any request.
@@ -85,11 +144,10 @@ pub(crate) fn foresee(
     caller: &Caller,
     access: &Access<'_>,
     possible_grant: PrincipalMatch,
-    is_open: &dyn Fn(&str) -> bool,
+    unknowns: &Unknowns<'_>,
 ) -> Outlook {
     let run = |favours_caller, access: &Access<'_>| {
-        let (has_read_open_key, citations) = Default::default();
-        let assumption = Assumption { is_open, favours_caller, has_read_open_key, citations };
+        let assumption = Assumption::new(unknowns, favours_caller);
         let budget = Budget::default();
         let decision = decide_on(&Evaluation::new(caller, access, &budget).assuming(&assumption));
 
@@ -110,6 +168,6 @@ pub(crate) fn foresee(
     if worst.is_ok() {
         return Outlook { certainty: Certainty::Allowed, citations: certain };
     }
-    citations.extend(certain.into_iter().filter(|it| it.denies));
+    citations.extend(possible_denies(caller, access, unknowns));
     Outlook { certainty: Certainty::Conditional, citations }
 }

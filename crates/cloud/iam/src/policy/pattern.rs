@@ -185,6 +185,25 @@ impl Template {
             + texts.map(text_bytes).sum::<usize>()
     }
 
+    /// Whether the pattern matches every text that starts with `prefix`. The answer is false if
+    /// that depends on a variable.
+    pub(super) fn matches_all_with(&self, prefix: &str) -> bool {
+        self.variables.is_empty()
+            && self.tokens.last() == Some(&Token::AnyRun)
+            && matches(&self.tokens, prefix.chars(), &Budget::default())
+    }
+
+    /// Whether the pattern matches no text that starts with `prefix`, even ignoring case. The
+    /// answer is false if in doubt.
+    pub(super) fn matches_none_with(&self, prefix: &str) -> bool {
+        let head = self.tokens.iter().map_while(|token| match token {
+            Token::Literal(symbol) => Some(*symbol),
+            Token::AnyOne | Token::AnyRun => None,
+        });
+        let differs = |(one, other)| !fold(one).eq(fold(other));
+        self.variables.is_empty() && head.zip(prefix.chars()).any(differs)
+    }
+
     pub(super) fn has_variable(&self, key: &str) -> bool {
         self.variables.iter().any(|it| it.key == key)
     }

@@ -17,6 +17,7 @@ mod keys;
 mod lifecycle;
 mod localstack_tags;
 mod metadata;
+mod orphans;
 mod policies;
 #[cfg(test)]
 mod reference;
@@ -33,6 +34,7 @@ mod tags;
 use casemate_aws_wire::{Code, Error, Protocol, Result};
 use casemate_iam::{Call, Effect, Reply, Service, ServiceInfo};
 
+pub use self::access::exposure::visit_exposed_keys;
 pub use self::scopes::action_scopes;
 use crate::model::algorithms::{Spec, Usage};
 use crate::model::grant::Grantable;
@@ -156,6 +158,28 @@ const CONSOLE_OPERATIONS: &[Operation] = &[
         effect: Effect::Read,
         grantable: Grantable::Never,
         handler: |request| Box::pin(async move { deadlines::list(&request).await }),
+    },
+    Operation {
+        name: "ListOrphanedKeys",
+        action: "kms:ListKeys",
+        target: Target::Nothing,
+        reach: Reach::Own,
+        effect: Effect::Read,
+        grantable: Grantable::Never,
+        handler: |request| {
+            Box::pin(async move { orphans::list(&request, request.call.read()?).await })
+        },
+    },
+    Operation {
+        name: "ListExposedKeys",
+        action: "kms:ListKeys",
+        target: Target::Nothing,
+        reach: Reach::Own,
+        effect: Effect::Read,
+        grantable: Grantable::Never,
+        handler: |request| {
+            Box::pin(async move { access::exposure::list(&request, request.call.read()?).await })
+        },
     },
     Operation {
         name: "ValidateAlias",

@@ -37,6 +37,7 @@ impl CheckPolicies {
             check_breadth(&backend),
             check_statements(&backend),
             check_lockouts(&backend, config_file),
+            name_exposed_keys(&backend),
         ];
 
         let failures =
@@ -111,6 +112,15 @@ fn check_lockouts(backend: &Backend, config_file: &Path) -> Result<()> {
 }
 
 /// Lists the parts of all policies that do not work as written, such as a misspelled action.
+/// An exposed key does not fail the check, because its owner may have intended it.
+fn name_exposed_keys(Backend { database, runtime, .. }: &Backend) -> Result<()> {
+    let name = |arn: &str, is_conditional| {
+        let limit = if is_conditional { ", if it meets the policy's conditions" } else { "" };
+        println!("{arn}: any account may use this key{limit}.");
+    };
+    Ok(runtime.block_on(casemate_kms::visit_exposed_keys(database, name))?)
+}
+
 fn check_statements(Backend { database, runtime, .. }: &Backend) -> Result<()> {
     let (mut examined, mut faults, actions) = (0, 0, casemate_kms::actions());
     let scopes = casemate_kms::action_scopes();

@@ -7,9 +7,10 @@ use casemate_aws_wire::Result;
 use casemate_database::Record as _;
 use casemate_iam::policy::{Principal, PrincipalIds, PrincipalMatch};
 use casemate_iam::{Caller, Named};
+use serde_json::json;
 
 use crate::grant_scan::unless_too_large;
-use crate::model::grant::{Constraints, Grant};
+use crate::model::grant::{Constraints, Grant, Terms};
 use crate::model::grant_index::Grants;
 use crate::model::root_arn;
 use crate::state::{Kms, LoadedKey};
@@ -19,9 +20,31 @@ use crate::state::{Kms, LoadedKey};
 struct Grantee {
     principal: Option<Principal>,
     ids: PrincipalIds,
-    /// Maps each granted operation to whether a grant permits it unconditionally, and to that
-    /// grant's id.
-    operations: BTreeMap<String, (bool, String)>,
+    /// Maps each granted operation to its grant. Of several, one without conditions is preferred.
+    operations: BTreeMap<String, Granted>,
+}
+
+/// A grant, as far as it concerns one operation.
+pub(super) struct Granted {
+    pub(super) id: String,
+    /// What the grant demands of a request, in words.
+    pub(super) conditions: Vec<String>,
+}
+
+/// Describes the constraints that apply to `operation`.
+fn conditions(terms: &Terms, operation: &str) -> Vec<String> {
+    let mut conditions = Vec::new();
+    if let Some(Constraints { equals, subset, source_arn }) = &terms.constraints {
+        for (verb, pairs) in [("is", equals), ("includes", subset)] {
+            let describe = |it| format!("the encryption context {verb} {}", json!(it));
+            conditions.extend(pairs.as_ref().map(describe));
+        }
+        conditions.extend(source_arn.as_ref().map(|it| format!("the service calls for {it}")));
+    }
+    if operation == "CreateGrant" {
+        conditions.push("the new grant allows no more than this one".into());
+    }
+    conditions
 }
 
 /// All grantees of one key, by the name of the principal or service.
@@ -31,8 +54,7 @@ pub(super) struct Grantees(BTreeMap<String, Vec<Grantee>>);
 /// A grant that permits an operation to a caller.
 pub(super) struct Permit<'a> {
     pub(super) closeness: PrincipalMatch,
-    pub(super) is_certain: bool,
-    pub(super) id: &'a str,
+    pub(super) grant: &'a Granted,
 }
 
 impl Grantees {
@@ -65,14 +87,12 @@ impl Grantees {
             named.len() - 1
         });
 
-        let is_free = terms.constraints.iter().all(|it| *it == Constraints::default());
         for operation in &terms.operations {
-            // `CreateGrant` is always conditional, because a grantee can pass on only its own
-            // permissions.
-            let is_certain = is_free && operation != "CreateGrant";
+            let conditions = conditions(terms, operation);
             let known = named[at].operations.get(operation);
-            if known.is_none_or(|(was_certain, _)| is_certain && !was_certain) {
-                named[at].operations.insert(operation.clone(), (is_certain, grant.id.clone()));
+            if known.is_none_or(|it| conditions.is_empty() && !it.conditions.is_empty()) {
+                let granted = Granted { id: grant.id.clone(), conditions };
+                named[at].operations.insert(operation.clone(), granted);
             }
         }
     }
@@ -86,9 +106,7 @@ impl Grantees {
     }
 
     /// The services among the grantees, each with its granted operations.
-    pub(super) fn services(
-        &self,
-    ) -> impl Iterator<Item = (&str, &BTreeMap<String, (bool, String)>)> {
+    pub(super) fn services(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, Granted>)> {
         let all = self.0.iter().flat_map(|(name, named)| named.iter().map(move |it| (name, it)));
         all.filter(|(_, it)| it.principal.is_none())
             .map(|(name, it)| (name.as_str(), &it.operations))
@@ -101,12 +119,8 @@ impl Grantees {
         let names = [&caller.arn, &caller.principal_arn, &root_arn(&caller.account)];
         let grantees = names.into_iter().filter_map(|it| self.0.get(it)).flatten();
         let permits = grantees.filter_map(|Grantee { principal, ids, operations }| {
-            let (is_certain, id) = operations.get(operation)?;
-            Some(Permit {
-                closeness: principal.as_ref()?.matches(caller, ids),
-                is_certain: *is_certain,
-                id,
-            })
+            let grant = operations.get(operation)?;
+            Some(Permit { closeness: principal.as_ref()?.matches(caller, ids), grant })
         });
         permits.filter(|it| it.closeness != PrincipalMatch::None).collect()
     }
