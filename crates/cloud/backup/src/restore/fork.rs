@@ -116,9 +116,12 @@ impl Archive {
         let incarnation = &base.position.incarnation;
         let has_journal = runtime.block_on(database.retains(&base.position))?;
         let lost_continues = first_lost.position.incarnation == *incarnation;
-        let database_continues = has_journal
-            || runtime.block_on(database.has_pruned(&base.position))?
-            || first_own.as_ref().is_some_and(|own| own.incarnation == *incarnation);
+        // The journal of the base's own database shows whether it has the base only through a merge.
+        let database_continues = if runtime.block_on(database.incarnation())? == *incarnation {
+            !runtime.block_on(database.lacks(&base.position))?
+        } else {
+            first_own.as_ref().is_some_and(|own| own.incarnation == *incarnation)
+        };
         if certainty == Base::Exact && !(lost_continues && database_continues) {
             return Ok(None);
         }

@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 
 use super::comparison::Name;
 use crate::engine::Statement;
-use crate::journal::position::Standing;
 use crate::journal::{Change, decode};
 use crate::{Database, Position, Result};
 
@@ -87,11 +86,6 @@ impl Fork {
 }
 
 impl Database {
-    /// Whether the journal is too short to compare the database with the export at `position`.
-    pub async fn has_pruned(&self, position: &Position) -> Result<bool> {
-        Ok(position.standing(&mut self.shared.pool.connection()).await? == Standing::Pruned)
-    }
-
     /// Reads the journal after `base`. Returns `None` if the journal does not reach back that far.
     pub async fn written_since_base(
         &self,
