@@ -14,7 +14,8 @@ import re
 import pytest
 from backup_store import directory_store, restore, store_outage, wait_until_shipped
 from disasters import differences, stop
-from faulty_proxy import faulty_proxy
+from external_stores import connected_store, external_key
+from faulty_proxy import FIRST, URL, faulty_proxy
 from installation import Cloud
 from kms_keys import assert_decrypts, connect, state
 from postgres import Postgres
@@ -74,6 +75,29 @@ def test_every_generated_operation_can_succeed(cloud):
             caller.call(OPERATIONS + sorted(missing) * 2)
             missing -= caller.succeeded
     assert not missing
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0], indirect=True)
+def test_a_repeated_merge_does_not_decide_the_conflict_of_a_key_whose_store_is_gone(cloud, seed):
+    kms = cloud.create_account().kms
+    store = connected_store(kms, URL, "/store", FIRST)
+    wait_until_shipped(cloud)
+    stop(cloud)
+    snapshot = Snapshot(cloud, "database")
+    cloud.front_end.start()
+    external_key(kms, store)
+    wait_until_shipped(cloud)
+    stop(cloud)
+    snapshot.roll_back()
+    cloud.front_end.start()
+    kms.disconnect_custom_key_store(CustomKeyStoreId=store)
+    kms.delete_custom_key_store(CustomKeyStoreId=store)
+
+    assert "its key store no longer exists" in restore(cloud, "--merge", check=False).stdout
+    wait_until_shipped(cloud)
+    assert "0 merged, 0 left" in restore(cloud, "--merge").stdout
+    assert kms.list_keys()["Keys"] == []
 
 
 def assert_both_histories_hold(states, conflicts):

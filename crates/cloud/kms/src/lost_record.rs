@@ -7,8 +7,9 @@ use casemate_iam::{Account, AccountState, Activity};
 use serde_json::json;
 
 use crate::inventory::InventoryEntry;
+use crate::model::external::ExternalStore;
 use crate::model::key::Key;
-use crate::model::records::Alias;
+use crate::model::records::{Alias, Store};
 use crate::model::{arn, path};
 use crate::storage;
 
@@ -81,8 +82,8 @@ impl LostRecord {
 
     /// Stores the key, records an event for its owner, and returns the `CKA_ID`s of its materials.
     ///
-    /// Stores nothing and returns an empty list if the key exists, its account is closed, or
-    /// [`Self::may_return`] is false.
+    /// Stores nothing and returns an empty list if the key exists, its account is closed, its key
+    /// store is gone, or [`Self::may_return`] is false.
     pub async fn restore(self, database: &Database, unknown: &[String]) -> Result<Vec<String>> {
         let mut tx = database.begin().await?;
         let now = tx.now().await?.max(UnixMillis::now());
@@ -93,6 +94,15 @@ impl LostRecord {
         let owner = tx.get::<Account>(&key.account).await?.map(|it| it.state);
         if !matches!(owner, Some(AccountState::Active | AccountState::Suspended))
             || tx.get::<Key>(&key.id()).await?.is_some()
+        {
+            return Ok(Vec::new());
+        }
+
+        // A key store cannot be deleted while it has a key. So this record has not vanished: a merge
+        // has left it out as a conflict, which only the operator may decide.
+        if let Some(store) = &key.store
+            && tx.get::<Store>(store).await?.is_none()
+            && tx.get::<ExternalStore>(store).await?.is_none()
         {
             return Ok(Vec::new());
         }
