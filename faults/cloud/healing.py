@@ -46,6 +46,7 @@ class Healer(Operator):
         """With `follows_manual`, the customer replaces a DEGRADED cluster's HSMs unasked, as release 0.4.0 expects."""
         self.bed, self.customer, self.observer, self.follows_manual = bed, customer, observer, follows_manual
         self.has_rotated = self.has_vouched = False
+        self.incomplete_searches = 0
 
     def heal(self) -> bool:
         """Returns whether `status` became and stayed clean on both front ends, with the customer's cluster ACTIVE."""
@@ -100,6 +101,12 @@ class Healer(Operator):
             self.has_vouched |= "--catch-up" in words
             if self.has_vouched and "add --catch-up" in done.output:
                 self.bed.catch_up = [*words, "--catch-up"]
+
+            # The operator cannot repair an object that stays unreadable, and so follows the merge's advice when it is repeated.
+            if "were not searched for unknown material" in done.output:
+                self.incomplete_searches += 1
+                if self.incomplete_searches > 1:
+                    self.bed.command("check-keys", "--acknowledge", remedy=True)
 
     def front_ends_down(self) -> contextlib.AbstractContextManager[None]:
         return self.bed.front_ends_down()
