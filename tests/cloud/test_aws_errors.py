@@ -50,7 +50,7 @@ def denied_calls(account):
 def assert_the_console_finds(account, denials):
     events, page = history(visit(account), kind="denied")
     assert {it["requestID"] for it in events} == set(map(request_id, denials))
-    assert page.body.count(">Denied<") == len(denials)
+    assert page.body.count(">Denied</span>") == len(denials)
 
 
 def test_events_have_cloudtrails_codes(root):

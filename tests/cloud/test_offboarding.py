@@ -126,7 +126,7 @@ def test_single_sign_on(tmp_path):
 @pytest.mark.slow
 def test_a_clusters_user(root):
     cluster = root.create_cluster().bring_up()
-    delete, take_over = (shlex.split(it)[1:] for it in re.findall("```sh\n(.*?)```", PAGE, re.DOTALL))
+    delete, take_over = (shlex.split(it)[1:] for it in re.findall("```sh on=cluster\n(.*?)```", PAGE, re.DOTALL))
     as_admin, as_owner = ({"CASEMATE_ROLE": role, "CASEMATE_PIN": "dana:old-password"} for role in ("admin", "crypto-user"))
 
     def create_dana(role):
