@@ -51,6 +51,7 @@ class Healer(Operator):
     def heal(self) -> bool:
         """Returns whether `status` became and stayed clean on both front ends, with the customer's cluster ACTIVE."""
         self.has_rotated = self.has_vouched = False
+        self.incomplete_searches = 0
         if self.follow(HEALING_SECONDS):
             return True
         self.bed.recorder.add(Problem(time.time(), "not healed", self.complaints()))
