@@ -22,7 +22,7 @@ pub use passphrase::Passphrase;
 pub use pem::{certificates_to_pem, to_pem};
 pub use pending_file::PendingFile;
 pub use reader::{
-    Identity, PrivateKey, Reader, read_block, read_certificates, read_request,
+    Identity, PrivateKey, Reader, parse_block, read_block, read_certificates, read_request,
     read_sole_certificate,
 };
-pub use text::{decode_text, read_text};
+pub use text::{decode_text, read_text, read_to_end};

@@ -46,7 +46,11 @@ struct Contents<'a> {
 
 impl<'a> Contents<'a> {
     fn read(path: &'a Path) -> Result<Self, Error> {
-        let items = item::parse(text::read(path)?.expose()).map_err(|cause| cause.at(path))?;
+        Self::parse(text::read(path)?.expose(), path)
+    }
+
+    fn parse(content: &[u8], path: &'a Path) -> Result<Self, Error> {
+        let items = item::parse(content).map_err(|cause| cause.at(path))?;
         Ok(Self { path, items })
     }
 
@@ -302,7 +306,15 @@ pub fn read_request(path: &Path) -> Result<String, Error> {
 /// # Errors
 /// If there is none or more than one.
 pub fn read_block(path: &Path, label: &str) -> Result<Secret, Error> {
-    let file = Contents::read(path)?;
+    parse_block(text::read(path)?.expose(), path, label)
+}
+
+/// Like [`read_block`], for content that has been read already. `name` is what errors call it.
+///
+/// # Errors
+/// If there is no such block, or more than one.
+pub fn parse_block(content: &[u8], name: &Path, label: &str) -> Result<Secret, Error> {
+    let file = Contents::parse(content, name)?;
     let item = file.only(file.of_kind(&[Kind::Other(label.to_owned())]), label)?;
     Ok(Secret::from_slice(item.content.expose()))
 }

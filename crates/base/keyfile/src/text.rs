@@ -11,15 +11,22 @@ use crate::error::{Cause, Error};
 const BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn read(path: &Path) -> Result<Secret, Error> {
+    read_to_end(&File::open(path).map_err(|cause| Cause::Io(cause).at(path))?, path)
+}
+
+/// Reads an open file or a pipe that may hold a secret. `name` is what errors call it.
+///
+/// # Errors
+/// If it is unreadable, or larger than 1 MiB.
+pub fn read_to_end(file: &File, name: &Path) -> Result<Secret, Error> {
     let attempt = || {
-        let file = File::open(path)?;
         // Sized in advance, so that growing leaves no copy of a key behind. A pipe reports no size.
         let size = usize::try_from(file.metadata()?.len()).unwrap_or(BYTES_MAX);
         let mut bytes = Wiped::from(Vec::with_capacity(size.clamp(16 << 10, BYTES_MAX) + 1));
         file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
         if bytes.len() > BYTES_MAX { Err(Cause::TooLarge) } else { Ok(Secret::from_slice(&bytes)) }
     };
-    attempt().map_err(|cause| cause.at(path))
+    attempt().map_err(|cause| cause.at(name))
 }
 
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Secret> {

@@ -20,5 +20,5 @@ pub use cluster::{ClusterOptions, LocalCluster, Progress, Replaced, Upgraded, de
 pub use config::{Bootstrap, DaemonConfig};
 pub use daemon::{Daemon, find_daemon, installed_daemon};
 pub use error::Error;
-pub use leftovers::ensure_no_leftovers;
+pub use leftovers::{ensure_no_leftovers, leftovers, stop_leftovers};
 pub use temporary::TemporaryHsm;

@@ -9,7 +9,7 @@ use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use casemate_crypto::{Hash, Secret, Wiped, aes, digest, hybrid, kdf, random};
-use casemate_keyfile::{Passphrase, decode_text, read_block, to_pem};
+use casemate_keyfile::{Passphrase, decode_text, parse_block, read_block, to_pem};
 use casemate_protocol::canonical::{CanonicalError, Reader, Writer};
 use casemate_protocol::messages;
 
@@ -128,6 +128,15 @@ impl RecoveryKey {
         Ok(paths)
     }
 
+    /// Returns what [`Self::write`] puts into `NAME.key` for a key that is not split.
+    ///
+    /// # Errors
+    /// If the cryptographic library fails.
+    pub fn to_pem(&self, passphrase: Option<&Passphrase>) -> Result<Secret, AdminError> {
+        let header = Header { key: self.fingerprint(), threshold: 1, number: 1 };
+        header.encode(&self.to_bytes()?, passphrase)
+    }
+
     /// Reassembles a key from its shares.
     ///
     /// # Errors
@@ -171,7 +180,19 @@ impl StoredShare {
     /// # Errors
     /// If it is corrupt.
     pub fn read(path: &Path) -> Result<Self, AdminError> {
-        let (header, kdf, content) = Header::decode(read_block(path, PRIVATE)?.expose())
+        Self::decode(&read_block(path, PRIVATE)?, path)
+    }
+
+    /// Like [`Self::read`], for a file's content. `name` is what errors call the file.
+    ///
+    /// # Errors
+    /// If it is corrupt.
+    pub fn parse(content: &[u8], name: &Path) -> Result<Self, AdminError> {
+        Self::decode(&parse_block(content, name, PRIVATE)?, name)
+    }
+
+    fn decode(block: &Secret, path: &Path) -> Result<Self, AdminError> {
+        let (header, kdf, content) = Header::decode(block.expose())
             .map_err(|_error| AdminError::invalid_file(path, "the key is corrupt or mistyped"))?;
         Ok(Self { path: path.to_owned(), header, kdf, content })
     }
