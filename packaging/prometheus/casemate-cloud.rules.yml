@@ -17,6 +17,11 @@ groups:
         annotations:
           summary: A front end cannot serve KMS.
           description: "`casemate-cloud status` names the cause."
+      - alert: CasemateCloudDirectoryLost
+        expr: casemate_cloud_finding{id="directory_lost"} > 0
+        for: 0s
+        labels: {severity: page, id: directory_lost}
+        annotations: {summary: "`hsms.directory` is gone, and its HSMs run only from memory.", description: "Put the directory back if it was only moved or unmounted. Otherwise every write is at risk, so stop the front end and the HSMs, and restore the installation. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCredentialsUnreadable
         expr: casemate_cloud_finding{id="credentials_unreadable"} > 0
         for: 5m
@@ -476,7 +481,17 @@ groups:
         expr: casemate_cloud_finding{id="store_beside_hsms"} > 0
         for: 1h
         labels: {severity: ticket, id: store_beside_hsms}
-        annotations: {summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.", description: "Move the backup to another machine: see \"Move the backup store\" in the manual. `casemate-cloud status` has the details."}
+        annotations: {summary: "The backup store is on the HSMs' disk, so one loss or rollback takes both.", description: "If the store belongs on a share, mount that. Otherwise move the backup to another machine: see \"Move the backup store\" in the manual. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudRecoveryKeyInStore
+        expr: casemate_cloud_finding{id="recovery_key_in_store"} > 0
+        for: 5m
+        labels: {severity: ticket, id: recovery_key_in_store}
+        annotations: {summary: "A recovery key is inside the backup store, and the two together reveal every key.", description: "Move the file offline. If anybody else could read the store or a copy of it, see \"After a leak\" in the manual. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudStoreUnlocked
+        expr: casemate_cloud_finding{id="store_unlocked"} > 0
+        for: 1h
+        labels: {severity: ticket, id: store_unlocked}
+        annotations: {summary: "The backup or trail store has Object Lock without a default retention, so no upload is locked.", description: "Give the bucket a default retention of at least 30 days. That locks only later uploads, so for the backup store then run `casemate-cloud backup claim`, which uploads full backups. `casemate-cloud status` has the details."}
       - alert: CasemateCloudStoreUnsupported
         expr: casemate_cloud_finding{id="store_unsupported"} > 0
         for: 1h
@@ -497,6 +512,11 @@ groups:
         for: 1d
         labels: {severity: ticket, id: drill_missing}
         annotations: {summary: "No drill has passed with the current recovery key.", description: "Run `casemate-cloud backup drill` with your offline copy of the key. If the key is lost, rotate it now. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudDrillNeeded
+        expr: casemate_cloud_finding{id="drill_overdue"} > 0
+        for: 1d
+        labels: {severity: ticket, id: drill_overdue}
+        annotations: {summary: "The last drill is more than a year old.", description: "Run `casemate-cloud backup drill` with your offline copy of the key. If the key is lost, rotate it now. `casemate-cloud status` has the details."}
       - alert: CasemateCloudEventLogFails
         expr: casemate_cloud_finding{id="event_log_refuses"} > 0
         for: 1m
@@ -602,6 +622,11 @@ groups:
         for: 1d
         labels: {severity: ticket, id: secrets_plaintext}
         annotations: {summary: "Secret files are in plaintext on the disk of a front end.", description: "Run `casemate-cloud installation seal` on that machine as root, and replace those secrets. First move a `database` URL with a password into a `database_file`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudPlaintextSecrets
+        expr: casemate_cloud_finding{id="secrets_exposed"} > 0
+        for: 1d
+        labels: {severity: ticket, id: secrets_exposed}
+        annotations: {summary: "The disk of a front end held secrets in plaintext that are still in use.", description: "Replace each of these secrets, and revoke the old one. See \"Add a secret\" in the manual, which keeps the new one off the disk. `casemate-cloud status` has the details."}
       - alert: CasemateCloudPlaintextSecrets
         expr: casemate_cloud_finding{id="swap_unencrypted"} > 0
         for: 1d

@@ -139,13 +139,13 @@ def test_an_interrupted_rotation_names_its_shares_and_goes_on_only_with_enough_o
     original.run(*advance, "--new-key", "moved.key")
 
 
-def converse(directory, arguments, dialogue):
+def converse(directory, arguments, dialogue, echo=False):
     """Runs a command on a terminal, and answers each prompt. Returns all that the terminal has shown."""
     keyboard, terminal = os.openpty()
     command, shown = [BIN / "casemate-cloud", *map(str, arguments), "--config", "state/cloud.toml"], b""
     # Otherwise an answer that arrives right after its prompt would be echoed.
     modes = termios.tcgetattr(terminal)
-    termios.tcsetattr(terminal, termios.TCSANOW, [*modes[:3], modes[3] & ~termios.ECHO, *modes[4:]])
+    termios.tcsetattr(terminal, termios.TCSANOW, [*modes[:3], modes[3] if echo else modes[3] & ~termios.ECHO, *modes[4:]])
     streams = dict.fromkeys(["stdin", "stdout", "stderr"], terminal)
     control = {"start_new_session": True, "preexec_fn": lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0)}
     with subprocess.Popen(["timeout", "--foreground", "60", *command], cwd=directory, **streams, **control), open(keyboard, "r+b", buffering=0) as screen:
@@ -169,10 +169,10 @@ def test_a_pasted_command_asks_for_shares_and_passphrases(tmp_path):
     original = Original(tmp_path)
     new = [it for number in (1, 2) for it in [(f"Passphrase for share {number}: ", f"p{number}"), ("Confirm passphrase: ", f"p{number}")]]
     assert "2 of 2 encrypted shares" in converse(tmp_path, [*original.advance(), "--new-key", "new.key", "--shares", 2, "--threshold", 2, "--passphrase"], new)
-    paths = [("Path of the recovery key: ", "new-2.key"), ("is missing. Path of another share: ", "new-1.key"), ("if there is none: ", "")]
+    paths = [("or enter its path: ", "new-2.key"), ("is missing. Paste another share, or enter its path: ", "new-1.key"), ("if there is none: ", "")]
     passphrases = [("Passphrase for new-2.key: ", "p2"), ("Passphrase for new-1.key: ", "p1")]
     # It has the key and its signer, and lacks only a store.
-    assert "name the backup store with --from" in converse(tmp_path, ["backup", "extract-credentials", "extracted"], paths + passphrases)
+    assert "no backup store is named" in converse(tmp_path, ["backup", "extract-credentials", "extracted"], paths + passphrases)
 
 
 class CloudWith(Cloud):

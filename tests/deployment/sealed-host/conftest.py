@@ -14,24 +14,25 @@ from manual import PRODUCTION, STORE, block, line
 
 
 def prepare(host):
-    """Up to the seal, which the page's command refuses until its advice on swap is followed."""
-    host.boot()
+    """The installation page, up to the seal."""
     host.run(block(PRODUCTION, "apt install ./casemate"))
     # Emulation makes each derivation take many seconds.
     host.run("sed -i '/^.hsms/a passphrase_rounds = 1000\\nservice_password_rounds = 1000' /etc/casemate/cloud.toml")
-
-    refusal = host.run("casemate-cloud installation seal --tpm", succeeds=False)
-    assert "swap space /dev/vda2" in refusal
-    host.run("\n".join(refusal.split("`")[1::2]))
+    host.turn_swap_off()
 
 
 def install(host):
+    """The rest of the page, from the operator's own machine."""
     host.run(line(PRODUCTION, "installation seal").replace("--passphrase", "--tpm"))
-    output = host.run(block(PRODUCTION, "systemctl enable --now"))
+    output = host.run_remotely(block(PRODUCTION, "systemctl enable --now"))
     (host.offline / "account").write_text(json.dumps(json.loads(output[output.rindex("{") :])))
+    (host.offline / "cloud.toml").write_text(host.run("cat /etc/casemate/cloud.toml"))
+    host.remember("recovery-key", stolen_disk.pieces((host.offline / "recovery.key").read_text()))
     host.encrypt()
-    host.run(block(PRODUCTION, "backup drill"))
+    host.run_remotely(block(PRODUCTION, "backup drill"))
+    host.assert_is_safe_without_the_key()
 
+    host.lend("recovery.key")
     extracted = f"""casemate-cloud backup extract-credentials /dev/shm/extracted --from {STORE} --recovery-key /dev/shm/recovery.key
         cat /dev/shm/extracted/api.pem; rm -r /dev/shm/extracted"""
     host.remember("api-key", stolen_disk.pieces(host.run(extracted)))
@@ -58,11 +59,16 @@ def take_snapshot(directory, steps, base=None):
 
 
 @pytest.fixture(scope="session")
-def prepared(tmp_path_factory):
+def booted(tmp_path_factory):
     directory = Path(os.environ.get("SNAPSHOTS") or tmp_path_factory.mktemp("snapshots"))
-    yield take_snapshot(directory / "prepared", prepare)
+    yield take_snapshot(directory / "booted", Host.boot)
     if "SNAPSHOTS" not in os.environ:
         shutil.rmtree(directory)
+
+
+@pytest.fixture(scope="session")
+def prepared(booted):
+    return take_snapshot(booted.with_name("prepared"), prepare, booted)
 
 
 @pytest.fixture(scope="session")
@@ -92,4 +98,12 @@ def host(installed, tmp_path_factory):
 def spare(prepared, tmp_path_factory):
     """Another machine, with the packages and `cloud.toml`, and without a seal."""
     with resumed(prepared, tmp_path_factory.mktemp("spare")) as host:
+        yield host
+
+
+@pytest.fixture
+def empty(booted, tmp_path_factory):
+    """Another machine, with nothing but Debian."""
+    with resumed(booted, tmp_path_factory.mktemp("empty")) as host:
+        host.run("rm casemate-*.deb")
         yield host

@@ -19,6 +19,7 @@ FSTAB = """\
 /dev/vda2 none swap sw 0 0
 /dev/vdb /mnt/backup ext4 defaults 0 0
 """
+NETWORK = "[Match]\nType=ether\n[Network]\nAddress=10.0.2.15/24\n"
 # The agent logs a command's arguments, so the script arrives on its standard input.
 SHELL = 'cd /root; export HOME=/root PATH=/usr/sbin:/usr/bin; exec bash -eo pipefail -c "$(cat)" 2>&1'
 
@@ -29,10 +30,14 @@ def create_disks(directory):
     tree.mkdir(parents=True)
     run("tar", "-C", tree, "-xf", os.environ["SYSTEM"])
     run(ROOT / "tests/deployment/playbook/package", "HEAD", BIN, tree / "root", timeout=SECONDS_MAX)
+    (directory / "offline").mkdir()
+    for package in tree.glob("root/*.deb"):
+        shutil.copy(package, directory / "offline")
     (tree / "mnt/backup").mkdir()
     (tree / "etc/fstab").write_text(FSTAB)
     (tree / "etc/hostname").write_text("kms\n")
     (tree / "etc/hosts").write_text("127.0.0.1 localhost kms\n")
+    allow_ssh(tree, directory / "login")
     for name in "vmlinuz", "initrd.img":
         shutil.copyfile(tree / name, directory / name)
 
@@ -49,6 +54,15 @@ def create_disks(directory):
     run("mkfs.ext4", directory / "backup.img", "1G")
     shutil.copyfile(OVMF.format("VARS"), directory / "variables.fd")
     run("swtpm_setup", "--tpm2", "--tpmstate", directory, "--pcr-banks", "sha256")
+
+
+def allow_ssh(tree, key):
+    """Lets the owner of a new key log in as root."""
+    run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
+    (tree / "root/.ssh").mkdir(mode=0o700, exist_ok=True)
+    shutil.copyfile(f"{key}.pub", tree / "root/.ssh/authorized_keys")
+    (tree / "etc/systemd/network/operator.network").write_text(NETWORK)
+    (tree / "etc/systemd/system/multi-user.target.wants/systemd-networkd.service").symlink_to("/lib/systemd/system/systemd-networkd.service")
 
 
 def copy(source, destination):
@@ -91,11 +105,14 @@ class Guest:
             old.unlink()
         self.spawn("swtpm", "socket", "--tpm2", "--tpmstate", "dir=.", "--ctrl", "type=unixio,path=tpm.sock")
         wait_for((self.directory / "tpm.sock").exists)
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            self.ssh_port = probe.getsockname()[1]
         command = f"""qemu-system-x86_64 -nodefaults -display none -no-reboot -machine q35,smm=off -accel tcg -m 768 -smp 1
             -cpu Westmere,+rdrand,+pclmulqdq -kernel vmlinuz -initrd initrd.img -serial file:console.log
             -drive if=pflash,format=raw,readonly=on,file={OVMF.format("CODE")} -drive if=pflash,format=raw,file=variables.fd
             -chardev socket,id=tpm,path=tpm.sock -tpmdev emulator,id=tpm,chardev=tpm -device tpm-tis,tpmdev=tpm
             -drive if=virtio,format=raw,cache=unsafe,file=system.img -drive if=virtio,format=raw,cache=unsafe,file=backup.img
+            -netdev user,id=operator,restrict=on,hostfwd=tcp:127.0.0.1:{self.ssh_port}-:22 -device virtio-net,netdev=operator,romfile=
             -device virtio-serial -chardev socket,id=agent,path=agent.sock,server=on,wait=off
             -device virtserialport,chardev=agent,name=org.qemu.guest_agent.0 -qmp unix:monitor.sock,server=on,wait=off"""
         self.spawn(*command.split(), "-append", self.kernel_options, *options)
@@ -149,6 +166,17 @@ class Guest:
         print(f"$ {script.strip()[:300]} ({time.monotonic() - start:.0f} s)\n{output[-1500:]}", flush=True)
         assert succeeds in (None, result.get("exitcode") == 0), f"{script}\n{output}"
         return output
+
+    def run_remotely(self, script, succeeds=True):
+        """Runs on the operator's own machine, in the directory of the offline kit. `SERVER` leads to this guest."""
+        options = f"-F none -i {self.directory}/login -o Port={self.ssh_port} -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=error"
+        clients = "".join(f'{it}() {{ command {it} {options} "$@"; }}\n' for it in ("ssh", "scp"))
+        self.run("systemctl start ssh systemd-networkd")
+        start, variables = time.monotonic(), {"SERVER": "root@127.0.0.1", "ADDRESS": "127.0.0.1"}
+        done = run("bash", "-eo", "pipefail", "-c", f"exec 2>&1\n{clients}{script}", cwd=self.directory / "offline", env=variables, input="", check=False, timeout=SECONDS_MAX)
+        print(f"operator$ {script.strip()[:300]} ({time.monotonic() - start:.0f} s)\n{done.stdout[-1500:]}", flush=True)
+        assert succeeds == (done.returncode == 0), f"{script}\n{done.stdout}"
+        return done.stdout
 
     def close(self):
         self.cut_power()

@@ -2,11 +2,12 @@
 
 import json
 import shlex
+import shutil
 import sys
 import time
 
 import stolen_disk
-from guest import SECONDS_MAX, Guest
+from guest import SECONDS_MAX, Guest, copy
 from manual import STATE
 from processes import run, wait_for
 
@@ -45,6 +46,22 @@ class Host(Guest):
     def assert_decrypts(self):
         assert self.kms("Decrypt", CiphertextBlob=(self.offline / "ciphertext").read_text())["Plaintext"] == "c2VjcmV0"
 
+    def turn_swap_off(self):
+        """Follows the advice with which the seal is refused."""
+        refusal = self.run("casemate-cloud installation seal --tpm", succeeds=False)
+        assert "swap space /dev/vda2" in refusal
+        self.run("\n".join(refusal.split("`")[1::2]))
+
+    def hand_over(self, successor):
+        """Gives another machine the backup server and the offline kit, and ends this host."""
+        self.run("systemctl stop casemate-cloud; sync; umount --lazy /mnt/backup; sync")
+        self.cut_power()
+        successor.run("umount /mnt/backup")
+        copy(self.directory / "backup.img", successor.directory / "backup.img")
+        successor.run("blockdev --flushbufs /dev/vdb; mount /mnt/backup")
+        shutil.copytree(self.offline, successor.offline, dirs_exist_ok=True)
+        shutil.copyfile(self.known, successor.known)
+
     def lend(self, name, path="/dev/shm/recovery.key"):
         self.run(f"umask 077; printf %s {shlex.quote((self.offline / name).read_text())} >{path}")
 
@@ -81,3 +98,9 @@ class Host(Guest):
         assert self.run(f"cat {RECORD}") == ""
         self.collect_secrets()
         assert self.secrets_on_disk() == set()
+
+    def assert_is_safe_without_the_key(self):
+        """The recovery key is in no file in memory, and was never on the disk."""
+        self.until("casemate-cloud status | grep 'Keys served: yes. Keys safe: yes.'")
+        assert self.run("grep -rlsI -D skip 'BEGIN CASEMATE RECOVERY KE[Y]' /dev/shm /run /tmp /mnt/backup || true") == ""
+        self.assert_survives_theft()

@@ -4,7 +4,7 @@ import re
 
 from processes import ROOT
 
-PRODUCTION, BACKUP, ROTATION, RUNBOOK = (f"operate/{it}.md" for it in ("production-cloud", "backup", "key-rotation", "runbook"))
+PRODUCTION, LOST_HOST, BACKUP, ROTATION, RUNBOOK = (f"operate/{it}.md" for it in ("production-cloud", "lost-host", "backup", "key-rotation", "runbook"))
 LEAKS = "security/leaks.md"
 STATE = "/var/lib/casemate-cloud"
 STORE = "file:///mnt/backup/casemate"
@@ -32,3 +32,8 @@ def block(page, words):
 def line(page, words):
     (found,) = (it for it in block(page, words).splitlines() if words in it)
     return found
+
+
+def with_lent_key(script):
+    """For commands that run on the host itself: the key comes from memory in place of a pipe or a paste."""
+    return re.sub("--recovery-key -( <recovery.key)?", "--recovery-key - </dev/shm/recovery.key", script)

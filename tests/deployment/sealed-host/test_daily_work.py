@@ -2,7 +2,7 @@
 
 import json
 
-from manual import BACKUP, LEAKS, ROTATION, STATE, block, line
+from manual import BACKUP, LEAKS, ROTATION, STATE, block, line, with_lent_key
 
 FRONT_END = "$(systemctl show --value --property MainPID casemate-cloud)"
 
@@ -29,12 +29,17 @@ def test_each_key_is_rotated_and_the_backup_is_drilled_and_restored(host):
     host.assert_survives_theft()
 
     host.is_backed_up()
-    host.run(block(ROTATION, "backup drill"))
+    (host.offline / "recovery-2.key").unlink()
+    fetch = block(BACKUP, "cat /dev/shm/recovery-2.key")
+    host.run_remotely(fetch)
+    assert "cannot overwrite" in host.run_remotely(fetch, succeeds=False)
+    host.run_remotely(block(BACKUP, '"$SERVER" casemate-cloud backup drill').replace("recovery.key", "recovery-2.key"))
+    host.until("casemate-cloud status | grep 'Keys safe: yes'")
     host.assert_survives_theft()
 
     host.run(f"systemctl stop casemate-cloud; casemate-cloud installation stop-hsms; find {STATE} -mindepth 1 -delete")
     host.lend("recovery-2.key")
-    host.run(f"{line(BACKUP, 'restore all')}; systemctl start casemate-cloud")
+    host.run(f"{with_lent_key(line(BACKUP, 'restore all'))}; systemctl start casemate-cloud")
     host.assert_decrypts()
     host.assert_survives_theft()
 

@@ -1,13 +1,11 @@
 """After each mistake, either no secret has reached the disk, or the claim is "no"."""
 
-import shutil
-
 import pytest
-from guest import copy
-from manual import BACKUP, RUNBOOK, STATE, block, line
+from manual import BACKUP, RUNBOOK, STATE, STORE, block, line, with_lent_key
 
 HOME = "/root"
 WARNING = f"this sealed host's disk holds the recovery key in {HOME}/"
+DRILL = with_lent_key(line(BACKUP, "backup drill --from"))
 SEAL = "casemate-cloud installation seal"
 # Dirty pages of a file that is deleted soon would never reach the disk.
 SYNCING = "while sleep 2; do sync; done >/dev/null & trap 'kill $!' EXIT\n"
@@ -18,14 +16,7 @@ printf '%s\\n' 'listen = "127.0.0.1:9443"' 'regions = ["eu-central-1"]' \\
 
 
 def hand_over(host, spare):
-    """Gives the spare machine the backup server and the recovery key, and ends the host."""
-    host.run("systemctl stop casemate-cloud; sync; umount --lazy /mnt/backup; sync")
-    host.cut_power()
-    spare.run("umount /mnt/backup")
-    copy(host.directory / "backup.img", spare.directory / "backup.img")
-    spare.run("blockdev --flushbufs /dev/vdb; mount /mnt/backup")
-    shutil.copytree(host.offline, spare.offline, dirs_exist_ok=True)
-    shutil.copyfile(host.known, spare.known)
+    host.hand_over(spare)
     spare.lend("recovery.key")
 
 
@@ -44,22 +35,27 @@ def test_a_rotation_does_and_no_further_rotation_ends_that(host):
 
 
 def test_commands_run_beside_another_configuration(host):
-    host.run(f"{SYNCING}{COPY}{line(BACKUP, 'backup drill')}\n{line(BACKUP, 'restore copy')}\ncasemate-cloud installation stop-hsms")
+    host.run(f"{SYNCING}{COPY}{DRILL}\n{with_lent_key(line(BACKUP, 'restore copy'))}\ncasemate-cloud installation stop-hsms")
     host.assert_survives_theft()
 
     host.run(f"systemctl stop casemate-cloud; casemate-cloud installation stop-hsms; find {STATE} -mindepth 1 -delete")
-    host.run(f"{SYNCING}cp /etc/casemate/cloud.toml .; {line(BACKUP, 'restore all')}; rm cloud.toml; systemctl start casemate-cloud")
+    host.run(f"{SYNCING}cp /etc/casemate/cloud.toml .; {with_lent_key(line(BACKUP, 'restore all'))}; rm cloud.toml; systemctl start casemate-cloud")
     host.assert_decrypts()
     host.assert_survives_theft()
 
 
 def test_a_drill_leaves_nothing_on_an_unsealed_machine_and_a_restore_does(host, spare):
     hand_over(host, spare)
-    spare.run(SYNCING + line(BACKUP, "backup drill"))
+    spare.run(SYNCING + DRILL)
     assert spare.secrets_on_disk() == set()
 
-    spare.run(line(BACKUP, "restore all"))
+    script = f"casemate-cloud restore all --from {STORE} --recovery-key /dev/shm/recovery.key"
+    assert "Warning: the backup's host was sealed" in spare.run(script)
     assert spare.secrets_on_disk() == {"credentials", "api-key"}
+
+    # The operator notices, and starts again.
+    spare.run(f"casemate-cloud installation stop-hsms; find {STATE} -mindepth 1 -delete; {SEAL} --tpm; {script}; systemctl start casemate-cloud")
+    spare.wait_for_claim("no", f"the credentials in {STATE}/credentials.json")
 
 
 def test_systemd_finds_the_swap_partition_again(host):
@@ -88,7 +84,7 @@ def test_the_runbook_keeps_the_pcrs_after_a_kernel_update(host):
     host.until("{ casemate-cloud status || true; } | grep 'waits for its key from the TPM'")
 
     host.lend("recovery.key")
-    assert "PCRs: 0+2+4+7+8+9." in host.run(block(RUNBOOK, "installation unseal"))
+    assert "PCRs: 0+2+4+7+8+9." in host.run(with_lent_key(block(RUNBOOK, "installation unseal")))
     assert host.run("jq -j '.bindings[].pcrs' /etc/casemate/seal.json") == "0+2+4+7+8+9"
     host.assert_decrypts()
     host.assert_survives_theft()
@@ -131,10 +127,10 @@ def test_a_cloud_without_a_store_is_restored_onto_a_new_sealed_host(host, spare)
     spare.reboot()
     hand_over(host, spare)
 
-    steps = block(BACKUP, "cluster recover").splitlines()[2:]
+    steps = with_lent_key(block(BACKUP, "cluster recover")).splitlines()[2:]
     spare.run(f"{without_stores}; {SEAL} --tpm; cp -a /mnt/backup/saved .\n" + "\n".join(steps[:2]))
     assert "installation unseal" in spare.run(steps[2], succeeds=False)
-    spare.run("\n".join([block(BACKUP, "installation unseal"), *steps[2:]]))
+    spare.run("\n".join([with_lent_key(block(BACKUP, "installation unseal")), *steps[2:]]))
     spare.assert_decrypts()
     spare.run(block(BACKUP, "check keys"))
     spare.assert_survives_theft()

@@ -112,12 +112,17 @@ impl Catalog {
     /// Any signer is accepted, because the digest that the caller knows already identifies the
     /// object.
     pub(crate) fn signer_of(&self, claim: &Claim) -> Result<Option<Signer>> {
-        let name = layout::claim(claim.generation);
-        let found = self.get(&name)?.and_then(|it| match object::verify(&name, &it, self.signer) {
+        let found = self.claim_by_anyone(claim.generation)?;
+        Ok(found.ok().filter(|it| it.digest == claim.digest).map(|it| it.signer))
+    }
+
+    /// Reads a generation's claim, whoever has signed it.
+    pub(crate) fn claim_by_anyone(&self, generation: u64) -> Result<Checked> {
+        let name = layout::claim(generation);
+        Ok(self.get(&name)?.and_then(|it| match object::verify(&name, &it, self.signer) {
             Err(Fault::Foreign(signer)) => object::verify(&name, &it, signer),
             checked => checked,
-        });
-        Ok(found.ok().filter(|it| it.digest == claim.digest).map(|it| it.signer))
+        }))
     }
 
     /// The highest generation that has a claim or backups, or zero.

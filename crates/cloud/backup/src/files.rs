@@ -6,6 +6,10 @@ use zeroize::Zeroizing;
 
 use crate::{Error, Result};
 
+/// Ends the stream's cursor if the writer's host keeps the credentials sealed. The cursor is in the
+/// header, so a machine without the recovery key can read it. Earlier releases only compare cursors.
+pub(crate) const SEALED_SUFFIX: &str = "+sealed";
+
 /// An installation's credentials and certificates, by name.
 #[derive(Default)]
 pub struct Files(pub BTreeMap<String, Zeroizing<Vec<u8>>>);

@@ -122,6 +122,11 @@ pub(crate) struct Base {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Signer([u8; 32]);
 
+impl Signer {
+    /// A fingerprint that no key has, for reading a store before any signer is trusted.
+    pub(crate) const NOBODY: Self = Self([0; 32]);
+}
+
 impl fmt::Display for Signer {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&hex::encode(self.0))

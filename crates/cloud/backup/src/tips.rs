@@ -3,11 +3,11 @@
 //! Before a new chain supersedes the previous one, the shipper compares the source with that
 //! chain's tip, to find out whether the source has lost writes.
 
-use casemate_aws_wire::UnixMillis;
+use casemate_aws_wire::{Timestamp, UnixMillis};
 
 use crate::Result;
 use crate::catalog::{Catalog, is_unreadable};
-use crate::layout::Stream;
+use crate::layout::{self, Stream};
 
 /// A chain's newest restore point, according to the chain's last intact header.
 #[derive(Clone, Debug)]
@@ -50,6 +50,22 @@ impl Catalog {
             writer: header.writer,
             lineage: header.lineage,
         }))
+    }
+
+    /// Describes a generation for the operator: its last writer, and the times of its claim and its
+    /// last write.
+    pub(crate) fn describe(&self, generation: u64) -> Result<String> {
+        let Ok(claim) = self.find(&layout::claim(generation))?.map(|it| it.header) else {
+            return Ok(format!("generation {generation}"));
+        };
+
+        let tip = self.tips(layout::METADATA, generation, 1)?.pop();
+        let tip = tip.filter(|it| it.generation == generation);
+        let (host, last) = tip.map_or((claim.writer, claim.time), |it| (it.writer, it.time));
+
+        let [first, last] = [claim.time, last].map(|it| Timestamp(it).iso8601());
+        let host = host.unwrap_or_else(|| "an earlier release".into());
+        Ok(format!("generation {generation} (from {first} to {last}, last by {host})"))
     }
 
     /// Whether the store lists the stream's last object but cannot return it. The real tip may then

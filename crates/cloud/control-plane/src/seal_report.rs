@@ -27,6 +27,9 @@ pub struct SealReport {
     pub provider: String,
     /// Whether the disk held plaintext secrets before it was sealed.
     pub had_plaintext: bool,
+    /// The sealed files whose present content has been on the disk in plaintext.
+    #[serde(default)]
+    pub exposed_files: Vec<String>,
     /// The names of the bindings. Release 0.8 reports none.
     #[serde(default)]
     pub bindings: Vec<String>,

@@ -88,8 +88,7 @@ pub struct Observation {
     /// Whether `rotate ca` or `rotate recovery-key` has changed the credentials file since this
     /// front end started.
     pub credentials_need_restart: bool,
-    /// Whether one file system holds both the HSMs' data and the credentials that decrypt that
-    /// data.
+    /// Whether one disk holds both the HSMs' data and the credentials that decrypt that data.
     pub credentials_beside_hsms: bool,
     /// Whether the credentials file is sealed to this host. It is absent on Kubernetes.
     pub credentials_sealing: Option<casemate_secrets::Sealing>,
@@ -100,6 +99,12 @@ pub struct Observation {
     /// The stores (`backup` or `trail`) that do not honor `If-None-Match`, each with what it does
     /// wrong.
     pub unsupported_stores: BTreeMap<String, String>,
+    /// The stores that have Object Lock without a default retention.
+    pub unlocked_stores: BTreeSet<String>,
+    /// The files inside the backup store's directory that have a recovery key or a share.
+    pub keys_in_store: Vec<String>,
+    /// The number of HSMs on this machine that still run although `hsms.directory` was deleted.
+    pub orphaned_hsms: usize,
     pub events: Option<Events>,
     /// The space on the disks, by name: `state`, `events`, and the fullest HSM of each service
     /// cluster.
@@ -170,6 +175,9 @@ pub struct OpenFailure {
     /// The empty hosts that an unfinished restore cannot use, because they trust a former CA.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outdated_hosts: Vec<std::net::Ipv4Addr>,
+    /// Whether the lost installation's host was sealed, and a restore here would write plaintext.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_seal: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -331,7 +339,9 @@ pub struct Checks {
     pub keys: KeyCheck,
     /// When a drill last passed, with any recovery key.
     pub last_drill: Option<UnixMillis>,
-    /// Why a drill has failed since then.
+    /// When a restore has created the database, if one has.
+    pub last_restore: Option<UnixMillis>,
+    /// Why a drill has failed since the last one that passed.
     pub drill_failure: Option<String>,
     /// Whether the current recovery key has passed neither a drill nor a restore.
     pub is_key_untested: bool,

@@ -30,8 +30,8 @@ impl Repair {
     fn of(finding: &Finding) -> Option<Self> {
         let runs = |commands| finding.remedy.iter().any(|step| runs_one_of(commands, step));
         Some(match finding.id {
-            // This finding's merge fetches the credentials before it needs a cluster.
-            "credentials_outdated" => Self::Installation,
+            // The merge of these findings fetches the credentials before it needs a cluster.
+            "credentials_outdated" | "directory_lost" => Self::Installation,
             _ if runs(&["restore all", "restore database"]) => Self::Installation,
             "service_blocked" | "hsms_failed" => Self::ServiceCluster,
             _ if runs(&["restore merge"]) => Self::LostWrites,

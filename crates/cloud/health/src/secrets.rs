@@ -60,6 +60,9 @@ pub struct Seal {
     /// The secrets that are known to have reached the disk in plaintext. Release 0.8 reads only
     /// `had_plaintext`, so that field is set as well.
     pub exposed: Vec<String>,
+    /// The secret files that are in use, and whose content has been on the disk in plaintext. They
+    /// open nothing on the disk, so replacing them is enough.
+    pub exposed_files: BTreeSet<String>,
     /// The names of the bindings. A Tang server's binding is named by its URL.
     pub bindings: Vec<String>,
     /// Why each failing binding does not release the machine key.
@@ -78,6 +81,7 @@ impl Seal {
             provider: Some(report.provider),
             had_plaintext: Some(report.had_plaintext),
             exposed: Vec::new(),
+            exposed_files: report.exposed_files.into_iter().collect(),
             bindings: report.bindings,
             failures: report.failures,
             report_failure: is_old.then(old),

@@ -19,6 +19,7 @@ pub mod announcement;
 pub mod calls;
 pub mod certificates;
 pub mod clients;
+mod disks;
 pub mod gauges;
 mod handshake;
 pub mod listener;

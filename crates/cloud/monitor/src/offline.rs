@@ -6,11 +6,13 @@ use std::path::Path;
 use casemate_aws_wire::Timestamp;
 use casemate_backup::{Store, StoreConfig};
 use casemate_control_plane::RestoredCredentials;
+use casemate_control_plane::driver::ProcessDriver;
 use casemate_control_plane::pool::Hosts;
 use casemate_database::Error as DatabaseError;
 use casemate_health::observation::{Observation, OpenFailure, OpenFault, Phase};
 use casemate_installation::Backend;
 use casemate_installation::backup::empty_database;
+use casemate_installation::backup::installation_files::would_expose_credentials;
 use casemate_installation::config::{Config, DriverKind};
 use casemate_installation::error::{Error, Exit, Result, database_cause, exit_of};
 use tokio::runtime::Runtime;
@@ -25,6 +27,7 @@ pub fn failure(fault: OpenFault, cause: &impl ToString) -> Observation {
         cause: Some(cause.to_string()),
         damaged_file: None,
         outdated_hosts: Vec::new(),
+        needs_seal: false,
     };
     Observation {
         time: Timestamp::now().seconds(),
@@ -42,6 +45,16 @@ pub fn database_files(config: &Config) -> Vec<String> {
 
 fn has_backups(store: &StoreConfig) -> Result<bool> {
     Ok(Runtime::new()?.block_on(Store::open(store)?.has_backups())?)
+}
+
+/// Whether the store's backups are from a sealed host. The restore checks that again, so an
+/// unreadable store counts as no.
+fn is_from_sealed_host(store: &StoreConfig) -> bool {
+    let read = || -> Result<bool> {
+        let runtime = Runtime::new()?;
+        Ok(casemate_backup::seems_sealed(Store::open(store)?, runtime.handle().clone())?)
+    };
+    read().unwrap_or_default()
 }
 
 /// Diagnoses a missing or damaged credentials file: the file was lost, the whole installation was
@@ -71,7 +84,17 @@ fn lost_credentials(config: &Config) -> Option<OpenFailure> {
             }
         }
     };
-    Some(OpenFailure { fault, cause: Some(cause), damaged_file, outdated_hosts: Vec::new() })
+
+    let needs_seal = fault == OpenFault::InstallationLost
+        && would_expose_credentials(config)
+        && config.backup.as_ref().is_some_and(is_from_sealed_host);
+    Some(OpenFailure {
+        fault,
+        cause: Some(cause),
+        damaged_file,
+        outdated_hosts: Vec::new(),
+        needs_seal,
+    })
 }
 
 /// Describes a restore that has not finished. Outdated pool hosts may be what stopped it, so they
@@ -86,6 +109,7 @@ fn unfinished_restore(config: &Config, error: &Error) -> OpenFailure {
         cause: Some(error.to_string()),
         damaged_file: None,
         outdated_hosts: outdated.map(|it| it.address).collect(),
+        needs_seal: false,
     }
 }
 
@@ -123,6 +147,7 @@ pub fn observe(file: &Path, config: &Config) -> (Observation, Option<Exit>) {
         }
         Err(error) => {
             let mut seen = monitor.observe();
+            seen.orphaned_hsms = ProcessDriver::count_orphans(&config.hsms);
             enter_error(&mut seen, config, &error);
             (seen, Some(exit_of(&error)))
         }

@@ -2,8 +2,6 @@
 //! its result in the monitor, and `POLLS` says how often it runs.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,7 +26,7 @@ use serde_json::{Value, json};
 use self::Purpose::{Claim, Task};
 use crate::monitor::{Monitor, lock};
 use crate::sources::Sources;
-use crate::{certificates, partition, peers, restorable, secrets, standbys, stores, usage};
+use crate::{certificates, disks, partition, peers, restorable, secrets, standbys, stores, usage};
 
 const LOG_TARGET: &str = "casemate_cloud::health::polls";
 const RECONCILER_LEASE: &str = "reconciler";
@@ -53,7 +51,8 @@ const POLLS: &[(Poll, u64, Purpose)] = &[
     (checks, 3, Claim(evidence::CHECKS)),
     (peers::poll, 3, Claim(evidence::FRONT_ENDS)),
     (credentials, 3, Claim(evidence::CREDENTIALS)),
-    (disks, 3, Claim(evidence::STORE_DISK)),
+    (disks::poll, 3, Claim(evidence::STORE_DISK)),
+    (disks::poll_keys_in_store, 10, Task("search the backup store for recovery keys")),
     (hosts, 3, Claim(evidence::HOSTS)),
     (network, 3, Task("examine the relays")),
     (backup, 1, Claim(evidence::BACKUP)),
@@ -311,27 +310,6 @@ fn credentials(monitor: &Monitor, sources: &Sources) -> Result<()> {
         seen.credentials_need_restart = matches!(need_restart, Ok(true));
     });
     Ok(need_restart.map(drop)?)
-}
-
-/// Measures the free space, and checks whether the credentials or the backup store share a disk
-/// with the HSMs.
-fn disks(monitor: &Monitor, sources: &Sources) -> Result<()> {
-    for (name, path) in [("state", &sources.state_directory), ("events", &sources.events_directory)]
-    {
-        let space = DiskSpace::of(path).map(|it| (name.into(), it));
-        monitor.update(|seen| seen.disks.extend(space));
-    }
-
-    let are_hsms_here = matches!(sources.driver, DriverKind::Process | DriverKind::Netns);
-    let device = sources.state_directory.metadata()?.dev();
-    let is_beside = |path: &Path| path.metadata().map(|it| are_hsms_here && it.dev() == device);
-    let credentials = is_beside(&sources.credentials).unwrap_or_default();
-    monitor.update(|seen| seen.credentials_beside_hsms = credentials);
-
-    let store = sources.store.as_ref().and_then(casemate_backup::StoreConfig::directory);
-    let store = store.map_or(Ok(false), |it| is_beside(&it));
-    monitor.update(|seen| seen.store_beside_hsms = matches!(store, Ok(true)));
-    Ok(store.map(drop)?)
 }
 
 fn database_space(_: &Monitor, Sources { database, runtime, .. }: &Sources) -> Result<()> {

@@ -9,11 +9,17 @@ use casemate_installation::config::{Config, DriverKind};
 use casemate_secrets::disks::{is_in_memory, unencrypted_swap};
 use casemate_secrets::{Sealing, exposures, has_host_seal};
 
-fn read_seal(recovery_keys: &[Vec<u8>]) -> Seal {
-    let seal = match SealReport::read() {
+fn read_seal(config: &Config, recovery_keys: &[Vec<u8>]) -> Seal {
+    let mut seal = match SealReport::read() {
         Ok(report) => Seal::of(report, Timestamp::now().seconds()),
         Err(error) => Seal { report_failure: Some(error.to_string()), ..Seal::default() },
     };
+
+    // The API's generated key is in use only if the operator has not named a key.
+    let api_key = config.tls.key.clone().unwrap_or_else(|| config.generated_identity());
+    let files = exposures::exposed_private_keys([api_key]).unwrap_or_default();
+    seal.exposed_files.extend(files.iter().map(|it| it.display().to_string()));
+
     match exposures::still_open(recovery_keys) {
         Ok(exposed) if exposed.is_empty() => seal,
         Ok(exposed) => Seal { had_plaintext: Some(true), exposed, ..seal },
@@ -46,7 +52,7 @@ pub(crate) fn examine(
         },
         plaintext_files: files.iter().map(|it| it.display().to_string()).collect(),
         unencrypted_swap: unencrypted_swap().ok(),
-        seal: has_host_seal().then(|| read_seal(recovery_keys)),
+        seal: has_host_seal().then(|| read_seal(config, recovery_keys)),
         ..declared
     }
 }

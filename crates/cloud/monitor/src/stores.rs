@@ -1,5 +1,5 @@
 //! Checks periodically that the object stores support conditional writes, which keep one upload
-//! from replacing another.
+//! from replacing another, and that their Object Lock, if they have it, locks the uploads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,22 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 async fn keep_testing(monitor: Arc<Monitor>, name: &str, store: Store) {
     loop {
-        let result = store.conditional_write_fault().await;
-        let pause = if matches!(result, Ok(None)) { PASSED_PAUSE } else { RETRY_PAUSE };
-        // An unreachable store keeps its last result. Another finding reports the outage.
-        if let Ok(fault) = result {
-            monitor.update(|seen| {
+        let fault = store.conditional_write_fault().await;
+        let locks_nothing = store.locks_nothing().await;
+        let has_passed = matches!((&fault, &locks_nothing), (Ok(None), Ok(false)));
+        let pause = if has_passed { PASSED_PAUSE } else { RETRY_PAUSE };
+
+        // An unreachable store keeps its last results. Another finding reports the outage.
+        monitor.update(|seen| {
+            if let Ok(fault) = fault {
                 seen.unsupported_stores.remove(name);
                 seen.unsupported_stores.extend(fault.map(|it| (name.into(), it)));
-            });
-        }
+            }
+            if let Ok(locks_nothing) = locks_nothing {
+                seen.unlocked_stores.remove(name);
+                seen.unlocked_stores.extend(locks_nothing.then(|| name.into()));
+            }
+        });
         tokio::time::sleep(pause).await;
     }
 }

@@ -63,13 +63,14 @@ pub struct Outcome {
     merged: usize,
     left: usize,
     missing: usize,
+    unknown: usize,
 }
 
 impl Outcome {
     /// The outcome of `operation` before any fact is reported.
     #[must_use]
     pub const fn new(operation: Operation) -> Self {
-        Self { operation, shortfall: None, merged: 0, left: 0, missing: 0 }
+        Self { operation, shortfall: None, merged: 0, left: 0, missing: 0, unknown: 0 }
     }
 
     /// Returns the outcome with `fact` taken into account.
@@ -79,6 +80,7 @@ impl Outcome {
             Fact::Change { is_left: false, .. } => self.merged += 1,
             Fact::Change { is_left: true, .. } | Fact::Conflict { .. } => self.left += 1,
             Fact::Material { difference: Difference::Missing, .. } => self.missing += 1,
+            Fact::Material { difference: Difference::Unknown, .. } => self.unknown += 1,
             _ => {}
         }
         Self { shortfall: self.shortfall.max(fact.shortfall()), ..self }
@@ -87,7 +89,7 @@ impl Outcome {
     /// The last lines of the output.
     #[must_use]
     pub fn summary(&self) -> Option<String> {
-        let Self { merged, left, .. } = self;
+        let Self { merged, left, unknown, .. } = self;
         Some(match (self.operation, self.shortfall) {
             (Operation::Merge, _) => {
                 format!("The merge is complete: {merged} merged, {left} left.")
@@ -95,6 +97,12 @@ impl Outcome {
             (Operation::Plan, _) => {
                 format!("Nothing was changed. A merge would have {merged} merged, {left} left.")
             }
+            (Operation::Restore, _) if *unknown > 0 => format!(
+                "Key materials that are unknown, because the restored database has no record of \
+                 their keys: {unknown}. Those keys cannot be used. Once the front ends run, \
+                 `casemate-cloud restore merge` searches the backups for the records, and \
+                 `casemate-cloud check keys` lists the rest."
+            ),
             (Operation::Drill, None) => "The drill passed.".into(),
             (Operation::Rotate, None) => "The rotation is complete.\n\
                 Move the new recovery key offline: every restore needs it now.\n\
@@ -178,9 +186,18 @@ mod tests {
             for fact in shortfalls {
                 let outcome = end(Outcome::new(operation).with(fact));
                 assert!(outcome.failure().is_some(), "{operation:?}: {fact}");
-                assert_eq!(outcome.summary().is_some(), operation == Merge);
+                assert_eq!(outcome.summary().is_some(), [Merge, Restore].contains(&operation));
             }
         }
+    }
+
+    #[test]
+    fn a_restore_counts_unknown_material_and_still_succeeds() {
+        let outcome = [material(Difference::Unknown); 2]
+            .into_iter()
+            .fold(Outcome::new(Restore), Outcome::with);
+        assert!(outcome.summary().unwrap().contains("their keys: 2."));
+        assert_eq!((outcome.failure(), Outcome::new(Restore).summary()), (None, None));
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub enum Step {
     CheckHsms,
     /// Download and verify the restore point, and apply later rotations to its credentials.
     Download,
+    /// Keep a sealed host's secrets from being written to this machine's disk in plaintext.
+    CheckSeal,
     /// Refuse to replace a pool's HSMs, whose hosts answer only to the downloaded credentials.
     CheckPoolHsms,
     /// Begin or continue the database's import. No front end opens the database until
@@ -99,6 +101,7 @@ const STEPS: &[(Step, &[Scope], InDrill)] = {
         (Step::CheckScope, EVERY_SCOPE, Skipped("a drill writes its own configuration")),
         (Step::CheckHsms, EVERY_SCOPE, Skipped("a drill's directory is new, so it has no HSMs")),
         (Step::Download, EVERY_SCOPE, Runs),
+        (Step::CheckSeal, EVERY_SCOPE, Skipped("a drill encrypts secrets under a key in memory")),
         (Step::CheckPoolHsms, EVERY_SCOPE, Skipped("a drill must not contact production's hosts")),
         (Step::BeginImport, EVERY_SCOPE, Runs),
         (Step::MarkAsCopy, ONLY_A_COPY, Skipped("a drill's configuration names no store or proxy")),
@@ -165,6 +168,8 @@ mod tests {
         (CheckScope, CheckHsms, "a refused restore creates no directory or database"),
         (CheckHsms, BeginImport, "an unfinished import is taken as the reason for existing HSMs"),
         (Download, CheckPoolHsms, "a pool's hosts answer only to the downloaded credentials"),
+        (Download, CheckSeal, "the backup says whether its host was sealed"),
+        (CheckSeal, CheckPoolHsms, "asking a pool's hosts writes the credentials"),
         (CheckPoolHsms, BeginImport, "a refused restore changes nothing"),
         (BeginImport, Load, "the import keeps front ends out once the credentials are in place"),
         (MarkAsCopy, Load, "with the credentials, an unmarked copy could damage the original"),

@@ -1,8 +1,6 @@
 //! Gives up lost writes instead of merging them (`restore accept-loss`), and undoes that decision
 //! (`restore reopen`).
 
-use std::io::{IsTerminal as _, Write as _, stderr, stdin};
-
 use casemate_backup::{Decision, Plan, Selection, StoredHistory};
 use casemate_control_plane::copies::format_time;
 use casemate_control_plane::{AbandonedChain, ChainState};
@@ -17,18 +15,7 @@ use casemate_installation::report::Report;
 
 /// Asks the operator whether to give up the writes. Returns `None` if there is no terminal.
 fn ask(report: &Report) -> Result<Option<bool>> {
-    if !stdin().is_terminal() {
-        return Ok(None);
-    }
-
-    let mut answer = String::new();
-    let mut read = Ok(0);
-    report.progress.above(|| {
-        read = write!(stderr(), "Give up these writes? [y/N] ")
-            .and_then(|()| stdin().read_line(&mut answer));
-    });
-    read?;
-    Ok(Some(matches!(answer.trim(), "y" | "yes")))
+    crate::question::ask("Give up these writes?", report)
 }
 
 fn note_undo(report: &Report, name: impl std::fmt::Display) {

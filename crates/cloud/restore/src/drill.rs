@@ -52,7 +52,7 @@ pub fn run(
 
     // A mistake in the options or on this machine says nothing about the backup. Such a failure
     // returns through `?` and is not recorded, unlike the inner result of the steps.
-    source.signer()?;
+    source.check_usable(store.as_ref())?;
     let result = Scratch::with(&settings, |scratch| {
         report.note(format!("Working in {}.", scratch.directory.display()));
         casemate_secrets::keys::use_transient_key(&scratch.directory)?;
@@ -115,8 +115,17 @@ fn check_network(network: Ipv4Net, production: Option<&Config>) -> Result<()> {
 fn record(result: &Result<()>, own: Option<&Config>, source: &Source, report: &Report) {
     let failure =
         result.as_ref().err().map(ToString::to_string).or_else(|| report.outcome().failure());
-    let outcome = failure.map_or_else(|| source.keys(), |it| Err(it.into()));
+    let outcome = failure.map_or_else(|| source.keys.read_copied(), |it| Err(it.into()));
     let outcome = outcome.map(|keys| drills::fingerprints(&keys));
+
+    let first_files = Vec::from_iter(source.keys.first_files().map(|it| it.display().to_string()));
+    if outcome.is_ok() && !first_files.is_empty() {
+        report.advise(format!(
+            "This drill has read the file in memory to which the key was first written ({}), and a \
+             reboot deletes that. Copy the key offline, and drill that copy: only then are the keys safe.",
+            first_files.join(", ")
+        ));
+    }
 
     if let Some(config) = own {
         if let Err(error) = drills::record_drill(config, &outcome) {
@@ -124,6 +133,7 @@ fn record(result: &Result<()>, own: Option<&Config>, source: &Source, report: &R
         }
     } else if let (Ok(keys), Selection { at: None, generation: None, .. }) =
         (outcome, source.selection())
+        && !keys.is_empty()
     {
         let keys = keys.join(" ");
         report.advise(format!("Run `casemate-cloud backup record-drill {keys}` on a front end, so that it knows of this drill."));

@@ -1,21 +1,26 @@
-//! Opens the backup store that the operator has named, and downloads the selected restore point. It
-//! also adds advice for the operator to each error.
+//! Opens the backup store that the operator has named, and downloads the selected restore point.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use casemate_aws_wire::UnixMillis;
-use casemate_backup::{Archive, Plan, RestoreError, Selection, Signer, Store, StoreConfig};
+use casemate_backup::{
+    Archive, Plan, RestoreError, Selection, Signer, Store, StoreConfig, signers_for,
+};
 use casemate_control_plane::copies::format_time;
-use casemate_installation::error::{Context as _, Error, Result, reword};
+use casemate_installation::error::{Context as _, Result};
+use casemate_installation::recovery_key::in_store;
 use casemate_installation::recovery_key::key_files::KeyFiles;
 use casemate_sdk::admin::backup::RecoveryKey;
 use tokio::runtime::Runtime;
 
-use crate::credentials;
 use crate::credentials::CaughtUp;
+use crate::{credentials, hints};
 use casemate_installation::report::Report;
+
+const NO_STORE: &str = "no backup store is named: set `url` in the `[backup]` table of cloud.toml, \
+    or name the backup store with --from";
 
 /// A backup store, the keys that open it, and a restore point in it.
 pub struct Source {
@@ -45,25 +50,32 @@ impl Source {
         self.keys.read()
     }
 
-    pub(crate) fn signer(&self) -> Result<Signer> {
-        let named = || self.keys.newest_signer().transpose();
-        let signer = self.signer.map(Ok).or_else(named);
-        signer.ok_or(
-            "the recovery key names no signer: add its NAME.signer file as a further recovery key, or \
-             pass --signer with the fingerprint that `casemate-cloud backup signer` printed on the \
-             installation",
-        )?
+    /// Fails if the options name no store or no signer, which says nothing about the backup.
+    pub(crate) fn check_usable(&self, configured: Option<&StoreConfig>) -> Result<()> {
+        self.store(configured)?;
+        self.signer(configured, &Runtime::new()?).map(drop)
     }
 
-    /// Opens the store. With `--from`, the endpoint and the credentials still come from
+    fn signer(&self, configured: Option<&StoreConfig>, runtime: &Runtime) -> Result<Signer> {
+        let named = || self.keys.newest_signer().transpose();
+        if let Some(signer) = self.signer.map(Ok).or_else(named) {
+            return signer;
+        }
+
+        let store = Store::open(&self.store(configured)?);
+        let keys = self.keys()?;
+        let found = store.and_then(|it| signers_for(it, runtime.handle().clone(), &keys));
+        Err(hints::missing_signer(found.as_deref().map_err(ToString::to_string)).into())
+    }
+
+    /// The store's settings. With `--from`, the endpoint and the credentials still come from
     /// `configured`.
-    fn store(&self, configured: Option<&StoreConfig>) -> Result<Store> {
-        let config = match (self.from.clone(), configured.cloned()) {
+    fn store(&self, configured: Option<&StoreConfig>) -> Result<StoreConfig> {
+        Ok(match (self.from.clone(), configured.cloned()) {
             (Some(url), Some(configured)) => StoreConfig { url, ..configured },
             (Some(url), None) => StoreConfig::new(url),
-            (None, configured) => configured.ok_or("name the backup store with --from")?,
-        };
-        Ok(Store::open(&config)?)
+            (None, configured) => configured.ok_or(NO_STORE)?,
+        })
     }
 
     pub(crate) const fn has_store(&self, configured: Option<&StoreConfig>) -> bool {
@@ -96,9 +108,10 @@ impl Source {
         runtime: &Runtime,
     ) -> Result<Archive> {
         let keys = self.keys()?;
-        let signer = self.signer()?;
+        let signer = self.signer(configured, runtime)?;
         let store = self.store(configured)?;
-        Ok(Archive::new(store, runtime.handle().clone(), signer, &keys)?)
+        in_store::warn(&store);
+        Ok(Archive::new(Store::open(&store)?, runtime.handle().clone(), signer, &keys)?)
     }
 
     /// Downloads and verifies the restore point in `directory`, which it creates.
@@ -115,7 +128,9 @@ impl Source {
 
         report.note("Reading the backup store.");
         let former = archive.follow_unfinished_move(self.selection());
-        if let Some(url) = former.map_err(|error| self.explain(error))? {
+        if let Some(url) =
+            former.map_err(|error| hints::explain(error, &archive, self.selection()))?
+        {
             report.note(format!(
                 "No front end has used the store's successor yet, so {url} has the last writes."
             ));
@@ -135,18 +150,20 @@ impl Source {
         directory: &Path,
         report: &Report,
     ) -> Result<Plan> {
-        let mut download = |selection| {
+        let download = |archive: &mut Archive, selection| {
             archive.download(selection, directory, &report.progress.bytes("Downloading the backup"))
         };
-        let mut plan = download(self.selection()).map_err(|error| self.explain(error))?;
+        let explain = |error, archive: &Archive| hints::explain(error, archive, self.selection());
+        let mut plan = download(archive, self.selection()).map_err(|it| explain(it, archive))?;
 
         let mut older = (1..plan.generation).rev().filter(|_| self.generation.is_none());
         while plan.clusters.is_empty() && plan.damage.is_empty() {
             let generation = older.next().ok_or("the backup has only an empty database")?;
             report.note(format!("Generation {} has no keys.", generation + 1));
-            match download(Selection { generation: Some(generation), ..self.selection() }) {
+            match download(archive, Selection { generation: Some(generation), ..self.selection() })
+            {
                 Err(RestoreError::Empty) => {}
-                earlier => plan = earlier.map_err(|error| self.explain(error))?,
+                earlier => plan = earlier.map_err(|it| explain(it, archive))?,
             }
         }
         Ok(plan)
@@ -169,51 +186,5 @@ impl Source {
             UnixMillis::now().millis_since(plan.time) / 1000
         ));
         Ok(())
-    }
-
-    /// Adds to `error` what the operator can do about it.
-    fn explain(&self, error: RestoreError) -> Error {
-        let advice = match &error {
-            RestoreError::Empty if self.at.is_some() => " from that time".into(),
-            RestoreError::Contested { .. } | RestoreError::Unrelated(..) => {
-                ": choose one with --generation".into()
-            }
-            RestoreError::Moved(generation, _) => format!(
-                ": set `[backup]` to that, and restore from there. If that store is lost, or no \
-                 front end has used it yet, pass --generation {generation}"
-            ),
-            RestoreError::OnlyCopied { generation, from, .. } => {
-                let lost =
-                    generation.map(|it| format!(". If that store is lost, pass --generation {it}"));
-                format!(
-                    ": restore from {from}, with the former `[backup]` table{}",
-                    lost.unwrap_or_default()
-                )
-            }
-            RestoreError::UnverifiedMove(generation, _) => {
-                format!(": if no other store has later backups, pass --generation {generation}")
-            }
-            RestoreError::Foreign(_) => {
-                ": after a rotation of the credentials, pass the recovery key that it \
-                wrote, unless the store has no backup from since then"
-                    .into()
-            }
-            RestoreError::OtherKey(_) => ": pass that one with --recovery-key".into(),
-            RestoreError::Damaged { damage, consistent } => {
-                let objects: String = damage.iter().map(|it| format!("\n  {it}")).collect();
-                let offer = consistent.map_or_else(
-                    || "No earlier point is consistent.".into(),
-                    |Selection { generation, at, .. }| {
-                        let generation = generation.map(|it| format!(" --generation {it}"));
-                        let at = at.map(|it| format!(" --at {}", format_time(it)));
-                        let options: String = generation.into_iter().chain(at).collect();
-                        format!("The last consistent point is{options}")
-                    },
-                );
-                format!(":{objects}\n{offer}\n--partial takes everything that is intact instead.")
-            }
-            _ => String::new(),
-        };
-        reword(error, |it| format!("{it}{advice}"))
     }
 }

@@ -24,6 +24,8 @@ use casemate_installation::report::Report;
 pub struct NextKey<'a> {
     /// Where to write the key. When a rotation is resumed, this is where the key is now.
     pub file: Option<&'a Path>,
+    /// The shares that have come through `file`, if that is a pipe.
+    pub piped: &'a [(PathBuf, shares::Share)],
     /// Whether the key is split into shares, encrypted, or made elsewhere.
     pub options: &'a KeyOptions,
 }
@@ -47,7 +49,7 @@ pub(crate) fn advance(
     let mut credentials = read_in_state(hsms, from)?;
     if let Some(written) = credentials.new_key_file() {
         new_key.options.check_fulfilled(&credentials.backup_keys()?)?;
-        check_key_exists(&credentials, written, new_key.file)?;
+        check_key_exists(&credentials, written, new_key)?;
         credentials.advance_rotation()?;
     } else {
         let key = prepare(&credentials, new_key, report).context("nothing was changed")?;
@@ -81,7 +83,7 @@ fn read_in_state(hsms: &HostingConfig, state: &str) -> Result<CredentialsFile> {
 fn check_key_exists(
     credentials: &CredentialsFile,
     written: &Path,
-    given: Option<&Path>,
+    NextKey { file: given, piped, .. }: NextKey<'_>,
 ) -> Result<()> {
     let keys = credentials.backup_keys()?;
     let KeyForm::Files { shares, threshold, encrypted } = keys.recovery_key_form else {
@@ -89,9 +91,9 @@ fn check_key_exists(
     };
 
     let places = given.into_iter().chain([written]);
-    let found = Vec::from_iter(
-        places.flat_map(|it| recovery_key::shares_at(it, &keys.recovery_public_key)),
-    );
+    let stored = places.flat_map(|it| recovery_key::shares_at(it, &keys.recovery_public_key));
+    let piped = piped.iter().filter(|it| it.1.is_of(&keys.recovery_public_key));
+    let found = Vec::from_iter(stored.chain(piped.cloned()));
     if !encrypted {
         // Record where the plaintext key is now, because the operator may have moved it onto the
         // host's disk.
@@ -124,7 +126,11 @@ fn pending(file: &Path) -> PathBuf {
 fn prepare(credentials: &CredentialsFile, new_key: NextKey<'_>, report: &Report) -> Result<NewKey> {
     let in_use = credentials.backup_keys()?;
     let default = PathBuf::from(format!("recovery-{}.key", in_use.retired_seeds.len() + 2));
-    let file = std::path::absolute(new_key.file.unwrap_or(&default))?;
+    let file = match new_key.file.unwrap_or(&default) {
+        // `prepare` recognizes and refuses standard output only by this name.
+        stream if stream == Path::new(recovery_key::STANDARD_STREAM) => stream.into(),
+        file => std::path::absolute(file)?,
+    };
     let key = report.progress.above(|| new_key.options.prepare(&file, Some(&in_use)))?;
 
     let advice =

@@ -89,6 +89,12 @@ impl Seal {
         self.had_plaintext = true;
     }
 
+    /// Notes that `content` has been on this disk in plaintext, so that a sealed file with this
+    /// content is reported. The note is saved with the next change.
+    pub(crate) fn note_exposed(&mut self, content: &[u8]) {
+        self.secrets.note_exposed(content);
+    }
+
     /// Gives the host a new machine key, after testing that each unattended binding releases it.
     ///
     /// `bindings` creates the bindings for the new key. The caller must then rewrite the service
@@ -117,7 +123,7 @@ impl Seal {
         self.secrets.replace_key(key);
         self.bindings = trial.bindings;
         self.save()?;
-        self.memory.announce(&SealReport { had_plaintext: self.had_plaintext, ..report })
+        self.memory.announce(&report::new(Some(&Stored::read()?), report.failures))
     }
 
     /// Whether a passphrase releases the key.
@@ -144,8 +150,12 @@ impl Seal {
             return Err(format!("a seal holds at most {FILES_MAX} files").into());
         }
 
-        self.had_plaintext |= is_host_configuration(name)
-            && memory::link_of(name).symlink_metadata().is_ok_and(|it| it.is_file());
+        // The plaintext file that the link replaces stays in the disk's free blocks.
+        let path = memory::link_of(name);
+        if path.symlink_metadata().is_ok_and(|it| it.is_file()) {
+            self.had_plaintext |= is_host_configuration(name);
+            self.note_exposed(Secret::from_vec(fs::read(&path).context(path.display())?).expose());
+        }
 
         self.secrets.files.insert(name.into(), file);
         self.save()?;

@@ -17,7 +17,7 @@ use crate::change::{self, Seal};
 use crate::memory::{self, Memory};
 use crate::scope::PACKAGED_CREDENTIALS;
 use crate::stored::{SecretFile, Stored};
-use crate::{credentials_key, systemd, unlock};
+use crate::{credentials_key, systemd, transfer, unlock};
 
 /// PCR 7 measures the state of Secure Boot, which a kernel update does not change.
 const DEFAULT_PCRS: &str = "7";
@@ -92,6 +92,7 @@ pub fn seal_all(
         if is_unsealed(&config.hsms.credentials_file()) {
             seal.note_plaintext();
         }
+        note_database_password(&mut seal, config)?;
     }
 
     // A seal keeps only one former key, so finish any interrupted change of the key first.
@@ -124,9 +125,25 @@ pub fn seal_all(
     Ok(Remnants { has_plaintext: had_plaintext || has_moved, has_former_passphrase })
 }
 
-/// Seals one file, under the name that [`change::name_of`] has returned.
-pub fn seal_file(name: &str, file: SecretFile) -> Result<()> {
-    as_root(|| Seal::open()?.put(name, file))
+/// Seals a file from standard input, under the name that [`change::name_of`] has returned.
+pub fn seal_file(config: Option<&Config>, name: &str, file: SecretFile) -> Result<()> {
+    as_root(|| {
+        let mut seal = Seal::open()?;
+        if transfer::is_input_exposed() {
+            seal.note_exposed(file.content.expose());
+        }
+        config.map(|it| note_database_password(&mut seal, it)).transpose()?;
+        seal.put(name, file)
+    })
+}
+
+/// Notes a database URL whose password is in `cloud.toml`, from where the operator will move it
+/// into a sealed file.
+fn note_database_password(seal: &mut Seal, config: &Config) -> Result<()> {
+    if config.has_database_password() {
+        seal.note_exposed(config.prepare_database_url()?.as_bytes());
+    }
+    Ok(())
 }
 
 /// Fails if a secret is still in plaintext, because [`seal_all`] could not seal it.

@@ -6,6 +6,7 @@ use casemate_aws_wire::Timestamp;
 use casemate_control_plane::seal_report::SealReport;
 
 use crate::binding::Binding;
+use crate::memory::link_of;
 use crate::stored::Stored;
 
 /// Builds this machine's report. `failures` has the error of each binding that failed, by name.
@@ -20,6 +21,11 @@ pub(crate) fn new(stored: Option<&Stored>, mut failures: BTreeMap<String, String
         time: Timestamp::now().seconds(),
         provider: first.map_or("", Binding::provider).into(),
         had_plaintext: stored.is_some_and(|it| it.had_plaintext),
+        exposed_files: stored
+            .into_iter()
+            .flat_map(Stored::exposed_files)
+            .map(|it| link_of(it).display().to_string())
+            .collect(),
         bindings: stored.iter().flat_map(|it| &it.bindings).map(|it| it.name().into()).collect(),
         failures,
     }

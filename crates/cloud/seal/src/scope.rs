@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use casemate_installation::config::{self, Config};
 use casemate_installation::error::Result;
 use casemate_secrets::keys::{self, Protection, SEAL_FILE, SERVICE_GROUP};
-use casemate_secrets::{Form, exposures};
+use casemate_secrets::{Form, Kind, exposures};
 
 pub(crate) const PACKAGED_CREDENTIALS: &str = "/var/lib/casemate-cloud/credentials.json";
 
@@ -109,12 +109,19 @@ pub fn check_access(origin: Origin) -> Result<()> {
     Ok(())
 }
 
-/// Makes this process report every secret that it finds or puts on a sealed host's disks.
+/// Makes this process record every secret that it finds or puts on the host's disks.
 pub fn watch_disks(config: Option<&Config>) {
-    let installed = Path::new(SEAL_FILE).exists().then(installed).flatten();
+    let installed = Path::new(config::INSTALLED).exists().then(installed).flatten();
     let all = || config.into_iter().chain(&installed);
     let credentials = all().map(credentials_of).chain([PACKAGED_CREDENTIALS.into()]);
     exposures::watch(credentials.collect(), all().map(|it| it.hsms.directory.clone()).collect());
+
+    if let Some(own) = &installed {
+        let tls_key = own.tls.key.clone().map(|path| (path, Kind::TlsKey));
+        for (path, kind) in crate::host::services_paths(own).chain(tls_key) {
+            exposures::note_existing(&path, kind);
+        }
+    }
 }
 
 #[cfg(test)]

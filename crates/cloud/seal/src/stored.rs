@@ -7,6 +7,7 @@ use std::path::Path;
 use casemate_crypto::{Secret, aes};
 use casemate_installation::error::{Context as _, Result};
 use casemate_installation::files;
+use casemate_secrets::exposures;
 use casemate_secrets::keys::{KEY_BYTES, SEAL_FILE};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -17,6 +18,8 @@ const VERSION: u32 = 1;
 const FORMER_KEY: &[u8] = b"former key";
 const EARLIER_KEYS: &[u8] = b"earlier keys";
 const EARLIER_KEYS_MAX: usize = 256;
+const EXPOSED: &[u8] = b"exposed";
+const EXPOSED_MAX: usize = 1024;
 
 /// The content of `seal.json`. Each secret is encrypted under the machine key and stored in
 /// hexadecimal.
@@ -32,6 +35,9 @@ pub struct Stored {
     former_key: String,
     /// The replaced machine keys. Absent in a seal that release 0.8 wrote.
     earlier_keys: Option<String>,
+    /// The digests of the secrets that have been on this disk in plaintext, one on each line. They
+    /// are encrypted, because a password can be guessed from its digest. Absent before release 0.10.
+    exposed: Option<String>,
     files: BTreeMap<String, StoredFile>,
 }
 
@@ -39,6 +45,9 @@ pub struct Stored {
 struct StoredFile {
     group: Option<String>,
     content: String,
+    /// Whether [`Stored::exposed`] has the content's digest. The report needs this without the key.
+    #[serde(default)]
+    is_exposed: bool,
 }
 
 /// The plaintext of [`Stored`].
@@ -50,6 +59,8 @@ pub(crate) struct Secrets {
     /// only the files of the host's own installation, and another installation's files must stay
     /// readable.
     pub(crate) earlier_keys: Secret,
+    /// The digests of the secrets that have been on this disk in plaintext, the oldest first.
+    exposed: Vec<String>,
     /// The sealed files, by their names in `/etc/casemate`.
     pub(crate) files: BTreeMap<String, SecretFile>,
 }
@@ -65,7 +76,15 @@ pub struct SecretFile {
 impl Secrets {
     pub(crate) fn under(key: Secret) -> Self {
         let [former_key, earlier_keys] = [(); 2].map(|()| Secret::from_slice(&[]));
-        Self { key, former_key, earlier_keys, files: BTreeMap::new() }
+        Self { key, former_key, earlier_keys, exposed: Vec::new(), files: BTreeMap::new() }
+    }
+
+    /// Remembers that `content` has been on this disk in plaintext.
+    pub(crate) fn note_exposed(&mut self, content: &[u8]) {
+        let digest = exposures::digest(content);
+        self.exposed.retain(|it| *it != digest);
+        self.exposed.push(digest);
+        self.exposed.drain(..self.exposed.len().saturating_sub(EXPOSED_MAX));
     }
 
     pub(crate) fn replace_key(&mut self, key: Secret) {
@@ -94,13 +113,23 @@ impl Stored {
 
         let mut files = BTreeMap::new();
         for (name, SecretFile { group, content }) in &secrets.files {
+            let is_exposed = secrets.exposed.contains(&exposures::digest(content.expose()));
             let content = encrypt(&context(name, group.as_ref()), content)?;
-            files.insert(name.clone(), StoredFile { group: group.clone(), content });
+            files.insert(name.clone(), StoredFile { group: group.clone(), content, is_exposed });
         }
 
         let former_key = encrypt(FORMER_KEY, &secrets.former_key)?;
         let earlier_keys = Some(encrypt(EARLIER_KEYS, &secrets.earlier_keys)?);
-        Ok(Self { version: VERSION, bindings, had_plaintext, former_key, earlier_keys, files })
+        let exposed = Some(encrypt(EXPOSED, &Secret::from_vec(secrets.exposed.join("\n").into()))?);
+        Ok(Self {
+            version: VERSION,
+            bindings,
+            had_plaintext,
+            former_key,
+            earlier_keys,
+            exposed,
+            files,
+        })
     }
 
     pub(crate) fn open(&self, key: &Secret) -> Result<Secrets> {
@@ -115,12 +144,22 @@ impl Stored {
         if let Some(earlier_keys) = &self.earlier_keys {
             secrets.earlier_keys = decrypt(EARLIER_KEYS, earlier_keys)?;
         }
+        if let Some(exposed) = &self.exposed {
+            let lines = decrypt(EXPOSED, exposed)?;
+            secrets.exposed =
+                String::from_utf8_lossy(lines.expose()).lines().map(Into::into).collect();
+        }
 
-        for (name, StoredFile { group, content }) in &self.files {
+        for (name, StoredFile { group, content, .. }) in &self.files {
             let content = decrypt(&context(name, group.as_ref()), content)?;
             secrets.files.insert(name.clone(), SecretFile { group: group.clone(), content });
         }
         Ok(secrets)
+    }
+
+    /// The names of the sealed files whose content has been on this disk in plaintext.
+    pub(crate) fn exposed_files(&self) -> impl Iterator<Item = &str> {
+        self.files.iter().filter(|(_, file)| file.is_exposed).map(|(name, _)| name.as_str())
     }
 
     /// Whether this host has a seal.
@@ -160,6 +199,22 @@ mod tests {
         assert!(open(&text.replace("etcd.pem", "api.pem"), &secrets.key).is_err());
         assert!(open(&text.replace("\"etcd\"", "\"users\""), &secrets.key).is_err());
         assert!(open(&text, &Secret::random(32)).is_err());
+    }
+
+    #[test]
+    fn a_file_is_exposed_whenever_it_has_a_content_that_was_on_the_disk() {
+        let mut secrets = Secrets::under(Secret::random(32));
+        secrets.note_exposed(b"user = a\r\npassword = b");
+
+        for (content, is_exposed) in
+            [("user = a\npassword = b\n", true), ("c", false), ("user=a password=b", true)]
+        {
+            let file = SecretFile { group: None, content: Secret::from_slice(content.as_bytes()) };
+            secrets.files.insert("login".into(), file);
+            let stored = Stored::new(&secrets, vec![], false).unwrap();
+            assert_eq!(stored.exposed_files().eq(["login"]), is_exposed, "{content}");
+            secrets = stored.open(&secrets.key).unwrap();
+        }
     }
 
     #[test]

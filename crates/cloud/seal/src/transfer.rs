@@ -24,6 +24,11 @@ fn note_stream(stream: &str, secret: Exposed<'_>) -> Result<()> {
     as_root(|| Ok(exposures::note(Path::new(stream), secret)?))
 }
 
+/// Whether standard input is a file on this host's disk. This needs root.
+pub(crate) fn is_input_exposed() -> bool {
+    exposures::is_exposed(Path::new(STANDARD_INPUT))
+}
+
 /// Returns the credentials in plaintext, for the caller to write to standard output.
 pub fn export(config: &Config) -> Result<Zeroizing<Vec<u8>>> {
     load_key(config)?;

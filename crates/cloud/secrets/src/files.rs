@@ -26,6 +26,16 @@ pub enum Kind {
     TlsKey,
 }
 
+impl Kind {
+    /// What a file of this kind exposes in plaintext.
+    pub(crate) const fn exposed(self, content: &[u8]) -> Exposed<'_> {
+        match self {
+            Self::Credentials => Exposed::Credentials(content),
+            Self::ApiIdentity | Self::TlsKey => Exposed::PrivateKey(content),
+        }
+    }
+}
+
 /// The form in which a thief of the disk would find the credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -66,20 +76,15 @@ pub fn write(path: &Path, kind: Kind, content: &[u8]) -> io::Result<()> {
     };
 
     // The plaintext file that is replaced stays in the disk's free blocks.
-    if kind == Kind::Credentials && form(path).is_ok_and(|it| it == Form::Plaintext) {
-        exposures::note(path, Exposed::Credentials(&read(path)?))?;
+    if form(path).is_ok_and(|it| it == Form::Plaintext) {
+        exposures::note(path, kind.exposed(&read(path)?))?;
     }
     replace(path, &sealed)
 }
 
-/// Like [`write()`], for a file that must be readable without a key. On a sealed host, this reports
-/// an exposure.
+/// Like [`write()`], for a file that must be readable without a key. This records an exposure.
 pub fn write_plaintext(path: &Path, kind: Kind, content: &[u8]) -> io::Result<()> {
-    let exposed = match kind {
-        Kind::Credentials => Exposed::Credentials(content),
-        Kind::ApiIdentity | Kind::TlsKey => Exposed::Replaceable,
-    };
-    exposures::note(path, exposed)?;
+    exposures::note(path, kind.exposed(content))?;
     replace(path, content)
 }
 

@@ -3,8 +3,8 @@
 //! Every secret is written through [`write()`], which encrypts it if the process has a key for it
 //! ([`keys`]). Usually that is the *machine key* of a host that the `seal` crate has sealed.
 //!
-//! On a sealed host, a secret that still reaches the disk in plaintext is reported, and added to
-//! the host's record of [`exposures`].
+//! A secret that reaches the disk in plaintext is added to the host's record of [`exposures`]. On a
+//! sealed host, it is also reported.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "each error's text names its cause")]
 

@@ -8,6 +8,7 @@
 //! The other submodules add further queries to `Archive`, for merges, for the recovery of one
 //! cluster, and for the restore of a deleted key.
 
+pub(crate) mod advice;
 pub(crate) mod copies;
 mod fork;
 pub(crate) mod history;

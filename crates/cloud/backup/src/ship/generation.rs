@@ -5,7 +5,6 @@
 //! its own generation and reports the other, and a restore asks the operator to choose.
 
 use bytes::Bytes;
-use casemate_aws_wire::Timestamp;
 use casemate_crypto::Secret;
 use casemate_database::Database;
 use casemate_restore_rules::histories::Claim;
@@ -131,22 +130,6 @@ pub(super) fn claim(
     Ok(Claim { generation, digest })
 }
 
-/// Describes a generation for the operator: its last writer, and the times of its claim and its
-/// last write.
-fn describe(Writer { catalog, .. }: &Writer, generation: u64) -> Result<String> {
-    let Ok(claim) = catalog.find(&layout::claim(generation))?.map(|it| it.header) else {
-        return Ok(format!("generation {generation}"));
-    };
-
-    let tip = catalog.tips(layout::METADATA, generation, 1)?.pop();
-    let tip = tip.filter(|it| it.generation == generation);
-    let (host, last) = tip.map_or((claim.writer, claim.time), |it| (it.writer, it.time));
-
-    let [first, last] = [claim.time, last].map(|it| Timestamp(it).iso8601());
-    let host = host.unwrap_or_else(|| "an earlier release".into());
-    Ok(format!("generation {generation} (from {first} to {last}, last by {host})"))
-}
-
 /// Describes the other installation that writes to the store, if there is one.
 ///
 /// If the other one has the newer generation, this also writes a contest, from which that
@@ -160,8 +143,8 @@ pub(super) fn second_writer(
 
     let Some(&newer) = claims.claimed.last().filter(|newest| **newest > generation) else {
         let Some(&older) = claims.contested.get(&generation) else { return Ok(None) };
-        let own = describe(writer, generation)?;
-        let other = describe(writer, older)?;
+        let own = writer.catalog.describe(generation)?;
+        let other = writer.catalog.describe(older)?;
         return Ok(Some(format!(
             "this installation writes {own}, and the one that writes {other} was still running: {REMEDY}"
         )));
@@ -177,7 +160,7 @@ pub(super) fn second_writer(
         let name = layout::contest(newer, generation);
         writer.put(&name, build_claim(writer, &name)?.0)?;
     }
-    let own = describe(writer, generation)?;
-    let other = describe(writer, newer)?;
+    let own = writer.catalog.describe(generation)?;
+    let other = writer.catalog.describe(newer)?;
     Ok(Some(format!("this installation writes {own}, and another has claimed {other}: {REMEDY}")))
 }

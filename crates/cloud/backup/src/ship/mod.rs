@@ -63,6 +63,8 @@ pub trait Host: Send + Sync {
     fn identity(&self) -> Result<Identity>;
     /// The credentials and certificates.
     fn files(&self) -> Result<Files>;
+    /// Whether this host keeps the credentials encrypted on its disk.
+    fn is_sealed(&self) -> bool;
     /// The clusters to back up.
     fn clusters(&self) -> Result<Vec<HostedCluster>>;
     /// Connects to one of a cluster's HSMs. Returns `None` if the cluster is not active, or has no

@@ -11,6 +11,7 @@ use casemate_sdk::provider::{Connection, Source as Replicas};
 use super::follower::{Outcome, Source};
 use super::term::Term;
 use crate::contents::Reference;
+use crate::files::SEALED_SUFFIX;
 use crate::histories::memory::Memory;
 use crate::histories::survey::Cursor;
 use crate::layout::{FILES, METADATA};
@@ -43,8 +44,8 @@ fn await_streams(term: &Term, streams: &[String]) {
     }
 }
 
-/// The credentials and certificates. The cursor is their digest, and each change starts a new
-/// chain.
+/// The credentials and certificates. The cursor has their digest and says whether they are
+/// sealed, and each change starts a new chain.
 pub(super) struct FilesSource {
     term: Arc<Term>,
     /// The version of the credentials that this source last wrote.
@@ -69,7 +70,8 @@ impl Source for FilesSource {
             return Err(Error::other("the credentials were rotated"));
         }
 
-        let digest = fingerprint(&content);
+        let suffix = if self.term.settings.host.is_sealed() { SEALED_SUFFIX } else { "" };
+        let digest = fingerprint(&content) + suffix;
         // The version is also needed when a chain is resumed, for the chain that will replace it.
         if cursor.is_none() || self.version.is_empty() {
             self.version = self.term.settings.host.credentials_version(&files)?;

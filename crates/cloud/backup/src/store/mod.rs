@@ -9,6 +9,7 @@ mod config;
 mod directory;
 mod events;
 mod hedging;
+mod object_lock;
 mod s3;
 mod same_server;
 mod trail;

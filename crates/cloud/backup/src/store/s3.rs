@@ -45,7 +45,8 @@ const RETRY: RetryConfig = RetryConfig {
     retry_timeout: Duration::from_secs(20),
 };
 
-pub(super) fn client(config: &StoreConfig, bucket: &str) -> Result<AmazonS3> {
+/// The HTTP client's settings, with the CAs that the operator has named.
+pub(super) fn options(config: &StoreConfig) -> Result<ClientOptions> {
     let mut options = ClientOptions::new().with_allow_http(config.allow_http);
     if let Some(file) = &config.ca_file {
         let pem = casemate_keyfile::read_text(file).map_err(Error::other)?;
@@ -55,11 +56,14 @@ pub(super) fn client(config: &StoreConfig, bucket: &str) -> Result<AmazonS3> {
         }
         options = roots.into_iter().fold(options, ClientOptions::with_root_certificate);
     }
+    Ok(options)
+}
 
+pub(super) fn client(config: &StoreConfig, bucket: &str) -> Result<AmazonS3> {
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(config.region.as_deref().unwrap_or("us-east-1"))
-        .with_client_options(options)
+        .with_client_options(options(config)?)
         .with_retry(RETRY)
         // Object Lock refuses uploads without a checksum.
         .with_checksum_algorithm(Checksum::SHA256);

@@ -166,7 +166,8 @@ fn uses_a_disk(words: &[&str]) -> bool {
         }
         _ => false,
     };
-    uses_default || words.windows(2).any(|it| takes_path(it[0]) && !it[1].starts_with("/dev/shm/"))
+    let is_off_disk = |path: &str| path == "-" || path.starts_with("/dev/shm/");
+    uses_default || words.windows(2).any(|it| takes_path(it[0]) && !is_off_disk(it[1]))
 }
 
 #[test]

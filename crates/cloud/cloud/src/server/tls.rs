@@ -18,6 +18,7 @@ use casemate_service::tls::{self, PrivateCa};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
 use rustls::client::verify_server_name;
+use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::TlsAcceptor;
@@ -47,13 +48,41 @@ impl Loaded {
     /// Returns the `names` for which a client would reject the certificate.
     fn missing(&self, names: &[String]) -> Vec<String> {
         let leaf = CertificateDer::from(self.chain.first().map(Vec::as_slice).unwrap_or_default());
-        let Ok(leaf) = ParsedCertificate::try_from(&leaf) else { return names.to_vec() };
-        let has = |name: &str| {
-            // A client never asks for a wildcard, so a name that matches it is tested instead.
-            let name = ServerName::try_from(name.replace('*', "any"));
-            name.is_ok_and(|name| verify_server_name(&leaf, &name).is_ok())
-        };
-        names.iter().filter(|name| !has(name)).cloned().collect()
+        names.iter().filter(|name| !has_name(&leaf, name)).cloned().collect()
+    }
+}
+
+/// Whether a client that connects to `name` would accept the certificate for it.
+fn has_name(leaf: &CertificateDer<'_>, name: &str) -> bool {
+    // A client never asks for a wildcard, so a name that matches it is tested instead.
+    let name = ServerName::try_from(name.replace('*', "any"));
+    let parsed = ParsedCertificate::try_from(leaf).ok().zip(name.ok());
+    parsed.is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
+}
+
+/// Whether a certificate can have `name` in such a way that clients accept it. A trial certificate
+/// decides that.
+fn is_usable_name(ca: &PrivateCa, name: &str) -> bool {
+    let issued = ca.issue("trial", vec![name.into()], ServerAuth).ok();
+    let leaf = issued.and_then(|(pem, _key)| CertificateDer::from_pem_slice(pem.as_bytes()).ok());
+    leaf.is_some_and(|leaf| has_name(&leaf, name))
+}
+
+/// Fails if the generated certificate would get a name that no client accepts. Correcting the name
+/// later would replace the CA that every tenant trusts.
+pub(crate) fn check_names(config: &Config) -> Result<()> {
+    if config.tls.certificate.is_some() || config.tls.names.is_empty() {
+        return Ok(());
+    }
+
+    let ca = PrivateCa::generate("trial")?;
+    match config.tls.names.iter().find(|name| !is_usable_name(&ca, name)) {
+        None => Ok(()),
+        Some(name) => Err(format!(
+            "no client would accept a certificate for {name:?}: write only a host name in ASCII or an \
+             IP address, such as kms.example.org, without a scheme, a port or a path"
+        )
+        .into()),
     }
 }
 
@@ -169,4 +198,36 @@ fn generate(config: &Config, identity: &Path) -> Result<()> {
     files::write(&generated_ca(config), files::PUBLIC, ca.certificate())?;
     let (certificate, key) = ca.issue("Casemate cloud API", names(config), ServerAuth)?;
     Ok(casemate_secrets::write(identity, Kind::ApiIdentity, (certificate + &key).as_bytes())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_name_or_an_address_is_usable() {
+        let ca = PrivateCa::generate("test").unwrap();
+        for name in ["kms", "KMS.example.org", "*.example.org", "192.0.2.1", "2001:db8::1"] {
+            assert!(is_usable_name(&ca, name), "{name}");
+        }
+
+        let mistakes = [
+            "",
+            " kms",
+            "https://kms.example.org",
+            "kms.example.org:8443",
+            "kms.example.org/",
+            "a.example.org,b.example.org",
+            "[2001:db8::1]",
+            "192.0.2.0/24",
+            "192.0.2.256",
+            "*",
+            "schlüssel.example.org",
+            "kms.example.org.",
+            "$API_NAME",
+        ];
+        for name in mistakes {
+            assert!(!is_usable_name(&ca, name), "{name}");
+        }
+    }
 }

@@ -55,15 +55,26 @@ impl ProcessDriver {
         let opened = File::open(&program).map_err(files::at(&program))?;
         opened.read_exact_at(&mut [0], 0).map_err(files::at(&program))?;
 
-        let directory = std::path::absolute(config.directory.join("instances"))?;
         Ok(Self {
-            directory,
+            directory: instances(config)?,
             program,
             opened,
             release: OnceLock::new(),
             passphrase_rounds: config.passphrase_rounds,
             end_with_parent: |_| {},
         })
+    }
+
+    /// Counts the daemons that still run although their directories are gone. Such *orphans* keep
+    /// their addresses, and no [`Driver`] finds them.
+    #[must_use]
+    pub fn count_orphans(config: &HostingConfig) -> usize {
+        instances(config).map_or(0, |it| casemate_local::leftovers(&it).len())
+    }
+
+    /// Stops the daemons that [`Self::count_orphans`] counts.
+    pub fn stop_orphans(config: &HostingConfig) -> io::Result<()> {
+        casemate_local::stop_leftovers(&instances(config)?).map_err(io::Error::other)
     }
 
     /// Makes the daemons exit together with this process. `end_with_parent` arranges that in each
@@ -109,6 +120,11 @@ impl ProcessDriver {
     fn daemon(&self, name: &str) -> Daemon {
         Daemon::at(self.directory.join(name))
     }
+}
+
+/// The directory that holds the daemons' own directories.
+fn instances(config: &HostingConfig) -> io::Result<PathBuf> {
+    std::path::absolute(config.directory.join("instances"))
 }
 
 /// Whether a daemon inherits an environment variable. Most are withheld, because the front end's

@@ -16,6 +16,7 @@ use crate::row::{Step, section};
 use crate::units::behind;
 
 const LAG_SECONDS_MAX: f64 = 300.0;
+const DRILL_AGE_SECONDS_MAX: i64 = 365 * 86_400;
 const CHECK: &str = "Check the backup store, its credentials and the network to it.";
 const CHECK_DISKS: &str =
     "Check the backup store and its disks. Then run `casemate-cloud backup drill`.";
@@ -130,10 +131,22 @@ section! {
             `backup.retention_days` to its own period, or to 0.",
     } example { "backup": { "retention_failure": "denied" } }
     STORE_BESIDE_HSMS("store_beside_hsms", Warning, Ticket("StoreBesideHsms", "1h")) {
-        summary: "The backup store is on the HSMs' file system, so one loss or rollback takes both.",
-        action: "Move the backup to another machine: see \"Move the backup store\" in the manual.",
+        summary: "The backup store is on the HSMs' disk, so one loss or rollback takes both.",
+        action: "If the store belongs on a share, mount that. Otherwise move the backup to another \
+            machine: see \"Move the backup store\" in the manual.",
         denies: &[(Safe, No, "the backup shares the HSMs' disk")],
     } example { "store_beside_hsms": true }
+    KEY_IN_STORE("recovery_key_in_store", Warning, Ticket("RecoveryKeyInStore", "5m")) {
+        summary: "A recovery key is inside the backup store, and the two together reveal every key.",
+        action: "Move the file offline. If anybody else could read the store or a copy of it, see \
+            \"After a leak\" in the manual.",
+    } example { "keys_in_store": ["/mnt/backup/recovery.key"] }
+    STORE_UNLOCKED("store_unlocked", Warning, Ticket("StoreUnlocked", "1h")) {
+        summary: "The {backup or trail} store has Object Lock without a default retention, so no upload is locked.",
+        action: "Give the bucket a default retention of at least 30 days. That locks only later \
+            uploads, so for the backup store then run `casemate-cloud backup claim`, which uploads \
+            full backups.",
+    } example { "unlocked_stores": ["backup"] }
     STORE_UNSUPPORTED("store_unsupported", Warning, Ticket("StoreUnsupported", "1h")) {
         summary: "The {backup or trail} store does not support If-None-Match.",
         action: "Use an S3 server with conditional writes, or a directory.",
@@ -159,6 +172,12 @@ section! {
         denies: &[(Safe, Unknown, "the recovery key is untested")],
         remedy: &[RunWithKey("backup drill")],
     } example { "checks": { "is_key_untested": true } }
+    DRILL_OVERDUE("drill_overdue", Warning, Ticket("DrillNeeded", "1d")) {
+        summary: "The last drill is more than a year old.",
+        action: "Run `casemate-cloud backup drill` with your offline copy of the key. If the key is \
+            lost, rotate it now.",
+        remedy: &[RunWithKey("backup drill")],
+    } example { "checks": { "last_drill": -31_526_001_000_i64 } }
 }
 
 fn judge(seen: &Observation, found: &mut Findings) {
@@ -186,6 +205,12 @@ fn judge(seen: &Observation, found: &mut Findings) {
 
     for (name, cause) in &seen.unsupported_stores {
         found.add(&STORE_UNSUPPORTED, &[name]).because(Some(cause));
+    }
+    for name in &seen.unlocked_stores {
+        found.add(&STORE_UNLOCKED, &[name]);
+    }
+    if !seen.keys_in_store.is_empty() {
+        found.add(&KEY_IN_STORE, &[]).because(Some(seen.keys_in_store.join(", ")));
     }
 }
 
@@ -267,8 +292,12 @@ fn proofs(seen: &Observation, backup: &Backup, found: &mut Findings) {
     }
 
     let Some(checks) = &seen.checks else { return };
-    found.add_failure(&DRILL_FAILED, checks.drill_failure.as_ref());
-    if checks.is_key_untested && checks.drill_failure.is_none() {
+    let age = checks.age(checks.last_drill.max(checks.last_restore));
+    if checks.drill_failure.is_some() {
+        found.add_failure(&DRILL_FAILED, checks.drill_failure.as_ref());
+    } else if checks.is_key_untested {
         found.add(&DRILL_MISSING, &[]);
+    } else if age.is_some_and(|it| it > DRILL_AGE_SECONDS_MAX) {
+        found.add(&DRILL_OVERDUE, &[]);
     }
 }

@@ -8,7 +8,7 @@ use crate::observation::{Observation, OpenFailure, OpenFault, Phase};
 use crate::row::Alert::{Down, Page};
 use crate::row::Answer::{No, NotAll, Unknown};
 use crate::row::Claim::{Safe, Served};
-use crate::row::Step::{RunWithKey, Start, Stop};
+use crate::row::Step::{Run, RunWithKey, Start, Stop};
 use crate::row::{Step, section};
 
 const UNPROVEN: &str = "only a restore can tell";
@@ -16,6 +16,10 @@ const RESTORE_CREDENTIALS: &str = "Put the file back from another front end, or 
     `casemate-cloud restore merge`, which takes it from the backup store.";
 const RESTORE_DATABASE: &str = "Set it aside, and run `casemate-cloud restore database`. \
     PostgreSQL needs an empty database for that.";
+const SEAL_FIRST: &str = "Seal this host before you restore, because the backup's host was sealed. \
+    Then repeat `casemate-cloud status`. If this machine's disks are encrypted, set \
+    `disk_encrypted = true` instead. If the disk of `hsms.directory` is only unmounted, mount it.";
+const STOP_HSMS: Step = Run("installation stop-hsms");
 const UNLOCK_MACHINE: &str = "Start another machine, or bring back the Tang servers or the TPM. \
     Until then the front end, Patroni and etcd do not run here, and then they start by themselves. \
     If the other machines serve and this one stays locked, run \
@@ -60,6 +64,14 @@ section! {
         is_exclusive: true,
         remedy: &[RunWithKey("restore all"), Start],
     } example { "open_failure": { "fault": "installation_lost" } }
+    DIRECTORY_LOST("directory_lost", Critical, Page("DirectoryLost", "0s")) {
+        summary: "`hsms.directory` is gone, and its HSMs run only from memory.",
+        action: "Put the directory back if it was only moved or unmounted. Otherwise every write is \
+            at risk, so stop the front end and the HSMs, and restore the installation.",
+        denies: &[(Safe, No, "the HSMs have lost their directory")],
+        explains: &[&["credentials_unreadable", "events_not_archived"], super::STALLED_BACKUP],
+        is_first: true,
+    } example { "orphaned_hsms": 3, "standbys": null }
     CREDENTIALS_LOST("credentials_lost", Unavailable, Down) {
         summary: "The credentials are missing or damaged.",
         action: RESTORE_CREDENTIALS,
@@ -110,7 +122,7 @@ section! {
 }
 
 /// Adds the steps that replace damaged files from the backup store.
-fn replace(seen: &Observation, finding: &mut Finding, damaged: &[String], restore: Step) {
+fn replace(seen: &Observation, finding: &mut Finding, damaged: &[String], restore: &[Step]) {
     if seen.backup.is_none() {
         finding.advise("Put back a copy of your own, because there is no backup store.");
         return;
@@ -120,7 +132,8 @@ fn replace(seen: &Observation, finding: &mut Finding, damaged: &[String], restor
     for file in damaged {
         finding.then(Remedy::SetAside { file: file.clone() });
     }
-    finding.then(restore).then(Start);
+    finding.remedy.extend(restore.iter().copied().map(Remedy::from));
+    finding.then(Start);
 }
 
 /// Advises on an unfinished restore. The database does not record which kind of restore was begun,
@@ -149,12 +162,29 @@ fn judge(seen: &Observation, found: &mut Findings) {
 
         let finding = found.add(row, &[]).because(failure.cause.as_ref());
         if failure.fault == OpenFault::CredentialsLost {
-            replace(seen, finding, failure.damaged_file.as_slice(), RunWithKey("restore merge"));
+            replace(seen, finding, failure.damaged_file.as_slice(), &[RunWithKey("restore merge")]);
         } else if failure.fault == OpenFault::Locked && seen.is_from_playbook {
             finding.advise(UNLOCK_MACHINE);
         } else if failure.fault == OpenFault::RestoreUnfinished {
             continue_restore(failure, finding);
+        } else if failure.needs_seal {
+            finding.advise(SEAL_FIRST).remedy.clear();
+            finding.choices =
+                [Run("installation seal --tpm"), Run("installation seal --passphrase")]
+                    .map(Into::into)
+                    .into();
         }
+
+        if seen.orphaned_hsms > 0 && failure.fault == OpenFault::InstallationLost {
+            finding.remedy.insert(0, STOP_HSMS.into());
+        }
+    } else if seen.orphaned_hsms > 0 {
+        // Only PostgreSQL has standbys. Its database has survived, and may be ahead of the backup.
+        let restore: &[Step] = match seen.standbys {
+            Some(_) => &[STOP_HSMS, RunWithKey("restore merge"), RunWithKey("cluster recover")],
+            None => &[STOP_HSMS, RunWithKey("restore all")],
+        };
+        replace(seen, found.add(&DIRECTORY_LOST, &[]), &[], restore);
     }
 
     found.add_failure(&CREDENTIALS_UNREADABLE, seen.credentials_failure.as_ref());
@@ -162,7 +192,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
         let row =
             if seen.phase == Phase::NotRunning { &DATABASE_CORRUPT } else { &DATABASE_DAMAGED };
         let finding = found.add(row, &[]).because(Some(cause));
-        replace(seen, finding, &seen.database_files, RunWithKey("restore database"));
+        replace(seen, finding, &seen.database_files, &[RunWithKey("restore database")]);
     }
 
     if let Some(stage) = seen.hand_over {

@@ -41,6 +41,12 @@ section! {
             secrets. First move a `database` URL with a password into a `database_file`.",
         denies: &[(SurvivesTheft, No, "secret files are in plaintext")],
     } example { "secrets": { "plaintext_files": ["/etc/casemate/api.key"] } }
+    SECRETS_EXPOSED("secrets_exposed", Warning, Ticket("PlaintextSecrets", "1d")) {
+        summary: "The disk of {a front end} held secrets in plaintext that are still in use.",
+        action: "Replace each of these secrets, and revoke the old one. See \"Add a secret\" in the \
+            manual, which keeps the new one off the disk.",
+        denies: &[(SurvivesTheft, No, "a disk held secrets that are still in use")],
+    } example { "secrets": { "seal": { "exposed_files": ["/etc/casemate/api.key"] } } }
     SWAP_UNENCRYPTED("swap_unencrypted", Warning, Ticket("PlaintextSecrets", "1d")) {
         summary: "The swap of {a front end} is not encrypted, so secrets in memory can reach a disk.",
         action: "Run `swapoff -a` and `systemctl mask swap.target` on that machine as root, because \
@@ -66,6 +72,7 @@ fn judge(seen: &Observation, found: &mut Findings) {
     }
     if !seen.is_dev {
         judge_plaintext(seen, found);
+        judge_replaceable(seen, found);
         judge_remnants(seen, found);
     }
 }
@@ -118,6 +125,19 @@ fn judge_plaintext(seen: &Observation, found: &mut Findings) {
             finding.advise(format!("{first} {INSTALL}, and replace those secrets. {OR_DECLARE}"));
         } else if seal.is_none() {
             finding.action += " The command needs --tpm, --tang or --passphrase there.";
+        }
+    }
+}
+
+/// Reports the sealed secrets that the disk's free blocks may keep. A disk that must be replaced
+/// anyway is left out, and so is a file that is still in plaintext.
+fn judge_replaceable(seen: &Observation, found: &mut Findings) {
+    for (name, Secrets { seal, plaintext_files, .. }) in exposed(seen) {
+        let seal = seal.iter().filter(|it| it.had_plaintext != Some(true));
+        let files =
+            seal.flat_map(|it| &it.exposed_files).filter(|it| !plaintext_files.contains(it));
+        if let Some(files) = files.cloned().reduce(|all, next| format!("{all}, {next}")) {
+            found.add(&SECRETS_EXPOSED, &[&name]).because(Some(files));
         }
     }
 }

@@ -18,6 +18,8 @@ const LOG_TARGET: &str = "casemate_cloud::health::drills";
 /// The note with the time of the last successful drill, in Unix milliseconds by the database's
 /// clock.
 const PASSED: &str = "backup/last-drill";
+/// Like [`PASSED`], for the restore that has created this database.
+const RESTORED: &str = "backup/restored";
 const FAILURE: &str = "backup/drill-failure";
 const TESTED_KEY: &str = "backup/tested-key";
 
@@ -68,8 +70,12 @@ pub fn record_drill(config: &Config, outcome: &Result<Vec<String>>) -> Result<()
 /// because it must not fail the restore.
 pub fn record_restore(backend: &Backend, keys: Result<Vec<RecoveryKey>>) {
     let Backend { config, database, runtime, .. } = backend;
-    let record =
-        |keys: Vec<_>| runtime.block_on(record_keys(database, config, &fingerprints(&keys)));
+    let record = |keys: Vec<_>| {
+        runtime.block_on(async {
+            record_keys(database, config, &fingerprints(&keys)).await?;
+            Ok(database.set_note(RESTORED, Some(&database.now().await?.to_string())).await?)
+        })
+    };
     if let Err(error) = keys.and_then(record) {
         tracing::warn!(target: LOG_TARGET, %error, "cannot record that the recovery key works");
     }
@@ -80,6 +86,7 @@ pub fn record_restore(backend: &Backend, keys: Result<Vec<RecoveryKey>>) {
 pub async fn read(database: &Database, public_key: &[u8]) -> Result<Checks> {
     Ok(Checks {
         last_drill: database.note(PASSED).await?.and_then(|text| text.parse().ok()),
+        last_restore: database.note(RESTORED).await?.and_then(|text| text.parse().ok()),
         drill_failure: database.note(FAILURE).await?,
         is_key_untested: database.note(TESTED_KEY).await? != Some(fingerprint(public_key)),
         ..Checks::default()

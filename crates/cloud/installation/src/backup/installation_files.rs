@@ -4,11 +4,12 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::config::Config;
+use crate::config::{Config, DriverKind};
 use crate::error::Result;
 use crate::files;
 use casemate_backup::Files;
-use casemate_secrets::Kind;
+use casemate_secrets::disks::is_in_memory;
+use casemate_secrets::{Kind, has_host_seal, keys};
 
 /// The name of the credentials in a backup.
 pub const CREDENTIALS: &str = "credentials.json";
@@ -23,7 +24,8 @@ const GENERATED: [&str; 6] = [
     "kms-client-root.crt",
 ];
 const TLS_CERTIFICATE: &str = "tls.crt";
-const TLS_KEY: &str = "tls.key";
+/// The name of the operator's own TLS key in a backup.
+pub const TLS_KEY: &str = "tls.key";
 
 /// Maps each file's name in the backup to its path on this machine.
 ///
@@ -98,6 +100,18 @@ impl Locations {
         }
         Ok(())
     }
+}
+
+/// Whether a restore would write the credentials, and would leave them in plaintext on a disk that
+/// is not declared to be encrypted.
+pub fn would_expose_credentials(config: &Config) -> bool {
+    let file = config.hsms.credentials_file();
+    let is_present = file.metadata().is_ok_and(|it| it.len() > 0);
+    let has_key = has_host_seal() || keys::tpm_key_file(&file).exists();
+    let is_volatile = file.ancestors().find(|it| it.exists()).is_some_and(is_in_memory);
+
+    let is_protected = has_key || is_volatile || config.disk_encrypted;
+    !is_present && !is_protected && config.driver != DriverKind::Kubernetes
 }
 
 /// Removes the API's private keys and certificates from `backup`, so that a staging copy cannot

@@ -1,6 +1,7 @@
 //! Starts a front end's shipper, the background threads that continuously upload backups to the
 //! store. It also connects the control plane to that store.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::Backend;
@@ -14,6 +15,7 @@ use casemate_database::Database;
 use casemate_iam::Activity;
 use casemate_kms::KeyCheck;
 use casemate_sdk::provider::Connection;
+use casemate_secrets::Sealing;
 use tokio::runtime::Handle;
 
 use crate::backup::continuity;
@@ -59,6 +61,7 @@ pub fn start(backend: &Backend) -> Result<Option<Shipper>> {
         chains: Arc::clone(&backend.installation.chains),
         deletions: Arc::clone(&backend.installation.deletions),
         locations: Locations::of(&backend.config),
+        credentials_file: backend.config.hsms.credentials_file(),
         database: backend.database.clone(),
         runtime: backend.runtime.handle().clone(),
     };
@@ -80,6 +83,7 @@ struct InstallationHost {
     chains: Arc<AbandonedChains>,
     deletions: Arc<Deletions>,
     locations: Locations,
+    credentials_file: PathBuf,
     database: Database,
     runtime: Handle,
 }
@@ -93,6 +97,11 @@ impl Host for InstallationHost {
         let files = self.locations.read().map_err(Error::other)?;
         self.credentials.reload().map_err(Error::other)?;
         Ok(files)
+    }
+
+    fn is_sealed(&self) -> bool {
+        // A host whose seal is bypassed is still meant to be sealed.
+        casemate_secrets::sealing(&self.credentials_file).is_ok_and(|it| it != Sealing::Off)
     }
 
     /// A service cluster is marked as one only after it is set up, because backups of the database

@@ -1,18 +1,19 @@
-//! Reads, decrypts and combines the recovery keys that the operator gives to a command.
+//! Decrypts and combines the recovery keys that the operator gives to a command.
 //!
-//! The keys are kept offline, so a command that `status` suggests cannot include their paths. If no
-//! path is given, the command therefore asks for them on the terminal.
+//! The keys are kept offline, so a command that `status` suggests cannot name them. If none is
+//! named, the command therefore asks for them on the terminal.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Exit, Result};
+use crate::recovery_key::input::{self, Answer, Input, Terminal};
 use crate::recovery_key::shares::{self, Share};
 use casemate_backup::Signer;
-use casemate_sdk::admin::backup::{KeyShare, RecoveryKey, StoredShare};
+use casemate_sdk::admin::backup::{KeyShare, RecoveryKey};
 
-use crate::recovery_key::{self, passphrases};
+use crate::recovery_key::{self, STANDARD_STREAM, passphrases};
 
 const LOG_TARGET: &str = "casemate_cloud::recovery::key_files";
 
@@ -20,76 +21,71 @@ const LOG_TARGET: &str = "casemate_cloud::recovery::key_files";
 #[derive(Default)]
 pub struct KeyFiles {
     passphrase_file: Vec<PathBuf>,
-    /// Each given file with its share. A `NAME.signer` file has no share.
-    given: Vec<(PathBuf, Option<Share>)>,
+    given: Vec<Input>,
     keys: Vec<RecoveryKey>,
     unprotected: Vec<PathBuf>,
+    is_piped: bool,
 }
 
-/// Shares that have been read but not yet decrypted, with their files.
-type Locked = Vec<(PathBuf, Share, StoredShare)>;
+/// The inputs that have a share, each with that share. A `NAME.signer` file has none.
+fn with_shares(inputs: &[Input]) -> impl Iterator<Item = (&Input, Share)> {
+    inputs.iter().filter_map(|it| Some((it, share_of(it)?)))
+}
+
+fn share_of(input: &Input) -> Option<Share> {
+    let parsed = input.text.share().ok().filter(|_| !input.text.is_only_signer());
+    parsed.map(|(share, _)| share)
+}
 
 impl KeyFiles {
-    /// Reads and decrypts the keys, and prompts for paths and passphrases that the options omit. A
-    /// command calls this before it changes anything.
+    /// Reads and decrypts the keys, and prompts for the keys and passphrases that the options omit.
+    /// A command calls this before it changes anything.
     pub fn unlock(files: &[PathBuf], passphrase_files: &[PathBuf]) -> Result<Self> {
-        let passphrase_file = passphrase_files.to_vec();
-        let mut this = Self { passphrase_file, ..Self::default() };
-        let locked = this.collect(files)?;
+        let given = collect(files)?;
+        if with_shares(&given).next().is_none() {
+            return Err(Exit::Configuration.because(
+                "name the recovery key's file with --recovery-key, or pass `--recovery-key -` and \
+                 the key on standard input",
+            ));
+        }
 
-        if locked.is_empty() {
+        let is_piped = files.iter().any(|it| it == Path::new(STANDARD_STREAM));
+        if let Some(shortfall) = shortfall(&given) {
+            let advice = match is_piped {
+                true => "concatenate the shares on standard input",
+                false => "repeat --recovery-key for each",
+            };
             return Err(
-                Exit::Configuration.because("name the recovery key's file with --recovery-key")
+                Exit::Configuration.because(format!("{shortfall}: {advice}; nothing was changed"))
             );
         }
-        if let Some(shortfall) = shortfall(&locked) {
-            return Err(Exit::Configuration.because(format!(
-                "{shortfall}: repeat --recovery-key for each; nothing was changed"
-            )));
-        }
 
-        this.keys = this.combine(locked)?;
-        Ok(this)
-    }
-
-    /// Reads the files. If `files` is empty, it asks for paths on the terminal.
-    fn collect(&mut self, files: &[PathBuf]) -> Result<Locked> {
-        let mut locked = Locked::new();
-        for file in files {
-            self.add(file.clone(), &mut locked)?;
-        }
-
-        if files.is_empty() && stdin().is_terminal() {
-            while let Some(file) = ask(&question(&locked))? {
-                if let Err(error) = self.add(file, &mut locked) {
-                    writeln!(stderr(), "{error}")?;
-                }
-            }
-        }
-        Ok(locked)
+        let passphrase_file = passphrase_files.to_vec();
+        let mut this = Self { passphrase_file, is_piped, ..Self::default() };
+        this.keys = this.combine(&given)?;
+        Ok(Self { given, ..this })
     }
 
     /// Decrypts the shares, and combines those of each key.
-    fn combine(&mut self, locked: Locked) -> Result<Vec<RecoveryKey>> {
+    fn combine(&mut self, given: &[Input]) -> Result<Vec<RecoveryKey>> {
         let mut encrypted = 0;
         let mut by_key = BTreeMap::<_, Vec<KeyShare>>::new();
-        for (file, share, stored) in locked {
-            let (unlocked, is_protected) = self.decrypt(&file, stored, &mut encrypted)?;
+        for (input, share) in with_shares(given) {
+            let (unlocked, is_protected) = self.decrypt(input, &mut encrypted)?;
             if !is_protected {
                 // Failing to record the exposure must not prevent a restore.
-                if let Err(error) = recovery_key::note(&file, share) {
+                if let Err(error) = recovery_key::note(&input.path, share) {
                     tracing::warn!(target: LOG_TARGET, %error, "the host's status will not show this");
                 }
-                self.unprotected.push(file.clone());
+                self.unprotected.push(input.path.clone());
             }
             if unlocked.has_lossy_passphrase() {
-                tracing::warn!(target: LOG_TARGET, file = %file.display(), "other passphrases may open it too: run `casemate cluster backup-key re-encrypt`");
+                tracing::warn!(target: LOG_TARGET, file = %input.text.name.display(), "other passphrases may open it too: run `casemate cluster backup-key re-encrypt`");
             }
 
             // Grouping by the position of a key's first share keeps the keys in the order in which
             // they were given.
-            let first =
-                self.given.iter().position(|it| it.1.is_some_and(|other| other.key == share.key));
+            let first = with_shares(given).position(|(_, other)| other.key == share.key);
             by_key.entry((first, share.threshold)).or_default().push(unlocked);
         }
         by_key.into_values().map(|shares| Ok(RecoveryKey::combine(shares)?)).collect()
@@ -100,30 +96,25 @@ impl KeyFiles {
     /// `encrypted` counts the encrypted shares so far. The nth encrypted share tries the nth
     /// passphrase file first, and then the others. A share that has no passphrase file of its own
     /// falls back to a prompt.
-    fn decrypt(
-        &self,
-        file: &Path,
-        stored: StoredShare,
-        encrypted: &mut usize,
-    ) -> Result<(KeyShare, bool)> {
+    fn decrypt(&self, input: &Input, encrypted: &mut usize) -> Result<(KeyShare, bool)> {
         let own = self.passphrase_file.get(*encrypted);
-        let attempt = |stored: StoredShare, named: Option<&PathBuf>, is_needed: &mut bool| {
+        let attempt = |named: Option<&PathBuf>, is_needed: &mut bool| {
             let mut is_protected = false;
-            let unlocked = stored.unlock(|| -> Result<_> {
+            let unlocked = input.text.share()?.1.unlock(|| -> Result<_> {
                 *is_needed = true;
-                let passphrase = named
-                    .map_or_else(|| passphrases::ask_existing(file), |it| passphrases::read(it))?;
-                is_protected = passphrases::protects(file, &passphrase, named);
+                let ask = || passphrases::ask_existing(&input.text.name);
+                let passphrase = named.map_or_else(ask, |it| passphrases::read(it))?;
+                is_protected = passphrases::protects(&input.path, &passphrase, named);
                 Ok(passphrase)
             });
             unlocked.map(|it| (it, is_protected))
         };
 
         let mut is_needed = false;
-        let first = attempt(stored, own.or_else(|| self.passphrase_file.first()), &mut is_needed);
+        let first = attempt(own.or_else(|| self.passphrase_file.first()), &mut is_needed);
         *encrypted += usize::from(is_needed);
 
-        let mut again = |named| attempt(recovery_key::read(file)?.1, named, &mut is_needed);
+        let mut again = |named| attempt(named, &mut is_needed);
         first.or_else(|error| {
             let others = self.passphrase_file.iter().filter(|it| Some(*it) != own);
             match others.map(|it| again(Some(it))).find(Result::is_ok) {
@@ -134,23 +125,16 @@ impl KeyFiles {
         })
     }
 
-    fn add(&mut self, file: PathBuf, locked: &mut Locked) -> Result<()> {
-        if file.extension().is_some_and(|it| it == recovery_key::SIGNER_EXTENSION) {
-            recovery_key::read_signer(&file)?
-                .ok_or_else(|| format!("{} names no signer", file.display()))?;
-            self.given.push((file, None));
-        } else {
-            let (share, stored) = recovery_key::read(&file)?;
-            self.given.push((file.clone(), Some(share)));
-            locked.push((file, share, stored));
-        }
-        Ok(())
-    }
-
     /// The key files that no effective passphrase protects, so that anyone who steals their disk
     /// could use them.
     pub fn unprotected(&self) -> &[PathBuf] {
         &self.unprotected
+    }
+
+    /// Whether the operator has passed `--recovery-key -`, which no script for a release before
+    /// 0.10.0 does.
+    pub const fn is_piped(&self) -> bool {
+        self.is_piped
     }
 
     /// Returns copies of the keys that [`Self::unlock`] has read.
@@ -161,29 +145,85 @@ impl KeyFiles {
             .collect()
     }
 
+    /// Like [`Self::read`], but leaves out each key that needed one of the [`Self::first_files`].
+    /// Only the remaining keys are shown to exist outside this machine's memory.
+    pub fn read_copied(&self) -> Result<Vec<RecoveryKey>> {
+        let copies = || with_shares(&self.given).filter(|it| !it.0.is_first_file).map(|it| it.1);
+        let is_copied = |key: &RecoveryKey| {
+            let public_key = key.recipient("").key;
+            copies().any(|share| share.is_of(&public_key) && shares::missing(share, copies()) == 0)
+        };
+        Ok(self.read()?.into_iter().filter(is_copied).collect())
+    }
+
+    /// The names of the inputs that are the very files which `init` or a rotation has written to
+    /// memory.
+    pub fn first_files(&self) -> impl Iterator<Item = &Path> {
+        self.given.iter().filter(|it| it.is_first_file).map(|it| it.text.name.as_path())
+    }
+
     /// Returns the newest of the signers that the files name.
     pub fn newest_signer(&self) -> Result<Option<Signer>> {
-        let read = |(file, share): &(PathBuf, _)| Ok((*share, recovery_key::read_signer(file)?));
+        let read = |input: &Input| Ok((share_of(input), input.text.anchor()?));
         let files = self.given.iter().map(read).collect::<Result<Vec<_>>>()?;
         shares::newest_signer(&files).map_err(|index| {
             format!(
                 "too few of the other shares name the same signer as {}: one was altered, so use \
                  other shares, or pass --signer",
-                self.given[index].0.display()
+                self.given[index].text.name.display()
             )
             .into()
         })
     }
 }
 
+/// Reads the files. On a terminal, it asks for the keys if there is no file, or in place of `-`.
+pub(super) fn collect(files: &[PathBuf]) -> Result<Vec<Input>> {
+    let (streams, files): (Vec<_>, Vec<_>) =
+        files.iter().partition(|it| *it == Path::new(STANDARD_STREAM));
+    let asks = stdin().is_terminal() && (files.is_empty() || !streams.is_empty());
+
+    let mut inputs = Vec::new();
+    for file in files.into_iter().chain(streams.first().copied().filter(|_| !asks)) {
+        add_file(file, &mut inputs)?;
+    }
+    if asks {
+        prompt(&mut inputs)?;
+    }
+    Ok(inputs)
+}
+
+fn add_file(file: &Path, inputs: &mut Vec<Input>) -> Result<()> {
+    for input in Input::read(file)? {
+        input.text.check()?;
+        inputs.push(input);
+    }
+    Ok(())
+}
+
+/// Asks for keys until the answer is empty. After a mistake it asks again.
+fn prompt(inputs: &mut Vec<Input>) -> Result<()> {
+    let terminal = Terminal::open()?;
+    while let Some(answer) = terminal.ask(&question(inputs))? {
+        let added = match answer {
+            Answer::Path(file) => add_file(&file, inputs),
+            Answer::Paste(text) => input::add_paste(&text, inputs),
+        };
+        if let Err(error) = added {
+            writeln!(stderr(), "{error}")?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns a message that says how many shares each incomplete key lacks, or `None` if all keys are
 /// complete.
-fn shortfall(locked: &Locked) -> Option<String> {
+fn shortfall(inputs: &[Input]) -> Option<String> {
     let mut incomplete = BTreeMap::<_, (usize, &Path)>::new();
-    for (file, share, _) in locked {
-        let missing = shares::missing(*share, locked.iter().map(|it| it.1));
+    for (input, share) in with_shares(inputs) {
+        let missing = shares::missing(share, with_shares(inputs).map(|it| it.1));
         if missing > 0 {
-            incomplete.entry((share.key, share.threshold)).or_insert((missing, file));
+            incomplete.entry((share.key, share.threshold)).or_insert((missing, &input.text.name));
         }
     }
 
@@ -197,18 +237,12 @@ fn shortfall(locked: &Locked) -> Option<String> {
     Some(Vec::from_iter(lines).join(", and ")).filter(|it| !it.is_empty())
 }
 
-fn question(locked: &Locked) -> String {
-    match shortfall(locked) {
-        Some(shortfall) => format!("{shortfall}. Path of another share"),
-        None if locked.is_empty() => "Path of the recovery key".into(),
-        None => "Path of a further recovery key, or Enter if there is none".into(),
+fn question(inputs: &[Input]) -> String {
+    match shortfall(inputs) {
+        Some(shortfall) => format!("{shortfall}. Paste another share, or enter its path"),
+        None if with_shares(inputs).next().is_none() => {
+            "Paste the recovery key, or enter its path".into()
+        }
+        None => "A further recovery key, or Enter if there is none".into(),
     }
-}
-
-/// Asks for a path on the terminal. Returns `None` for an empty answer.
-fn ask(question: &str) -> Result<Option<PathBuf>> {
-    write!(stderr(), "{question}: ")?;
-    let mut answer = String::new();
-    stdin().read_line(&mut answer)?;
-    Ok(Some(answer.trim()).filter(|it| !it.is_empty()).map(PathBuf::from))
 }

@@ -12,33 +12,38 @@
 //! ```
 //!
 //! Functions here take the path `NAME.key` and derive the other paths from it. `new_key` creates a
-//! key, and `key_files` reads the keys that an operator gives to a command.
+//! key, and `key_files` decrypts the keys that an operator gives to a command. `input` reads those
+//! from a file, a pipe or the terminal, and `text` parses them.
 
+pub mod in_store;
+mod input;
 pub mod key_files;
 pub mod new_key;
 pub mod passphrases;
 pub mod shares;
+mod text;
 
 use std::fs::File;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Context as _, Result};
+use crate::recovery_key::input::Input;
 use crate::recovery_key::shares::{Anchor, Share};
 use crate::service_user::with_operators_files;
-use casemate_backup::{Identity, Signer};
+use casemate_backup::Identity;
 use casemate_control_plane::{BackupKeys, CredentialsFile, HostingConfig, KeyForm};
 use casemate_crypto::digest::sha256;
-use casemate_sdk::admin::backup::StoredShare;
 use casemate_secrets::disks::is_in_memory;
 use casemate_secrets::exposures::{self, Exposed};
 use casemate_usage::secrets::SHARES_MAX;
 
 pub(crate) const SIGNER_EXTENSION: &str = "signer";
-/// Begins the line that follows the key's PEM block. PEM readers ignore text outside a block.
-const SIGNER_LINE: &str = "Backup signer:";
-const ROTATIONS_LINE: &str = "Rotations of the credentials:";
+/// The path that stands for standard input or standard output.
+pub const STANDARD_STREAM: &str = "-";
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Reads the keys that sign and encrypt backups from the credentials file.
 pub fn identity(config: &HostingConfig) -> Result<Identity> {
@@ -104,49 +109,60 @@ pub fn note(file: &Path, Share { key, threshold, number }: Share) -> Result<()> 
     with_operators_files(|| Ok(exposures::note(file, secret)?))
 }
 
-/// Appends the signer's fingerprint to a key file, with the number of rotations if there were any.
+/// Returns an id of an open file if that is in memory. No copy of the file has the same id, and
+/// neither has any file after a reboot.
+fn id_in_memory(file: &File) -> Option<String> {
+    let found = file.metadata().ok().filter(std::fs::Metadata::is_file)?;
+    if !is_in_memory(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd()))) {
+        return None;
+    }
+
+    let boot = std::fs::read(BOOT_ID).unwrap_or_default();
+    let id = sha256(&[&boot, &found.dev().to_be_bytes(), &found.ino().to_be_bytes()]);
+    Some(hex::encode(&id[..8]))
+}
+
+/// Returns the lines that follow the PEM block in `file`: the signer, and the file's id if it is in
+/// memory.
+fn trailer(file: &File, keys: &BackupKeys) -> Result<String> {
+    let rotations = keys.retired_seeds.len().try_into()?;
+    Ok(text::trailer(Anchor { signer: identity_of(keys).signer(), rotations }, id_in_memory(file)))
+}
+
+/// Appends the [`trailer`] to a key file.
 pub(crate) fn add_signer(file: &Path, keys: &BackupKeys) -> Result<()> {
     let mut options = File::options();
     options.append(true).custom_flags(nix::libc::O_NOFOLLOW);
     let mut opened = with_operators_files(|| options.open(file).context(file.display()))?;
 
-    let mut lines = format!("{SIGNER_LINE} {}\n", identity_of(keys).signer());
-    if !keys.retired_seeds.is_empty() {
-        lines += &format!("{ROTATIONS_LINE} {}\n", keys.retired_seeds.len());
-    }
-
+    let lines = trailer(&opened, keys)?;
     opened
         .write_all(lines.as_bytes())
         .and_then(|()| opened.sync_all())
         .context(file.display())
 }
 
-/// Reads the lines that `add_signer` has appended. Returns `None` if the file names no signer.
-pub(crate) fn read_signer(file: &Path) -> Result<Option<Anchor<Signer>>> {
-    let text = with_operators_files(|| Ok(casemate_keyfile::read_text(file)?))?;
-    let text = zeroize::Zeroizing::new(text);
-
-    let value = |name| text.split(['\n', '\r']).find_map(|line| line.trim().strip_prefix(name));
-    let Some(signer) = value(SIGNER_LINE) else { return Ok(None) };
-    let rotations = value(ROTATIONS_LINE).map_or(Ok(0), |it| it.trim().parse());
-    let rotations = rotations.context(format!("{}: {ROTATIONS_LINE}", file.display()))?;
-    Ok(Some(Anchor { signer: signer.parse().context(file.display())?, rotations }))
-}
-
-/// Reads a share's file without decrypting it.
-pub(crate) fn read(file: &Path) -> Result<(Share, StoredShare)> {
-    let stored = with_operators_files(|| Ok(StoredShare::read(file)?))?;
-    let key = stored.key_fingerprint();
-    let threshold = stored.threshold();
-    let number = stored.number();
-    Ok((Share { key, threshold, number }, stored))
+fn is_pipe(file: &Path) -> bool {
+    file == Path::new(STANDARD_STREAM)
+        || file.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir())
 }
 
 /// Finds the intact shares of the key `public_key` among the possible files of `file`. It needs no
 /// passphrase.
 pub fn shares_at(file: &Path, public_key: &[u8]) -> Vec<(PathBuf, Share)> {
-    let key = sha256(&[public_key]);
-    let files = possible_files(file).into_iter().chain([file.into()]);
-    let shares = files.filter_map(|file| read(&file).ok().map(|(share, _)| (file, share)));
-    shares.filter(|(_, share)| share.key == key).collect()
+    let files = possible_files(file).into_iter().chain([file.into()]).filter(|it| !is_pipe(it));
+    let inputs = files.filter_map(|file| Input::read_file(&file).ok());
+    let shares = inputs.filter_map(|it| Some((it.path, it.text.share().ok()?.0)));
+    shares.filter(|(_, share)| share.is_of(public_key)).collect()
+}
+
+/// Reads the shares that come through `-` or another pipe, which a later call could not read again.
+/// Returns none if `file` is no pipe.
+pub fn piped_shares(file: &Path) -> Result<Vec<(PathBuf, Share)>> {
+    if !is_pipe(file) {
+        return Ok(Vec::new());
+    }
+
+    let inputs = key_files::collect(&[file.into()])?.into_iter();
+    inputs.map(|it| Ok((it.path, it.text.share()?.0))).collect()
 }

@@ -2,6 +2,9 @@
 //! key.
 
 use std::fs::File;
+use std::io::{IsTerminal as _, Write as _, stdout};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Context as _, Exit, Result};
@@ -16,7 +19,10 @@ use casemate_keyfile::Passphrase;
 use casemate_sdk::admin::backup::{Recipient, RecoveryKey};
 use casemate_usage::secrets::check_shares;
 
-use crate::recovery_key::{self, passphrases};
+use crate::recovery_key::{self, STANDARD_STREAM, passphrases};
+
+/// Leads to the file to which a shell has redirected standard output, if it has.
+const STANDARD_OUTPUT: &str = "/proc/self/fd/1";
 
 /// How the operator wants a new recovery key to be held. Each field is the command-line option of
 /// the same name.
@@ -121,10 +127,18 @@ impl KeyOptions {
             return Ok(NewKey { file, form, public_key, private: None, unprotected: Vec::new() });
         }
 
+        if file == Path::new(STANDARD_STREAM) {
+            return Err("only a new installation on this machine writes its recovery key to standard \
+                 output, because that does not prove that the key has arrived: name a file in /dev/shm"
+                .into());
+        }
         if file.extension().is_none_or(|extension| extension != "key") {
             return Err("the recovery key's file name must end in .key".into());
         }
+        self.generate(file, form)
+    }
 
+    fn generate(&self, file: &Path, form: KeyForm) -> Result<NewKey> {
         let passphrases: Result<Vec<_>> = match form {
             KeyForm::Files { shares, encrypted: true, .. } if self.passphrase_file.is_empty() => {
                 (1..=shares).map(passphrases::ask_new).collect()
@@ -155,19 +169,44 @@ impl KeyOptions {
 
     /// Creates an installation's credentials and its first recovery key. Returns the message for
     /// the operator.
-    ///
-    /// The credentials are committed only after all of the key's files are durable.
     pub fn init(&self, config: &HostingConfig, file: &Path, fips_mode: bool) -> Result<String> {
-        if CredentialsFile::exists(config) {
-            return Err(HostingError::AlreadyInitialized.into());
+        check_new(config)?;
+        let key = self.prepare(file, None)?;
+        key.create_credentials(config, fips_mode, |keys| key.write_as(&key.file, keys))?;
+        Ok(key.describe("the recovery key"))
+    }
+
+    /// Like [`Self::init`], but writes the key to standard output. Only a new installation may do
+    /// that: if the key never arrives, no backup that matters depends on it yet.
+    pub fn init_to_standard_output(
+        &self,
+        config: &HostingConfig,
+        fips_mode: bool,
+    ) -> Result<String> {
+        check_new(config)?;
+        let form = self.form(KeyForm::PLAIN)?;
+        if !matches!(form, KeyForm::Files { shares: 1, .. }) {
+            return Err(Exit::Configuration.because(
+                "each share is for another person, so shares cannot go to standard output: name a \
+                 file in /dev/shm with --recovery-key",
+            ));
         }
 
-        let key = self.prepare(file, None)?;
-        let init = || Ok(CredentialsFile::create(config, &key.public_key, key.form, fips_mode)?);
-        let (keys, commit) = with_operators_files(init)?;
-        key.write_as(&key.file, &keys)?;
-        with_operators_files(|| Ok(commit()?))?;
-        Ok(key.describe("the recovery key"))
+        let output = File::from(stdout().as_fd().try_clone_to_owned()?);
+        if output.metadata()?.file_type().is_char_device() && !output.is_terminal() {
+            return Err(Exit::Configuration.because(
+                "standard output is a device such as /dev/null, so the recovery key would be lost",
+            ));
+        }
+
+        let key = self.generate(Path::new(STANDARD_OUTPUT), form)?;
+        key.create_credentials(config, fips_mode, |keys| {
+            key.print(&output, keys)
+                .context("nothing was created, because the recovery key cannot be written")
+        })?;
+        Ok("Wrote the recovery key to standard output. Keep it offline, and prove that copy with \
+            a drill."
+            .into())
     }
 
     /// Replaces the recovery key in the credentials. They change only after all of the new key's
@@ -182,6 +221,13 @@ impl KeyOptions {
             || Ok(CredentialsFile::set_recovery_key(config, &key.public_key, key.form, &path)?);
         with_operators_files(set).context("the new key is not in use")?;
         Ok(key)
+    }
+}
+
+fn check_new(config: &HostingConfig) -> Result<()> {
+    match CredentialsFile::exists(config) {
+        true => Err(HostingError::AlreadyInitialized.into()),
+        false => Ok(()),
     }
 }
 
@@ -207,6 +253,38 @@ pub struct NewKey {
 }
 
 impl NewKey {
+    /// Creates an installation's credentials for this key. They are committed only after `store`
+    /// has stored the key.
+    fn create_credentials(
+        &self,
+        config: &HostingConfig,
+        fips_mode: bool,
+        store: impl FnOnce(&BackupKeys) -> Result<()>,
+    ) -> Result<()> {
+        let create =
+            || Ok(CredentialsFile::create(config, &self.public_key, self.form, fips_mode)?);
+        let (keys, commit) = with_operators_files(create)?;
+        store(&keys)?;
+        with_operators_files(|| Ok(commit()?))
+    }
+
+    /// Writes a key that is not split, followed by its signer, to `output`.
+    fn print(&self, mut output: &File, keys: &BackupKeys) -> Result<()> {
+        let (key, passphrases) = self.private.as_ref().ok_or("the key was made elsewhere")?;
+        if !self.unprotected.is_empty() {
+            let share = Share { key: sha256(&[&self.public_key]), threshold: 1, number: 1 };
+            recovery_key::note(&self.file, share)?;
+        }
+
+        output.write_all(key.to_pem(passphrases.first())?.expose())?;
+        let trailer = recovery_key::trailer(output, keys)?;
+        output.write_all(trailer.as_bytes())?;
+        if output.metadata()?.is_file() {
+            output.sync_all()?;
+        }
+        Ok(())
+    }
+
     /// Returns a file that already exists where this key would be written, if there is one.
     pub fn obstacle(&self) -> Option<PathBuf> {
         let public = self.private.as_ref().map(|_| self.file.with_extension("pub"));

@@ -16,6 +16,14 @@ pub struct Share {
     pub number: u8,
 }
 
+impl Share {
+    /// Whether this is a share of the key with this public half.
+    #[must_use]
+    pub fn is_of(self, public_key: &[u8]) -> bool {
+        self.key == casemate_crypto::digest::sha256(&[public_key])
+    }
+}
+
 /// The trust anchor for backups, as a key file names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Anchor<Signer> {

@@ -112,6 +112,8 @@ impl Request<'_> {
             self.report.note("The store has later credentials. A merge takes them first, and the rest depends on them.");
             return Ok(ControlFlow::Break(()));
         }
+
+        crate::plaintext::check(config, (archive, u64::MAX, &files), self.source, self.report)?;
         self.report.failure_means(Ending::Stopped);
         credentials::write(config, &files, self.report)?;
         Ok(ControlFlow::Continue(()))

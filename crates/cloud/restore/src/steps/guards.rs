@@ -33,6 +33,14 @@ pub(super) fn check_hsms(
     runtime: &Runtime,
     downloads: &Path,
 ) -> Result<()> {
+    if scope != Scope::KeepHsms && ProcessDriver::count_orphans(&config.hsms) > 0 {
+        return Err(
+            "HSMs whose directories were deleted are still running, and hold their addresses: \
+            stop the front end, and run `casemate-cloud installation stop-hsms`"
+                .into(),
+        );
+    }
+
     let database = match runtime.block_on(Database::open(&config.prepare_database_url()?)) {
         // An interrupted restore has passed this check, and may have started daemons since.
         Err(DatabaseError::ImportUnfinished(_)) => return Ok(()),

@@ -24,7 +24,11 @@ pub(super) fn begin(config: &Config, runtime: &Runtime, plan: &Plan) -> Result<I
 
     let url = config.prepare_database_url()?;
     runtime.block_on(Import::open(&url, &plan.id)).map_err(|error| match error {
-        DatabaseError::NotEmpty => "the database is in use, and a restore replaces nothing".into(),
+        DatabaseError::NotEmpty => Error::from(
+            "the database is in use, and a restore replaces nothing. If it has survived the loss of \
+             its machine, run `casemate-cloud restore merge` for the credentials, and then \
+             `casemate-cloud cluster recover`",
+        ),
         DatabaseError::OtherImport(_) => Error::from(
             "an interrupted restore used another restore point: repeat its options, or run on an \
              empty database and without its HSMs",

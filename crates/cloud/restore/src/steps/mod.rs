@@ -28,7 +28,7 @@ use self::addresses::Addresses;
 pub(crate) use self::import::remove_downloads;
 use crate::credentials::CaughtUp;
 use crate::source::{Downloaded, Source};
-use crate::{completeness, discard, hand_over, trail_keys};
+use crate::{completeness, discard, hand_over, plaintext, trail_keys};
 
 /// The error of a step that runs before another step has produced its input.
 const OUT_OF_ORDER: &str = "the steps of the restore are out of order";
@@ -107,6 +107,7 @@ impl<'a> Run<'a> {
             Step::CheckScope => guards::check_scope(self.scope(), &self.unopened()?.0),
             Step::CheckHsms => self.check_hsms(),
             Step::Download => self.download(),
+            Step::CheckSeal => self.check_seal(),
             Step::CheckPoolHsms => self.check_pool_hsms(),
             Step::BeginImport => self.begin_import(),
             Step::MarkAsCopy => self.mark_as_copy(),
@@ -189,6 +190,14 @@ impl<'a> Run<'a> {
         self.archive = Some(archive);
         self.caught_up = Some(caught_up);
         Ok(())
+    }
+
+    fn check_seal(&self) -> Result<()> {
+        let (config, _) = self.unopened()?;
+        let Plan { generation, files, .. } = self.plan()?;
+        let archive = self.archive.as_ref().ok_or(OUT_OF_ORDER)?;
+        plaintext::check(config, (archive, *generation, files), self.job.source, self.job.report)
+            .inspect_err(|_| remove_downloads(&self.downloads))
     }
 
     fn check_pool_hsms(&self) -> Result<()> {

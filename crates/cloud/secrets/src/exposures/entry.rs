@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// One exposure, stored as one line of the record. An entry that names neither a recovery key nor a
-/// machine key is permanent.
+/// One exposure, stored as one line of the record. An entry that names no recovery key, machine
+/// key or private key is permanent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
     /// A description of the secret and where it was, for the operator.
@@ -17,6 +17,9 @@ pub(super) struct Entry {
     pub(super) share: Option<Share>,
     /// If set, the secret gives access to whatever is sealed under the machine key with this id.
     pub(super) machine_key: Option<String>,
+    /// If set, the secret is the private key with this digest, which opens nothing on the disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) private_key: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,11 +30,11 @@ pub(super) struct Share {
 
 impl Entry {
     pub(super) const fn permanent(what: String) -> Self {
-        Self { what, recovery_key: None, share: None, machine_key: None }
+        Self { what, recovery_key: None, share: None, machine_key: None, private_key: None }
     }
 
     fn opens(&self, recovery_keys: &[String], machine_key: &str) -> bool {
-        self.recovery_key.is_none() && self.machine_key.is_none()
+        self.recovery_key.is_none() && self.machine_key.is_none() && self.private_key.is_none()
             || self.recovery_key.as_ref().is_some_and(|it| recovery_keys.contains(it))
             || self.machine_key.as_deref() == Some(machine_key)
     }
@@ -77,6 +80,7 @@ mod tests {
             recovery_key: Some(key.into()),
             share: Some(Share { number, threshold }),
             machine_key: Some("first".into()),
+            private_key: None,
         }
     }
 
@@ -95,6 +99,12 @@ mod tests {
         assert!(still_open(&all, &[], "first").is_empty());
         all.push(share("a", 3, 2));
         assert_eq!(still_open(&all, &[], "first"), ["a-1", "a-3"]);
+    }
+
+    #[test]
+    fn a_private_key_opens_nothing_on_the_disk() {
+        let all = [Entry { private_key: Some("digest".into()), ..Entry::permanent("key".into()) }];
+        assert!(still_open(&all, &["old".into()], "first").is_empty());
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Records *exposures*: secrets that have been on a sealed host's disk in plaintext.
+//! Records *exposures*: secrets that have been on a host's disk in plaintext. A host without a seal
+//! records them too, because it may be sealed later, after the files are deleted.
 //!
 //! Deleting a file does not erase it from the disk, so entries are never removed from the record.
 //! An entry stops counting once its secret no longer gives access to anything on this disk.
@@ -15,9 +16,9 @@ use casemate_crypto::digest::sha256;
 
 use self::entry::{Entry, Share};
 pub use self::record::{FILE, open};
-use crate::disks;
 use crate::format::recovery_key_in;
 use crate::keys::{self, Protection, SEAL_FILE};
+use crate::{Form, Kind, disks};
 
 static WATCHED: OnceLock<Watched> = OnceLock::new();
 
@@ -45,7 +46,11 @@ pub enum Exposed<'a> {
     MachinePassphrase,
     /// The key with which a pool's host on this machine obtains its HSM's passphrase.
     PoolHostKey,
-    /// A secret that decrypts nothing on the disk, so that replacing the secret is enough.
+    /// The content of a file with a private key that decrypts nothing on the disk, so that replacing
+    /// the key is enough.
+    PrivateKey(&'a [u8]),
+    /// Any other secret that decrypts nothing on the disk. It may be guessable, so the record, which
+    /// everyone can read, gets no digest of it.
     Replaceable,
 }
 
@@ -58,15 +63,31 @@ pub fn watch(credentials: Vec<PathBuf>, directories: Vec<PathBuf>) {
     drop(open());
 }
 
-/// Whether a file at this path would be on a sealed host's own disk.
+/// On a host without a seal, records a secret file that is in plaintext. An earlier release may have
+/// written the file, and it may be gone by the time that the host is sealed.
+pub fn note_existing(path: &Path, kind: Kind) {
+    if record::is_open()
+        && !is_sealed()
+        && path.is_file()
+        && crate::form(path).is_ok_and(|it| it == Form::Plaintext)
+    {
+        drop(crate::read(path).and_then(|content| note(path, kind.exposed(&content))));
+    }
+}
+
+fn is_sealed() -> bool {
+    Path::new(SEAL_FILE).exists()
+}
+
+/// Whether a file at this path would be on the host's own disk.
 #[must_use]
 pub fn is_exposed(path: &Path) -> bool {
     let is_beside = |it: &Watched| it.places.iter().any(|other| disks::share_a_disk(path, other));
-    Path::new(SEAL_FILE).exists() && WATCHED.get().is_some_and(is_beside)
+    (is_sealed() || record::is_open()) && WATCHED.get().is_some_and(is_beside)
 }
 
-/// Warns about a secret that is at `path` or is about to be written there, and records it, if the
-/// path [`is_exposed`].
+/// Records a secret that is at `path` or is about to be written there, if the path [`is_exposed`].
+/// On a sealed host, it also warns.
 ///
 /// For an installation under the seal, this fails if the entry cannot be written. The installation
 /// would otherwise keep claiming to survive a stolen disk.
@@ -89,29 +110,40 @@ pub fn note(path: &Path, secret: Exposed<'_>) -> io::Result<()> {
         Exposed::RecoveryKey { key, number, threshold } => {
             let unlocks_host = Protection::current() == Protection::MachineKey;
             Entry {
-                what: format!("the recovery key in {path}"),
                 recovery_key: Some(hex::encode(key)),
                 share: Some(Share { number, threshold }),
                 machine_key: keys::machine_key_id().ok().filter(|_| unlocks_host),
+                ..Entry::permanent(format!("the recovery key in {path}"))
             }
         }
         Exposed::MachinePassphrase => weakness(format!("the machine's passphrase in {path}")),
         Exposed::PoolHostKey => Entry::permanent(format!("a pool host's key in {path}")),
+        Exposed::PrivateKey(content) => {
+            warn_of_replaceable(&path);
+            let what = format!("the private key in {path}");
+            return add(&Entry { private_key: Some(digest(content)), ..Entry::permanent(what) });
+        }
         Exposed::Replaceable => {
-            tracing::warn!(
-                "the secret in {path} is in plaintext on this sealed host's disk, and deleting a file does not erase it: replace that secret"
-            );
+            warn_of_replaceable(&path);
             return Ok(());
         }
     };
 
-    if is_new_to_this_process(&entry.what) {
+    if is_sealed() && is_new_to_this_process(&entry.what) {
         tracing::warn!(
             "this sealed host's disk holds {} in plaintext, and deleting a file does not erase it: see `casemate-cloud status` on this host, and keep secrets in /dev/shm",
             entry.what
         );
     }
     add(&entry)
+}
+
+fn warn_of_replaceable(path: &impl std::fmt::Display) {
+    if is_sealed() {
+        tracing::warn!(
+            "the secret in {path} is in plaintext on this sealed host's disk, and deleting a file does not erase it: replace that secret"
+        );
+    }
 }
 
 /// Whether this process has not warned about `what` yet. A rotation reads the same key file at each
@@ -150,7 +182,9 @@ fn weakness(what: String) -> Entry {
 fn add(entry: &Entry) -> io::Result<()> {
     match record::append(entry) {
         Err(error) if !keys::has_host_seal() => {
-            tracing::warn!(%error, "the host's status will not show this");
+            if is_sealed() {
+                tracing::warn!(%error, "the host's status will not show this");
+            }
             Ok(())
         }
         result => result,
@@ -166,6 +200,22 @@ pub(crate) fn make_weaknesses_permanent() -> io::Result<()> {
 
 fn fingerprint(public_key: &[u8]) -> String {
     hex::encode(sha256(&[public_key]))
+}
+
+/// Identifies a secret by its file's content. White space is left out, because a copy of the same
+/// secret may have other line ends.
+#[must_use]
+pub fn digest(content: &[u8]) -> String {
+    let text = casemate_keyfile::decode_text(content);
+    hex::encode(sha256(&Vec::from_iter(text.expose().split(u8::is_ascii_whitespace))))
+}
+
+/// Returns those of `files` whose private key has been on the disk in plaintext.
+pub fn exposed_private_keys(files: impl IntoIterator<Item = PathBuf>) -> io::Result<Vec<PathBuf>> {
+    let exposed = BTreeSet::from_iter(record::read()?.into_iter().filter_map(|it| it.private_key));
+    let is_exposed =
+        |file: &PathBuf| crate::read(file).is_ok_and(|it| exposed.contains(&digest(&it)));
+    Ok(files.into_iter().filter(|it| !exposed.is_empty() && is_exposed(it)).collect())
 }
 
 /// Describes the exposures that still give access to the installation that has, or has had, these

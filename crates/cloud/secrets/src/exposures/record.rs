@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use nix::unistd::{Group, Uid};
 
 use super::entry::Entry;
-use crate::keys::{SEAL_FILE, SERVICE_GROUP};
+use crate::keys::SERVICE_GROUP;
 
 /// The path of the record. Root and the service's group can append to it, and everyone can read it.
 pub const FILE: &str = "/etc/casemate/seal.json.exposures";
@@ -22,9 +22,10 @@ fn named(error: io::Error) -> io::Error {
     io::Error::other(format!("{FILE}: {error}"))
 }
 
-/// On a sealed host, opens the record for appending. Root creates the file if needed.
+/// Opens the record for appending. Root creates the file if needed. A machine without the record's
+/// directory has no installed cloud, and keeps no record.
 pub fn open() -> io::Result<()> {
-    if OPENED.get().is_none() && Path::new(SEAL_FILE).exists() {
+    if OPENED.get().is_none() && Path::new(FILE).parent().is_some_and(Path::exists) {
         let file = File::options().append(true).create(true).open(FILE).map_err(named)?;
         if Uid::effective().is_root() {
             share_with_service(&file).map_err(named)?;
@@ -32,6 +33,11 @@ pub fn open() -> io::Result<()> {
         OPENED.get_or_init(|| file);
     }
     Ok(())
+}
+
+/// Whether this process can append to the record.
+pub(super) fn is_open() -> bool {
+    OPENED.get().is_some()
 }
 
 fn share_with_service(file: &File) -> io::Result<()> {

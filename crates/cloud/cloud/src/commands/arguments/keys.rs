@@ -9,7 +9,7 @@ use casemate_usage::secrets::SHARES_MAX;
 
 #[derive(clap::Args)]
 pub(crate) struct KeyArguments {
-    /// The recovery key; repeat for each share, earlier key or NAME.signer [default: ask on the terminal]
+    /// The recovery key, or - for standard input; repeat for each share, earlier key or NAME.signer [default: ask on the terminal]
     #[arg(long = "recovery-key", value_name = "FILE")]
     recovery_keys: Vec<PathBuf>,
     /// Passphrase file for each encrypted key; prompted for if omitted

@@ -62,6 +62,7 @@ impl CreateCredentials {
         files::write(&file, files::PUBLIC, &text)?;
 
         let config = Config::load(&file)?;
+        tls::check_names(&config).context("--tls-name")?;
         tls::acceptor(&config).context("cannot create the API's certificate")?;
         let written = self.key.options().init(&config.hsms, &self.recovery_key, self.fips)?;
         Ok((config, written))

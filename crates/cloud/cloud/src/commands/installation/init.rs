@@ -8,6 +8,7 @@ use casemate_backup::{Store, StoreConfig};
 use casemate_control_plane::CredentialsFile;
 use casemate_installation::config::{Config, DriverKind};
 use casemate_installation::error::{Context as _, Exit, Result};
+use casemate_installation::recovery_key::{STANDARD_STREAM, in_store};
 use casemate_installation::{Backend, START_TIMEOUT};
 use tokio::runtime::Runtime;
 
@@ -24,7 +25,7 @@ const EVENTS_STAY: &str = "Every call's event stays in the backup store indefini
 
 #[derive(clap::Args)]
 pub(crate) struct Init {
-    /// Where to write the recovery key
+    /// Where to write the recovery key, or - for standard output
     #[arg(long, value_name = "FILE", default_value = "recovery.key", conflicts_with = "recipient")]
     recovery_key: PathBuf,
     #[command(flatten)]
@@ -37,13 +38,19 @@ pub(crate) struct Init {
 impl Init {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let config = Config::load(config_file)?;
-        if let Some(store) =
-            config.backup.as_ref().filter(|_| !CredentialsFile::exists(&config.hsms))
-        {
-            check_unclaimed(store)?;
+        if !CredentialsFile::exists(&config.hsms) {
+            tls::check_names(&config)
+                .context("nothing was created: `tls.names`")
+                .exit(Exit::Configuration)?;
+            config.backup.as_ref().map(|store| self.check_unclaimed(store)).transpose()?;
         }
 
-        println!("{}", self.key.options().init(&config.hsms, &self.recovery_key, self.fips)?);
+        let options = self.key.options();
+        self.say(&match self.prints_key() {
+            true => options.init_to_standard_output(&config.hsms, self.fips)?,
+            false => options.init(&config.hsms, &self.recovery_key, self.fips)?,
+        });
+        config.backup.iter().for_each(in_store::warn);
 
         let shell = Shell::of(config_file);
         if config.driver == DriverKind::Pool {
@@ -52,9 +59,9 @@ impl Init {
                 let advice = format!(
                     "Give {address} the output of `casemate-cloud pool host-config {address}`."
                 );
-                println!("{}", shell.complete(&advice));
+                self.say(&shell.complete(&advice));
             }
-            println!("The first front end then creates the service cluster.");
+            self.say("The first front end then creates the service cluster.");
         } else {
             let is_for_unit = shell.has_unit && config.driver != DriverKind::Kubernetes;
             let start = match is_for_unit {
@@ -64,15 +71,45 @@ impl Init {
             Self::create_service_cluster(config_file, is_for_unit)
                 .context(format!("the service cluster is not ready; fix this and run {start}"))?;
             let next = format!("The service cluster is ready. Start the front end with {start}.");
-            println!("{}", shell.complete(&next));
+            self.say(&shell.complete(&next));
         }
 
         if config.backup.is_some() && config.event_log.ship && config.event_log.store_days.is_none()
         {
-            println!("{EVENTS_STAY}");
+            self.say(EVENTS_STAY);
         }
         if config.tls.certificate.is_none() {
-            println!("Clients must trust {}.", tls::generated_ca(&config).display());
+            self.say(&format!("Clients must trust {}.", tls::generated_ca(&config).display()));
+        }
+        Ok(())
+    }
+
+    fn prints_key(&self) -> bool {
+        self.recovery_key == Path::new(STANDARD_STREAM)
+    }
+
+    #[expect(clippy::print_stderr, reason = "standard output may have the recovery key")]
+    fn say(&self, line: &str) {
+        if self.prints_key() { eprintln!("{line}") } else { println!("{line}") }
+    }
+
+    /// Fails if another installation uses the backup store. An unreachable store causes only a
+    /// warning, because the operator may set it up later.
+    fn check_unclaimed(&self, store: &StoreConfig) -> Result<()> {
+        match is_claimed(store) {
+            Ok(true) => {
+                return Err(Exit::Configuration.because(
+                    "nothing was created, because the backup store has another installation: to bring \
+                     that one back, run `casemate-cloud restore all`; for a new one, choose another \
+                     `backup.url`",
+                ));
+            }
+            Ok(false) => {}
+            Err(error) => {
+                self.say(&format!(
+                    "Warning: the backup store may have another installation: {error}."
+                ));
+            }
         }
         Ok(())
     }
@@ -99,21 +136,4 @@ fn is_claimed(store: &StoreConfig) -> Result<bool> {
     // An ordinary shutdown of the runtime would wait for a network file system that hangs.
     runtime.shutdown_background();
     Ok(answer.map_err(|_elapsed| "it does not answer")??)
-}
-
-/// Fails if another installation uses the backup store. An unreachable store causes only a warning,
-/// because the operator may set it up later.
-fn check_unclaimed(store: &StoreConfig) -> Result<()> {
-    match is_claimed(store) {
-        Ok(true) => {
-            return Err(Exit::Configuration.because(
-                "nothing was created, because the backup store has another installation: to bring \
-                 that one back, run `casemate-cloud restore all`; for a new one, choose another \
-                 `backup.url`",
-            ));
-        }
-        Ok(false) => {}
-        Err(error) => println!("Warning: the backup store may have another installation: {error}."),
-    }
-    Ok(())
 }

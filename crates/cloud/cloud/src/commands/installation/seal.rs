@@ -74,6 +74,7 @@ impl SealHost {
         let name = change::name_of(path)?;
         let content = transfer::read_secret(&name)?;
         host::seal_file(
+            config.as_ref(),
             &name,
             SecretFile { group: self.group, content: Secret::from_slice(&content) },
         )

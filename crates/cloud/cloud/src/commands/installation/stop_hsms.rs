@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use casemate_control_plane::driver;
+use casemate_control_plane::driver::{self, ProcessDriver};
+use casemate_installation::config::Config;
 use casemate_installation::error::Result;
 use casemate_installation::{Backend, front_ends};
 use casemate_monitor::socket;
@@ -18,6 +19,15 @@ fn running_front_ends(backend: &Backend) -> Result<Vec<String>> {
 }
 
 pub(super) fn run(config_file: &Path) -> Result<()> {
+    // The HSMs of a deleted `hsms.directory` are stopped first, because the installation does not
+    // open without that directory.
+    let config = Config::load(config_file)?;
+    let has_orphans = ProcessDriver::count_orphans(&config.hsms) > 0;
+    ProcessDriver::stop_orphans(&config.hsms)?;
+    if has_orphans && !config.hsms.credentials_file().exists() {
+        return Ok(driver::stop_all(&ProcessDriver::new(&config.hsms)?)?);
+    }
+
     let backend = Backend::open_even_if_handed_over(config_file)?;
     let running = running_front_ends(&backend)?;
     if !running.is_empty() {

@@ -17,7 +17,7 @@ use crate::commands::arguments::KeyArguments;
 
 #[derive(clap::Args)]
 #[command(
-    mut_arg("recovery_keys", |it| it.help("Use the recovery key instead; repeat for each share")),
+    mut_arg("recovery_keys", |it| it.help("Use the recovery key instead, or - for standard input; repeat for each share")),
     mut_arg("passphrase_file", |it| it.help(
         "File with the machine's passphrase, or one for each encrypted share; prompted for if omitted"
     ))

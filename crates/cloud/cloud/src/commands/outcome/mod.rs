@@ -52,6 +52,7 @@ impl Output {
 
         let outcome = report.finish();
         if let Some(summary) = outcome.summary() {
+            let summary = Shell::of(config_file).complete(&summary);
             self.print(&summary);
             self.document.set_summary(summary);
         }

@@ -8,6 +8,7 @@ use casemate_installation::Backend;
 use casemate_installation::config::Config;
 use casemate_installation::error::Result;
 use casemate_installation::files::hold_pid_file;
+use casemate_installation::recovery_key::piped_shares;
 use casemate_restore_rules::Operation;
 use casemate_rotation::{NextKey, Steps, catch_up};
 
@@ -16,7 +17,7 @@ use crate::commands::outcome::Output;
 
 #[derive(clap::Args)]
 pub(crate) struct RotateCredentials {
-    /// Where to write the new recovery key, or where it is by now [default: recovery-NUMBER.key]
+    /// Where to write the new recovery key, or where it is by now (- for standard input) [default: recovery-NUMBER.key]
     #[arg(long, value_name = "FILE", conflicts_with = "recipient")]
     new_key: Option<PathBuf>,
     #[command(flatten)]
@@ -42,7 +43,11 @@ pub(crate) struct RotateCredentials {
 
 impl RotateCredentials {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
-        let new_key = NextKey { file: self.new_key.as_deref(), options: &self.key.options() };
+        let file = self.new_key.as_deref();
+        let continues = self.resume || self.advance.is_some();
+        let piped = file.filter(|_| continues).map(piped_shares).transpose()?.unwrap_or_default();
+        let new_key = NextKey { file, piped: &piped, options: &self.key.options() };
+
         if let Some(state) = &self.advance {
             let hsms = Config::load(config_file)?.hsms;
             return self.output.run(config_file, Operation::RotatePart, |report| {

@@ -136,7 +136,7 @@ impl Credentials {
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let content = casemate_secrets::read(path).map_err(|error| match error.kind() {
             ErrorKind::NotFound => invalid(format!(
-                "{error}; `casemate-cloud installation init --recovery-key /dev/shm/recovery.key` creates the credentials"
+                "{error}; `casemate-cloud status` says whether to restore the credentials or to create them"
             )),
             _ => invalid(error.to_string()),
         })?;

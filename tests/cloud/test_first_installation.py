@@ -1,0 +1,46 @@
+"""Mistakes of the first installation that would otherwise last, or go unnoticed."""
+
+import contextlib
+import os
+
+import pytest
+from installation import Cloud
+from minio import BUCKET, locked_bucket
+from processes import BIN, run, wait_for
+from remedies import finding, status, text, wait_for_finding, wait_for_text
+
+
+def test_init_refuses_a_name_that_no_client_would_accept(tmp_path):
+    url = "https://kms.example.org:8443"
+    (tmp_path / "cloud.toml").write_text(f'listen = "127.0.0.1:1"\ntls.names = ["kms", "{url}"]\nhsms = {{ directory = "state", network = "127.0.128.0/17" }}\n')
+    for words in ["init"], ["create-credentials", "--output", "state", "--tls-name", url]:
+        refusal = run(BIN / "casemate-cloud", "installation", *words, cwd=tmp_path, check=False).stderr
+        assert f'no client would accept a certificate for "{url}"' in refusal
+        assert [it.name for it in tmp_path.iterdir()] == ["cloud.toml"]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a file system")
+def test_a_store_on_another_file_system_of_the_hsms_disk_is_not_safe(tmp_path):
+    image, store = tmp_path / "image", tmp_path / "store"
+    store.mkdir()
+    run("mkfs.ext4", image, "64M")
+    run("mount", "-o", "loop", image, store)
+    with contextlib.ExitStack() as stack:
+        stack.callback(run, "umount", store)
+        cloud = stack.enter_context(Cloud(backup={"url": store.as_uri()}))
+        assert store.stat().st_dev != cloud.directory.stat().st_dev
+        wait_for_text(cloud, "Keys safe: no, the backup shares the HSMs' disk. ")
+
+
+@pytest.mark.slow
+def test_object_lock_without_a_default_retention_is_reported():
+    with locked_bucket() as (table, _, administrator, _):
+        configured = administrator.get_object_lock_configuration(Bucket=BUCKET)["ObjectLockConfiguration"]
+        administrator.put_object_lock_configuration(Bucket=BUCKET, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+        with Cloud(backup=table) as cloud:
+            assert wait_for_finding(cloud, "without a default retention")["id"] == "store_unlocked"
+            assert status(cloud)["state"]["unlocked_stores"] == ["backup"]
+
+            administrator.put_object_lock_configuration(Bucket=BUCKET, ObjectLockConfiguration=configured)
+            wait_for(lambda: not finding(cloud, "without a default retention"), lambda: text(cloud))
