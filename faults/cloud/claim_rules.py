@@ -88,4 +88,11 @@ def invented_losses(history: History) -> Violations:
             yield sample.time, "status reports backups_erased, but the store has lost no object"
 
 
-RULES = [served, safe, survives, invented_losses]
+def invented_changes(history: History) -> Violations:
+    """Only the installation administers the service cluster, so no repair, restore, merge, rotation or upgrade excuses this finding."""
+    for sample in history.of(Sample):
+        if "service_cluster_changed" in sample.ids:
+            yield sample.time, f"status reports a change to the service cluster, which nobody has made: {' '.join(sample.findings)}"
+
+
+RULES = [served, safe, survives, invented_losses, invented_changes]

@@ -612,6 +612,16 @@ groups:
         for: 1d
         labels: {severity: ticket, id: disk_held_plaintext}
         annotations: {summary: "The disk of a front end held plaintext secrets, which its free blocks may keep.", description: "Move to a new disk that is sealed from the start. See \"Move a cloud\" in the manual, and seal the new host before you restore. Then destroy the old disk, and run `casemate-cloud rotate credentials --new-key /dev/shm/recovery-new.key`. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudServiceClusterChanged
+        expr: casemate_cloud_finding{id="service_cluster_changed"} > 0
+        for: 0m
+        labels: {severity: ticket, id: service_cluster_changed}
+        annotations: {summary: "A service cluster has changes that the installation did not make.", description: "Unless they are yours, treat the credentials as leaked: shut the intruder out, and replace the credentials. Accept each difference that is deliberate or dealt with: pass its name to `casemate-cloud cluster adopt` with --accept. `casemate-cloud status` has the details."}
+      - alert: CasemateCloudServiceClusterUnchecked
+        expr: casemate_cloud_finding{id="service_cluster_unchecked"} > 0
+        for: 1m
+        labels: {severity: ticket, id: service_cluster_unchecked}
+        annotations: {summary: "A service cluster cannot be checked for changes, and its log is not exported.", description: "Fix the cause. If the admin's login has changed and you did not change it, treat the credentials as leaked. `casemate-cloud status` has the details."}
       - alert: CasemateCloudClientsAddressFails
         expr: casemate_cloud_finding{id="clients_address_fails"} > 0
         for: 1m

@@ -70,3 +70,9 @@ def test_a_claimed_loss_needs_a_cause_in_its_round() -> None:
     assert broken(failover, lost) == broken(DiskLost(10, 0), says(30, "material_missing")) == broken(Removed(1, "a"), says(30, "backups_erased")) == []
     assert broken(failover, Round(20, 2), lost) == broken(DiskLost(10, 0), Recovery(10, 11, SERVICE, 5, "recover"), lost) == ["invented_losses"]
     assert broken(says(30, "material_missing", "cluster_lost_writes", "backups_erased")) == ["invented_losses"] * 3
+
+
+def test_nothing_excuses_a_claimed_change_to_the_service_cluster() -> None:
+    troubles = [DiskLost(10, 0), Recovery(10, 11, SERVICE, 5, "recover"), Command(20, 21, ["rotate-credentials"], 0, "", remedy=False)]
+    assert broken(*troubles, says(30, "service_cluster_changed")) == ["invented_changes"]
+    assert broken(*troubles, says(30, "service_cluster_unchecked", "hsm_down")) == []

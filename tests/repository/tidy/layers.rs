@@ -14,7 +14,7 @@ const CRATES: [(&str, &str); 2] = [
         "crates/cloud/control-plane/src/",
         "clock+closing+config+context+deployment+driver+files+limits+model+network+pool+seal_report+\
          settings mirror credentials maintenance clusters hosts agreed_clock \
-         deletions access backups merge rotation reconciler restore installation api+ec2 \
+         deletions access watch backups merge rotation reconciler restore installation api+ec2 \
          owned released_members",
     ),
 ];

@@ -30,6 +30,7 @@ use crate::reconciler::passes::Passes;
 use crate::reconciler::{Parts, Reconciler};
 use crate::restore::{Restorer, Salvage};
 use crate::rotation::{Recipients, Rotation};
+use crate::watch::{self, ServiceWatch};
 
 /// The control plane's tables.
 pub const SCHEMAS: &[&Schema] = &[
@@ -39,6 +40,7 @@ pub const SCHEMAS: &[&Schema] = &[
     &copies::SCHEMA,
     &abandoned::SCHEMA,
     &hand_over::SCHEMA,
+    &watch::records::SCHEMA,
 ];
 
 /// The provider's side of all clusters, as a set of parts.
@@ -61,6 +63,7 @@ pub struct Installation {
     pub tenant_access: Arc<TenantAccess>,
     pub secrets_key: Arc<SecretsKey>,
     pub trail_key: Arc<TrailKey>,
+    pub watch: Arc<ServiceWatch>,
     pub backups: Arc<Backups>,
     pub histories: Arc<Histories>,
     pub copies: Arc<Copies>,
@@ -131,6 +134,7 @@ impl Installation {
             tenant_access: Arc::new(TenantAccess::new(&context, &clusters)),
             secrets_key: part!(SecretsKey { context, access }),
             trail_key: part!(TrailKey { context, access, clock }),
+            watch: Arc::new(ServiceWatch::new(&census, &access)),
             rotation: part!(Rotation { context, clusters, census, hosts, access }),
             salvage: part!(Salvage {
                 context,

@@ -47,6 +47,7 @@ mod restore;
 mod rotation;
 pub mod seal_report;
 mod settings;
+mod watch;
 
 pub use access::secrets_key::SecretsKey;
 pub use access::service::ServiceAccess;
@@ -81,3 +82,4 @@ pub use reconciler::Reconciler;
 pub use restore::{Recovery, RestoreOutcome, Restorer, Salvage, Salvaged};
 pub use rotation::{Leftover, Recipients, Rotation};
 pub use settings::{ApiSettings, Quotas};
+pub use watch::{Difference, Inspection, Inspector, ServiceWatch};

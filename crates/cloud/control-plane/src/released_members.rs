@@ -11,9 +11,11 @@ use crate::deletions::abandoned::AbandonedChain;
 use crate::deployment::record::Deployment;
 use crate::model::{Backup, Cluster};
 use crate::network::{Allocation, NetworkInterface, SecurityGroup, Subnet, Vpc};
+use crate::watch::records::{Acceptance, Bookmark};
 
 const RELEASED: &str = "\
 abandoned_chains: stream folder time writer version state given_up
+accepted_differences: cluster name
 addresses: pool owner address
 backups.attestation: trust_anchor accept_list cluster_key_sha256
 backups.certificates: ClusterCsr HsmCertificate AwsHardwareCertificate ManufacturerHardwareCertificate ClusterCertificate
@@ -44,6 +46,14 @@ security_groups.rules.traffic: protocol ports
 security_groups.rules: id egress traffic peer description tags
 security_groups: id account region vpc_id name description rules tags
 service_clusters: name cluster_id
+service_log_bookmarks.progress.foreign.newest: number what
+service_log_bookmarks.progress.foreign: count newest
+service_log_bookmarks.progress.last: number time_ms fingerprint
+service_log_bookmarks.progress.rewound_from: number time_ms fingerprint
+service_log_bookmarks.progress.undecided.newest: number what
+service_log_bookmarks.progress.undecided: count newest
+service_log_bookmarks.progress: last rewound_from undecided undecided_targets undecided_ms rotated_ms foreign
+service_log_bookmarks: cluster progress recovery_key
 subnets.relay_link: name gateway
 subnets: id account region vpc_id zone cidr is_default relay_link maps_public_ip tags
 vpcs: id account region cidr is_default attributes tags
@@ -65,5 +75,7 @@ fn every_member_is_listed_and_none_is_removed() {
         .and::<AbandonedChain>()
         .and::<HandOver>()
         .and::<KeyInUse>()
+        .and::<Bookmark>()
+        .and::<Acceptance>()
         .assert_released(RELEASED);
 }

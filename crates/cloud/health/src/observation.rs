@@ -11,7 +11,7 @@ use casemate_aws_wire::{AccountId, UnixMillis, UnixSeconds};
 use casemate_backup::ReadBack;
 use casemate_control_plane::copies::Recovered;
 use casemate_control_plane::driver::{HostReport, NetworkReport};
-use casemate_control_plane::{AbandonedChain, Obstacle, Placement, Remedy, Voter};
+use casemate_control_plane::{AbandonedChain, Difference, Obstacle, Placement, Remedy, Voter};
 use casemate_database::CacheState;
 use casemate_events::{ArchiveState, DiskSpace, EventLogState};
 use casemate_kms::{KeyCheck, StoreHealth};
@@ -368,6 +368,21 @@ pub struct ServiceCluster {
     /// The number of objects up to which KMS fills the cluster. It is zero until the cluster is set
     /// up and has answered.
     pub objects_max: u64,
+    /// The comparison with what the installation has made. It is absent until the first attempt.
+    pub watch: Option<Watch>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Watch {
+    /// When the last comparison ended or, if none has, when the first attempt began.
+    pub time: UnixSeconds,
+    /// What that comparison found, and the operator has not accepted.
+    pub differences: Vec<Difference>,
+    /// Why the cluster refused the admin's login in that comparison.
+    pub refusal: Option<String>,
+    /// Why an attempt has failed since then.
+    pub failure: Option<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

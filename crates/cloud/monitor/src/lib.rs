@@ -36,6 +36,7 @@ mod sources;
 pub mod standbys;
 mod stores;
 mod usage;
+mod watch;
 mod zone;
 
 pub use self::monitor::Monitor;

@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 use self::Purpose::{Claim, Task};
 use crate::monitor::{Monitor, lock};
 use crate::sources::Sources;
-use crate::{certificates, partition, peers, restorable, secrets, standbys, stores, usage};
+use crate::{certificates, partition, peers, restorable, secrets, standbys, stores, usage, watch};
 
 const LOG_TARGET: &str = "casemate_cloud::health::polls";
 const RECONCILER_LEASE: &str = "reconciler";
@@ -59,6 +59,7 @@ const POLLS: &[(Poll, u64, Purpose)] = &[
     (backup, 1, Claim(evidence::BACKUP)),
     (restorable::poll, 5, Task("find the oldest restore point")),
     (standbys::poll, 5, Claim(evidence::STANDBYS)),
+    (watch::poll, 5, Task("list the service clusters to watch")),
     (database_space, 5, Task("check the space of the database")),
     (queues, 10, Task("measure the queues")),
     (keys_at_risk, 10, Task("count the keys at risk")),

@@ -22,9 +22,11 @@ const TIMEOUT_AFTER_RESTORE: Duration = Duration::from_secs(30);
 pub const REPEAT: &str = "Run `casemate-cloud rotate credentials --catch-up` once the HSMs run.";
 
 /// Lets this process accept the records and the HSM passwords of every version of the credentials.
+/// Fails before its first write if a quorum would keep the catch-up from replacing those passwords.
 pub fn accept_retired(backend: &Backend) -> Result<()> {
     backend.installation.credentials.accept_retired_records(0, true);
     backend.installation.credentials.accept_retired_logins()?;
+    backend.installation.rotation.check_no_quorum()?;
     Ok(backend.installation.rotation.record_current_authority()?)
 }
 

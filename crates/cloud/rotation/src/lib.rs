@@ -42,6 +42,13 @@ pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> 
 
     if resume || installation.credentials.rotation_stage().is_some() {
         new_key.options.check_fulfilled(&CredentialsFile::read(&config.hsms)?.backup_keys()?)?;
+
+        // The later stages do not use the service clusters' admin.
+        let stage = installation.credentials.rotation_stage();
+        if matches!(stage, Some(RotationStage::Announced | RotationStage::Moving)) {
+            installation.rotation.check_no_quorum().context("the rotation cannot continue")?;
+        }
+
         report.note("Continuing an earlier rotation. For a leak since then, run another.");
         files::name_key(&config.hsms, report)?;
     } else {
@@ -75,7 +82,11 @@ fn begin(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
 fn check_ready(steps: &Steps<'_>) -> Result<()> {
     steps.check_no_lost_writes()?;
     steps.await_front_ends()?;
-    Ok(steps.backend.installation.rotation.check_versions()?)
+
+    let rotation = &steps.backend.installation.rotation;
+    rotation.check_versions()?;
+    rotation.check_no_quorum()?;
+    Ok(rotation.check_admin_logins()?)
 }
 
 /// Runs the steps of each remaining stage, once every front end has reached that stage.

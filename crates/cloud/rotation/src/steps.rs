@@ -325,6 +325,8 @@ impl<'a> Steps<'a> {
     /// The first half of [`Self::catch_up`], for the database and the service clusters.
     pub(crate) fn catch_up_own_secrets(&self) -> Result<()> {
         let installation = &self.backend.installation;
+        installation.rotation.check_no_quorum()?;
+
         installation.rotation.record_current_authority()?;
         self.authenticate_records()?;
         installation.credentials.publish_roots()?;

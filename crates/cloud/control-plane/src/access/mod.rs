@@ -6,5 +6,6 @@
 
 pub(crate) mod secrets_key;
 pub(crate) mod service;
+pub(crate) mod service_admin;
 pub(crate) mod tenant;
 pub(crate) mod trail_key;

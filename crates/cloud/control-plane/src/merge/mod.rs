@@ -26,6 +26,7 @@ use crate::deletions::abandoned::AbandonedChain;
 use crate::deployment::record::Deployment;
 use crate::model::{Backup, BackupState, Cluster, ClusterState, Hsm, HsmState};
 use crate::network::{Allocation, NetworkInterface, PROVIDER_POOL, SecurityGroup, Subnet, Vpc};
+use crate::watch::records::{Acceptance, Bookmark};
 
 const BACKUP: Shape = Shape {
     together: &[&["policy", "principal_ids"], &["state", "delete_at"]],
@@ -185,7 +186,7 @@ pub fn merge_rules(provider: Ipv4Net, on_hosts: bool) -> Vec<Rules> {
             plan_cluster(it, provider, on_hosts)
         }),
         Rules::appended(&[ServiceCluster::TABLE]),
-        Rules::quiet(&[AbandonedChain::TABLE]),
+        Rules::quiet(&[AbandonedChain::TABLE, Acceptance::TABLE, Bookmark::TABLE]),
         // `KeyInUse` is updated later by `SecretsKey::follow_merges`, once the service cluster has
         // the key.
         Rules::skipped(&[

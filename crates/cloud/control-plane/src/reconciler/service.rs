@@ -12,7 +12,7 @@ use casemate_sdk::admin::Admin;
 use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_sdk::backup_chain::Link;
 use casemate_sdk::provider::{Health, JoinRequest, Lifecycle};
-use casemate_sdk::{AttributeType, Attributes, ClusterId, Credentials, KeySpec, Role};
+use casemate_sdk::{AttributeType, Attributes, ClusterId, KeySpec, Role};
 use zeroize::Zeroizing;
 
 use super::passes::Passes;
@@ -20,7 +20,7 @@ use crate::access::service::{CONTROL_PLANE_USER, KMS_USER, SEALING_KEY, SECRETS_
 use crate::backups::lineage::Position;
 use crate::backups::service::BackupFiles;
 use crate::clusters::{FIRST_SERVICE_CLUSTER, ServiceCluster};
-use crate::context::error::{Result, invalid};
+use crate::context::error::{HostingError, Result, invalid};
 use crate::deployment::monitor::Monitor;
 use crate::deployment::observation::View;
 use crate::deployment::plan::{ClusterKind, ClusterResources, Plan, Recipient, with_witness};
@@ -30,6 +30,16 @@ use crate::{deployment, files};
 
 /// Every KMS key depends on these backups, so they are taken more often than customers'.
 const BACKUP_INTERVAL_MAX_SECONDS: u64 = 3_600;
+
+/// A cluster that is not set up has no backup, so the usual way on from a quorum does not apply.
+fn quorum_before_set_up(name: &str) -> HostingError {
+    invalid(format!(
+        "{name} got a quorum before it was set up. If the quorum is yours, have its approvers set \
+         each value to 1 with `casemate quorum token-sign set-quorum-value`. If a thief has set it, \
+         treat the credentials as leaked, and do without this cluster, which holds no key yet: \
+         lower `hsms.service_clusters`, or begin a new installation if it is the first"
+    ))
+}
 
 pub(crate) struct Service<'a> {
     pub(super) passes: &'a Passes,
@@ -132,14 +142,16 @@ impl Service<'_> {
     /// Creates the crypto users and, in the first service cluster, the control plane's keys.
     /// Whatever exists already is kept.
     fn create_users_and_keys(&self, cluster: &ServiceCluster) -> Result<()> {
-        let Passes { context, access, .. } = self.passes;
-        let password = &context.credentials.service_admin_password;
-        let credentials = Credentials::new("admin", password).with_role(Role::Admin);
-        let admin = Admin::log_in(access.client_config(cluster)?, credentials)?;
+        let Passes { access, .. } = self.passes;
+        let admin = access.log_in_as_admin(cluster)?;
 
         let existing = admin.users()?;
         for user in [CONTROL_PLANE_USER, KMS_USER] {
             if !existing.iter().any(|found| found.name == user) {
+                access.check_no_quorum(cluster).map_err(|error| match error {
+                    HostingError::Invalid(_) => quorum_before_set_up(self.name),
+                    other => other,
+                })?;
                 admin.create_user(user, Role::CryptoUser, &access.password(cluster, user))?;
             }
         }

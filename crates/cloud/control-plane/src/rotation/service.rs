@@ -1,28 +1,51 @@
 //! Moves a service cluster to the current credentials, and looks for users, members and backup
 //! recipients that a thief of the old credentials may have added.
 
+use casemate_sdk::Role;
 use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_sdk::admin::{Admin, Renewal};
-use casemate_sdk::{Credentials, Refusal, Role};
 
 use super::{Leftover, Rotation};
-use crate::access::service::{CONTROL_PLANE_USER, KMS_USER, refusal_of};
+use crate::access::service::{CONTROL_PLANE_USER, KMS_USER};
+use crate::access::service_admin::ADMIN;
 use crate::clusters::ServiceCluster;
 use crate::context::credentials::Logins;
-use crate::context::error::{Result, invalid, waiting};
-use crate::deployment::observation::{View, member_id};
-
-const ADMIN: &str = "admin";
-const NOBODY: &str = "nobody";
-const USERS: [(&str, Role); 3] =
-    [(ADMIN, Role::Admin), (CONTROL_PLANE_USER, Role::CryptoUser), (KMS_USER, Role::CryptoUser)];
+use crate::context::error::{HostingError, Result, invalid, waiting};
+use crate::deployment::observation::View;
+use crate::watch::comparison::{Found, Made, NOBODY, differences, recipient_name};
+use crate::watch::state;
 
 impl Rotation {
+    /// Fails if a service cluster has a quorum, which would stop a rotation half done.
+    pub fn check_no_quorum(&self) -> Result<()> {
+        self.check_each(|cluster| self.access.check_no_quorum(cluster))
+    }
+
+    /// Fails if someone has changed the login of a service cluster's admin.
+    pub fn check_admin_logins(&self) -> Result<()> {
+        self.check_each(|cluster| self.access.log_in_as_admin(cluster).map(drop))
+    }
+
+    /// Returns the first lasting failure of `check`. A cluster that does not answer passes, because
+    /// [`Self::secure_service_cluster`] waits for it, and checks again before it changes anything.
+    fn check_each(&self, check: impl Fn(&ServiceCluster) -> Result<()>) -> Result<()> {
+        for name in self.clusters.service_clusters()? {
+            let cluster = self.clusters.service_cluster(&name)?;
+            if self.clusters.view_of(&name).is_ok()
+                && let Err(error @ HostingError::Invalid(_)) = check(&cluster)
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces a service cluster's pinned CA, backup recipient, passwords and certificate, which
     /// ends all logins to the cluster.
     ///
-    /// Returns the users, members and recipients that the installation did not create. Those
-    /// recipients are removed, unless `kept` names all of them. The error
+    /// Returns the differences from what the installation has made, also those that the operator
+    /// has accepted, because a thief may have written an acceptance. Unknown backup recipients are
+    /// removed, unless `kept` names all of them. The error
     /// [`Invalid`](crate::HostingError::Invalid) means that repeating the call cannot help.
     pub fn secure_service_cluster(&self, name: &str, kept: &[String]) -> Result<Vec<Leftover>> {
         let cluster = self.clusters.service_cluster(name)?;
@@ -31,31 +54,43 @@ impl Rotation {
             return Err(waiting(format!("{name} has no majority")));
         }
 
+        self.access.check_no_quorum(&cluster)?;
         self.rebind(name, &view)?;
 
         let current = self.context.credentials.current();
         let admin = self.change_passwords(&cluster, current)?;
         self.renew_certificate(&cluster, &admin, current)?;
 
-        let mut found = unknown_users(name, &admin)?;
-        // Ask the cluster for its members before reading the database. A daemon is recorded before
-        // it joins, so in this order a new member is never mistaken for an unknown one.
+        let before = self.clusters.deployment(name)?;
         let view = self.clusters.view_of(name).map_err(|error| waiting(error.to_string()))?;
-        found.extend(self.unknown_members(name, &view)?);
-        found.extend(self.remove_unknown_recipients(name, &view, &admin, kept)?);
-        Ok(found)
+        let made = Made {
+            members: state::recorded_members([&before, &self.clusters.deployment(name)?]),
+            recovery_keys: state::recovery_keys(&self.context.credentials)?,
+        };
+        let found = state::read(&view, &admin, true)?;
+
+        let removed = self.remove_unknown_recipients(name, &found, &admin, kept)?;
+        let leftovers = differences(name, &found, &made).into_iter().map(|mut it| {
+            if removed.contains(&it.name) {
+                it.what = "the installation did not name this recipient, and has now removed it; \
+                    its key opens every backup that was taken meanwhile"
+                    .into();
+            }
+            Leftover::for_operator(it.name, it.what)
+        });
+        Ok(leftovers.collect())
     }
 
     /// Changes the passwords of the admin and both crypto users. Returns an admin session that is
     /// logged in with the new password.
     fn change_passwords(&self, cluster: &ServiceCluster, current: Logins<'_>) -> Result<Admin> {
-        self.log_in_as_admin(cluster)?.change_password(
+        self.access.log_in_as_admin(cluster)?.change_password(
             ADMIN,
             Role::Admin,
             current.admin_password,
         )?;
 
-        let admin = self.log_in_as_admin(cluster)?;
+        let admin = self.access.log_in_as_admin(cluster)?;
         for user in [CONTROL_PLANE_USER, KMS_USER] {
             admin.change_password(
                 user,
@@ -127,23 +162,6 @@ impl Rotation {
         Ok(hsm.rotate_recipient(&wanted, &newest)?)
     }
 
-    fn log_in_as_admin(&self, cluster: &ServiceCluster) -> Result<Admin> {
-        let result = self.access.with_accepted_logins(|logins| {
-            let credentials = Credentials::new(ADMIN, logins.admin_password).with_role(Role::Admin);
-            Ok(Admin::log_in(self.access.client_config(cluster)?, credentials)?)
-        });
-
-        if refusal_of(&result) == Some(Refusal::PasswordIncorrect) {
-            return Err(invalid(format!(
-                "someone has changed the password of `admin` in {}: restore the cluster from \
-                 before that: run `casemate-cloud cluster recover` with --exact, and with --backup for \
-                 a file of that time",
-                cluster.name
-            )));
-        }
-        result
-    }
-
     /// Finds the version of the secrets, among `candidates`, whose root CA issued the cluster's
     /// certificate.
     fn root_of<'a>(
@@ -163,66 +181,24 @@ impl Rotation {
         Err(waiting(format!("{} does not answer under a root of the credentials", cluster.name)))
     }
 
-    fn unknown_members(&self, name: &str, view: &View) -> Result<Vec<Leftover>> {
-        let instances = self.clusters.deployment(name)?.instances;
-
-        let mut found = Vec::new();
-        for member in &view.status.hsms {
-            let id = member_id(&member.hsm);
-            if instances.iter().all(|it| it.member_id.as_ref() != Some(&id)) {
-                let what = "the installation did not admit this member, and an HSM has all the \
-                    cluster's keys; remove it with `casemate cluster remove-hsm`";
-                found.push(Leftover::for_operator(format!("{name}/member/{id}"), what));
-            }
-        }
-        Ok(found)
-    }
-
     /// Removes the backup recipients that the installation did not name, unless `kept` lists them
-    /// all. Returns these recipients in either case.
+    /// all. Returns the names of the differences that were removed.
     fn remove_unknown_recipients(
         &self,
         name: &str,
-        View { status, health, .. }: &View,
+        found: &Found,
         admin: &Admin,
         kept: &[String],
-    ) -> Result<Vec<Leftover>> {
-        // Under managed custody, the last recipient is the installation's own, so it is skipped.
-        let recipients = status.backup_recipients.iter().rev().skip(health.managed.into());
-        let recipients =
-            Vec::from_iter(recipients.map(|it| (it, format!("{name}/recipient/{it}"))));
-
-        let is_removed = recipients.iter().any(|(_, leftover)| !kept.contains(leftover));
-        if is_removed {
-            // The list of recipients cannot be empty, so it gets a key whose private half is
-            // discarded.
-            let nobody = RecoveryKey::generate()?.recipient(NOBODY);
-            let root = self.context.credentials.service_root.customer_key()?;
-            admin.set_backup_recipients(&[nobody], &root)?;
+    ) -> Result<Vec<String>> {
+        let recipients = Vec::from_iter(found.recipients.iter().map(|it| recipient_name(name, it)));
+        if recipients.iter().all(|it| kept.contains(it)) {
+            return Ok(Vec::new());
         }
 
-        let what = if is_removed {
-            "the installation did not name this recipient, and has now removed it; its key \
-             opens every backup that was taken meanwhile"
-        } else {
-            "the key of this recipient opens the cluster's backups"
-        };
-        let found = recipients.into_iter().filter(|(it, _)| *it != NOBODY);
-        Ok(found.map(|(_, leftover)| Leftover::for_operator(leftover, what)).collect())
+        // The list of recipients cannot be empty, so it gets a key whose private half is discarded.
+        let nobody = RecoveryKey::generate()?.recipient(NOBODY);
+        let root = self.context.credentials.service_root.customer_key()?;
+        admin.set_backup_recipients(&[nobody], &root)?;
+        Ok(recipients)
     }
-}
-
-fn unknown_users(cluster: &str, admin: &Admin) -> Result<Vec<Leftover>> {
-    let mut found = Vec::new();
-    for user in admin.users()? {
-        if !USERS.iter().any(|(known, role)| user.name == *known && user.role == Some(*role)) {
-            let role = user.role.map_or("unknown role", Role::name);
-            let what = format!(
-                "the installation did not create this user ({role}); delete it with \
-                 `casemate user delete`"
-            );
-            found.push(Leftover::for_operator(format!("{cluster}/user/{}", user.name), what));
-        }
-    }
-    Ok(found)
 }

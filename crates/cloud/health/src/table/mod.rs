@@ -20,6 +20,7 @@ mod policies;
 mod pool;
 mod probes;
 mod sealing;
+mod watch;
 
 use crate::finding::{Finding, Findings};
 use crate::observation::Observation;
@@ -53,6 +54,7 @@ pub(crate) const SECTIONS: &[Section] = &[
     certificates::SECTION,
     policies::SECTION,
     sealing::SECTION,
+    watch::SECTION,
     probes::SECTION,
 ];
 

@@ -1,5 +1,6 @@
 //! `cluster adopt`: lists the HSM daemons that the database does not know, for example after a
-//! rollback, and records them as a cluster again.
+//! rollback, and records them as a cluster again. With `--accept`, it records a deliberate change
+//! to a service cluster instead.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -30,11 +31,21 @@ pub(crate) struct Adopt {
     /// The tenant's CA certificate, which a custom key store needs
     #[arg(long, value_name = "FILE", requires = "cluster")]
     trust_anchor: Option<PathBuf>,
+    /// End the finding of `status` about this change to a service cluster; may be repeated
+    #[arg(long = "accept", value_name = "NAME", conflicts_with = "cluster")]
+    accepted: Vec<String>,
 }
 
 impl Adopt {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
+        if !self.accepted.is_empty() {
+            for difference in backend.installation.watch.accept(&self.accepted)? {
+                println!("Accepted {}.", difference.name);
+            }
+            return Ok(());
+        }
+
         let unknown = backend.installation.census.unrecorded_daemons()?;
         let cluster = match self.cluster.as_deref() {
             None => {

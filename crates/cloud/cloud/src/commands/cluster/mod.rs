@@ -19,7 +19,7 @@ pub(crate) enum Action {
     /// List or acknowledge the restores of clusters that may have lost writes
     #[command(subcommand)]
     Recoveries(recoveries::Action),
-    /// List or adopt the daemons that the database does not know
+    /// List or adopt the daemons that the database does not know, or accept a cluster's changes
     Adopt(adopt::Adopt),
     /// Restart one HSM with its data, which ends its error state
     RestartHsm(restart_hsm::RestartHsm),
