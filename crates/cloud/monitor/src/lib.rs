@@ -37,6 +37,7 @@ mod sources;
 pub mod standbys;
 mod stores;
 mod usage;
+mod watch;
 mod zone;
 
 pub use self::monitor::Monitor;
