@@ -94,6 +94,8 @@ pub(crate) struct Ciphering {
     pub(crate) key: KeyInfo,
     /// A token key's reference, for the log.
     pub(crate) reference: Option<u64>,
+    /// The input is an RSA ciphertext that may lack its leading zero bytes.
+    pub(crate) is_number: bool,
     pub(crate) multi_part: bool,
     /// A context-specific login is still required.
     pub(crate) needs_login: bool,

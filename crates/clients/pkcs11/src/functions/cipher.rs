@@ -36,6 +36,8 @@ pub(crate) fn begin(
     let slot = slot(&mut active, direction);
     check_free(slot.as_ref())?;
     let (object, key) = token.key_for(key, chosen.row, permit)?;
+    let is_number = direction == Direction::Decrypt
+        && matches!(chosen.row.mechanism, MechanismType::RsaPkcs | MechanismType::RsaX509);
     let (iv, cipher) = match direction {
         Direction::Encrypt => {
             let iv = chosen.request_iv(token)?;
@@ -47,8 +49,16 @@ pub(crate) fn begin(
         Direction::Decrypt => (None, Cipher::decrypt(&object, chosen)),
     };
     let (needs_login, reference) = (key.always_authenticate, object.reference());
-    *slot =
-        Some(Ciphering { cipher, key, reference, multi_part: false, needs_login, iv, ready: None });
+    *slot = Some(Ciphering {
+        cipher,
+        key,
+        reference,
+        is_number,
+        multi_part: false,
+        needs_login,
+        iv,
+        ready: None,
+    });
     Ok(())
 }
 
@@ -65,8 +75,25 @@ pub(crate) fn whole(
     if operation.multi_part {
         return reject_single_part(slot);
     }
+    let data = if operation.is_number {
+        with_leading_zeros(data, operation.key.modulus_len)
+    } else {
+        data
+    };
     let outcome = deliver(token, operation, direction, data, &output);
     finish(slot, outcome)
+}
+
+/// Restores the leading zero bytes of an RSA ciphertext, which OpenPGP omits. The number is the
+/// same, and the caller could have sent it so, which is why this reveals nothing.
+fn with_leading_zeros(ciphertext: Buffer, modulus_len: usize) -> Buffer {
+    /// No real ciphertext lacks more. Shorter input keeps its error, because the implicit rejection
+    /// of PKCS#1 v1.5 would turn it into a random message.
+    const MISSING_MAX: usize = 8;
+    match modulus_len.saturating_sub(ciphertext.len()) {
+        missing @ 1..=MISSING_MAX => [&vec![0; missing], &*ciphertext].concat().into(),
+        _ => ciphertext,
+    }
 }
 
 /// `C_EncryptUpdate`, `C_DecryptUpdate`
