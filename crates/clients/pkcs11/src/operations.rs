@@ -8,6 +8,7 @@ use casemate_sdk::{
 use cryptoki_sys as ck;
 
 use crate::gcm_iv::IvBuffer;
+use crate::prefetch::SearchId;
 
 /// The active operations of a session, at most one of each kind.
 #[derive(Default)]
@@ -54,9 +55,10 @@ impl Active {
 }
 
 pub(crate) struct Finding {
+    pub(crate) id: SearchId,
     pub(crate) search: Search,
     pub(crate) filter: Attributes,
-    /// Whether its pages have the objects' public attributes.
+    /// Whether its next page has the objects' public attributes.
     pub(crate) prefetches: bool,
     /// How many objects its pages have had.
     pub(crate) fetched: usize,

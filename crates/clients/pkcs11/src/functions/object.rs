@@ -9,7 +9,7 @@ use crate::attributes::Wanted;
 use crate::code::{Code, Result};
 use crate::objects::Objects;
 use crate::operations::Finding;
-use crate::prefetch::Values;
+use crate::prefetch::{Fetch, Values};
 use crate::profile;
 use crate::sessions::Session;
 use crate::token::Token;
@@ -31,9 +31,7 @@ pub(super) fn adopt(
     // Read after the call, which may have renewed the login.
     let login = token.client.login_generation();
     let handle = token.objects.insert(session.handle, login, object.into());
-    if !Objects::is_session_object(handle) {
-        token.prefetch.invalidate();
-    } else if token.sessions.get(session.handle).is_err() {
+    if Objects::is_session_object(handle) && token.sessions.get(session.handle).is_err() {
         token.objects.forget(handle);
         return Err(Code(ck::CKR_SESSION_CLOSED));
     }
@@ -87,7 +85,7 @@ fn write(
 ) -> Result<()> {
     let result = change();
     if !Objects::is_session_object(handle) {
-        token.prefetch.invalidate();
+        token.prefetch.note_write(handle);
     }
     result.map_err(object_code)
 }
@@ -117,9 +115,14 @@ pub(crate) fn attributes(
     wanted: Wanted,
 ) -> Result<()> {
     let object = token.objects.get(handle, Code::OBJECT_HANDLE_INVALID)?;
-    let read = |numbers: &[u64]| match prefetched(token, handle, &object, numbers)? {
-        Some(values) => Ok(values),
-        None => token.client.attribute_values(&object, numbers),
+    let read = |numbers: &[u64]| {
+        let answer = match prefetched(token, handle, &object, numbers) {
+            Ok(Some(values)) => return Ok(values),
+            Ok(None) => token.client.attribute_values(&object, numbers),
+            Err(error) => Err(error),
+        };
+        token.prefetch.compare(handle, numbers, answer.as_ref().ok());
+        answer
     };
     let values = profile::attribute_values(&token.client, wanted.numbers(), read);
     wanted.write(&values.map_err(object_code)?)
@@ -137,22 +140,30 @@ fn prefetched(
     if let Some(values) = prefetch.read(handle, numbers, now) {
         return Ok(Some(values));
     }
-    let Some(batch) = prefetch.take_batch(handle, numbers, now) else { return Ok(None) };
-
-    // Objects that the search has deferred or hidden can fill the page before this one.
     let reference = object.reference().unwrap_or_default();
-    for after in [batch.after, reference.saturating_sub(1)] {
-        let ticket = prefetch.ticket(Instant::now());
-        let search = Search::new(batch.filter.clone()).after(after);
-        let mut search = search.with_public_attributes(&prefetch.unknown_numbers());
-        let page = search.next_page(client, batch.count)?;
+    let handle_of = |it| token.objects.token.handle(&Object::from_reference(it));
+    let Some(fetch) = prefetch.plan(handle, reference, numbers, now, handle_of) else {
+        return Ok(None);
+    };
 
-        let has_reached_it = page.last().and_then(|it| it.object.reference()) >= Some(reference);
-        prefetch.keep(ticket, with_handles(token, page));
-        if has_reached_it || search.is_done() {
-            break;
+    if let Fetch::Run { search, filter, run } = fetch {
+        let ticket = prefetch.ticket(Instant::now());
+        let mut request = Search::new(filter)
+            .after(run.after)
+            .with_public_attributes(&prefetch.unknown_numbers());
+        let page = with_handles(token, request.next_page(client, run.count())?);
+
+        let has_object = page.iter().any(|(it, _)| *it == handle);
+        prefetch.keep_run(search, &run, ticket, page);
+        if has_object {
+            return Ok(prefetch.read(handle, numbers, now));
         }
     }
+
+    // An object is also missing from its run if it has changed, or if others have filled the page.
+    let ticket = prefetch.ticket(Instant::now());
+    let found = client.public_attributes(object, &prefetch.unknown_numbers())?;
+    prefetch.keep(ticket, vec![(handle, found)]);
     Ok(prefetch.read(handle, numbers, now))
 }
 
@@ -196,11 +207,16 @@ pub(crate) fn begin_find(token: &Token, session: &Session, filter: Attributes) -
     let search = if prefetches {
         search.with_public_attributes(&token.prefetch.unknown_numbers())
     } else {
-        search.with_attributes(key_types.map(|_| AttributeType::KeyType).as_slice())
+        without_prefetch(search, key_types)
     };
-    let found = found.into();
-    active.find = Some(Finding { search, filter, prefetches, fetched: 0, key_types, found });
+    let (id, found) = (token.prefetch.begin_search(), found.into());
+    active.find = Some(Finding { id, search, filter, prefetches, fetched: 0, key_types, found });
     Ok(())
+}
+
+/// Asks only for the attribute that [`has_key_type`] needs.
+fn without_prefetch(search: Search, key_types: Option<[KeyType; 2]>) -> Search {
+    search.with_attributes(key_types.map(|_| AttributeType::KeyType).as_slice())
 }
 
 fn has_key_type(attributes: &Attributes, key_types: Option<[KeyType; 2]>) -> bool {
@@ -230,21 +246,26 @@ pub(crate) fn count_found(token: &Token, session: &Session, most: usize) -> Resu
 fn fetch(token: &Token, finding: &mut Finding, most: usize) -> Result<usize> {
     /// Many programs ask for one handle at a time.
     const PAGE_MIN: usize = 16;
-    let Finding { search, filter, prefetches, fetched, key_types, found } = finding;
+    let Finding { id, search, filter, prefetches, fetched, key_types, found } = finding;
     while !search.is_done() && found.len() < most {
-        // Pages grow, so that such a program lists many objects in few requests.
+        // Pages grow, so that such a program lists many objects in few requests. Only a small first
+        // page has attributes, because a program may search again after each result that it reads.
         let wanted = most.saturating_sub(found.len()).max(PAGE_MIN).max(fetched.saturating_mul(3));
+        let wanted = if *prefetches { PAGE_MIN } else { wanted };
         let ticket = token.prefetch.ticket(Instant::now());
         let page = search.next_page(&token.client, wanted)?;
         *fetched = fetched.saturating_add(page.len());
+        let is_whole = page.len() == wanted || search.is_done();
 
         let matching = page.into_iter().filter(|it| has_key_type(&it.attributes, *key_types));
         let page = with_handles(token, matching);
         found.extend(page.iter().map(|(handle, _)| *handle));
 
-        token.prefetch.list(filter, &page);
-        if *prefetches {
-            token.prefetch.keep(ticket, page);
+        token.prefetch.list(*id, filter, &page);
+        if std::mem::take(prefetches) {
+            token.prefetch.keep_first_page(*id, ticket, page, is_whole);
+            let started = std::mem::replace(search, Search::new(Attributes::new()));
+            *search = without_prefetch(started, *key_types);
         }
     }
     Ok(most.min(found.len()))

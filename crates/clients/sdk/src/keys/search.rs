@@ -102,8 +102,7 @@ impl Search {
     /// has the `CKA_*` numbers of further ones, which a newer HSM may know.
     #[must_use]
     pub fn with_public_attributes(self, unknown: &[u64]) -> Self {
-        let known = ATTRIBUTES.iter().map(|row| row.attribute.number());
-        Self { wanted: known.chain(unknown.iter().copied()).collect(), omits_data: true, ..self }
+        Self { wanted: public_numbers(unknown), omits_data: true, ..self }
     }
 
     /// Whether the last page has been returned.
@@ -189,16 +188,28 @@ impl Search {
         let full = page.objects.into_iter().map(|it| (it.number, it.attributes, it.owner));
         let (mut found, mut fingerprints) = (Vec::new(), page.fingerprints.into_iter());
         for (number, attributes, owner) in bare.chain(full) {
-            let mut attributes = Attributes(attributes.unwrap_or_default());
-            if self.omits_data && attributes.object_class() == Some(ObjectClass::Data) {
-                attributes = attributes.without(AttributeType::Value);
-            }
+            let attributes = Attributes(attributes.unwrap_or_default());
+            let attributes = if self.omits_data { without_data(attributes) } else { attributes };
             let object = Object::with_fingerprint(number, fingerprints.next().unwrap_or_default());
             found.push(Found { object, attributes, owner, requested: Arc::clone(&self.wanted) });
         }
         let more = page.more && !found.is_empty();
         Ok((found, more))
     }
+}
+
+fn public_numbers(unknown: &[u64]) -> Arc<[u64]> {
+    ATTRIBUTES
+        .iter()
+        .map(|row| row.attribute.number())
+        .chain(unknown.iter().copied())
+        .collect()
+}
+
+/// Removes the value of a data object, which may be a secret.
+fn without_data(attributes: Attributes) -> Attributes {
+    let is_data = attributes.object_class() == Some(ObjectClass::Data);
+    if is_data { attributes.without(AttributeType::Value) } else { attributes }
 }
 
 /// Search.
@@ -219,6 +230,21 @@ impl Client {
             objects.extend(page.into_iter().map(|(relation, found)| (relation, found.object)));
         }
         Ok(objects)
+    }
+
+    /// Reads of one object what a search [with public attributes](Search::with_public_attributes)
+    /// returns, except the owner.
+    ///
+    /// # Errors
+    /// [`Refusal::ObjectNotFound`].
+    pub fn public_attributes(&self, object: &Object, unknown: &[u64]) -> Result<Found> {
+        let attributes = self.attributes(object, &[])?;
+        // From an admin, the HSM conceals a data object's content, which must not count as absent.
+        let is_concealed = attributes.object_class() == Some(ObjectClass::Data)
+            && attributes.bytes(AttributeType::Application).is_none();
+        let requested = if is_concealed { Arc::default() } else { public_numbers(unknown) };
+        let attributes = without_data(attributes);
+        Ok(Found { object: object.clone(), attributes, owner: String::new(), requested })
     }
 
     /// Counts the objects that [`find`](Self::find) returns.
