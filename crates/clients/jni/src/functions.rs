@@ -1,8 +1,8 @@
 //! Maps each `Request.Function` of Java to a call of the SDK.
 
 use casemate_sdk::{
-    ATTRIBUTES, AttributeType, Attributes, Client, Credentials, Error, Object, Refusal, Search,
-    limits,
+    ATTRIBUTES, AttributeType, Attributes, Client, Credentials, Error, Found, Object, Refusal,
+    Search, limits,
 };
 use zeroize::Zeroizing;
 
@@ -33,6 +33,7 @@ const UNWRAP: u64 = 19;
 const DERIVE: u64 = 20;
 const ENCAPSULATE: u64 = 21;
 const DECAPSULATE: u64 = 22;
+const FIND_WITH_OWNERS: u64 = 23;
 
 /// Executes a request: a function, a client's handle, then the function's arguments.
 pub(crate) fn execute(bytes: &[u8]) -> Result<Reply> {
@@ -43,7 +44,9 @@ pub(crate) fn execute(bytes: &[u8]) -> Result<Reply> {
             let reply = Reply::success().number(handle).number(options.clear_key_extraction.into());
             let reply = reply.number(options.unstored_session_keys.into());
             let reply = reply.number(options.prefetch_attributes.into());
-            Ok(reply.bytes(options.warning.unwrap_or_default().as_bytes()))
+            let reply = reply.bytes(options.warning.unwrap_or_default().as_bytes());
+            // The last function, because `casemate.library` can pair a jar with an older library.
+            Ok(reply.number(FIND_WITH_OWNERS))
         }
         (CLOSE, handle) => {
             clients::close(handle);
@@ -93,7 +96,17 @@ fn manage(client: &Client, function: u64, request: &mut Request<'_>) -> Result<R
             reply,
         )?,
         DESTROY => client.destroy(&request.object()?).map(|()| reply)?,
-        FIND => find(client, request.attributes()?, request.flag()?)?,
+        FIND => {
+            let (filter, owned_only) = (request.attributes()?, request.flag()?);
+            let found = find(client, filter)?;
+            let wanted = found.iter().filter(|(_, is_owned)| *is_owned || !owned_only);
+            wanted.fold(reply, |reply, (it, _)| reply.object(&it.object, &it.attributes))
+        }
+        FIND_WITH_OWNERS => {
+            find(client, request.attributes()?)?.iter().fold(reply, |reply, (it, is_owned)| {
+                reply.object(&it.object, &it.attributes).number((*is_owned).into())
+            })
+        }
         GET => describe(client, &client.pin(request.number()?)?, reply)?,
         VALUE => reply.bytes(&client.attribute(&request.object()?, AttributeType::Value)?),
         _ => return Err(Failure::malformed()),
@@ -142,15 +155,22 @@ fn describe(client: &Client, object: &Object, reply: Reply) -> Result<Reply> {
     })
 }
 
-fn find(client: &Client, filter: Attributes, owned_only: bool) -> Result<Reply> {
+/// Returns the matches and whether the user owns each: the user's own first, then the shared ones.
+fn find(client: &Client, filter: Attributes) -> Result<Vec<(Found, bool)>> {
     let all: Vec<_> = ATTRIBUTES.iter().map(|row| row.attribute).collect();
-    let mut search = Search::new(filter).own_first().with_attributes(&all);
+    // `Search::own_first` would fetch the objects of other users once in each of its passes.
+    let mut search = Search::new(filter).with_attributes(&all);
     let mut found = Vec::new();
     while !search.is_done() {
         found.extend(search.next_page(client, limits::FIND_PAGE_MAX)?);
     }
+
     // Without a login a search finds only public objects, which would look like missing keys.
     let user = client.user().ok_or(Refusal::LogInRequired)?;
-    found.retain(|found| !owned_only || found.owner == user);
-    Ok(found.iter().fold(Reply::success(), |reply, it| reply.object(&it.object, &it.attributes)))
+    found.sort_by_cached_key(|it| {
+        let is_foreign = it.owner != user;
+        (is_foreign, is_foreign && !it.attributes.shared_users().contains(&user))
+    });
+    let owned = found.partition_point(|it| it.owner == user);
+    Ok(found.into_iter().enumerate().map(|(position, it)| (it, position < owned)).collect())
 }

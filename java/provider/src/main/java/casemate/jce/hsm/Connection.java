@@ -1,9 +1,11 @@
 package casemate.jce.hsm;
 
 import casemate.jce.hsm.Request.Function;
+import java.lang.System.Logger.Level;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.function.UnaryOperator;
 
 /** The operations of a cluster. All are thread-safe, fail over, and throw {@link HsmException}. */
@@ -19,6 +21,11 @@ public final class Connection {
 
   /** A KEM's shared secret and its ciphertext. */
   public record Encapsulation(HsmObject key, byte[] ciphertext) {}
+
+  /** A search's result, and whether the user owns it. */
+  public record Found(HsmObject object, boolean isOwned) {}
+
+  private static final System.Logger LOG = System.getLogger("casemate.jce");
 
   private final Session session;
 
@@ -103,7 +110,12 @@ public final class Connection {
   }
 
   public void destroy(HsmObject object) {
-    session.call(Function.DESTROY, out -> out.object(object));
+    try {
+      session.call(Function.DESTROY, out -> out.object(object));
+    } finally {
+      // A failure can mean that another client has destroyed the object.
+      session.writes().add(object);
+    }
     session.keys().remove(object);
   }
 
@@ -136,6 +148,22 @@ public final class Connection {
     return search(query, true);
   }
 
+  /** Answers {@link #find} and {@link #findOwned} with one search. */
+  public List<Found> findWithOwners(Template query) {
+    if (!session.has(Function.FIND_WITH_OWNERS)) {
+      List<HsmObject> all = find(query);
+      Set<HsmObject> owned = Set.copyOf(findOwned(query));
+      return all.stream().map(it -> new Found(it, owned.contains(it))).toList();
+    }
+
+    Reply reply = session.call(Function.FIND_WITH_OWNERS, out -> out.template(query));
+    List<Found> found = new ArrayList<>();
+    while (reply.hasMore()) {
+      found.add(new Found(traced(reply.object()), reply.number() == 1));
+    }
+    return found;
+  }
+
   public List<HsmObject> findSessionKeys(Template query) {
     return session.keys().find(query);
   }
@@ -149,7 +177,14 @@ public final class Connection {
     Reply reply = session.call(Function.FIND, out -> out.template(query).number(owned ? 1 : 0));
     List<HsmObject> found = new ArrayList<>();
     while (reply.hasMore()) {
-      found.add(reply.object());
+      found.add(traced(reply.object()));
+    }
+    return found;
+  }
+
+  private static HsmObject traced(HsmObject found) {
+    if (LOG.isLoggable(Level.TRACE)) {
+      LOG.log(Level.TRACE, "a search found the object {0}, \"{1}\"", found.number(), found.label());
     }
     return found;
   }
@@ -160,6 +195,8 @@ public final class Connection {
   }
 
   private HsmObject created(Reply reply) {
-    return session.keys().add(reply.object());
+    HsmObject object = reply.object();
+    session.writes().add(object);
+    return session.keys().add(object);
   }
 }

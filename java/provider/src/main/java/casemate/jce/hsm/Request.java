@@ -31,15 +31,8 @@ final class Request {
     UNWRAP,
     DERIVE,
     ENCAPSULATE,
-    DECAPSULATE;
-
-    /** Whether a search could have another result afterwards. */
-    boolean mayWrite() {
-      return switch (this) {
-        case RANDOM, FIND, GET, VALUE, SIGN, VERIFY, ENCRYPT, DECRYPT, WRAP -> false;
-        default -> true;
-      };
-    }
+    DECAPSULATE,
+    FIND_WITH_OWNERS
   }
 
   private ByteBuffer buffer = ByteBuffer.allocate(256);

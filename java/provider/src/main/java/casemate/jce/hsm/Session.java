@@ -7,9 +7,9 @@ import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.UnaryOperator;
 import java.util.stream.IntStream;
 
@@ -21,12 +21,13 @@ public final class Session {
   private final Configuration configuration;
   private final UnaryOperator<HsmException> exceptions;
   private final SessionKeys keys = new SessionKeys();
-  private final AtomicLong writes = new AtomicLong();
+  private final Writes writes = new Writes();
   private volatile long handle;
   private volatile String user;
   private volatile boolean clearKeyExtraction;
   private volatile boolean unstoredSessionKeys;
   private volatile boolean prefetchAttributes;
+  private volatile long lastFunction;
   private Cleaner.Cleanable cleanable;
   private boolean closed;
   private boolean implicit = true;
@@ -53,10 +54,11 @@ public final class Session {
       clearKeyExtraction = reply.number() == 1;
       unstoredSessionKeys = reply.hasMore() && reply.number() == 1;
       prefetchAttributes = reply.hasMore() && reply.number() == 1;
+      String warning = reply.hasMore() ? new String(reply.bytes(), StandardCharsets.UTF_8) : "";
+      lastFunction = reply.hasMore() ? reply.number() : Function.DECAPSULATE.ordinal();
       cleanable = CLEANER.register(this, () -> new Request(Function.CLOSE, opened).send());
       handle = opened;
 
-      String warning = reply.hasMore() ? new String(reply.bytes(), StandardCharsets.UTF_8) : "";
       if (!warning.isEmpty()) {
         LOG.log(System.Logger.Level.WARNING, warning);
       }
@@ -87,11 +89,21 @@ public final class Session {
     return prefetchAttributes;
   }
 
-  /** Differs after each of this session's writes, logins and logouts. */
+  /** Differs after each of this session's writes to the token, logins and logouts. */
   public record Version(long login, long writes) {}
 
   public Version version() {
-    return new Version(user == null ? 0 : loginGeneration(), writes.get());
+    return new Version(user == null ? 0 : loginGeneration(), writes.count());
+  }
+
+  /**
+   * Returns the token objects that this session has created or destroyed between two versions. The
+   * result is absent if the login has changed, or if they are too many to remember.
+   */
+  public Optional<List<HsmObject>> written(Version from, Version to) {
+    return from.login() == to.login()
+        ? writes.between(from.writes(), to.writes())
+        : Optional.empty();
   }
 
   public boolean isLoggedIn() {
@@ -160,11 +172,19 @@ public final class Session {
         forgetLostLogin();
       }
       throw e;
-    } finally {
-      if (function.mayWrite()) {
-        writes.incrementAndGet();
-      }
     }
+  }
+
+  /** Whether the native library, which can be older than this jar, has a function. */
+  boolean has(Function function) {
+    if (handle == 0) {
+      open();
+    }
+    return function.ordinal() <= lastFunction;
+  }
+
+  Writes writes() {
+    return writes;
   }
 
   /** Asks the native client, because another thread may have logged in again since the failure. */

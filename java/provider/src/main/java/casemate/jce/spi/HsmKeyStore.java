@@ -6,6 +6,7 @@ import casemate.jce.hsm.HsmException;
 import casemate.jce.hsm.HsmObject;
 import casemate.jce.hsm.ObjectClass;
 import casemate.jce.hsm.Template;
+import casemate.jce.key.Labeled;
 import casemate.jce.key.Labels;
 import casemate.jce.key.Listing;
 import casemate.jce.key.Token;
@@ -28,9 +29,9 @@ import java.util.Collections;
 import java.util.Date;
 import java.util.Enumeration;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.stream.Stream;
 import javax.crypto.SecretKey;
 
 /**
@@ -38,22 +39,24 @@ import javax.crypto.SecretKey;
  * a label. Changes take effect at once, and entry passwords are ignored.
  */
 final class HsmKeyStore extends KeyStoreSpi {
-  private static final Template CERTIFICATES = ObjectClass.CERTIFICATE.template();
-
   private final Token token;
   private final Connection connection;
   private final Listing listing;
   private final StoredCertificates chains;
   private final StoredCertificates trusted;
   private final Labels labels = new Labels();
-  private List<String> listed = List.of();
+
+  /** The last result of {@link #aliases}, and its argument. */
+  private List<String> listed;
+
+  private Map<String, Labeled> listedFrom;
 
   HsmKeyStore(Token token) {
     this.token = token;
     connection = token.connection();
-    listing = new Listing(connection);
-    chains = new StoredCertificates(connection, listing, "JCE certificate chain");
-    trusted = new StoredCertificates(connection, listing, "JCE trusted certificate");
+    chains = new StoredCertificates(connection, "JCE certificate chain");
+    trusted = new StoredCertificates(connection, "JCE trusted certificate");
+    listing = new Listing(connection, trusted::isIn);
   }
 
   /** A password without a colon is taken for a placeholder, which many servers insist on. */
@@ -82,41 +85,38 @@ final class HsmKeyStore extends KeyStoreSpi {
 
   @Override
   public Key engineGetKey(String alias, char[] password) throws UnrecoverableKeyException {
-    List<HsmObject> keys = keys(alias);
-    if (keys.size() > 1) {
-      throw new UnrecoverableKeyException(Labels.explain(alias));
-    }
-    return keys.isEmpty() ? null : token.key(keys.get(0));
+    return key(alias, listing.get(alias));
   }
 
   @Override
   public KeyStore.Entry engineGetEntry(String alias, KeyStore.ProtectionParameter protection)
       throws KeyStoreException, UnrecoverableKeyException {
-    Key key = engineGetKey(alias, null);
+    Labeled objects = listing.get(alias);
+    Key key = key(alias, objects);
     if (key instanceof SecretKey secret) {
       return new KeyStore.SecretKeyEntry(secret);
     }
     if (key instanceof PrivateKey privateKey) {
       return new KeyStore.PrivateKeyEntry(
           privateKey,
-          chain(alias)
+          chain(objects)
               .orElseThrow(
                   () -> new KeyStoreException("\"" + alias + "\" has no certificate: use getKey")));
     }
     return trusted
-        .get(alias)
+        .get(objects)
         .map(found -> new KeyStore.TrustedCertificateEntry(found[0]))
         .orElse(null);
   }
 
   @Override
   public Certificate[] engineGetCertificateChain(String alias) {
-    return chain(alias).orElse(null);
+    return chain(listing.get(alias)).orElse(null);
   }
 
   @Override
   public Certificate engineGetCertificate(String alias) {
-    return chain(alias).or(() -> trusted.get(alias)).map(found -> found[0]).orElse(null);
+    return certificate(listing.get(alias));
   }
 
   /**
@@ -124,10 +124,11 @@ final class HsmKeyStore extends KeyStoreSpi {
    */
   @Override
   public Date engineGetCreationDate(String alias) {
-    if (engineGetCertificate(alias) instanceof X509Certificate certificate) {
+    Labeled objects = listing.get(alias);
+    if (certificate(objects) instanceof X509Certificate certificate) {
       return certificate.getNotBefore();
     }
-    return engineContainsAlias(alias) ? new Date(0) : null;
+    return isEntry(objects) ? new Date(0) : null;
   }
 
   @Override
@@ -209,27 +210,27 @@ final class HsmKeyStore extends KeyStoreSpi {
 
   @Override
   public Enumeration<String> engineAliases() {
-    return Collections.enumeration(aliases());
+    return Collections.enumeration(aliases(listing.currentAliases()));
   }
 
   @Override
   public boolean engineContainsAlias(String alias) {
-    return engineIsKeyEntry(alias) || engineIsCertificateEntry(alias);
+    return isEntry(listing.get(alias));
   }
 
   @Override
   public int engineSize() {
-    return aliases().size();
+    return aliases(listing.currentAliases()).size();
   }
 
   @Override
   public boolean engineIsKeyEntry(String alias) {
-    return !keys(alias).isEmpty();
+    return !keys(listing.get(alias)).isEmpty();
   }
 
   @Override
   public boolean engineIsCertificateEntry(String alias) {
-    return trusted.get(alias).isPresent();
+    return trusted.get(listing.get(alias)).isPresent();
   }
 
   @Override
@@ -237,7 +238,7 @@ final class HsmKeyStore extends KeyStoreSpi {
     if (type == KeyStore.TrustedCertificateEntry.class) {
       return engineIsCertificateEntry(alias);
     }
-    return keys(alias).stream()
+    return keys(listing.get(alias)).stream()
         .anyMatch(
             key ->
                 type
@@ -249,26 +250,46 @@ final class HsmKeyStore extends KeyStoreSpi {
   /** keytool calls this for each entry that it lists. */
   @Override
   public synchronized String engineGetCertificateAlias(Certificate certificate) {
-    return (listing.isCurrent() ? listed : aliases()).stream()
-        .filter(alias -> certificate.equals(engineGetCertificate(alias)))
+    Map<String, Labeled> all = listing.aliases();
+    return aliases(all).stream()
+        .filter(alias -> certificate.equals(certificate(all.get(alias))))
         .findFirst()
         .orElse(null);
   }
 
-  private synchronized List<String> aliases() {
-    List<String> keys = entries(listing.begin()).stream().map(HsmObject::label).toList();
-    Set<String> ambiguous = labels.ambiguous(keys);
-    listed =
-        Stream.concat(keys.stream(), trusted.aliases())
-            .filter(alias -> !ambiguous.contains(alias))
-            .distinct()
-            .sorted()
-            .toList();
+  private synchronized List<String> aliases(Map<String, Labeled> all) {
+    if (all != listedFrom) {
+      listed = usableAliases(all);
+      listedFrom = all;
+    }
     return listed;
   }
 
-  private List<HsmObject> keys(String alias) {
-    return entries(listing.keys(alias));
+  private List<String> usableAliases(Map<String, Labeled> all) {
+    Set<String> ambiguous =
+        labels.ambiguous(
+            all.values().stream().flatMap(it -> keys(it).stream()).map(HsmObject::label).toList());
+    return all.keySet().stream()
+        .filter(alias -> !keys(all.get(alias)).isEmpty() || trusted.isIn(all.get(alias)))
+        .filter(alias -> !ambiguous.contains(alias))
+        .sorted()
+        .toList();
+  }
+
+  private boolean isEntry(Labeled objects) {
+    return !keys(objects).isEmpty() || trusted.get(objects).isPresent();
+  }
+
+  private Key key(String alias, Labeled objects) throws UnrecoverableKeyException {
+    List<HsmObject> keys = keys(objects);
+    if (keys.size() > 1) {
+      throw new UnrecoverableKeyException(Labels.explain(alias));
+    }
+    return keys.isEmpty() ? null : token.key(keys.get(0));
+  }
+
+  private static List<HsmObject> keys(Labeled objects) {
+    return entries(objects.keys());
   }
 
   private static List<HsmObject> entries(List<HsmObject> keys) {
@@ -294,18 +315,16 @@ final class HsmKeyStore extends KeyStoreSpi {
     }
   }
 
-  private Optional<Certificate[]> chain(String alias) {
-    return keys(alias).stream()
-        .filter(key -> key.objectClass() == ObjectClass.PRIVATE_KEY)
-        .findFirst()
-        .flatMap(key -> chains.get(alias).or(() -> pkcs11Certificate(key)));
+  private Certificate certificate(Labeled objects) {
+    return chain(objects).or(() -> trusted.get(objects)).map(found -> found[0]).orElse(null);
   }
 
-  /** Finds the certificate object that PKCS#11 tools store under a key's id or label. */
-  private Optional<Certificate[]> pkcs11Certificate(HsmObject key) {
-    Attribute link =
-        key.attributes().bytes(Attribute.ID).length > 0 ? Attribute.ID : Attribute.LABEL;
-    return StoredCertificates.newest(
-        listing.findOwned(key.label(), CERTIFICATES, link, key.attributes().bytes(link)));
+  private Optional<Certificate[]> chain(Labeled objects) {
+    return keys(objects).stream()
+        .filter(key -> key.objectClass() == ObjectClass.PRIVATE_KEY)
+        .findFirst()
+        .flatMap(
+            key ->
+                chains.get(objects).or(() -> StoredCertificates.newest(objects.certificates(key))));
   }
 }

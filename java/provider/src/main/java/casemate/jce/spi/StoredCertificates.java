@@ -5,11 +5,10 @@ import casemate.jce.hsm.Connection;
 import casemate.jce.hsm.HsmObject;
 import casemate.jce.hsm.ObjectClass;
 import casemate.jce.hsm.Template;
-import casemate.jce.key.Listing;
+import casemate.jce.key.Labeled;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.lang.System.Logger.Level;
-import java.nio.charset.StandardCharsets;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateEncodingException;
 import java.security.cert.CertificateException;
@@ -17,7 +16,6 @@ import java.security.cert.CertificateFactory;
 import java.security.cert.X509Certificate;
 import java.util.List;
 import java.util.Optional;
-import java.util.stream.Stream;
 
 /**
  * Certificates by alias. Each list is one private data object, so that a chain keeps its order and
@@ -27,12 +25,10 @@ final class StoredCertificates {
   private static final System.Logger LOG = System.getLogger("casemate.jce");
 
   private final Connection connection;
-  private final Listing listing;
   private final Template kind;
 
-  StoredCertificates(Connection connection, Listing listing, String application) {
+  StoredCertificates(Connection connection, String application) {
     this.connection = connection;
-    this.listing = listing;
     this.kind =
         ObjectClass.DATA
             .template()
@@ -40,13 +36,12 @@ final class StoredCertificates {
             .with(Attribute.APPLICATION, application);
   }
 
-  Stream<String> aliases() {
-    return connection.findOwned(kind).stream().map(HsmObject::label);
+  boolean isIn(Labeled alias) {
+    return !alias.owned(kind).isEmpty();
   }
 
-  Optional<Certificate[]> get(String alias) {
-    byte[] label = alias.getBytes(StandardCharsets.UTF_8);
-    return newest(listing.findOwned(alias, kind, Attribute.LABEL, label));
+  Optional<Certificate[]> get(Labeled alias) {
+    return newest(alias.owned(kind));
   }
 
   void put(String alias, Certificate... certificates) throws CertificateEncodingException {
