@@ -236,7 +236,7 @@ mod tests {
                     0 => model.matches.retain(|it| !span.contains(it)),
                     1 => model.matches.extend(span),
                     _ => {
-                        listed.iter().filter(|it| span.contains(it)).for_each(|it| model.read(*it))
+                        listed.iter().filter(|it| span.contains(it)).for_each(|it| model.read(*it));
                     }
                 }
             }
