@@ -8,6 +8,7 @@ use casemate_sdk::{
 use cryptoki_sys as ck;
 
 use crate::gcm_iv::IvBuffer;
+use crate::prefetch::SearchId;
 
 /// The active operations of a session, at most one of each kind.
 #[derive(Default)]
@@ -54,9 +55,10 @@ impl Active {
 }
 
 pub(crate) struct Finding {
+    pub(crate) id: SearchId,
     pub(crate) search: Search,
     pub(crate) filter: Attributes,
-    /// Whether its pages have the objects' public attributes.
+    /// Whether its next page has the objects' public attributes.
     pub(crate) prefetches: bool,
     /// How many objects its pages have had.
     pub(crate) fetched: usize,
@@ -94,6 +96,8 @@ pub(crate) struct Ciphering {
     pub(crate) key: KeyInfo,
     /// A token key's reference, for the log.
     pub(crate) reference: Option<u64>,
+    /// The input is an RSA ciphertext that may lack its leading zero bytes.
+    pub(crate) is_number: bool,
     pub(crate) multi_part: bool,
     /// A context-specific login is still required.
     pub(crate) needs_login: bool,
