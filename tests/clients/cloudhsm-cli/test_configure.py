@@ -145,3 +145,16 @@ def test_a_version_1_client_certificate_is_checked_against_the_daemons_ca(start_
     run("configure-cli --client-cert-hsm-tls-file foreign.crt --client-key-hsm-tls-file client.key", env=hsm.alice.env)
     hsm.config.write_text(hsm.config.read_text().replace("[client]\n", "[client]\ndeadline_ms = 3000\n"))
     assert "`client.certificate`: no CA that the HSM trusts" in hsm.alice.error("key list")
+
+
+def test_the_port_of_the_peers_is_named_as_the_mistake(hsm, tmp_path):
+    cli = Cli(tmp_path / "casemate.toml", ALICE)
+    refused = run(f"configure-cli -a {hsm.host}:2224 --hsm-ca-cert {hsm.ca}", env=cli.env, check=False)
+    run(f"configure-cli -a {hsm.host} --hsm-ca-cert {hsm.ca}", env=cli.env)
+    cli.config.write_text(cli.config.read_text().replace(":2223", ":2224"))
+
+    doctor = run("casemate doctor", env=cli.env, check=False)
+    module = run(f"pkcs11-tool --module {os.environ['MODULE']} --login --pin {ALICE[1]} --list-objects", env=cli.env, check=False)
+
+    for message in refused.stderr.decode(), cli.error("key list"), doctor.stdout.decode(), module.stderr.decode():
+        assert "port on which HSMs reach each other" in message and "usually 2223" in message and "impostor" not in message, message

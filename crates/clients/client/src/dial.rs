@@ -12,8 +12,9 @@ use casemate_protocol::frame::{self, Frame};
 use casemate_protocol::messages::{ClientHello, PROTOCOL_MAX, PROTOCOL_MIN, ServerHello};
 use casemate_protocol::statements;
 use prost::Message as _;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{AlertDescription, ClientConfig, ClientConnection};
+use rustls::client::ResolvesClientCert;
+use rustls::sign::CertifiedKey;
+use rustls::{AlertDescription, ClientConfig, ClientConnection, SignatureScheme};
 use rustls_pki_types::ServerName;
 
 use crate::config::{Config, Trust};
@@ -75,6 +76,24 @@ fn connect(
     Err(first_error.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
 }
 
+/// Answers a server's request for a certificate, and tells the verifier of that request.
+#[derive(Debug)]
+struct ClientCertificate {
+    key: Option<Arc<CertifiedKey>>,
+    verifier: Arc<Verifier>,
+}
+
+impl ResolvesClientCert for ClientCertificate {
+    fn resolve(&self, _roots: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.verifier.note_certificate_request();
+        self.key.clone()
+    }
+
+    fn has_certs(&self) -> bool {
+        self.key.is_some()
+    }
+}
+
 /// Starts a TLS 1.3 session. The verifier keeps the reason for a rejected certificate.
 pub(crate) fn session(config: &Config) -> io::Result<(ClientConnection, Arc<Verifier>)> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -84,15 +103,17 @@ pub(crate) fn session(config: &Config) -> io::Result<(ClientConnection, Arc<Veri
         .map_err(io::Error::other)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::clone(&verifier) as Arc<_>);
-    let mut tls = match &config.identity {
+    let key = match &config.identity {
         // `with_client_auth_cert` would reject the version 1 certificates of `openssl x509 -req`.
         Some(identity) => {
             let key = provider.key_provider.load_private_key(identity.key.clone_key());
-            let key = CertifiedKey::new(identity.chain.clone(), key.map_err(io::Error::other)?);
-            tls.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
+            let key = key.map_err(io::Error::other)?;
+            Some(Arc::new(CertifiedKey::new(identity.chain.clone(), key)))
         }
-        None => tls.with_no_client_auth(),
+        None => None,
     };
+    let certificate = ClientCertificate { key, verifier: Arc::clone(&verifier) };
+    let mut tls = tls.with_client_cert_resolver(Arc::new(certificate));
     tls.resumption = rustls::client::Resumption::disabled();
     tls.enable_sni = false;
     tls.max_fragment_size = Some(RECORD_BYTES);
@@ -291,7 +312,7 @@ fn explain(cause: &io::Error) -> String {
     ];
     reasons.iter().find(|(known, _)| known == alert).map_or_else(
         || cause.to_string(),
-        |(_, reason)| format!("it rejects the file in `client.certificate`: {reason}"),
+        |(_, reason)| format!("it rejects the file in `client.certificate`: {reason} (in a .cfg, that is `client_cert_hsm_tls_path`)"),
     )
 }
 

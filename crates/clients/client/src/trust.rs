@@ -5,11 +5,12 @@
 //!
 //! Other server certificates from the same CA are therefore rejected.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use casemate_crypto::digest;
-use casemate_protocol::identity::ClusterId;
+use casemate_protocol::identity::{ClusterId, HsmId};
 use casemate_x509::{
     Algorithms, Certificate, PathError, PathValidator, Validity, ValidityError, parse_all,
 };
@@ -20,17 +21,41 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::config::Trust;
 
+/// Why a server is refused that is an HSM's peer port.
+#[doc(hidden)]
+pub const PEER_PORT: &str = "this is the port on which HSMs reach each other: configure the HSM's port for clients, which is usually 2223";
+
+const OTHER_CA: &str = "its cluster certificate is not signed by the CA of the configuration";
+
 /// Verifies an HSM's certificates, and keeps the reason for a rejection.
 #[derive(Debug)]
 pub(crate) struct Verifier {
     trust: Option<Trust>,
     provider: Arc<CryptoProvider>,
     refused: Mutex<Option<String>>,
+    is_certificate_requested: AtomicBool,
 }
 
 impl Verifier {
     pub(crate) fn new(trust: Option<Trust>, provider: Arc<CryptoProvider>) -> Self {
-        Self { trust, provider, refused: Mutex::new(None) }
+        Self { trust, provider, refused: Mutex::new(None), is_certificate_requested: false.into() }
+    }
+
+    /// Notes that the server asks for a client certificate, which it does before it sends its own.
+    pub(crate) fn note_certificate_request(&self) {
+        self.is_certificate_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// The peer port asks for a certificate, and presents only a self-signed one with its HSM's id.
+    /// An HSM that awaits a restore presents that one to clients, but asks for none.
+    fn is_peer_port(&self, leaf: &[u8], others: &[CertificateDer<'_>]) -> bool {
+        let is_identity = |leaf: Certificate<'_>| {
+            leaf.common_names().any(|name| name.parse::<HsmId>().is_ok())
+                && leaf.is_signed_by(&leaf, Algorithms::Basic)
+        };
+        others.is_empty()
+            && self.is_certificate_requested.load(Ordering::Relaxed)
+            && Certificate::parse(leaf).is_some_and(is_identity)
     }
 
     /// Returns why the last handshake was refused.
@@ -72,9 +97,7 @@ fn check_cluster<'a>(
 
 fn explain(error: &PathError) -> String {
     match error {
-        PathError::Untrusted => {
-            "its cluster certificate is not signed by the CA of the configuration".to_owned()
-        }
+        PathError::Untrusted => OTHER_CA.to_owned(),
         PathError::Validity(ValidityError::Expired(_)) => {
             format!("its cluster certificate {error}: run `casemate cluster renew-certificate`")
         }
@@ -158,6 +181,15 @@ pub fn check(
         .map_err(|error| format!("its certificate {error}"))
 }
 
+/// Adds the setting to correct. A connection does not know from which kind of file it was made.
+fn with_key(cause: String) -> String {
+    if cause == OTHER_CA {
+        format!("{cause} (`cluster.ca`, or `hsm_ca_file` in a .cfg)")
+    } else {
+        cause
+    }
+}
+
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
@@ -167,8 +199,12 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
-        check(trust, end_entity, intermediates, now).map_err(|cause| {
+        let checked = match &self.trust {
+            _ if self.is_peer_port(end_entity, intermediates) => Err(PEER_PORT.to_owned()),
+            Some(trust) => check(trust, end_entity, intermediates, now).map_err(with_key),
+            None => Ok(()),
+        };
+        checked.map_err(|cause| {
             *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = Some(cause);
             rustls::Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)
         })?;
