@@ -3,6 +3,7 @@ import shutil
 
 import pytest
 from hsm import Hsm
+from machine import Machine
 
 
 def pytest_collection_modifyitems(items):
@@ -51,3 +52,17 @@ def hsm(start_hsm):
 @pytest.fixture(scope="module")
 def alice(hsm):
     return hsm.alice
+
+
+@pytest.fixture(scope="module")
+def clusters(hsm, start_hsm):
+    """Each has a key with its name as the label."""
+    both = {"former": hsm, "latter": start_hsm()}
+    for name, cluster in both.items():
+        cluster.alice.aes(f"in-{name}")
+    return both
+
+
+@pytest.fixture
+def machine(tmp_path, clusters):
+    return Machine(tmp_path, clusters)

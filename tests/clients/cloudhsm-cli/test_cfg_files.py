@@ -1,76 +1,10 @@
-"""AWS's files /opt/cloudhsm/etc/cloudhsm-*.cfg, which the tests mount in a namespace of their own."""
+"""AWS's files /opt/cloudhsm/etc/cloudhsm-*.cfg, and whether they or casemate.toml name the cluster."""
 
 import json
-import os
-import shlex
-from pathlib import Path
 
 import pytest
-from hsm import ALICE, run, write
 
 CLIENTS = ["cli", "pkcs11", "jce"]
-JAVA = """public class Labels {
-  public static void main(String[] arguments) throws Exception {
-    var store = java.security.KeyStore.getInstance("CloudHSM", new com.amazonaws.cloudhsm.jce.provider.CloudHsmProvider());
-    store.load(null, null);
-    System.out.println(java.util.Collections.list(store.aliases()));
-  }
-}"""
-
-
-@pytest.fixture(scope="module")
-def clusters(hsm, start_hsm):
-    """Each has a key with its name as the label."""
-    both = {"former": hsm, "latter": start_hsm()}
-    for name, cluster in both.items():
-        cluster.alice.aes(f"in-{name}")
-    return both
-
-
-class Machine:
-    """Its user has no configuration at first."""
-
-    def __init__(self, directory, clusters):
-        self.opt, self.clusters = directory / "opt", clusters
-        self.etc, self.module = self.opt / "cloudhsm/etc", directory / "libcloudhsm_pkcs11.so"
-        self.etc.mkdir(parents=True)
-        self.module.symlink_to(os.environ["MODULE"])
-        name, password = ALICE[1].split(":")
-        self.env = {"HOME": str(directory), "CLOUDHSM_ROLE": ALICE[0], "CLOUDHSM_PIN": ALICE[1], "HSM_USER": name, "HSM_PASSWORD": password}
-
-    def run(self, line, check=True, **variables):
-        # The inner namespace has another user than root, who would configure /etc/casemate.
-        script = f'mount --bind {self.opt} /opt && exec unshare --map-user=1000 env -u CASEMATE_CONFIG "$@"'
-        assignments = shlex.join(f"{name}={value}" for name, value in variables.items())
-        return run(f"unshare --map-root-user --mount sh -c {shlex.quote(script)} sh {assignments} {line}", env=self.env, check=check)
-
-    def configure(self, client, name, **variables):
-        cluster = self.clusters[name]
-        return self.run(f"configure-{client} -a {cluster.host} --hsm-ca-cert {cluster.ca}", **variables)
-
-    def write(self, client, name):
-        cluster = self.clusters[name]
-        members = {"hsm_ca_file": str(cluster.ca), "servers": [{"hostname": cluster.host, "port": 2223, "enable": True}], "options": {}}
-        content = {"clusters": [{"type": "hsm1", "cluster": members}], "logging": {"log_type": "term", "log_level": "info"}}
-        (self.etc / f"cloudhsm-{client}.cfg").write_text(json.dumps(content, indent=4), encoding="utf-8-sig", newline="\r\n")
-
-    def reached(self, client, **variables):
-        """The cluster whose key the client lists, and its standard error."""
-        jar = Path(os.environ["JCE_JAR"])
-        lines = {
-            "cli": "cloudhsm-cli key list",
-            "casemate": f"env CASEMATE_ROLE={ALICE[0]} CASEMATE_PIN={ALICE[1]} casemate key list",
-            "pkcs11": f"pkcs11-tool --module {self.module} --login --pin {ALICE[1]} --list-objects",
-            "jce": f"java -cp {jar}:{jar.with_stem('casemate-jce-cloudhsm')} {write('Labels.java', JAVA.encode())}",
-        }
-        done = self.run(lines[client], **variables)
-        (name,) = [it for it in self.clusters if f"in-{it}".encode() in done.stdout]
-        return name, done.stderr.decode()
-
-
-@pytest.fixture
-def machine(tmp_path, clusters):
-    return Machine(tmp_path, clusters)
 
 
 @pytest.mark.parametrize("client", CLIENTS)
@@ -85,7 +19,7 @@ def test_a_file_suffices_and_a_later_option_keeps_its_cluster(machine):
     machine.write("pkcs11", "latter")
     assert machine.reached("pkcs11")[0] == "latter"
 
-    assert b"still names the cluster" in machine.run("configure-pkcs11 --token-label hsm1").stderr
+    assert machine.run("configure-pkcs11 --token-label hsm1").stderr == b""
     machine.configure("cli", "former")
 
     assert [machine.reached(it)[0] for it in ("cli", "pkcs11")] == ["former", "latter"]

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use casemate_sdk::ConfigFile;
+use casemate_client::cloudhsm::{CloudHsmFile, DIRECTORY};
 use casemate_sdk::admin::Trust;
+use casemate_sdk::{CloudHsmClient, ConfigFile};
 
 use crate::error::{Result, failed};
 
@@ -14,6 +15,26 @@ pub(crate) fn named<'a>(others: &'a [PathBuf], id: &str) -> Option<&'a PathBuf> 
 fn has_id(file: &ConfigFile, id: &str) -> bool {
     file.api_id.as_deref() == Some(id)
         || file.config.trust.as_ref().is_none_or(|trust| trust.cluster.to_string() == id)
+}
+
+/// Whether the cluster comes from one of AWS's files.
+pub(crate) fn is_cfg(file: &ConfigFile) -> bool {
+    file.path.parent() == Some(Path::new(DIRECTORY))
+        && file.path.extension().is_some_and(|it| it == "cfg")
+}
+
+/// If a `.cfg` accepts any cluster and `id` is a cluster's own, the handshake checks that id.
+fn requiring(file: &ConfigFile, id: &str) -> Option<ConfigFile> {
+    let mut file = Some(file).filter(|it| is_cfg(it))?.clone();
+    let trust = file.config.trust.as_mut().filter(|it| it.cluster_id().is_none())?;
+    trust.cluster = id.parse().ok()?;
+    Some(file)
+}
+
+/// Whether `cloudhsm-cli` needs `--cluster-id`. A `.cfg` that the user wrote names one cluster.
+pub(crate) fn is_ambiguous(main: &ConfigFile) -> bool {
+    let is_by_tool = || CloudHsmFile::read(CloudHsmClient::Cli).is_copy_of(&main.settings_path);
+    !ConfigFile::further_paths(&main.settings_path).is_empty() && (!is_cfg(main) || is_by_tool())
 }
 
 /// The values of `--cluster-id` that select each cluster, for messages.
@@ -32,7 +53,7 @@ pub(crate) fn choose(main: ConfigFile, id: &str) -> Result<ConfigFile> {
         return Ok(load(path)?);
     }
     if has_id(&main, id) {
-        return Ok(main);
+        return Ok(requiring(&main, id).unwrap_or(main));
     }
     for path in &others {
         let file = load(path)?;
@@ -40,8 +61,16 @@ pub(crate) fn choose(main: ConfigFile, id: &str) -> Result<ConfigFile> {
             return Ok(file);
         }
     }
+    if let Some(file) = requiring(&main, id) {
+        return Ok(file);
+    }
 
-    let names = Some(names(&main)).filter(|it| !it.is_empty());
-    let names = names.unwrap_or_else(|| format!("the cluster in {}", main.path.display()));
+    let (names, path) = (names(&main), main.path.display());
+    if names.is_empty() && is_cfg(&main) {
+        return Err(failed(format!(
+            "{path} has no `cluster_id`, and an HSM does not know its id in the API: omit --cluster-id, or add \"cluster_id\": \"{id}\" beside `servers`"
+        )));
+    }
+    let names = if names.is_empty() { format!("the cluster in {path}") } else { names };
     Err(failed(format!("the configuration is for {names}, not for {id}")))
 }

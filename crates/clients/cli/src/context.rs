@@ -74,10 +74,7 @@ impl Context {
         }
         let file = match &self.cluster_id {
             Some(id) => clusters::choose(main, id)?,
-            // A `.cfg` that decides names one cluster, and has no further ones beside it.
-            None if self.output.is_cloudhsm()
-                && !ConfigFile::further_paths(&main.path).is_empty() =>
-            {
+            None if self.output.is_cloudhsm() && clusters::is_ambiguous(&main) => {
                 return Err(usage(format!(
                     "several clusters are configured: pass --cluster-id with one of {}",
                     clusters::names(&main)

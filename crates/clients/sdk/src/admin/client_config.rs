@@ -84,7 +84,31 @@ fn with_addresses(text: &str, current: &[String], removed: Option<&str>) -> Opti
     let list = document.get_ref().get("cluster")?.get_ref().get("addresses")?;
     let before = list.get_ref().as_array()?.iter().map(|item| item.get_ref().as_str());
     let before: Vec<&str> = before.collect::<Option<_>>()?;
-    let mut after = before.clone();
+    let after = merged(&before, current, removed);
+    let mut text = text.to_owned();
+    if after != before {
+        text.replace_range(list.span(), &Value::from(after).to_string());
+    }
+    Some(text)
+}
+
+/// What [`update_addresses`] makes of a list, for a configuration in another format.
+#[doc(hidden)]
+#[must_use]
+pub fn updated_addresses(
+    before: &[String],
+    members: &[Member],
+    removed: Option<&Member>,
+) -> Vec<String> {
+    let before = Vec::from_iter(before.iter().map(String::as_str));
+    let current = Vec::from_iter(members.iter().filter_map(client_address));
+    let after = merged(&before, &current, removed.and_then(client_address).as_deref());
+    after.into_iter().map(str::to_owned).collect()
+}
+
+/// Adds `current` and drops `removed`, unless no address would remain.
+fn merged<'a>(before: &[&'a str], current: &'a [String], removed: Option<&str>) -> Vec<&'a str> {
+    let mut after = before.to_vec();
     // A replacement may have taken over the address.
     if let Some(removed) = removed.filter(|removed| current.iter().all(|kept| kept != removed)) {
         after.retain(|address| !same_endpoint(address, removed));
@@ -94,11 +118,7 @@ fn with_addresses(text: &str, current: &[String], removed: Option<&str>) -> Opti
             after.push(address);
         }
     }
-    let mut text = text.to_owned();
-    if after != before && !after.is_empty() {
-        text.replace_range(list.span(), &Value::from(after).to_string());
-    }
-    Some(text)
+    if after.is_empty() { before.to_vec() } else { after }
 }
 
 #[cfg(test)]

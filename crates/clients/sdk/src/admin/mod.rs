@@ -48,7 +48,7 @@ pub use casemate_protocol::limits::HSMS_MAX;
 pub use casemate_protocol::messages::{JoinPolicy, Lifecycle, Majority};
 pub use casemate_protocol::{Error as Refusal, Role};
 pub use certificate::Renewal;
-pub use client_config::{ClientConfig, update_addresses};
+pub use client_config::{ClientConfig, update_addresses, updated_addresses};
 pub use connection::{Admin, trust_of};
 pub use customer::CustomerKey;
 pub use error::AdminError;

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use casemate_sdk::HsmId;
-use casemate_sdk::admin::{Admin, Member, PendingHsm, Removal, Replacement, update_addresses};
+use casemate_sdk::admin::{
+    Admin, Member, PendingHsm, Removal, Replacement, update_addresses, updated_addresses,
+};
+use casemate_sdk::{CloudHsmClient, ConfigFile, HsmId};
 use clap::Args;
 use serde_json::json;
 
+use crate::clusters::is_cfg;
+use crate::commands::configure::set_servers;
 use crate::commands::quorum::Approval;
 use crate::context::Context;
 use crate::error::{Result, failed, usage};
@@ -45,10 +49,28 @@ pub(super) fn list_joining(context: &Context) -> Result {
     Ok(())
 }
 
+/// Updates the addresses in `file`, and for a `.cfg` also in a `casemate.toml` of the same cluster.
+fn update(file: &ConfigFile, members: &[Member], removed: Option<&Member>) -> Result<bool> {
+    if !is_cfg(file) {
+        return Ok(update_addresses(&file.path, members, removed)?);
+    }
+
+    let before = &file.config.addresses;
+    let is_same = |it: ConfigFile| it.config.addresses.iter().any(|it| before.contains(it));
+    if ConfigFile::load(&file.settings_path).is_ok_and(is_same) {
+        update_addresses(&file.settings_path, members, removed)?;
+    }
+    let after = updated_addresses(before, members, removed);
+    if after == *before {
+        return Ok(false);
+    }
+    set_servers(CloudHsmClient::Cli, after).map(|()| true)
+}
+
 pub(super) fn update_config(context: &Context) -> Result {
-    let (cluster, path) = (context.anonymous()?, &context.config_file()?.path);
-    let changed = update_addresses(path, &context.waiting(|| cluster.status())?.members, None)?;
-    let path = path.display().to_string();
+    let (cluster, file) = (context.anonymous()?, context.config_file()?);
+    let changed = update(file, &context.waiting(|| cluster.status())?.members, None)?;
+    let path = file.path.display().to_string();
     let text = if changed { format!("updated {path}") } else { format!("{path} is up to date") };
     context.output.result(&text, json!({ "path": path, "changed": changed }));
     Ok(())
@@ -56,12 +78,12 @@ pub(super) fn update_config(context: &Context) -> Result {
 
 /// Updates the configuration after a membership change, which has succeeded whatever happens here.
 fn record_change(context: &Context, cluster: &Admin, removed: Option<&Member>) {
-    let update = || -> Result<bool> {
+    let record = || -> Result<bool> {
         let mut members = cluster.status()?.members;
         members.retain(|member| removed.is_none_or(|removed| removed.id != member.id));
-        Ok(update_addresses(&context.config_file()?.path, &members, removed)?)
+        update(context.config_file()?, &members, removed)
     };
-    if let Err(error) = update() {
+    if let Err(error) = record() {
         context.output.warning(&format!(
             "`cluster.addresses` was not updated ({error}): run `casemate cluster update-config`"
         ));

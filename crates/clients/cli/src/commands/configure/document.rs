@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use casemate_keyfile::{PendingFile, read_text};
+use casemate_keyfile::{PendingFile, certificates_to_pem, read_text};
 use casemate_sdk::Config;
 use toml::{Table, Value};
 
 use crate::error::{Result, file_error};
+use crate::input::files::write;
 
 const HEADER: &str = "# Casemate client configuration. Paths are relative to this file.";
 const SEARCH: &str = "search_working_directory";
@@ -23,7 +24,15 @@ pub(super) struct Document {
     pub(super) path: PathBuf,
     /// Whether it is a development cluster's own file, and the user has not named it.
     pub(super) is_protected: bool,
+    /// Whether a tool may do without it, because the tool's `.cfg` can hold the configuration.
+    pub(super) is_optional: bool,
+    /// The file from which its pinned key comes.
+    pub(super) pinned_in: PathBuf,
     table: Table,
+    /// Certificates that [`Self::save`] writes to the file that `cluster.ca` names.
+    ca_copy: Option<String>,
+    /// Whether there is no place for the file, so that `path` only serves messages.
+    is_detached: bool,
 }
 
 impl Document {
@@ -34,7 +43,33 @@ impl Document {
         } else {
             Table::from_iter([(SEARCH.to_owned(), false.into())])
         };
-        Ok(Self { path: path.to_owned(), is_protected: false, table })
+        Ok(Self { table, is_detached: false, ..Self::detached(path) })
+    }
+
+    /// An empty configuration that is never saved.
+    pub(super) fn detached(path: &Path) -> Self {
+        Self {
+            path: path.to_owned(),
+            is_protected: false,
+            is_optional: false,
+            pinned_in: path.to_owned(),
+            table: Table::new(),
+            ca_copy: None,
+            is_detached: true,
+        }
+    }
+
+    /// Fails if no file can be created beside it, as without a home or on a read-only root.
+    pub(super) fn check_writable(&self) -> std::io::Result<()> {
+        if self.is_detached {
+            return Err(std::io::Error::other("HOME is not set"));
+        }
+        std::fs::create_dir_all(std::path::absolute(&self.path)?.with_file_name(""))?;
+        PendingFile::create(&self.path, 0o600).map(drop)
+    }
+
+    pub(super) const fn is_detached(&self) -> bool {
+        self.is_detached
     }
 
     /// Call this before the file is pointed away from its cluster, which `dev up` could then not start.
@@ -98,6 +133,12 @@ impl Document {
         Ok(())
     }
 
+    /// Makes `cluster.ca` a copy of `anchors` with this name, next to the file.
+    pub(super) fn set_ca_copy(&mut self, name: String, anchors: &[Vec<u8>]) {
+        self.set("cluster", "ca", Some(name));
+        self.ca_copy = Some(certificates_to_pem(anchors));
+    }
+
     /// Drops everything that describes the cluster, except the label and the slot by which programs find it.
     pub(super) fn clear_cluster(&mut self) {
         let (label, slot) = (self.text("cluster", "token_label").map(str::to_owned), self.slot());
@@ -121,6 +162,12 @@ impl Document {
             // Clients then report that the file names no HSM.
             self.set("cluster", "addresses", Some(Vec::<String>::new()));
         }
+        if let Some((certificates, path)) = self.ca_copy.take().zip(self.file("cluster", "ca")) {
+            let directory = std::path::absolute(&path)?.with_file_name("");
+            std::fs::create_dir_all(&directory).map_err(|error| file_error(&directory, error))?;
+            write(&path, certificates)?;
+        }
+
         let text = format!("{HEADER}\n{}", self.table);
         if self.has_cluster() {
             Config::read(text.as_bytes(), &self.path).map_err(casemate_sdk::Error::from)?;

@@ -1,5 +1,7 @@
-//! Options of AWS's configure tools that have no counterpart. They are accepted so that scripts run.
+//! Options of AWS's configure tools that have no counterpart. They are accepted so that scripts run,
+//! and those whose member in a `.cfg` is known are written there.
 
+use casemate_client::cloudhsm::Edit;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 const ALWAYS: &str = "No effect: Casemate always behaves this way";
@@ -30,20 +32,32 @@ const OPTIONS: [(&str, bool, &str); 17] = [
     ("disable-sdk3-compatibility-mode", false, ALWAYS),
 ];
 
-/// The options that were given, each with its warning if it asks for something that Casemate does not do.
 #[derive(Debug, Default)]
-pub(super) struct Ignored(pub(super) Vec<Option<String>>);
+pub(super) struct Ignored {
+    /// For each given option, a warning if it asks for something that Casemate does not do.
+    pub(super) warnings: Vec<Option<String>>,
+    /// What AWS's tools write for them.
+    pub(super) edit: Edit,
+}
 
 impl FromArgMatches for Ignored {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let is_given =
             |name| matches.value_source(name) == Some(clap::parser::ValueSource::CommandLine);
         let given = OPTIONS.into_iter().filter(|(name, ..)| is_given(name));
-        Ok(Self(
-            given
-                .map(|(name, _, why)| (why != ALWAYS).then(|| format!("--{name}: {why}")))
-                .collect(),
-        ))
+        let warnings =
+            given.map(|(name, _, why)| (why != ALWAYS).then(|| format!("--{name}: {why}")));
+
+        let logging = [("log-level", "log_level"), ("log-rotation", "log_interval")];
+        let value = |(name, member)| Some((member, matches.get_one::<String>(name)?.clone()));
+        let disables = is_given("disable-key-availability-check");
+        let edit = Edit {
+            disables_availability_check: (disables || is_given("enable-key-availability-check"))
+                .then_some(disables),
+            logging: logging.into_iter().filter_map(value).collect(),
+            ..Edit::default()
+        };
+        Ok(Self { warnings: warnings.collect(), edit })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -14,10 +14,11 @@ use casemate_sdk::admin::Trust;
 use clap::{Args, Parser, Subcommand};
 use serde_json::json;
 
-use self::cloudhsm_files::CloudHsmFiles;
+pub(super) use self::cloudhsm_files::set_servers;
+use self::cloudhsm_files::{CloudHsmFiles, own_path};
 use self::document::Document;
 use self::openssl::OpensslConfig;
-use self::settings::Settings;
+use self::settings::{Inherited, Settings};
 use crate::clusters;
 use crate::context::Context;
 use crate::error::{Result, failed, usage};
@@ -111,45 +112,55 @@ impl Configure {
         if self.change.is_some() && !self.settings.is_empty() {
             return Err(usage("put the options after the subcommand"));
         }
-        let is_named = self.config.is_some();
-        let path = self.config.or_else(|| variable("CASEMATE_CONFIG")).or(default);
-        let mut main = Document::open(&path.ok_or_else(|| usage("pass --config"))?)?;
-        main.is_protected = !is_named && belongs_to_dev_cluster(&main.path);
+        let main = open_main(self.config, default)?;
         let is_openssl_only = self.change.is_none() && self.settings.is_empty() && id.is_none();
         let implied = configures_openssl().then(|| main.path.with_file_name(openssl::FILE));
         let openssl = self.openssl_config.or(implied).map(OpensslConfig::prepare).transpose()?;
         let required = || id.ok_or_else(|| usage("pass --cluster-id"));
-        let (main_path, cloudhsm_files) = (main.path.clone(), CloudHsmFiles::read(&main));
-        let mut has_set_cluster = false;
+        let (main_path, files) = (main.path.clone(), CloudHsmFiles::read(&main));
+
         let mut report = match &self.change {
             None if is_openssl_only
                 && openssl.is_some()
                 && (main.has_cluster() || !configures_openssl()) =>
             {
+                files.keep(output)?;
                 (String::new(), json!({}))
             }
             None => {
                 let configured = id.map(|id| find(&main, id)).transpose()?.flatten();
-                let document = configured.unwrap_or(main);
-                has_set_cluster =
-                    document.path == main_path && (id.is_some() || self.settings.has_addresses());
-                save(document, &main_path, &self.settings, id, output)?
+                save(configured.unwrap_or(main), (&main_path, files), &self.settings, id, output)?
             }
             Some(Change::AddCluster(settings)) => {
-                cloudhsm_files.iter().try_for_each(|it| it.check_room_for_cluster(&main))?;
-                add(main, settings, required()?, output)?
+                files.check_room_for_cluster(&main)?;
+                let document = added(main, required()?)?;
+                save(document, (&main_path, files), settings, id, output)?
             }
-            Some(Change::RemoveCluster) => remove(main, required()?)?,
+            Some(Change::RemoveCluster) => remove(main, files, required()?, output)?,
         };
-        if let Some(files) = cloudhsm_files {
-            files.update(has_set_cluster, output)?;
-        }
+
         if let Some(openssl) = openssl {
             openssl.write(&mut report, output)?;
         }
         output.result(report.0.trim_start(), report.1);
         Ok(())
     }
+}
+
+/// Opens the default cluster's file: `--config`, `$CASEMATE_CONFIG` or `default`.
+fn open_main(option: Option<PathBuf>, default: Option<PathBuf>) -> Result<Document> {
+    let is_option = option.is_some();
+    let named = option.or_else(|| variable("CASEMATE_CONFIG"));
+    let cfg = own_path().filter(|_| named.is_none());
+
+    let mut main = match (named.or(default), &cfg) {
+        (Some(path), _) => Document::open(&path)?,
+        (None, Some(cfg)) => Document::detached(cfg),
+        (None, None) => return Err(usage("pass --config")),
+    };
+    main.is_protected = !is_option && belongs_to_dev_cluster(&main.path);
+    main.is_optional = cfg.is_some();
+    Ok(main)
 }
 
 /// The command's result, as text and as JSON.
@@ -183,35 +194,80 @@ fn find(main: &Document, id: &str) -> Result<Option<Document>> {
     Ok(None)
 }
 
+/// Applies the options to `document`, and to AWS's files if it is the default cluster's, `main`.
 fn save(
     mut document: Document,
-    main: &Path,
+    (main, files): (&Path, CloudHsmFiles),
     settings: &Settings,
     id: Option<&str>,
     output: Output,
 ) -> Result<Report> {
     settings.slot.map_or(Ok(()), |slot| check_slot(main, &document, slot))?;
-    let addresses = settings.apply(&mut document, id, output)?;
-    document.save()?;
-    let (cluster, path) = (document.text("cluster", "id"), document.path.display().to_string());
+    if document.path != main {
+        let ca = settings.apply(&mut document, id, Inherited::default(), output)?;
+        document.save()?;
+        files.keep(output)?;
+        return Ok(report(&document, &document.path, ca.is_some()));
+    }
+
+    if id.is_some() || settings.has_addresses() {
+        if !settings.has_ca() {
+            files.check_ca()?;
+        }
+        files.lend_pin(&mut document)?;
+    }
+    files.lend_ca(&mut document)?;
+    let ca = settings.apply(&mut document, id, files.inherited(), output)?;
+    let obstacle = document.is_optional.then(|| document.check_writable().err()).flatten();
+    if obstacle.is_none() {
+        document.save()?;
+    }
+
+    let (options, verified_with) = (settings.as_edit()?, ca.as_deref());
+    let change = cloudhsm_files::Change { options, verified_with, id, document: &document };
+    let Some(obstacle) = obstacle else {
+        // The report of a `casemate.toml` without a cluster would ask for one.
+        let only = files.own_with_cluster().filter(|_| !document.has_cluster());
+        files.update(&change, output)?;
+        return Ok(only.map_or_else(|| report(&document, main, ca.is_some()), |it| wrote(&it)));
+    };
+
+    let unwritable = format!("cannot write {}: {obstacle}", document.path.display());
+    let cfg = files.update_own(&change).map_err(|error| match document.is_detached() {
+        true => error,
+        false => failed(format!("{error}; {unwritable}")),
+    })?;
+    if !document.is_detached() && document.path.exists() {
+        output.warning(&format!("{unwritable}; only {} was changed", cfg.display()));
+    }
+    Ok(if ca.is_some() { report(&document, &cfg, true) } else { wrote(&cfg) })
+}
+
+/// The report of a tool of AWS's name, which never prints JSON.
+fn wrote(cfg: &Path) -> Report {
+    (format!("wrote {}", cfg.display()), json!({}))
+}
+
+fn report(document: &Document, written: &Path, has_set_cluster: bool) -> Report {
+    let (cluster, path) = (document.text("cluster", "id"), written.display().to_string());
     let text = match document.text("cluster", "api_id").or(cluster) {
         Some(Trust::ANY) => format!("wrote {path}"),
         Some(name) => format!("wrote the configuration for {name} to {path}"),
         None => format!("wrote {path}; it names no cluster yet: pass --cluster-id or -a"),
     };
     let mut data = json!({ "cluster-id": cluster, "config": path });
-    if !addresses.is_empty() {
-        data["addresses"] = addresses.into();
+    if has_set_cluster {
+        data["addresses"] = document.addresses().into();
     }
-    Ok((text, data))
+    (text, data)
 }
 
-fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result<Report> {
+/// The file that is to hold a further cluster.
+fn added(main: Document, id: &str) -> Result<Document> {
     if id.is_empty() || !id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
         return Err(usage("a cluster id consists of letters, digits, - and _"));
     }
-    let main_path = main.path.clone();
-    let document = match find(&main, id)? {
+    Ok(match find(&main, id)? {
         Some(configured) => configured,
         None if !main.has_cluster() => main,
         None => {
@@ -223,13 +279,18 @@ fn add(main: Document, settings: &Settings, id: &str, output: Output) -> Result<
             new.set("client", "profile", main.text("client", "profile"));
             new
         }
-    };
-    save(document, &main_path, settings, Some(id), output)
+    })
 }
 
 /// If the default cluster goes, the first of the others takes its place.
-fn remove(mut main: Document, id: &str) -> Result<Report> {
-    let removed = find(&main, id)?.ok_or_else(|| failed(format!("{id} is not configured")))?;
+fn remove(mut main: Document, files: CloudHsmFiles, id: &str, output: Output) -> Result<Report> {
+    let report = (format!("removed {id} from the configuration"), json!({ "cluster-id": id }));
+    let removed = match find(&main, id)? {
+        Some(removed) => removed,
+        None if files.own_has_id(id) => return files.remove_own().map(|()| report),
+        None => return Err(failed(format!("{id} is not configured"))),
+    };
+
     removed.ensure_replaceable()?;
     match ConfigFile::further_paths(&main.path).first().filter(|_| removed.path == main.path) {
         Some(successor) => {
@@ -246,5 +307,10 @@ fn remove(mut main: Document, id: &str) -> Result<Report> {
         }
         None => removed.retire()?,
     }
-    Ok((format!("removed {id} from the configuration"), json!({ "cluster-id": id })))
+
+    match removed.path == main.path {
+        true => files.replace_cluster(id, output)?,
+        false => files.keep(output)?,
+    }
+    Ok(report)
 }

@@ -1,8 +1,9 @@
 //! The options that change one configuration file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use casemate_keyfile::{certificates_to_pem, read_certificates};
+use casemate_client::cloudhsm::Edit;
+use casemate_keyfile::read_certificates;
 use casemate_sdk::admin::Trust;
 use casemate_sdk::{ClientIdentity, ClusterId, ConfigFile};
 use casemate_usage::spelled;
@@ -11,13 +12,12 @@ use clap::{Args, ValueEnum};
 use super::discovery::{Api, identify, is_reachable, with_port};
 use super::document::Document;
 use super::ignored::Ignored;
-use crate::error::{Result, failed, file_error, usage};
-use crate::input::files::write;
+use crate::error::{CliError, Result, failed, file_error, usage};
 use crate::input::prompt::key_reader;
 use crate::output::Output;
 use crate::pin::ExpectedKey;
 
-const PIN: &str = "cluster_key_sha256";
+pub(super) const PIN: &str = "cluster_key_sha256";
 
 /// Where AWS's instructions put the CA certificate.
 pub(super) const AWS_CA: &str = if cfg!(windows) {
@@ -85,6 +85,15 @@ pub(super) struct Settings {
     ignored: Ignored,
 }
 
+/// What the tool's `.cfg` says. The options take precedence over it, and it over `casemate.toml`.
+#[derive(Default)]
+pub(super) struct Inherited {
+    pub(super) ca: Option<PathBuf>,
+    /// The client's certificate and key.
+    pub(super) identity: Option<[Option<PathBuf>; 2]>,
+    pub(super) has_log_file: bool,
+}
+
 fn token_label(label: &str) -> std::result::Result<String, &'static str> {
     ConfigFile::check_token_label(label).map(|()| label.to_owned())
 }
@@ -96,13 +105,28 @@ fn slot_id(text: &str) -> std::result::Result<i64, &'static str> {
     id.ok().filter(|id| *id >= 0).ok_or("a slot id is a number from 0 to 0x7fffffffffffffff")
 }
 
-fn client_identity(document: &Document) -> Result<Option<ClientIdentity>> {
+fn client_identity(
+    document: &Document,
+    inherited: Option<[Option<PathBuf>; 2]>,
+) -> Result<Option<ClientIdentity>> {
     let file = |key| document.file("client", key);
-    let (Some(key), passphrase_file) = (file("key"), file("passphrase_file")) else {
-        return Ok(None);
-    };
-    let certificate = file("certificate").unwrap_or_else(|| key.clone());
-    Ok(Some(key_reader(passphrase_file.as_deref()).identity(&key, &certificate)?.into()))
+    let [certificate, key] = inherited.unwrap_or_else(|| [file("certificate"), file("key")]);
+    let Some(key) = key else { return Ok(None) };
+
+    let (certificate, passphrase) =
+        (certificate.unwrap_or_else(|| key.clone()), file("passphrase_file"));
+    Ok(Some(key_reader(passphrase.as_deref()).identity(&key, &certificate)?.into()))
+}
+
+/// The CA can come from an option, from either kind of file, or from AWS's default.
+fn with_ca(error: CliError, ca: &Path) -> CliError {
+    if !error.to_string().contains("not signed by the CA") {
+        return error;
+    }
+    error.with_hint(format!(
+        "the CA was read from {}; name another with --hsm-ca-cert",
+        ca.display()
+    ))
 }
 
 impl Settings {
@@ -115,6 +139,35 @@ impl Settings {
         !self.address.is_empty()
     }
 
+    pub(super) const fn has_ca(&self) -> bool {
+        self.hsm_ca_cert.is_some()
+    }
+
+    /// The options as changes of a `.cfg`, apart from the cluster's addresses and identity.
+    pub(super) fn as_edit(&self) -> Result<Edit> {
+        let absolute = |file: &Option<PathBuf>| file.as_ref().map(std::path::absolute).transpose();
+        let mut edit = Edit { ca: absolute(&self.hsm_ca_cert)?, ..self.ignored.edit.clone() };
+        if let Some(key) = absolute(&self.client_key_hsm_tls_file)? {
+            edit.identity = Some([absolute(&self.client_cert_hsm_tls_file)?, Some(key)]);
+        }
+
+        let log_file = absolute(&self.log_file)?.map(|it| it.to_string_lossy().into_owned());
+        if self.log_type.is_some() || log_file.is_some() {
+            let kind = if self.log_type == Some(LogType::Term) { "term" } else { "file" };
+            edit.logging.push(("log_type", kind.into()));
+        }
+        edit.logging.extend(log_file.map(|it| ("log_file", it)));
+
+        let enable = self.enable_clear_key_extraction_in_software;
+        let settings = &mut edit.settings;
+        settings.token_label.clone_from(&self.token_label);
+        settings.slot = self.slot.map(i64::unsigned_abs);
+        settings.unstored_session_keys = self.unstored_keys.map(|it| it == UnstoredKeys::Session);
+        settings.clear_key_extraction =
+            (enable || self.disable_clear_key_extraction_in_software).then_some(enable);
+        Ok(edit)
+    }
+
     fn has_client_options(&self) -> bool {
         let files = self.client_key_hsm_tls_file.is_some() || self.log_file.is_some();
         let extraction = self.enable_clear_key_extraction_in_software
@@ -125,19 +178,20 @@ impl Settings {
             || self.slot.is_some()
             || self.unstored_keys.is_some()
             || self.log_type.is_some()
-            || !self.ignored.0.is_empty()
+            || !self.ignored.warnings.is_empty()
     }
 
     /// Edits the document. `id` names the cluster to look up or, with addresses, to expect there.
-    /// Returns the addresses if the cluster was set.
+    /// Returns the CA file that was read, if the cluster was set.
     pub(super) fn apply(
         &self,
         document: &mut Document,
         id: Option<&str>,
+        inherited: Inherited,
         output: Output,
-    ) -> Result<Vec<String>> {
-        self.ignored.0.iter().flatten().for_each(|warning| output.warning(warning));
-        self.apply_to_client(document, output)?;
+    ) -> Result<Option<PathBuf>> {
+        self.ignored.warnings.iter().flatten().for_each(|warning| output.warning(warning));
+        self.apply_to_client(document, &inherited, output)?;
         let given = Vec::from_iter(self.address.iter().map(|address| with_port(address)));
         match (id, &self.hsm_ca_cert) {
             (None, _) if given.is_empty() && self.key.cluster_key_sha256.is_some() => {
@@ -147,30 +201,31 @@ impl Settings {
                 document.ensure_replaceable()?;
                 read_certificates(ca)?;
                 document.set_file("cluster", "ca", Some(ca))?;
-                return Ok(given);
+                return Ok(None);
             }
-            (None, None) if given.is_empty() && self.has_client_options() => return Ok(given),
+            (None, None) if given.is_empty() && self.has_client_options() => return Ok(None),
             (None, None) if given.is_empty() => {
                 return Err(usage("pass either --cluster-id or -a"));
             }
             _ => {}
         }
-        let anchors = read_certificates(&self.ca(document)?)?;
+
+        let ca = self.ca(document, inherited.ca)?;
+        let anchors = read_certificates(&ca)?;
         if !given.is_empty() && !is_reachable(&given) {
             document.ensure_replaceable()?;
             set_unreachable_cluster(document, (id, self.key), &given, &anchors, output)?;
-            return Ok(given);
+            return Ok(Some(ca));
         }
         let (identity, addresses) = match id {
             Some(id) if given.is_empty() => self.api.look_up(id, &anchors)?,
             _ => {
-                let client = client_identity(document)?;
-                (
-                    output.waiting("waiting for the cluster", || {
-                        identify(&given, &anchors, client)
-                    })?,
-                    given,
-                )
+                let inherited =
+                    inherited.identity.filter(|_| self.client_key_hsm_tls_file.is_none());
+                let client = client_identity(document, inherited)?;
+                let found = output
+                    .waiting("waiting for the cluster", || identify(&given, &anchors, client));
+                (found.map_err(|error| with_ca(error, &ca))?, given)
             }
         };
         if let Some(expected) = id.and_then(|id| id.parse::<ClusterId>().ok())
@@ -186,21 +241,31 @@ impl Settings {
         if !document.has_id(&cluster) {
             document.ensure_replaceable()?;
         }
-        self.key.check(&document.path, document.text("cluster", PIN), identity.key_sha256)?;
-        set_cluster(document, &cluster, id, &addresses, &anchors)?;
+        self.key.check(&document.pinned_in, document.text("cluster", PIN), identity.key_sha256)?;
+        set_cluster(document, &cluster, id, &addresses, &anchors);
         document.set("cluster", PIN, Some(hex::encode(identity.key_sha256)));
-        Ok(addresses)
+        Ok(Some(ca))
     }
 
-    fn ca(&self, document: &Document) -> Result<PathBuf> {
+    fn ca(&self, document: &Document, inherited: Option<PathBuf>) -> Result<PathBuf> {
         let aws = Some(PathBuf::from(AWS_CA)).filter(|path| path.exists());
-        let ca = self.hsm_ca_cert.clone().or_else(|| document.file("cluster", "ca")).or(aws);
+        let ca = self
+            .hsm_ca_cert
+            .clone()
+            .or(inherited)
+            .or_else(|| document.file("cluster", "ca"))
+            .or(aws);
         ca.ok_or_else(|| {
             usage(format!("pass --hsm-ca-cert, or copy the CA certificate to {AWS_CA}"))
         })
     }
 
-    fn apply_to_client(&self, document: &mut Document, output: Output) -> Result {
+    fn apply_to_client(
+        &self,
+        document: &mut Document,
+        inherited: &Inherited,
+        output: Output,
+    ) -> Result {
         if let Some(key) = &self.client_key_hsm_tls_file {
             document.set_file("client", "key", Some(key))?;
             document.set_file("client", "certificate", self.client_cert_hsm_tls_file.as_deref())?;
@@ -223,7 +288,9 @@ impl Settings {
         match (self.log_type, &self.log_file) {
             (Some(LogType::Term), _) => document.set_file("client", "log_file", None)?,
             (_, Some(file)) => document.set_file("client", "log_file", Some(file))?,
-            (Some(LogType::File), None) if document.text("client", "log_file").is_none() => {
+            (Some(LogType::File), None)
+                if document.text("client", "log_file").is_none() && !inherited.has_log_file =>
+            {
                 output.warning("--log-type file has no effect without --log-file");
             }
             _ => {}
@@ -254,7 +321,7 @@ fn set_unreachable_cluster(
                 return Err(failed(format!("that key belongs to {cluster}, not to {named}")));
             }
             let api_id = id.or_else(|| api_id.as_deref().filter(|_| document.has_id(&cluster)));
-            set_cluster(document, &cluster, api_id, addresses, anchors)?;
+            set_cluster(document, &cluster, api_id, addresses, anchors);
             document.set("cluster", PIN, Some(hex::encode(key)));
             cluster
         }
@@ -263,17 +330,17 @@ fn set_unreachable_cluster(
             cluster
         }
         (None, Some(cluster)) if is_same_id && pinned.is_some() => {
-            set_cluster(document, &cluster, api_id.as_deref(), addresses, anchors)?;
+            set_cluster(document, &cluster, api_id.as_deref(), addresses, anchors);
             document.set("cluster", PIN, pinned);
             cluster
         }
         (None, _) if pinned.is_some() => {
             let cause = "it pins the key of another cluster, and no HSM is reachable. Nothing was changed. Pass the new cluster's key with --cluster-key-sha256";
-            return Err(file_error(&document.path, cause));
+            return Err(file_error(&document.pinned_in, cause));
         }
         (None, _) => {
             let cluster = named.unwrap_or(Trust::ANY);
-            set_cluster(document, cluster, id, addresses, anchors)?;
+            set_cluster(document, cluster, id, addresses, anchors);
             cluster.to_owned()
         }
     };
@@ -285,24 +352,20 @@ fn set_unreachable_cluster(
     Ok(())
 }
 
-/// Replaces the `[cluster]` table, and copies the CA certificate next to the file.
+/// Replaces the `[cluster]` table, which then names a copy of the CA certificate.
 fn set_cluster(
     document: &mut Document,
     cluster: &str,
     id: Option<&str>,
     addresses: &[String],
     anchors: &[Vec<u8>],
-) -> Result {
+) {
     // Files in one directory must not share a CA file, unless it is the same cluster's.
     let stem = document.path.file_stem().unwrap_or_default().to_string_lossy();
     let ca = format!("{}-ca.crt", if cluster == Trust::ANY { &stem } else { cluster });
-    let directory = std::path::absolute(&document.path)?.with_file_name("");
-    std::fs::create_dir_all(&directory).map_err(|error| file_error(&directory, error))?;
-    write(&directory.join(&ca), certificates_to_pem(anchors))?;
     document.clear_cluster();
     document.set("cluster", "api_id", id.filter(|id| *id != cluster));
     document.set("cluster", "id", Some(cluster));
     document.set("cluster", "addresses", Some(addresses.to_vec()));
-    document.set("cluster", "ca", Some(ca));
-    Ok(())
+    document.set_ca_copy(ca, anchors);
 }

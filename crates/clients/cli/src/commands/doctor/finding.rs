@@ -64,6 +64,30 @@ impl Check {
 }
 
 impl Finding {
+    /// Makes its advice name the members of one of AWS's files, instead of `casemate.toml`.
+    pub(super) fn reword_for_cfg(&mut self, cfg: &std::path::Path) {
+        let member = |name| format!("`{name}` of {}", cfg.display());
+        let terms = [
+            (" (in a .cfg, that is `client_cert_hsm_tls_path`)", String::new()),
+            ("`cluster.ca`, or `hsm_ca_file` in a .cfg", member("hsm_ca_file")),
+            (
+                "write it as host:port in `cluster.addresses`",
+                format!("correct {}", member("servers")),
+            ),
+            ("`cluster.addresses`", member("servers")),
+            ("`client.certificate`", member("client_cert_hsm_tls_path")),
+            ("`client.key`", "`client_key_hsm_tls_path`".to_owned()),
+            (
+                "casemate.toml and CA certificate",
+                format!("CA certificate for {}", member("hsm_ca_file")),
+            ),
+            ("if they are current", "if that is current".to_owned()),
+        ];
+        for text in self.fix.iter_mut().chain([&mut self.message]) {
+            *text = terms.iter().fold(text.clone(), |text, (own, aws)| text.replace(own, aws));
+        }
+    }
+
     /// Adds advice to the fix, if there is one.
     pub(super) fn advise(&mut self, advice: &str) {
         self.fix = self.fix.take().map(|fix| format!("{fix}; {advice}"));

@@ -12,6 +12,7 @@ use casemate_sdk::{Client, Config, ConfigError, ConfigFile, Error as SdkError, R
 use clap::Args;
 
 use self::finding::{Check, Finding};
+use crate::clusters::is_cfg;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::session::Session;
@@ -22,7 +23,13 @@ pub(crate) struct Doctor {}
 impl Doctor {
     pub(super) fn run(self, context: &Context) -> Result {
         let mut findings = match context.config_file() {
-            Ok(file) => context.waiting(|| examine(context, file)),
+            Ok(file) => {
+                let mut findings = context.waiting(|| examine(context, file));
+                if is_cfg(file) {
+                    findings.iter_mut().for_each(|it| it.reword_for_cfg(&file.path));
+                }
+                findings
+            }
             Err(error) => vec![unusable_configuration(&error)],
         };
         findings.push(openssl::examine());
@@ -79,12 +86,19 @@ fn configuration(file: &ConfigFile) -> Vec<Finding> {
     let Some(trust) = &file.config.trust else { return Vec::new() };
     let mut findings = vec![check.ok(format!("{path} is for {}", trust.describe()))];
     if let Some(warning) = &file.warning {
-        findings.push(check.warning(warning, "set CASEMATE_CONFIG to the file that you mean"));
+        let fix = match warning.contains("`hsm_ca_file`") {
+            true => "run that command, once the file has the current CA",
+            false => "set CASEMATE_CONFIG to the file that you mean",
+        };
+        findings.push(check.warning(warning, fix));
     }
     if trust.key_sha256.is_none() {
         findings.push(check.warning(
             "the cluster key is not pinned, so the CA could substitute another cluster",
-            "copy `cluster.cluster_key_sha256` from the admin's casemate.toml, or run `casemate configure -a` again",
+            match is_cfg(file) {
+                true => "run `configure-cli -a ADDRESS` while that HSM is reachable",
+                false => "copy `cluster.cluster_key_sha256` from the admin's casemate.toml, or run `casemate configure -a` again",
+            },
         ));
     }
     findings

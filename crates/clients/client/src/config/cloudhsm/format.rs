@@ -1,12 +1,19 @@
-//! The JSON of `cloudhsm-*.cfg`. Only the members that name the cluster are read.
+//! Reads the JSON of `cloudhsm-*.cfg`. Members that Casemate has no use for are ignored.
 
 use std::path::{Path, PathBuf};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 const DEFAULT_PORT: u16 = 2223;
 const DEFAULT_CA: &str = "/opt/cloudhsm/etc/customerCA.crt";
+
+/// The members for the client's certificate and key, as AWS's tools name them.
+pub(super) const IDENTITY: [&str; 2] = ["client_cert_hsm_tls_path", "client_key_hsm_tls_path"];
+/// The same members as release 0.9 named them.
+pub(super) const FORMER_IDENTITY: [&str; 2] =
+    ["client_cert_hsm_tls_file", "client_key_hsm_tls_file"];
 
 /// Where a cluster is, and the files with which both sides are authenticated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,115 +29,260 @@ pub struct Cluster {
 }
 
 /// What `configure` has written, and for which `casemate.toml`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Origin {
     pub(super) config: PathBuf,
     pub(super) cluster: Option<Cluster>,
 }
 
-#[derive(Deserialize)]
-struct File {
-    clusters: Vec<Entry>,
-    casemate: Option<Origin>,
+/// The cluster that `configure` found at some addresses.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pin {
+    /// As `cluster.id`.
+    pub id: String,
+    /// As `cluster.cluster_key_sha256`.
+    pub key_sha256: Option<String>,
+    /// The pin applies while the file names one of these.
+    pub addresses: Vec<String>,
 }
 
-#[derive(Deserialize)]
-struct Entry {
-    cluster: Members,
+/// `casemate.settings`: what the tools were told, and AWS's format has no member for.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// The cluster's identity.
+    pub pin: Option<Pin>,
+    /// As `cluster.token_label`.
+    pub token_label: Option<String>,
+    /// As `cluster.slot`.
+    pub slot: Option<u64>,
+    /// Whether `client.unstored_keys` is `session`.
+    pub unstored_session_keys: Option<bool>,
+    /// As `client.clear_key_extraction`.
+    pub clear_key_extraction: Option<bool>,
+    /// Whether a tool has named a client certificate, so that deleting its members means "none".
+    pub owns_client_certificate: bool,
+    /// Whether a tool has said where to log. AWS's template has a `logging` that nobody chose.
+    pub owns_logging: bool,
 }
 
-#[derive(Deserialize)]
-struct Members {
-    #[serde(default)]
-    servers: Vec<Server>,
-    hsm_ca_file: Option<PathBuf>,
-    client_cert_hsm_tls_file: Option<PathBuf>,
-    client_key_hsm_tls_file: Option<PathBuf>,
-}
-
-#[derive(Deserialize)]
-struct Server {
-    hostname: String,
-    port: Option<u16>,
-    enable: Option<bool>,
-}
-
-impl Server {
-    /// `None` also for a placeholder that a script has yet to replace.
-    fn address(&self) -> Option<String> {
-        let (host, port) = (self.hostname.trim(), self.port.unwrap_or(DEFAULT_PORT));
-        let is_usable = self.enable != Some(false) && !host.is_empty() && !host.starts_with('%');
-        let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
-        is_usable.then(|| match is_bare_ipv6 {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
-        })
+impl Settings {
+    /// Whether it has none of the values that an option sets.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.token_label.is_none()
+            && self.slot.is_none()
+            && self.unstored_session_keys.is_none()
+            && self.clear_key_extraction.is_none()
     }
 }
 
-impl Members {
-    fn into_cluster(self, directory: &Path) -> Option<Cluster> {
-        let addresses = Vec::from_iter(self.servers.iter().filter_map(Server::address));
-        let file = |path: Option<PathBuf>| {
-            path.filter(|it| !it.as_os_str().is_empty()).map(|it| directory.join(it))
-        };
-        (!addresses.is_empty()).then(|| Cluster {
-            addresses,
-            ca: file(self.hsm_ca_file).unwrap_or_else(|| DEFAULT_CA.into()),
-            certificate: file(self.client_cert_hsm_tls_file),
-            key: file(self.client_key_hsm_tls_file),
-        })
-    }
+/// One element of `clusters`, which may still lack its servers.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    /// Its position in `clusters`.
+    pub(super) index: usize,
+    /// The usable servers.
+    pub addresses: Vec<String>,
+    /// `cluster_id`.
+    pub id: Option<String>,
+    /// `hsm_ca_file`, or AWS's default.
+    pub ca: PathBuf,
+    /// The client's certificate chain and key.
+    pub identity: [Option<PathBuf>; 2],
+    /// The names under which the file has them.
+    pub(super) identity_names: [&'static str; 2],
+    /// Those under [`FORMER_IDENTITY`].
+    former_identity: [Option<PathBuf>; 2],
 }
 
-/// The cluster that a file in `directory` names, and its origin unless it has been changed since.
-pub(super) fn parse(
-    text: &[u8],
-    directory: &Path,
-) -> Result<(Option<Cluster>, Option<Origin>), String> {
-    let file: File = serde_json::from_slice(text).map_err(|error| error.to_string())?;
-    let mut clusters =
-        file.clusters.into_iter().filter_map(|it| it.cluster.into_cluster(directory));
-    let cluster = clusters.next();
-    if clusters.next().is_some() {
-        return Err("it names several clusters: configure each with `add-cluster` instead".into());
-    }
-
-    let origin = file.casemate.filter(|it| it.cluster == cluster);
-    Ok((cluster, origin))
+/// Everything that Casemate reads from a file.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Parsed {
+    /// The element with servers, or else the first.
+    pub(super) entry: Option<Entry>,
+    pub(super) origin: Option<Origin>,
+    /// `None` unless a tool later than those of 0.9 has edited the file.
+    pub(super) settings: Option<Settings>,
+    pub(super) logs_to_terminal: bool,
+    pub(super) log_file: Option<PathBuf>,
 }
 
-/// A file that names the cluster of `origin`, with the other top-level members of `old`.
-pub(super) fn render(old: &[u8], origin: &Origin) -> String {
-    let server = |address: &String| {
-        let (host, port) = address.rsplit_once(':')?;
-        let (host, port) = (host.trim_matches(['[', ']']), port.parse::<u16>().ok()?);
-        Some(json!({ "hostname": host, "port": port, "enable": true }))
-    };
-    let entry = |cluster: &Cluster| {
-        let servers = Vec::from_iter(cluster.addresses.iter().filter_map(server));
-        let mut members = json!({ "hsm_ca_file": cluster.ca, "servers": servers });
-        for (name, file) in [
-            ("client_cert_hsm_tls_file", &cluster.certificate),
-            ("client_key_hsm_tls_file", &cluster.key),
-        ] {
-            file.iter().for_each(|it| members[name] = json!(it));
+/// A JSON value, with the key by which errors name it.
+struct Node<'a> {
+    value: &'a Value,
+    key: String,
+}
+
+impl<'a> Node<'a> {
+    fn member(&self, name: &str) -> Self {
+        let key = if self.key.is_empty() { name.into() } else { format!("{}.{name}", self.key) };
+        Self { value: &self.value[name], key }
+    }
+
+    fn wrong(&self, form: &str) -> String {
+        match self.value {
+            Value::Null => format!("`{}` is missing: it must be {form}", self.key),
+            Value::Array(_) | Value::Object(_) => format!("`{}` must be {form}", self.key),
+            found => format!("`{}` must be {form}, not {found}", self.key),
         }
-        json!({ "type": "hsm1", "cluster": members })
-    };
+    }
 
-    let mut file = Value::Object(serde_json::from_slice(old).unwrap_or_default());
-    file["clusters"] = origin.cluster.iter().map(entry).collect();
-    file["casemate"] = json!(origin);
-    format!("{file:#}\n")
+    fn optional<T: DeserializeOwned>(&self, form: &str) -> Result<Option<T>, String> {
+        Option::deserialize(self.value).map_err(|_mismatch| self.wrong(form))
+    }
+
+    fn flag(&self) -> Result<Option<bool>, String> {
+        self.optional("true or false")
+    }
+
+    /// An empty text names no file.
+    fn file(&self, directory: &Path) -> Result<Option<PathBuf>, String> {
+        let path: Option<String> = self.optional("a file's path")?;
+        Ok(path.filter(|it| !it.is_empty()).map(|it| directory.join(it)))
+    }
+
+    fn elements(&self) -> Result<Vec<Self>, String> {
+        let list: &'a [Value] = self.value.as_array().ok_or_else(|| self.wrong("a list"))?;
+        let element = |(index, value)| Self { value, key: format!("{}[{index}]", self.key) };
+        Ok(list.iter().enumerate().map(element).collect())
+    }
+}
+
+/// `None` for a disabled server, and for a placeholder that a script has yet to replace.
+fn address(server: &Node<'_>) -> Result<Option<String>, String> {
+    let name = server.member("hostname");
+    let host = name.value.as_str().ok_or_else(|| name.wrong("an address or a host name"))?.trim();
+    let port = server.member("port").optional("a number such as 2223")?.unwrap_or(DEFAULT_PORT);
+    let is_enabled = server.member("enable").flag()? != Some(false);
+
+    let is_usable = is_enabled && !host.is_empty() && !host.starts_with('%');
+    let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
+    Ok(is_usable.then(|| match is_bare_ipv6 {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }))
+}
+
+impl Entry {
+    fn parse(index: usize, members: &Node<'_>, directory: &Path) -> Result<Self, String> {
+        if !members.value.is_object() {
+            return Err(members.wrong("an object with `servers`"));
+        }
+        let servers = members.member("servers");
+        let servers = if servers.value.is_null() { Vec::new() } else { servers.elements()? };
+        let addresses = servers.iter().filter_map(|it| address(it).transpose());
+
+        let file = |name: &str| members.member(name).file(directory);
+        let pair =
+            |[certificate, key]: [&str; 2]| Ok::<_, String>([file(certificate)?, file(key)?]);
+        let (current, former_identity) = (pair(IDENTITY)?, pair(FORMER_IDENTITY)?);
+        let (identity, identity_names) = match current {
+            [None, None] => (former_identity.clone(), FORMER_IDENTITY),
+            current => (current, IDENTITY),
+        };
+
+        let id = members.value["cluster_id"].as_str().map(str::trim);
+        Ok(Self {
+            index,
+            addresses: addresses.collect::<Result<_, _>>()?,
+            id: id.filter(|it| !it.is_empty()).map(str::to_owned),
+            ca: file("hsm_ca_file")?.unwrap_or_else(|| DEFAULT_CA.into()),
+            identity,
+            identity_names,
+            former_identity,
+        })
+    }
+
+    /// How messages name one of its members.
+    #[must_use]
+    pub fn key(&self, member: &str) -> String {
+        format!("`clusters[{}].cluster.{member}`", self.index)
+    }
+
+    /// How messages name the members for the client's certificate and key.
+    #[must_use]
+    pub fn identity_keys(&self) -> String {
+        let [certificate, key] = self.identity_names;
+        format!("{} and `{key}`", self.key(certificate))
+    }
+
+    /// Whether one of its servers is among `addresses`.
+    #[must_use]
+    pub fn shares_hsm(&self, addresses: &[String]) -> bool {
+        self.addresses.iter().any(|it| addresses.contains(it))
+    }
+
+    fn cluster_with(&self, [certificate, key]: [Option<PathBuf>; 2]) -> Option<Cluster> {
+        let (addresses, ca) = (self.addresses.clone(), self.ca.clone());
+        (!addresses.is_empty()).then_some(Cluster { addresses, ca, certificate, key })
+    }
+}
+
+impl Parsed {
+    pub(super) fn cluster(&self) -> Option<Cluster> {
+        self.entry.as_ref().and_then(|it| it.cluster_with(it.identity.clone()))
+    }
+
+    /// Whether `recorded` describes this file. Release 0.9 overlooked the members of [`IDENTITY`].
+    pub(super) fn matches(&self, recorded: Option<&Cluster>) -> bool {
+        let former = self.entry.as_ref().and_then(|it| it.cluster_with(it.former_identity.clone()));
+        recorded == self.cluster().as_ref() || recorded == former.as_ref()
+    }
+}
+
+fn settings(node: &Node<'_>) -> Result<Settings, String> {
+    let flag = |name| node.member(name).flag();
+    Ok(Settings {
+        pin: node.member("pin").optional("an object with `id`, `key_sha256` and `addresses`")?,
+        token_label: node.member("token_label").optional("a text")?,
+        slot: node.member("slot").optional("a number")?,
+        unstored_session_keys: flag("unstored_session_keys")?,
+        clear_key_extraction: flag("clear_key_extraction")?,
+        owns_client_certificate: flag("owns_client_certificate")? == Some(true),
+        owns_logging: flag("owns_logging")? == Some(true),
+    })
+}
+
+/// Reads a file in `directory`. An error names the key.
+pub(super) fn parse(file: &Value, directory: &Path) -> Result<Parsed, String> {
+    let root = Node { value: file, key: String::new() };
+    let mut entries = Vec::new();
+    for (index, element) in root.member("clusters").elements()?.iter().enumerate() {
+        entries.push(Entry::parse(index, &element.member("cluster"), directory)?);
+    }
+    let mut usable = entries.iter().filter(|it| !it.addresses.is_empty());
+    let entry = usable.next().or_else(|| entries.first()).cloned();
+    if usable.next().is_some() {
+        let cause = "`clusters` names several clusters: configure each with `add-cluster` instead";
+        return Err(cause.into());
+    }
+
+    let own = root.member("casemate");
+    let config = own.member("config").optional("a file's path")?;
+    let cluster = own.member("cluster").optional("as the configure tool wrote it")?;
+    let own = Some(own.member("settings")).filter(|it| !it.value.is_null());
+    let logging = &file["logging"];
+    let log_file = logging["log_file"].as_str().filter(|it| !it.is_empty());
+    Ok(Parsed {
+        entry,
+        origin: config.map(|config| Origin { config, cluster }),
+        settings: own.as_ref().map(settings).transpose()?,
+        logs_to_terminal: logging["log_type"] == "term",
+        log_file: log_file.map(|it| directory.join(it)),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
-    fn read(text: &str) -> Result<(Option<Cluster>, Option<Origin>), String> {
-        parse(text.as_bytes(), Path::new("/etc"))
+    fn read(entries: &[&Value]) -> Result<Parsed, String> {
+        parse(&json!({ "clusters": entries }), Path::new("/etc"))
     }
 
     fn with_servers(servers: &Value) -> Value {
@@ -145,31 +297,41 @@ mod tests {
             { "hostname": "192.0.2.2", "enable": false },
         ]);
         let template = with_servers(&json!([{ "hostname": "%%HSM_IP_ADDRESS%%" }]));
-        let file = |entries: &[&Value]| read(&json!({ "clusters": entries }).to_string());
 
-        let cluster = file(&[&template, &with_servers(&servers)]).unwrap().0.unwrap();
+        let cluster = read(&[&template, &with_servers(&servers)]).unwrap().cluster().unwrap();
 
         assert_eq!(cluster.addresses, ["192.0.2.1:2224", "[2001:db8::1]:2223"]);
         assert_eq!(cluster.ca, Path::new("/etc/ca.crt"));
-        assert_eq!(file(&[&template]).unwrap().0, None);
-        assert!(file(&[&with_servers(&servers); 2]).unwrap_err().contains("several clusters"));
+        assert_eq!(read(&[&template]).unwrap().cluster(), None);
+        assert!(read(&[&with_servers(&servers); 2]).unwrap_err().contains("several clusters"));
     }
 
     #[test]
-    fn a_written_file_keeps_its_origin_until_its_cluster_is_changed() {
-        let cluster = Cluster {
-            addresses: vec!["192.0.2.1:2223".into(), "[2001:db8::1]:2223".into()],
-            ca: "/ca.crt".into(),
-            certificate: None,
-            key: Some("/client.pem".into()),
-        };
-        let origin = Origin { config: "/a.toml".into(), cluster: Some(cluster) };
+    fn an_error_names_the_key() {
+        let second = |server| with_servers(&json!([{ "hostname": "a" }, server]));
+        for (entry, cause) in [
+            (json!({}), "`clusters[0].cluster` is missing"),
+            (with_servers(&json!("a")), "`clusters[0].cluster.servers` must be a list, not \"a\""),
+            (second(json!({ "host": "b" })), "servers[1].hostname` is missing"),
+            (second(json!({ "hostname": "b", "port": 70_000 })), "servers[1].port` must be a"),
+            (second(json!({ "hostname": "b", "enable": "no" })), "servers[1].enable` must be true"),
+            (json!({ "cluster": { "hsm_ca_file": 1 } }), "cluster.hsm_ca_file` must be a file"),
+        ] {
+            let error = read(&[&entry]).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
 
-        let text = render(br#"{"logging": {"log_level": "info"}}"#, &origin);
+    /// Otherwise the upgrade would make the file of AWS's installed client look edited.
+    #[test]
+    fn a_record_without_the_certificate_that_0_9_overlooked_still_matches() {
+        let mut entry = with_servers(&json!([{ "hostname": "a" }]));
+        let recorded = read(&[&entry]).unwrap().cluster();
 
-        let edited = |from, to| read(&text.replacen(from, to, usize::MAX)).unwrap();
-        assert_eq!(edited("info", "debug").0, origin.cluster);
-        assert!(text.contains("log_level") && edited("info", "debug").1.is_some());
-        assert!(edited("\"192.0.2.1\"", "\"192.0.2.9\"").1.is_none());
+        entry["cluster"][IDENTITY[1]] = json!("client.pem");
+
+        let parsed = read(&[&entry]).unwrap();
+        assert_eq!(parsed.cluster().unwrap().key.unwrap(), Path::new("/etc/client.pem"));
+        assert!(parsed.matches(recorded.as_ref()));
     }
 }

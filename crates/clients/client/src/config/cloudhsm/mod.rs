@@ -1,8 +1,9 @@
 //! AWS's configuration files, and when one of them names the cluster instead of `casemate.toml`.
 //!
-//! `configure` notes what each file named when it ran. A file that has changed since is the newer
-//! statement of the user's intent.
+//! A client's file decides once its own tool has edited it. For any other file, `configure` notes
+//! what it named, and a change since then is the newer statement of the user's intent.
 
+mod edit;
 mod format;
 
 use std::collections::BTreeMap;
@@ -11,8 +12,9 @@ use std::path::{Path, PathBuf};
 
 use casemate_keyfile::decode_text;
 
-pub use self::format::Cluster;
-use self::format::Origin;
+pub use self::edit::Edit;
+pub use self::format::{Cluster, Entry, Pin, Settings};
+use self::format::{Origin, Parsed};
 use super::error::ConfigError;
 use super::text::read;
 
@@ -46,6 +48,11 @@ impl CloudHsmClient {
 /// The cluster that a file names, or why it cannot be read.
 type Content = Result<Option<Cluster>, String>;
 
+/// Suffixes of a client's name among the notes, of which only the presence counts. As entries of
+/// the same map, they leave the notes readable for release 0.9.
+const PREFERRED: &str = ".preferred";
+const OVERRULED: &str = ".overruled";
+
 /// What the files named when `configure` ran for one `casemate.toml`.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub struct Notes(BTreeMap<String, Content>);
@@ -73,6 +80,31 @@ impl Notes {
         let content = if decides { Ok(None) } else { file.content.clone() };
         self.0.entry(file.client.name().into()).or_insert(content);
     }
+
+    /// Notes whether `file` decides even if its content is as noted.
+    #[doc(hidden)]
+    pub fn prefer(&mut self, file: &CloudHsmFile, is_preferred: bool) {
+        let (new, old) = if is_preferred { (PREFERRED, OVERRULED) } else { (OVERRULED, PREFERRED) };
+        self.0.remove(&[file.client.name(), old].concat());
+        self.0.insert([file.client.name(), new].concat(), Ok(None));
+    }
+
+    fn has(&self, file: &CloudHsmFile, suffix: &str) -> bool {
+        self.0.contains_key(&[file.client.name(), suffix].concat())
+    }
+
+    pub(super) fn tracks(&self, file: &CloudHsmFile) -> bool {
+        self.has(file, "")
+    }
+
+    fn has_changed(&self, file: &CloudHsmFile) -> bool {
+        match (self.0.get(file.client.name()), &file.content) {
+            // The wording of an error can differ between releases.
+            (None, _) | (Some(Err(_)), Err(_)) => false,
+            (Some(Ok(noted)), Ok(_)) => !file.parsed.matches(noted.as_ref()),
+            _ => true,
+        }
+    }
 }
 
 /// One client's file, which need not exist.
@@ -81,7 +113,8 @@ pub struct CloudHsmFile {
     path: PathBuf,
     text: Vec<u8>,
     content: Content,
-    origin: Option<Origin>,
+    /// Empty if the file is missing or invalid.
+    parsed: Parsed,
 }
 
 impl CloudHsmFile {
@@ -98,16 +131,18 @@ impl CloudHsmFile {
         let text = bytes.as_ref().map(|it| decode_text(it).expose().to_vec()).unwrap_or_default();
         let parsed = match bytes {
             Err(ConfigError::Unreadable { cause, .. }) if cause.kind() == ErrorKind::NotFound => {
-                Ok((None, None))
+                Ok(Parsed::default())
             }
             Err(ConfigError::Unreadable { cause, .. }) => Err(cause.to_string()),
             Err(error) => Err(error.to_string()),
-            Ok(_) if text.trim_ascii().is_empty() => Ok((None, None)),
-            Ok(_) => format::parse(&text, Path::new(DIRECTORY)),
+            Ok(_) if text.trim_ascii().is_empty() => Ok(Parsed::default()),
+            Ok(_) => serde_json::from_slice(&text)
+                .map_err(|error| error.to_string())
+                .and_then(|file| format::parse(&file, Path::new(DIRECTORY))),
         };
 
-        let origin = parsed.clone().ok().and_then(|(_, origin)| origin);
-        Self { client, path, text, content: parsed.map(|(cluster, _)| cluster), origin }
+        let content = parsed.as_ref().map(Parsed::cluster).map_err(Clone::clone);
+        Self { client, path, text, content, parsed: parsed.unwrap_or_default() }
     }
 
     /// Where it is.
@@ -116,29 +151,118 @@ impl CloudHsmFile {
         &self.path
     }
 
-    pub(super) fn cluster(&self) -> Result<Option<&Cluster>, ConfigError> {
-        self.content.as_ref().map(Option::as_ref).map_err(|cause| ConfigError::Wrong {
-            path: self.path.display().to_string(),
-            cause: cause.clone(),
+    /// Whose file it is.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn client(&self) -> CloudHsmClient {
+        self.client
+    }
+
+    fn wrong(&self, cause: &str) -> ConfigError {
+        ConfigError::Wrong { path: self.path.display().to_string(), cause: cause.to_owned() }
+    }
+
+    /// The cluster that it names.
+    ///
+    /// # Errors
+    /// [`ConfigError::Wrong`] if it cannot be read.
+    #[doc(hidden)]
+    pub fn cluster(&self) -> Result<Option<&Cluster>, ConfigError> {
+        self.content.as_ref().map(Option::as_ref).map_err(|cause| self.wrong(cause))
+    }
+
+    /// Its cluster's members, even if they name no server yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn entry(&self) -> Option<&Entry> {
+        self.parsed.entry.as_ref()
+    }
+
+    /// If no configuration was found, an empty file is the likelier mistake.
+    pub(super) fn explain(&self, error: ConfigError) -> ConfigError {
+        let is_empty = cfg!(unix) && self.text.trim_ascii().is_empty() && self.path.exists();
+        match error {
+            ConfigError::NotFound { .. } if is_empty => self
+                .wrong(&format!("it is empty: run `configure-{} -a ADDRESS`", self.client.name())),
+            error => error,
+        }
+    }
+
+    pub(super) fn usable_entry(&self) -> Result<&Entry, ConfigError> {
+        self.cluster()?;
+        self.entry().filter(|it| !it.addresses.is_empty()).ok_or_else(|| {
+            let key = self.entry().map_or_else(|| "`clusters`".into(), |it| it.key("servers"));
+            let tool = self.client.name();
+            self.wrong(&format!("{key} names no HSM: run `configure-{tool} -a ADDRESS`"))
         })
+    }
+
+    /// `None` unless its own tool has edited it, in a release later than 0.9.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn settings(&self) -> Option<&Settings> {
+        self.parsed.settings.as_ref()
+    }
+
+    /// The pin, unless the user has since replaced all servers, which may be another cluster's.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pin(&self) -> Option<&Pin> {
+        let entry = self.entry()?;
+        self.settings()?.pin.as_ref().filter(|pin| entry.shares_hsm(&pin.addresses))
+    }
+
+    /// The client's certificate and key, or `None` if it leaves them to `casemate.toml`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identity(&self) -> Option<&[Option<PathBuf>; 2]> {
+        let is_owned = self.settings().is_some_and(|it| it.owns_client_certificate);
+        Some(&self.entry()?.identity).filter(|it| is_owned || **it != [None, None])
+    }
+
+    /// Whether `logging` names a file.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_log_file(&self) -> bool {
+        self.parsed.log_file.is_some()
+    }
+
+    /// Where `logging` sends the log.
+    pub(super) fn log_file(&self, default: Option<PathBuf>) -> Option<PathBuf> {
+        self.parsed.log_file.clone().or(default).filter(|_| !self.parsed.logs_to_terminal)
+    }
+
+    /// The `casemate.toml` for which a tool has written it. The path is empty if there was none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn written_for(&self) -> Option<&Path> {
+        Some(&self.parsed.origin.as_ref()?.config)
+    }
+
+    fn unedited_origin(&self) -> Option<&Origin> {
+        self.parsed.origin.as_ref().filter(|it| self.parsed.matches(it.cluster.as_ref()))
     }
 
     /// Whether `configure` has written it for `config`, and it still names that cluster.
     #[must_use]
     pub fn is_copy_of(&self, config: &Path) -> bool {
         let config = std::path::absolute(config).unwrap_or_default();
-        self.origin.as_ref().is_some_and(|it| it.config == config)
+        self.unedited_origin().is_some_and(|it| it.config == config)
     }
 
     /// Whether it names the cluster. `config` is the `casemate.toml` that names one too, if any does.
     #[must_use]
     pub fn decides(&self, config: Option<(&Path, &Notes)>) -> bool {
         let overrules = |(config, notes): (&Path, &Notes)| {
-            let has_changed = notes.0.get(self.client.name()).is_some_and(|it| *it != self.content);
+            // A tool that could not write `config` could not leave a note either.
+            let is_edited = self.settings().is_some()
+                && self.written_for() == std::path::absolute(config).ok().as_deref();
+            let is_preferred =
+                notes.has(self, PREFERRED) || (is_edited && !notes.has(self, OVERRULED));
             // Configuring another file on this machine is no statement about this one.
-            let copies_other = self.origin.as_ref().is_some_and(|it| it.config.exists())
+            let copies_other = self.unedited_origin().is_some_and(|it| it.config.exists())
                 && !self.is_copy_of(config);
-            has_changed && !copies_other
+            (is_preferred || notes.has_changed(self)) && !copies_other
         };
         self.content != Ok(None) && config.is_none_or(overrules)
     }
@@ -146,8 +270,14 @@ impl CloudHsmFile {
     /// Its content once it names the cluster of `config`.
     #[must_use]
     pub fn rewritten(&self, config: &Path, cluster: Option<Cluster>) -> String {
-        let config = std::path::absolute(config).unwrap_or_default();
-        format::render(&self.text, &Origin { config, cluster })
+        self.edited(&Edit {
+            removes_cluster: true,
+            addresses: cluster.clone().map(|it| it.addresses),
+            ca: cluster.clone().map(|it| it.ca),
+            identity: cluster.map(|it| [it.certificate, it.key]),
+            config: Some(std::path::absolute(config).unwrap_or_default()),
+            ..Edit::default()
+        })
     }
 }
 
@@ -155,7 +285,7 @@ impl CloudHsmFile {
 mod tests {
     use super::*;
 
-    fn file(text: &str) -> CloudHsmFile {
+    pub(super) fn file(text: &str) -> CloudHsmFile {
         CloudHsmFile::of(CloudHsmClient::Cli, "a.cfg".into(), Ok(text.into()))
     }
 
@@ -181,6 +311,23 @@ mod tests {
                 assert_eq!(present.decides(Some((config, &notes))), names_something && now != then);
             }
         }
+    }
+
+    #[test]
+    fn a_file_that_its_tool_has_edited_decides_until_it_is_overruled() {
+        let config = Path::new("/casemate.toml");
+        let edit = Edit { config: Some(config.into()), is_by_own_tool: true, ..Edit::default() };
+        let (edited, mut notes) = (file(&naming("a").edited(&edit)), Notes::default());
+        assert!(edited.decides(Some((config, &notes))));
+        assert!(!edited.decides(Some((Path::new("/other.toml"), &notes))));
+
+        notes.note(&edited);
+        notes.prefer(&edited, true);
+        assert!(naming("a").decides(Some((config, &notes))));
+
+        notes.prefer(&edited, false);
+        assert!(!edited.decides(Some((config, &notes))));
+        assert!(naming("b").decides(Some((config, &notes))));
     }
 
     #[test]

@@ -1,14 +1,17 @@
 //! Reads `casemate.toml`, including the settings of the interfaces above the client.
 
+mod cloudhsm;
+mod sources;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use casemate_keyfile::{Cause, Identity, Passphrase, Reader, decode_text};
+use casemate_keyfile::{Identity, Passphrase, Reader, decode_text};
 use casemate_protocol::limits;
 use serde::Deserialize;
 
-use super::cloudhsm::{CloudHsmClient, CloudHsmFile, Cluster, Notes};
+use self::sources::{Source, Sources};
 use super::error::ConfigError;
 use super::search;
 use super::settings::{Config, Trust};
@@ -29,7 +32,7 @@ struct File {
     client: ClientSection,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClusterSection {
     id: Option<String>,
@@ -64,26 +67,6 @@ impl File {
         let text = decode_text(bytes);
         let text = std::str::from_utf8(text.expose()).map_err(|error| wrong(error.to_string()))?;
         casemate_config::parse(text).map_err(|error| wrong(error.to_string()))
-    }
-
-    /// Keeps the other settings. AWS's file has no cluster id, so any cluster under its CA is accepted.
-    fn with_cluster(mut self, cluster: Cluster) -> Self {
-        let ClusterSection { id, api_id, addresses, token_label, slot, .. } = self.cluster;
-        // With an HSM in common, `--cluster-id` still selects the cluster by its former name.
-        let shares_hsm = addresses.iter().any(|it| cluster.addresses.contains(it));
-        self.cluster = ClusterSection {
-            api_id: api_id.or(id).filter(|it| shares_hsm && it != Trust::ANY),
-            id: Some(Trust::ANY.into()),
-            addresses: cluster.addresses,
-            ca: Some(cluster.ca),
-            token_label,
-            slot,
-            ..ClusterSection::default()
-        };
-        if cluster.key.is_some() || cluster.certificate.is_some() {
-            (self.client.certificate, self.client.key) = (cluster.certificate, cluster.key);
-        }
-        self
     }
 }
 
@@ -170,56 +153,6 @@ impl ConfigFile {
             tracing::warn!("{warning}");
         }
         Ok(Self { warning, ..Self::load(&path)? })
-    }
-
-    /// Like [`Self::find`], for a program that runs as one of AWS's. That client's `cloudhsm-*.cfg`
-    /// names the cluster if no `casemate.toml` does, or if it was changed after `configure` had run.
-    ///
-    /// # Errors
-    /// [`ConfigError`].
-    pub fn find_as(client: CloudHsmClient) -> Result<Self, ConfigError> {
-        let aws = CloudHsmFile::read(client);
-        if matches!(aws.cluster(), Ok(None)) {
-            return Self::find();
-        }
-
-        let own = locate().ok().map(|it| it.path);
-        let parse = |path: &Path| File::parse(&read(path)?, path);
-        let settings = own.as_deref().map(parse).transpose()?.unwrap_or_default();
-        let rival = own.as_deref().filter(|_| !settings.cluster.addresses.is_empty());
-        let notes = rival.map(Notes::read).unwrap_or_default();
-        if aws.decides(rival.zip(Some(&notes)))
-            && let Some(cluster) = aws.cluster()?
-        {
-            let directory = own.as_deref().and_then(Path::parent).unwrap_or_else(|| Path::new(""));
-            let file = settings.with_cluster(cluster.clone());
-            let file = Config::build(file, aws.path(), directory)?.with_chosen_profile()?;
-            return Ok(Self { settings_path: own.unwrap_or(file.settings_path), ..file });
-        }
-        Ok(Self::find()?.despite(&aws))
-    }
-
-    /// Warns if `aws` shares no HSM with this file.
-    fn despite(mut self, aws: &CloudHsmFile) -> Self {
-        let own = &self.config.addresses;
-        let other = match aws.cluster() {
-            Ok(Some(it)) if !it.addresses.iter().any(|it| own.contains(it)) => {
-                format!("{} names the cluster at {}", aws.path().display(), it.addresses.join(", "))
-            }
-            Ok(_) => return self,
-            Err(error) => error.to_string(),
-        };
-
-        let id = self.config.trust.as_ref().and_then(Trust::cluster_id);
-        let warning = format!(
-            "{other}, and is ignored: {} names {} at {}",
-            self.path.display(),
-            id.map_or_else(|| "the cluster".into(), |it| it.to_string()),
-            own.join(", ")
-        );
-        tracing::warn!("{warning}");
-        self.warning = Some(Vec::from_iter(self.warning.into_iter().chain([warning])).join("; "));
-        self
     }
 
     /// Reads the given file.
@@ -319,39 +252,31 @@ impl Config {
     }
 
     fn parse(bytes: &[u8], path: &Path) -> Result<ConfigFile, ConfigError> {
-        let directory = path.parent().unwrap_or_else(|| Path::new(""));
-        Self::build(File::parse(bytes, path)?, path, directory)
+        Self::build(File::parse(bytes, path)?, path, &Sources::of(path))
     }
 
-    /// Relative paths begin at `directory`.
-    fn build(file: File, path: &Path, directory: &Path) -> Result<ConfigFile, ConfigError> {
+    /// Relative paths begin at the directory of `path`.
+    fn build(file: File, path: &Path, sources: &Sources) -> Result<ConfigFile, ConfigError> {
+        let directory = path.parent().unwrap_or_else(|| Path::new(""));
         let name = path.display().to_string();
         let wrong = |cause: String| ConfigError::Wrong { path: name.clone(), cause };
         check_addresses(&file.cluster.addresses).map_err(wrong)?;
         let mut files = key_reader(file.client.passphrase_file.map(|file| directory.join(file)));
-        let unusable_ca = |error: casemate_keyfile::Error| match error.cause {
-            Cause::Io(cause) => {
-                let named = format!("{cause}; see `cluster.ca` in {name}");
-                let cause = std::io::Error::new(cause.kind(), named);
-                ConfigError::Unreadable { path: error.path.display().to_string(), cause }
-            }
-            _ => wrong(format!("no certificate in `cluster.ca`: {error}")),
-        };
         let trust = match (file.cluster.id, file.cluster.ca) {
             (Some(id), Some(ca)) => {
                 let cluster = if id == Trust::ANY { Ok(Trust::ANY_CLUSTER) } else { id.parse() };
-                let cluster = cluster.map_err(|error| wrong(format!("`cluster.id`: {error}")))?;
-                let ca =
-                    files.certificates(&ca_path(directory, &ca)).map_err(unusable_ca)?.concat();
+                let cluster = cluster.map_err(|error| sources.id.wrong(format!(": {error}")))?;
+                let ca = files.certificates(&ca_path(directory, &ca));
+                let ca = ca.map_err(|error| sources.ca.without_certificate(error))?.concat();
                 let pin = file.cluster.cluster_key_sha256.as_deref().map(read_pin);
-                let invalid = "`cluster.cluster_key_sha256` is not 64 hexadecimal digits";
-                let pin = pin.map(|pin| pin.ok_or_else(|| wrong(invalid.to_owned())));
+                let invalid = || sources.pin.wrong(" is not 64 hexadecimal digits");
+                let pin = pin.map(|pin| pin.ok_or_else(invalid));
                 Some(Trust { cluster, ca, key_sha256: pin.transpose()? })
             }
             _ => return Err(wrong(NO_TRUST.to_owned())),
         };
-        let identity = identity(&mut files, directory, file.client.certificate, file.client.key);
-        let identity = identity.map_err(wrong)?;
+        let (certificate, key) = (file.client.certificate, file.client.key);
+        let identity = identity(&mut files, directory, certificate, key, &sources.identity)?;
         let config = Self {
             addresses: file.cluster.addresses,
             every_hsm: true,
@@ -365,7 +290,7 @@ impl Config {
         };
         let token_label = file.cluster.token_label;
         let checked = token_label.as_deref().map_or(Ok(()), ConfigFile::check_token_label);
-        checked.map_err(|rule| wrong(format!("`cluster.token_label`: {rule}")))?;
+        checked.map_err(|rule| sources.token_label.wrong(format!(": {rule}")))?;
         Ok(ConfigFile {
             path: path.to_owned(),
             settings_path: path.to_owned(),
@@ -389,18 +314,17 @@ fn identity(
     directory: &Path,
     certificate: Option<PathBuf>,
     key: Option<PathBuf>,
-) -> Result<Option<Identity>, String> {
+    source: &Source,
+) -> Result<Option<Identity>, ConfigError> {
     let key = match (&certificate, key) {
         (_, Some(key)) => directory.join(key),
         (None, None) => return Ok(None),
-        _ => return Err("`client.certificate` and `client.key` go together".to_owned()),
+        _ => return Err(source.wrong(" go together")),
     };
 
     let certificate = certificate.map_or_else(|| key.clone(), |it| directory.join(it));
     let identity = files.identity(&key, &certificate);
-    identity
-        .map(Some)
-        .map_err(|error| format!("`client.certificate` and `client.key`: {error}"))
+    identity.map(Some).map_err(|error| source.wrong(format!(": {error}")))
 }
 
 /// One usable address is enough to discover the others.

@@ -1,0 +1,309 @@
+"""The configure tools edit their cloudhsm-*.cfg, and that file is all that a deployment needs beside its CA."""
+
+import json
+import shutil
+
+import pytest
+from hsm import ADMIN, ALICE, HOSTS, openssl, run
+from machine import ETC, identity, servers
+
+CLIENTS = ["cli", "pkcs11", "jce"]
+NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+
+
+@pytest.fixture
+def former(machine):
+    """Its CA is in AWS's place."""
+    shutil.copy(machine.clusters["former"].ca, machine.etc / "customerCA.crt")
+    return machine.clusters["former"]
+
+
+def without_home(machine):
+    del machine.env["HOME"]
+
+
+def with_read_only_home(machine):
+    machine.mounts.append(f"mount --bind -o ro {machine.home} {machine.home}")
+
+
+def with_home_of_an_init_container(machine):
+    """What one command writes there, the next cannot see."""
+    machine.mounts.append(f"mount -t tmpfs none {machine.home}")
+
+
+def test_a_replaced_ca_is_trusted_and_the_removed_one_is_not(machine, start_hsm):
+    cluster, named = start_hsm(), machine.etc / "customerCA.crt"
+    machine.clusters = {"rotated": cluster}
+    cluster.alice.aes("in-rotated")
+    shutil.copy(cluster.ca, named)
+    for client in CLIENTS:
+        machine.run(f"configure-{client} -a {cluster.host}")
+    openssl(f"req -x509 {NEW_KEY} -subj /CN=new -addext keyUsage=critical,keyCertSign,digitalSignature -keyout new.key -out new.crt")
+    openssl(f"x509 -req -in {cluster.directory}/csr -CA new.crt -CAkey new.key -out cluster.crt")
+
+    shutil.copy("new.crt", named)
+    assert all(it in machine.error("cloudhsm-cli key list") for it in ("not signed by the CA", "`hsm_ca_file`"))
+    assert f"read from {ETC}/customerCA.crt" in machine.error(f"configure-cli -a {cluster.host}")
+
+    renew = "casemate cluster renew-certificate --certificate cluster.crt"
+    admin = cluster.cli().env | {"CASEMATE_ROLE": ADMIN[0], "CASEMATE_PIN": ADMIN[1]}
+    run(f"{renew} --trust-anchor new.crt {cluster.customer}", env=admin)
+    machine.run(f"configure-cli -a {cluster.host}")
+    machine.run(f"{renew} --end-overlap --customer-key new.key --customer-cert new.crt", CASEMATE_ROLE=ADMIN[0], CASEMATE_PIN=ADMIN[1])
+    shutil.copy(cluster.ca, next(machine.toml.parent.glob("*-ca.crt")))
+    assert [machine.reached(client) for client in ("cli", "pkcs11")] == [("rotated", "")] * 2
+    assert machine.reached("jce")[0] == "rotated"
+
+
+def test_no_copy_stands_in_for_a_deleted_ca(machine, former):
+    machine.run(f"configure-cli -a {former.host}")
+    (machine.etc / "customerCA.crt").unlink()
+
+    for line in "cloudhsm-cli key list", f"configure-cli -a {former.host}":
+        message = machine.error(line)
+        assert "`clusters[0].cluster.hsm_ca_file`" in message and "cloudhsm-cli.cfg" in message, message
+
+
+def test_a_key_that_casemate_toml_pins_applies_to_an_edited_file(machine, former):
+    machine.run(f"configure-cli -a {former.host}")
+    with machine.editing("cli") as members:
+        members["servers"] += servers(next(HOSTS))
+    assert machine.reached("cli") == ("former", "")
+
+    machine.toml.write_text(machine.toml.read_text().replace(identity(former)[1], "0" * 64))
+    with machine.editing("cli") as members:
+        members["servers"], members["hsm_ca_file"] = servers(former.host), str(former.ca)
+    assert "differs from the pinned one" in machine.error("cloudhsm-cli key list")
+
+
+@pytest.mark.parametrize("restrict", [without_home, with_read_only_home, with_home_of_an_init_container])
+def test_the_tools_need_only_awss_directory(machine, former, restrict):
+    restrict(machine)
+    for line in ("configure-pkcs11 --token-label hsm1", "configure-cli --disable-key-availability-check"):
+        assert machine.run(line).stderr == b""
+    for client in CLIENTS:
+        assert machine.run(f"configure-{client} -a {former.host}").stderr == b""
+    machine.run(f"configure-pkcs11 --slot 1 --log-file {ETC}/pkcs11.log")
+
+    assert [machine.reached(client)[0] for client in CLIENTS] == ["former"] * 3
+    assert "hsm1" in machine.slots() and "(0x1)" in machine.slots()
+    shutil.copy(machine.clusters["latter"].ca, machine.etc / "customerCA.crt")
+    machine.error(f"pkcs11-tool --module {machine.module} --login --pin {ALICE[1]} --list-objects")
+    assert "not signed by the CA" in (machine.etc / "pkcs11.log").read_text()
+    assert not list(machine.home.iterdir())
+
+
+@pytest.mark.parametrize("restrict", [without_home, with_home_of_an_init_container])
+def test_the_file_alone_guards_its_pinned_key(machine, former, restrict):
+    restrict(machine)
+    latter, unreachable = machine.clusters["latter"], next(HOSTS)
+    move = f"configure-cli -a {latter.host} --hsm-ca-cert {latter.ca}"
+    machine.run(f"configure-cli -a {former.host}")
+
+    assert "cloudhsm-cli.cfg: it pins the cluster key" in machine.error(move)
+    machine.run(f"configure-cli -a {unreachable}")
+    machine.cfg("cli").write_text(machine.cfg("cli").read_text().replace(unreachable, latter.host))
+    shutil.copy(latter.ca, machine.etc / "customerCA.crt")
+    assert f"not for {identity(former)[0]}" in machine.error("cloudhsm-cli key list")
+
+    machine.run(f"configure-cli remove-cluster --cluster-id {identity(former)[0]}")
+    machine.run(move)
+    assert machine.reached("cli") == ("latter", "")
+
+
+def test_the_file_wins_over_a_casemate_toml_that_the_tool_cannot_write(machine, former):
+    latter = machine.clusters["latter"]
+    machine.run(f"casemate configure -a {next(HOSTS)} --hsm-ca-cert {latter.ca}")
+    with_read_only_home(machine)
+
+    done = machine.run(f"configure-cli -a {former.host} --hsm-ca-cert {ETC}/customerCA.crt")
+
+    assert b"only /opt/cloudhsm/etc/cloudhsm-cli.cfg was changed" in done.stderr
+    assert machine.reached("cli") == ("former", "")
+
+
+def test_a_file_that_is_mounted_by_itself_is_edited(machine, former):
+    machine.cfg("cli").touch()
+    machine.mounts.append(f"mount --bind {machine.cfg('cli')} {ETC}/cloudhsm-cli.cfg")
+    without_home(machine)
+    assert "cloudhsm-cli.cfg is invalid: it is empty" in machine.error("cloudhsm-cli key list")
+
+    machine.run(f"configure-cli -a {former.host}")
+
+    assert machine.reached("cli") == ("former", "")
+
+
+def test_a_read_only_file_is_overruled_with_a_warning_or_else_fails_the_tool(machine, former):
+    latter = machine.clusters["latter"]
+    move = f"configure-cli -a {latter.host} --hsm-ca-cert {latter.ca} --cluster-key-sha256 {identity(latter)[1]}"
+    machine.run(f"configure-cli -a {former.host}")
+    machine.mounts.append(f"mount --bind -o ro {ETC} {ETC}")
+
+    assert b"still names the cluster" in machine.run("configure-cli --log-type term").stderr
+    assert b"is now ignored" in machine.run(move).stderr
+    assert machine.reached("cli")[0] == "latter"
+
+    without_home(machine)
+    assert "cloudhsm-cli.cfg: Read-only file system" in machine.error(move)
+
+
+def test_a_deployment_needs_only_the_file_and_the_ca(machine, former):
+    own_id, other_id = (identity(it)[0] for it in machine.clusters.values())
+    machine.run(f"configure-cli -a {former.host} --cluster-id cluster-abcdefghijk")
+    machine.run(f"configure-pkcs11 -a {former.host}")
+    default = machine.cfg("pkcs11").read_text()
+    machine.run("configure-pkcs11 --token-label hsm1")
+    shutil.rmtree(machine.home)
+
+    for name in "cluster-abcdefghijk", own_id:
+        assert b"in-former" in machine.run(f"cloudhsm-cli key list --cluster-id {name}").stdout
+    for name in "cluster-bbbbbbbbbbb", other_id:
+        assert f"not for {name}" in machine.error(f"cloudhsm-cli key list --cluster-id {name}")
+    assert ": hsm1\n" in machine.slots()
+    machine.cfg("pkcs11").write_text(default)
+    assert ": casemate\n" in machine.slots()
+
+
+def test_cluster_id_is_checked_for_a_file_that_the_user_wrote(machine):
+    own_id, other_id = (identity(it)[0] for it in machine.clusters.values())
+    by_api_id = "cloudhsm-cli key list --cluster-id cluster-abcdefghijk"
+    machine.write("cli", "former")
+
+    assert b"in-former" in machine.run(f"cloudhsm-cli key list --cluster-id {own_id}").stdout
+    assert f"not for {other_id}" in machine.error(f"cloudhsm-cli key list --cluster-id {other_id}")
+    assert "cloudhsm-cli.cfg has no `cluster_id`" in machine.error(by_api_id)
+    with machine.editing("cli") as members:
+        members["cluster_id"] = "cluster-abcdefghijk"
+    assert b"in-former" in machine.run(by_api_id).stdout
+
+
+@pytest.mark.parametrize(
+    ("member", "value", "key"),
+    [
+        ("hsm_ca_file", "absent.crt", "hsm_ca_file"),
+        ("hsm_ca_file", "cloudhsm-cli.cfg", "hsm_ca_file"),
+        ("client_cert_hsm_tls_path", "customerCA.crt", "client_cert_hsm_tls_path"),
+        ("client_key_hsm_tls_file", "absent.key", "client_cert_hsm_tls_file"),
+        ("servers", [{"hostname": "a", "port": "2223"}], "servers[0].port"),
+        ("servers", servers("%%HSM_IP_ADDRESS%%"), "servers"),
+    ],
+)
+def test_an_error_names_the_member_of_the_file(machine, former, member, value, key):
+    machine.write("cli", "former")
+    with machine.editing("cli") as members:
+        members[member] = value
+
+    message = machine.error("cloudhsm-cli key list")
+
+    assert f"{ETC}/cloudhsm-cli.cfg" in message and f"`clusters[0].cluster.{key}`" in message and "casemate.toml" not in message
+
+
+def test_an_error_in_casemate_toml_names_that_file(machine, former):
+    machine.run(f"configure-cli -a {former.host}")
+    machine.toml.write_text(machine.toml.read_text() + "[client]\ndeadline_ms = 999999999\n")
+    assert f"{machine.toml} is invalid: `client.deadline_ms`" in machine.error("cloudhsm-cli key list")
+
+
+def test_the_doctor_names_the_members_of_the_file(machine):
+    machine.write("cli", "former")
+    with machine.editing("cli") as members:
+        members["servers"] += [{"hostname": machine.clusters["former"].host, "port": 2224}]
+        members["hsm_ca_file"] = str(machine.clusters["latter"].ca)
+
+    report = machine.error("cloudhsm-cli doctor")
+
+    assert all(f"`{it}` of {ETC}/cloudhsm-cli.cfg" in report for it in ("servers", "hsm_ca_file")) and "casemate.toml" not in report
+
+
+def test_several_clusters_still_need_cluster_id_and_the_next_replaces_the_first(machine, clusters):
+    for name, it in clusters.items():
+        machine.run(f"configure-cli add-cluster --cluster-id cluster-{name} -a {it.host} --hsm-ca-cert {it.ca}")
+    assert "one of cluster-former, cluster-latter" in machine.error("cloudhsm-cli key list")
+
+    machine.run("configure-cli remove-cluster --cluster-id cluster-former")
+
+    assert machine.reached("cli") == ("latter", "")
+    assert machine.read("cli")["clusters"][0]["cluster"]["cluster_id"] == "cluster-latter"
+
+
+def test_casemate_configure_moves_the_files_of_its_cluster(machine, former):
+    latter = machine.clusters["latter"]
+    machine.run(f"configure-cli -a {former.host}")
+    shutil.copy(latter.ca, "temporary.crt")
+
+    machine.run(f"casemate configure -a {latter.host} --hsm-ca-cert temporary.crt --cluster-key-sha256 {identity(latter)[1]}")
+
+    shutil.move("temporary.crt", "gone.crt")
+    assert machine.reached("cli") == ("latter", "")
+
+
+def test_update_config_adds_the_clusters_addresses_to_the_file(machine, former):
+    machine.run(f"configure-cli -a {former.host}")
+    alias = f"::ffff:{former.host}"
+    with machine.editing("cli") as members:
+        members["servers"] = servers(alias)
+
+    changed = [json.loads(machine.run("cloudhsm-cli cluster update-config").stdout)["data"]["changed"] for _ in range(2)]
+
+    assert changed == [True, False] and machine.read("cli")["clusters"][0]["cluster"]["servers"] == servers(alias, former.host)
+
+
+def leave_files_of_0_9(machine, client):
+    """What `configure-CLIENT -a HOST --token-label hsm1` of release 0.9.0 wrote. Returns its copy of the CA."""
+    cluster = machine.clusters["former"]
+    (cluster_id, key), ca = identity(cluster), f"{ETC}/customerCA.crt"
+    machine.toml.parent.mkdir(parents=True)
+    machine.toml.write_text(
+        "# Casemate client configuration. Paths are relative to this file.\nsearch_working_directory = false\n\n[cluster]\n"
+        f'addresses = ["{cluster.host}:2223"]\nca = "{cluster_id}-ca.crt"\ncluster_key_sha256 = "{key}"\nid = "{cluster_id}"\n'
+        'token_label = "hsm1"\n'
+    )
+
+    named = {"addresses": [f"{cluster.host}:2223"], "ca": ca, "certificate": None, "key": None}
+    entry = {"type": "hsm1", "cluster": {"hsm_ca_file": ca, "servers": servers(cluster.host)}}
+    machine.cfg(client).write_text(json.dumps({"casemate": {"cluster": named, "config": str(machine.toml)}, "clusters": [entry]}))
+    notes = {it: {"Ok": named if it == client else None} for it in CLIENTS}
+    machine.toml.with_suffix(".toml.cloudhsm").write_text(json.dumps(notes))
+    return shutil.copy(cluster.ca, machine.toml.with_name(f"{cluster_id}-ca.crt"))
+
+
+@pytest.mark.parametrize("client", CLIENTS)
+@pytest.mark.parametrize("outdated", ["copy", "named"])
+def test_the_copy_that_0_9_left_is_trusted_too_until_the_tool_runs(machine, former, client, outdated):
+    files = {"copy": leave_files_of_0_9(machine, client), "named": machine.etc / "customerCA.crt"}
+    shutil.copy(machine.clusters["latter"].ca, files[outdated])
+
+    name, warning = machine.reached(client)
+    assert name == "former" and f"cloudhsm-{client}.cfg" in warning and "both are trusted" in warning
+
+    machine.run(f"configure-{client} --disable-key-availability-check")
+    if outdated == "named":
+        with pytest.raises(AssertionError, match="not signed by the CA"):
+            machine.reached(client)
+    else:
+        assert "trusted" not in machine.reached(client)[1]
+
+
+def test_the_files_of_0_9_work_as_they_did(machine, former):
+    latter = machine.clusters["latter"]
+    leave_files_of_0_9(machine, "pkcs11")
+    assert [machine.reached(it) for it in ("pkcs11", "cli")] == [("former", "")] * 2 and "hsm1" in machine.slots()
+
+    (machine.etc / "customerCA.crt").unlink()
+    assert "is ignored" in machine.reached("pkcs11")[1]
+
+    machine.run(f"configure-cli -a {latter.host} --hsm-ca-cert {latter.ca} --cluster-key-sha256 {identity(latter)[1]}")
+    assert machine.reached("pkcs11") == ("latter", "")
+    machine.run("configure-pkcs11 --disable-key-availability-check")
+    assert machine.reached("pkcs11") == ("latter", "") and "hsm1" in machine.slots()
+
+
+def test_an_edit_of_the_casemate_toml_of_0_9_survives_the_next_run(machine, former):
+    latter = machine.clusters["latter"]
+    leave_files_of_0_9(machine, "cli")
+    machine.toml.write_text(f"[cluster]\nid = 'any'\naddresses = ['{latter.host}:2223']\nca = '{latter.ca}'\n")
+    assert machine.reached("cli")[0] == "latter"
+
+    machine.run("configure-cli --disable-key-availability-check")
+
+    assert machine.reached("cli") == ("latter", "")
