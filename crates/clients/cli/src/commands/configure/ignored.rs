@@ -37,7 +37,7 @@ pub(super) struct Ignored {
     /// For each given option, a warning if it asks for something that Casemate does not do.
     pub(super) warnings: Vec<Option<String>>,
     /// What AWS's tools write for them.
-    pub(super) edit: Edit,
+    pub(super) edit: Box<Edit>,
 }
 
 impl FromArgMatches for Ignored {
@@ -57,7 +57,7 @@ impl FromArgMatches for Ignored {
             logging: logging.into_iter().filter_map(value).collect(),
             ..Edit::default()
         };
-        Ok(Self { warnings: warnings.collect(), edit })
+        Ok(Self { warnings: warnings.collect(), edit: Box::new(edit) })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

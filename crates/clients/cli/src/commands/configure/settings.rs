@@ -146,7 +146,7 @@ impl Settings {
     /// The options as changes of a `.cfg`, apart from the cluster's addresses and identity.
     pub(super) fn as_edit(&self) -> Result<Edit> {
         let absolute = |file: &Option<PathBuf>| file.as_ref().map(std::path::absolute).transpose();
-        let mut edit = Edit { ca: absolute(&self.hsm_ca_cert)?, ..self.ignored.edit.clone() };
+        let mut edit = Edit { ca: absolute(&self.hsm_ca_cert)?, ..Edit::clone(&self.ignored.edit) };
         if let Some(key) = absolute(&self.client_key_hsm_tls_file)? {
             edit.identity = Some([absolute(&self.client_cert_hsm_tls_file)?, Some(key)]);
         }
