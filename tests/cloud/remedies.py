@@ -68,11 +68,12 @@ def wait_for_finding(cloud, words):
 
 
 def paste(cloud, line, env=None, shell=("sh", "-c")):
-    """Runs a printed line in a shell, and types the path of every recovery key if it asks."""
-    keyboard, terminal = os.openpty()
-    with open(keyboard, "w") as typed, open(terminal) as stdin:
-        print(*sorted(cloud.directory.glob("*.key")), "", sep="\n", file=typed, flush=True)
-        done = run(*shell, line, stdin=stdin, check=False, env={"PATH": f"{BIN}:{os.environ['PATH']}"} | (env or {}))
+    """Runs a printed line in a shell without a terminal, with every recovery key in place of RECOVERY_KEY."""
+    with tempfile.NamedTemporaryFile(dir="/dev/shm") as keys:
+        keys.write(b"".join(it.read_bytes() for it in sorted(cloud.directory.glob("*.key"))))
+        keys.flush()
+        filled = line.replace("RECOVERY_KEY", keys.name)
+        done = run(*shell, filled, input="", check=False, env={"PATH": f"{BIN}:{os.environ['PATH']}"} | (env or {}))
     print(f"{line} => {done.returncode}\n{done.stdout}{done.stderr}")
     return done
 

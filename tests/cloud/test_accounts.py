@@ -95,6 +95,18 @@ def test_a_suspension_ends_sessions_and_cross_account_use_on_all_front_ends(post
     assert {"SuspendAccount", "ResumeAccount"} <= operator_events(tenant)
 
 
+def test_a_repeated_name_and_a_name_in_place_of_an_id_get_a_hint(sqlite_cloud):
+    first, second = (sqlite_cloud.command("account", "create", "--name", "payments") for _ in range(2))
+    ids = [json.loads(it.stdout)["Account"] for it in (first, second)]
+    assert first.stderr == "" and f"already the name of account {ids[0]}" in second.stderr
+
+    for command in "reset-root", "suspend", "resume", "close", "revoke-credentials", "quotas", "usage":
+        named, unknown = (sqlite_cloud.command("account", command, "--account-id", it, check=False) for it in ("payments", "billing"))
+        assert (named.returncode, unknown.returncode) == (1, 1)
+        assert all(it in named.stderr for it in ids), command
+        assert "casemate-cloud account list" in unknown.stderr
+
+
 def test_disabling_a_key_ends_the_sessions_that_it_obtained(sqlite_cloud):
     account, partner = sqlite_cloud.create_account(), sqlite_cloud.create_account()
     user, role = account.create_user("user", EVERYTHING), create_role(partner, account, partner)

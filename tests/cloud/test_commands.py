@@ -50,6 +50,25 @@ def test_both_spellings_have_the_same_result(sqlite_cloud, released, current, co
     assert (old.returncode, old.stdout, old.stderr) == (code, new.stdout, new.stderr) and new.returncode == code
 
 
+def test_status_beside_a_local_cloud_names_its_env_file(tmp_path):
+    def action():
+        done = run("env", "-u", "CASEMATE_CLOUD_CONFIG", BIN / "casemate-cloud", "status", cwd=tmp_path, check=False)
+        assert done.returncode == 2
+        return re.search("Action: (.*)", done.stdout)[1]
+
+    assert "--config" in action() and "/env" not in action()
+    (tmp_path / ".casemate-cloud").mkdir()
+    (tmp_path / ".casemate-cloud/env").touch()
+    assert "`. .casemate-cloud/env`" in action()
+
+
+@pytest.mark.parametrize("backup", [{}, {"backup": {"url": "file:///srv/backup"}}], ids=["without a store", "with a store"])
+def test_serve_before_init_names_init(tmp_path, backup):
+    (config := tmp_path / "cloud.toml").write_text(toml({"listen": "127.0.0.1:0", "hsms": {"directory": "state", "network": "127.0.128.0/17"}} | backup))
+    done = run(BIN / "casemate-cloud", "serve", "--config", config, check=False)
+    assert done.returncode == 2 and "there is no installation" in done.stderr and "casemate-cloud installation init" in done.stderr
+
+
 def test_a_named_command_has_its_quoted_configuration(sqlite_cloud, tmp_path):
     (config := tmp_path / "it's a cloud.toml").write_text(toml({"listen": "127.0.0.1:0", "hsms": {"directory": "state", "network": "127.0.128.0/17"}}))
     refusal = run(BIN / "casemate-cloud", "account", "list", "--config", config, check=False, env={"CASEMATE_CLOUD_CONFIG": "other.toml"})
@@ -182,7 +201,7 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
 
         kill_everything(installed)
         shutil.rmtree(state)
-        assert re.search(r"Run: (sudo )?casemate-cloud restore all$", as_root("casemate-cloud status").stdout, re.MULTILINE)
+        assert re.search(r"Run: (sudo )?casemate-cloud restore all --recovery-key - <RECOVERY_KEY$", as_root("casemate-cloud status").stdout, re.MULTILINE)
         # An operator who creates the directory by hand may leave its group as it is.
         state.mkdir(exist_ok=True)
         os.chown(state, SERVICE_USER, 0)

@@ -1,16 +1,32 @@
-//! Completes the commands that messages suggest, by adding `sudo` and `--config` where needed, so
-//! that the operator can paste them.
+//! Completes the commands that messages suggest, by adding `sudo`, `--config` and the recovery key
+//! where needed, so that the operator can paste them.
 //!
 //! A message must write a command in backticks, with the program's name and without `--config`. If
 //! the word "on" follows, the command is meant for another machine or file, and is left unchanged.
 
 use std::fmt::Display;
+use std::io::{IsTerminal as _, stdin};
 use std::path::{Path, PathBuf, absolute};
 
 use casemate_control_plane::quoted;
 use casemate_installation::config;
 
 const PROGRAM: &str = "casemate-cloud ";
+/// The commands that cannot run without the recovery key.
+pub(crate) const NEED_RECOVERY_KEY: &[&str] = &[
+    "backup drill",
+    "backup extract-clusters",
+    "backup extract-credentials",
+    "cluster recover",
+    "restore all",
+    "restore copy",
+    "restore database",
+    "restore key",
+    "restore merge",
+];
+/// Passes the key on standard input. If the line follows `ssh HOST`, the operator's own shell opens
+/// the file, so the key is never stored on the host.
+const PIPED_KEY: &str = " --recovery-key - <RECOVERY_KEY";
 
 /// How the operator has started this command.
 #[derive(Default)]
@@ -18,6 +34,8 @@ pub(crate) struct Shell {
     /// The configuration file to pass with `--config`, or `None` if a command would find it anyway.
     pub(crate) config: Option<PathBuf>,
     pub(crate) uses_sudo: bool,
+    /// Whether there is no terminal on which a command could ask for the recovery key.
+    pub(crate) lacks_terminal: bool,
     /// Whether the front end is the packaged service.
     pub(crate) has_unit: bool,
 }
@@ -35,6 +53,7 @@ impl Shell {
                 && Path::new("/run/systemd/system").exists(),
             config: used.filter(|used| Some(used) != implied.as_ref()),
             uses_sudo,
+            lacks_terminal: !stdin().is_terminal(),
         }
     }
 
@@ -44,7 +63,8 @@ impl Shell {
         let config = self.config.as_ref().filter(|_| takes_config);
         let config = config.map(|it| format!(" --config {}", quoted(&it.to_string_lossy())));
         let sudo = if self.uses_sudo { "sudo " } else { "" };
-        format!("{sudo}{command}{}", config.unwrap_or_default())
+        let key = if self.lacks_terminal && lacks_recovery_key(command) { PIPED_KEY } else { "" };
+        format!("{sudo}{command}{}{key}", config.unwrap_or_default())
     }
 
     /// Completes each command in a message.
@@ -59,6 +79,12 @@ impl Shell {
         }
         completed.join("`")
     }
+}
+
+fn lacks_recovery_key(command: &str) -> bool {
+    let words = Vec::from_iter(command.strip_prefix(PROGRAM).unwrap_or_default().split(' '));
+    let name = words.get(..2).unwrap_or_default().join(" ");
+    NEED_RECOVERY_KEY.contains(&name.as_str()) && !words.contains(&"--recovery-key")
 }
 
 impl casemate_health::Prompt for Shell {
@@ -81,8 +107,8 @@ mod tests {
 
     #[test]
     fn only_commands_for_this_machine_are_completed() {
-        let shell =
-            Shell { config: Some("/a b/it's.toml".into()), uses_sudo: true, has_unit: false };
+        let config = Some("/a b/it's.toml".into());
+        let shell = Shell { config, uses_sudo: true, ..Shell::default() };
         assert_eq!(
             shell.complete(&"set `listen`, run `casemate-cloud status` and `systemctl start x`"),
             r"set `listen`, run `sudo casemate-cloud status --config '/a b/it'\''s.toml'` and `sudo systemctl start x`"
@@ -93,5 +119,16 @@ mod tests {
         }
         let plain = "run `casemate-cloud status`.";
         assert_eq!(Shell::default().complete(&plain), plain);
+    }
+
+    #[test]
+    fn without_a_terminal_a_command_names_the_recovery_key_once() {
+        let shell = Shell { lacks_terminal: true, ..Shell::default() };
+        let drill = "casemate-cloud backup drill";
+        assert_eq!(Shell::default().command(drill), drill);
+        assert_eq!(shell.command(drill), format!("{drill} --recovery-key - <RECOVERY_KEY"));
+        for kept in ["casemate-cloud cluster recoveries", &format!("{drill} --recovery-key a")] {
+            assert_eq!(shell.command(kept), kept);
+        }
     }
 }

@@ -178,6 +178,9 @@ pub struct OpenFailure {
     /// Whether the lost installation's host was sealed, and a restore here would write plaintext.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_seal: bool,
+    /// What to do, if the fault has no advice of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

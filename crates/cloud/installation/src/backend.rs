@@ -94,7 +94,9 @@ impl Backend {
                     file.display()
                 ),
                 false if config.backup.is_some() => "there is no installation on this machine: \
-                    `casemate-cloud status` says whether the backup store has one to restore"
+                    `casemate-cloud status` says whether to restore one from the backup store, \
+                    or to create one with `casemate-cloud installation init \
+                    --recovery-key /dev/shm/recovery.key`"
                     .into(),
                 false => "there is no installation yet: run `casemate-cloud installation init \
                     --recovery-key /dev/shm/recovery.key`, or bring a lost one back with `casemate-cloud restore all`"

@@ -26,6 +26,8 @@ const COPY_MARKER: &str = "staging-copy";
 /// The file beside `cloud.toml` that marks a local cloud, which is an installation that `dev` has
 /// created.
 pub const DEV_MARKER: &str = "created-by-dev-up";
+/// The default directory of a local cloud.
+pub const DEV_DIRECTORY: &str = ".casemate-cloud";
 
 /// The environment variable that names the configuration file if `--config` is absent.
 pub const VARIABLE: &str = "CASEMATE_CLOUD_CONFIG";
@@ -45,6 +47,19 @@ pub fn default_file() -> &'static str {
 pub fn is_unavailable_default(path: &Path) -> bool {
     path == Path::new(LOCAL) && !path.exists()
         || path == Path::new(INSTALLED) && path.exists() && std::fs::File::open(path).is_err()
+}
+
+/// Says how to name the configuration, if `path` is the default one and there is no such file.
+pub fn advice_without_file(path: &Path) -> Option<String> {
+    if path != Path::new(LOCAL) || path.exists() {
+        return None;
+    }
+
+    let by_name = format!("name the configuration with --config or {VARIABLE}");
+    Some(match Path::new(DEV_DIRECTORY).join("env").exists() {
+        true => format!("run `. {DEV_DIRECTORY}/env` to use the local cloud here, or {by_name}"),
+        false => by_name,
+    })
 }
 
 /// Whether the Ansible playbook has written the file at `path`.
@@ -237,9 +252,9 @@ impl Config {
     /// Reads and checks the file.
     pub fn load(path: &Path) -> Result<Self> {
         if path == Path::new(LOCAL) && !path.exists() {
-            return Err(Exit::Configuration.because(format!(
-                "there is no {LOCAL} in this directory: name the configuration with --config or {VARIABLE}"
-            )));
+            let advice = advice_without_file(path).unwrap_or_default();
+            let message = format!("there is no {LOCAL} in this directory: {advice}");
+            return Err(Exit::Configuration.because(message));
         }
         Self::read(path).exit(Exit::Configuration)
     }

@@ -28,6 +28,7 @@ pub fn failure(fault: OpenFault, cause: &impl ToString) -> Observation {
         damaged_file: None,
         outdated_hosts: Vec::new(),
         needs_seal: false,
+        advice: None,
     };
     Observation {
         time: Timestamp::now().seconds(),
@@ -94,6 +95,7 @@ fn lost_credentials(config: &Config) -> Option<OpenFailure> {
         damaged_file,
         outdated_hosts: Vec::new(),
         needs_seal,
+        advice: None,
     })
 }
 
@@ -110,6 +112,7 @@ fn unfinished_restore(config: &Config, error: &Error) -> OpenFailure {
         damaged_file: None,
         outdated_hosts: outdated.map(|it| it.address).collect(),
         needs_seal: false,
+        advice: None,
     }
 }
 

@@ -13,6 +13,7 @@ use casemate_kms::PolicyRepair;
 use casemate_monitor::socket;
 use serde_json::{Value, json};
 
+use super::account_names;
 use super::account_quotas::Quotas;
 use super::account_usage::Usage;
 use super::arguments::Configured;
@@ -140,6 +141,18 @@ fn wait_for_service_cluster(backend: &Backend) -> Result<()> {
 }
 
 impl Action {
+    /// The existing account that `--account-id` names.
+    const fn existing_account(&self) -> Option<&AccountId> {
+        match self {
+            Self::ResetRoot { account_id }
+            | Self::Suspend { account_id }
+            | Self::Resume { account_id }
+            | Self::Close { account_id, .. }
+            | Self::RevokeCredentials { account_id: Some(account_id), .. } => Some(account_id),
+            _ => None,
+        }
+    }
+
     fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
         if matches!(self, Self::Create { .. }) {
@@ -160,7 +173,11 @@ impl Action {
                 | Self::RestoreKeyAccess { .. }
         );
 
-        println!("{:#}", backend.runtime.block_on(self.perform(&backend, lag))?);
+        let account = self.existing_account().cloned();
+        let result = backend.runtime.block_on(self.perform(&backend, lag));
+        let result = result.map_err(|it| account_names::explain(it, &backend, account.as_ref()))?;
+
+        println!("{result:#}");
         if changes_keys {
             std::thread::sleep(PROPAGATION);
         }
@@ -173,7 +190,9 @@ impl Action {
             Self::Create { name, account_id } => {
                 let id = account_id.unwrap_or_else(ids::account);
                 let credentials = Credentials::generate();
+                let earlier = iam.accounts().await?;
                 iam.create_account(&id, &name, &credentials).await?;
+                account_names::warn_if_taken(&earlier, &name);
                 Ok(root_credentials(&id, &credentials))
             }
             Self::List => Ok(iam.accounts().await?.iter().map(describe).collect()),

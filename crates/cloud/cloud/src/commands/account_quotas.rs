@@ -63,7 +63,13 @@ fn default(backend: &Backend, quota: Quota) -> Value {
 impl Quotas {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
-        let Backend { iam, runtime, .. } = &backend;
+        let account = self.account_id.clone();
+        self.apply(&backend)
+            .map_err(|it| super::account_names::explain(it, &backend, Some(&account)))
+    }
+
+    fn apply(self, backend: &Backend) -> Result<()> {
+        let Backend { iam, runtime, .. } = backend;
         if !self.set.is_empty() {
             let values = BTreeMap::from_iter(self.set);
             runtime.block_on(iam.set_account_quotas(&self.account_id, &values))?;
@@ -72,7 +78,7 @@ impl Quotas {
 
         let own = runtime.block_on(iam.account_quotas(&self.account_id))?;
         let describe = |quota: &Quota| {
-            let (own, default) = (own.get(quota), default(&backend, *quota));
+            let (own, default) = (own.get(quota), default(backend, *quota));
             let value = own.map_or_else(|| default.clone(), |value| json!(value));
             (quota.name(), json!({ "Value": value, "Default": default, "IsSet": own.is_some() }))
         };

@@ -53,7 +53,9 @@ pub(crate) struct Usage {
 impl Usage {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let backend = Backend::open(config_file)?;
-        let (rows, mut largest) = self.read(&backend)?;
+        let (rows, mut largest) = self
+            .read(&backend)
+            .map_err(|it| super::account_names::explain(it, &backend, self.account_id.as_ref()))?;
         let names = COLUMNS.map(|(name, _)| name);
 
         if self.json {

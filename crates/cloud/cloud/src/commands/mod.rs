@@ -6,6 +6,7 @@
 #![expect(clippy::print_stdout, reason = "commands print their results")]
 
 mod account;
+mod account_names;
 mod account_quotas;
 mod account_usage;
 mod arguments;

@@ -9,6 +9,7 @@ use casemate_control_plane::Remedy;
 use clap::{CommandFactory as _, Parser as _};
 
 use super::{Command, spelling};
+use crate::shell::NEED_RECOVERY_KEY;
 
 /// The crates of the cloud wing whose messages do not reach a cloud's operator. All others are read.
 const CRATES_LEFT_OUT: [&str; 3] = ["console", "oidc", "relay"];
@@ -125,6 +126,24 @@ fn every_remedy_parses() {
             assert!(Command::try_parse_from(&command).is_ok(), "{command:?}");
         }
     }
+}
+
+#[test]
+fn a_suggested_command_gets_the_recovery_key_if_it_reads_one() {
+    let root = Command::command();
+    let mut readers = Vec::new();
+    for group in root.get_subcommands() {
+        for command in group.get_subcommands() {
+            if command.get_arguments().any(|it| it.get_id() == "recovery_keys") {
+                readers.push(format!("{} {}", group.get_name(), command.get_name()));
+            }
+        }
+    }
+
+    // `unseal` reads the key only in place of the machine's own seal.
+    readers.retain(|it| it != "installation unseal");
+    readers.sort();
+    assert_eq!(readers, NEED_RECOVERY_KEY);
 }
 
 #[test]

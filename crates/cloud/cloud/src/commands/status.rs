@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use casemate_health::observation::{Observation, OpenFault};
 use casemate_health::{Report, Severity};
-use casemate_installation::config::{Config, is_from_playbook};
+use casemate_installation::config::{Config, advice_without_file, is_from_playbook};
 use casemate_installation::error::{Error, Exit, Result};
 use casemate_monitor::{offline, socket};
 use casemate_secrets::has_host_seal;
@@ -49,7 +49,12 @@ impl Status {
 
     /// Reports a failure that leaves nothing to examine.
     pub(super) fn print_failure(&self, error: &Error) {
-        self.print(&offline::failure(OpenFault::Other, error));
+        let mut seen = offline::failure(OpenFault::Other, error);
+        if let Some(failure) = &mut seen.open_failure {
+            let advice = advice_without_file(&self.config.path);
+            failure.advice = advice.map(|it| format!("To find it, {it}."));
+        }
+        self.print(&seen);
     }
 
     fn print(&self, seen: &Observation) -> Report {

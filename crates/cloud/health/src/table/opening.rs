@@ -167,6 +167,8 @@ fn judge(seen: &Observation, found: &mut Findings) {
             finding.advise(UNLOCK_MACHINE);
         } else if failure.fault == OpenFault::RestoreUnfinished {
             continue_restore(failure, finding);
+        } else if let Some(advice) = &failure.advice {
+            finding.advise(advice.clone());
         } else if failure.needs_seal {
             finding.advise(SEAL_FIRST).remedy.clear();
             finding.choices =

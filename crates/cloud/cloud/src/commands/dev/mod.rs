@@ -18,6 +18,7 @@ mod trust_store;
 use std::path::PathBuf;
 
 use casemate_control_plane::driver;
+use casemate_installation::config::DEV_DIRECTORY;
 use casemate_installation::error::Result;
 
 use self::directory::Directory;
@@ -25,7 +26,7 @@ use self::directory::Directory;
 #[derive(clap::Args)]
 pub(crate) struct Dev {
     /// The directory of the local cloud
-    #[arg(long, global = true, default_value = ".casemate-cloud")]
+    #[arg(long, global = true, default_value = DEV_DIRECTORY)]
     dir: PathBuf,
     #[command(subcommand)]
     action: Action,
