@@ -3,17 +3,19 @@
 import contextlib
 import csv
 import gzip
+import html
 import io
 import json
 import re
 import sqlite3
 import time
+from urllib.parse import urlencode
 
 import pytest
 from browser import Browser
 from event_history import records, request_id
 from kms_keys import create, encrypt
-from processes import ROOT, run
+from processes import ROOT, run, wait_for
 from tenant import policy, refused
 from test_console import LISTS, TABS, create_key, history
 from test_console_keys import words
@@ -136,6 +138,69 @@ def test_an_alias_finds_every_call_to_its_key(root):
     assert len(root.kms.list_keys()["Keys"]) == 2
     managed = root.kms.describe_key(KeyId="alias/aws/s3")["KeyMetadata"]["KeyId"]
     assert f"calls to the key {managed}" in history(visitor, key="alias/aws/s3")[1].text
+
+
+def user_at(root, path, name):
+    root.iam.create_user(UserName=name, Path=path)
+    root.iam.put_user_policy(UserName=name, PolicyName="all", PolicyDocument=policy({"Action": "*", "Resource": "*"}))
+    return root.using(root.iam.create_access_key(UserName=name)["AccessKey"])
+
+
+def test_each_caller_has_its_own_name_and_its_links_list_its_own_calls(root):
+    key, visitor = create_key(root), visit(root)
+    places = {"ann": "/", "anna": "/", "bo": '/a"b/', "cy": '/a"c/', "di": "/a\\b/", "root": "/", "ed": f"/{'x' * 500}/"}
+    users = {name: user_at(root, path, name) for name, path in places.items()}
+    federated = root.using(users["ann"].sts.get_federation_token(Name="ann", Policy=policy({"Action": "*", "Resource": "*"}))["Credentials"])
+    arns = {it.identity[0]: it for it in [root, federated, *users.values()]}
+    for caller in arns.values():
+        encrypt(caller.kms, key, EncryptionContext={"for": users["ann"].identity[0]} if caller is root else {})
+
+    wait_for(lambda: len(names(visitor, kind="cryptographic")) == len(arns))
+    links = re.findall(r'<a class="name" title="(.*?)" href="(.*?)">(.*?)</a>', visitor.get(f"keys/{key}").body)
+    assert {html.unescape(arn) for arn, _, _ in links} == set(arns) and len({name for _, _, name in links}) == len(arns)
+    for arn, link, _ in links:
+        assert [it["userIdentity"]["arn"] for it in history(visitor, html.unescape(link))[0]] == [html.unescape(arn)]
+
+    for name, user in users.items():
+        (link,) = (it["href"] for it in visitor.get("users/details", name=name).find("a") if "/events?" in it["href"])
+        callers = {it["userIdentity"]["arn"] for it in history(visitor, link)[0] if it["eventName"] == "Encrypt"}
+        assert callers - {root.identity[0], federated.identity[0]} == {user.identity[0]}
+
+
+def test_a_roles_link_lists_only_that_role(root):
+    trust, visitor = policy({"Principal": {"AWS": root.id}, "Action": "sts:AssumeRole"}), visit(root)
+    for name in "app", "apple":
+        root.iam.create_role(RoleName=name, Path='/a"\\/', AssumeRolePolicyDocument=trust)
+
+    (link,) = (it["href"] for it in visitor.get("roles/details", name="app").find("a") if "/events?" in it["href"])
+
+    assert [it["requestParameters"]["roleName"] for it in history(visitor, link)[0]] == ["app"]
+
+
+def test_words_are_found_as_they_were_written(root):
+    key, visitor, texts = create_key(root), visit(root), ["CORP\\dana", 'a"b']
+    for text in texts:
+        encrypt(root.kms, key, EncryptionContext={"who": text})
+
+    for text in texts:
+        for word in text, f'"{text}"', json.dumps(text):
+            assert [it["requestParameters"]["encryptionContext"]["who"] for it in history(visitor, kind="cryptographic", q=word)[0]] == [text]
+
+
+def test_an_empty_answer_does_not_pass_for_an_unused_key(root):
+    arn, elsewhere, visitor = create(root.kms), create(root.client("kms", "eu-west-1")), visit(root)
+    for name in arn.upper(), arn[-36:].upper():
+        assert names(visitor, key=name) == ["CreateKey"]
+
+    for filters in {"key": elsewhere}, {"q": elsewhere}, {"key": elsewhere.split("key/")[0] + "alias/aws/s3"}:
+        for path in "events", "events/csv":
+            page = visitor.get(f"{path}?{urlencode(filters)}")
+            assert page.status == 400 and "eu-west-1" in page.text
+
+    assert "another account's" in download(visitor, key=arn.replace(root.id, "111122223333"))[2]
+    for period in {}, {"from": "2999-01-01"}, {"until": "2001-01-01"}:
+        last = download(visitor, **period)[2]
+        assert "only us-east-1" in last and last.startswith("Nothing was searched" if period else "Searched from")
 
 
 def test_the_consoles_own_reads_are_hidden_until_they_are_asked_for(root):

@@ -1,5 +1,6 @@
 //! How times, states and names appear on pages.
 
+use std::borrow::Cow;
 use std::fmt::{self, Display, Formatter};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -128,10 +129,25 @@ pub(crate) fn principal(arn: &str) -> &str {
     resource.split_once('/').map_or(resource, |(_, name)| name)
 }
 
-/// Like [`principal`], but keeps the whole ARN of a caller outside `account`, who could otherwise
-/// pass for a user of the same name.
-pub(crate) fn caller<'a>(arn: &'a str, account: &str) -> &'a str {
-    if arn.split(':').nth(4) == Some(account) { principal(arn) } else { arn }
+/// Like [`principal`], but adds the kind of a caller whose short name could be another caller's.
+/// No name has a space, so no name can imitate that addition.
+pub(crate) fn distinct_principal(arn: &str) -> Cow<'_, str> {
+    let resource = casemate_aws_wire::Arn::parse(arn).and_then(|it| it.resource.split_once('/'));
+    match resource {
+        Some(("federated-user", name)) => format!("{name} (federated user)").into(),
+        Some(("oidc-provider", name)) => format!("{name} (identity provider)").into(),
+        // With a path, a user looks like a role's session.
+        Some(("user", name)) if name == "root" || name.contains('/') => {
+            format!("{name} (user)").into()
+        }
+        _ => principal(arn).into(),
+    }
+}
+
+/// Like [`distinct_principal`], but keeps the whole ARN of a caller outside `account`, who could
+/// otherwise pass for a user of the same name.
+pub(crate) fn caller<'a>(arn: &'a str, account: &str) -> Cow<'a, str> {
+    if arn.split(':').nth(4) == Some(account) { distinct_principal(arn) } else { arn.into() }
 }
 
 /// Encodes a DER SubjectPublicKeyInfo as PEM.
@@ -147,7 +163,22 @@ pub(crate) fn quoted(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{DAY_MILLIS, State, count, distance};
+    use std::collections::BTreeSet;
+
+    use super::{DAY_MILLIS, State, caller, count, distance};
+
+    #[test]
+    fn no_two_callers_have_the_same_name() {
+        let mut resources = vec!["root".to_owned()];
+        for name in ["ann", "root"] {
+            let kinds = ["user", "user/app", "assumed-role/app", "federated-user", "oidc-provider"];
+            resources.extend(kinds.map(|kind| format!("{kind}/{name}")));
+        }
+
+        let in_both = |it| [1, 2].map(|account| format!("arn:aws:iam::{account}:{it}"));
+        let arns = Vec::from_iter(resources.iter().flat_map(in_both));
+        assert_eq!(BTreeSet::from_iter(arns.iter().map(|it| caller(it, "1"))).len(), arns.len());
+    }
 
     #[test]
     fn a_distance_is_rounded_to_its_unit() {

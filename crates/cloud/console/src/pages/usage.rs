@@ -1,5 +1,7 @@
 //! A key's last use, and its recent calls with their callers.
 
+use std::borrow::Cow;
+
 use casemate_aws_wire::Result;
 use serde::Deserialize;
 use serde_json::json;
@@ -59,7 +61,7 @@ pub(super) struct Caller {
 
 impl Caller {
     /// Returns the caller's short name, or the full ARN if the caller is in another account.
-    pub(super) fn name(&self, cx: &Context<'_>) -> &str {
+    pub(super) fn name(&self, cx: &Context<'_>) -> Cow<'_, str> {
         format::caller(&self.arn, &cx.caller.account)
     }
 }

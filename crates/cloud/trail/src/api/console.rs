@@ -13,6 +13,8 @@ use serde_json::value::RawValue;
 use super::filter::Filter;
 
 const PAGE_EVENTS_MAX: usize = 10_000;
+/// Leaves room for the ARN of a user or role with the longest path.
+const TEXT_CHARACTERS_MAX: usize = 1024;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all(deserialize = "PascalCase", serialize = "camelCase"))]
@@ -41,7 +43,9 @@ struct Page {
 
 impl Search {
     fn query(&self) -> Result<Query> {
-        validate::length("text", self.filter.text.chars().count(), 0..=256)?;
+        validate::length("text", self.filter.text.chars().count(), 0..=TEXT_CHARACTERS_MAX)?;
+        let caller = self.filter.caller.as_deref().unwrap_or_default();
+        validate::length("caller", caller.chars().count(), 0..=TEXT_CHARACTERS_MAX)?;
         validate::length("key", self.resource.as_ref().map_or(0, String::len), 0..=256)?;
         validate::length("maxResults", self.max_results, 1..=PAGE_EVENTS_MAX)?;
 

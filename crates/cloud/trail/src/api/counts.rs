@@ -11,7 +11,7 @@ use casemate_iam::policy::Access;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::filter::{error_code, is_cryptographic, operation, text_after};
+use super::filter::{caller, error_code, is_cryptographic, operation};
 
 const INTERVALS: u32 = 60;
 const CALLERS_LISTED: usize = 10;
@@ -65,9 +65,9 @@ impl Counter {
         let in_second = self.seconds.entry(second).or_default();
         *in_second = in_second.plus(count);
 
-        let arn = text_after(head, r#""arn":""#).unwrap_or_default();
-        let new = || Caller { arn: arn.into(), ..Caller::default() };
-        let caller = self.callers.entry(arn.into()).or_insert_with(new);
+        let entry = self.callers.entry(caller(head).into_owned());
+        let caller =
+            entry.or_insert_with_key(|arn| Caller { arn: arn.clone(), ..Caller::default() });
         (caller.count, caller.last_call) = (caller.count.plus(count), caller.last_call.max(second));
         caller.operations.insert(operation(head).into());
         caller.error_codes.extend(error.map(Into::into));

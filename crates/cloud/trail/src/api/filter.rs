@@ -1,9 +1,13 @@
 //! The filters of the console's event history. They test an event's JSON as text, without parsing
 //! it, and so rely on the order of its members.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
 use casemate_events::{Kind, head, source_member};
 use casemate_iam::DENIAL_CODES;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The operations that fail when their key is disabled or deleted.
 const CRYPTOGRAPHIC: [&str; 15] = [
@@ -24,10 +28,40 @@ const CRYPTOGRAPHIC: [&str; 15] = [
     "VerifyMac",
 ];
 
-/// Returns the text between the first `start` and the next quote. The values that are read this
-/// way never contain an escape sequence.
-pub(super) fn text_after<'a>(json: &'a str, start: &str) -> Option<&'a str> {
-    Some(json.split_once(start)?.1.split_once('"')?.0)
+/// Returns the rest of the JSON string that the first `start` opens, with its escape sequences.
+fn text_after<'a>(json: &'a str, start: &str) -> Option<&'a str> {
+    let rest = json.split_once(start)?.1;
+    let mut is_escaped = false;
+    let end = rest.bytes().position(|byte| {
+        let is_end = byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        is_end
+    })?;
+    rest.get(..end)
+}
+
+/// Returns `text` as it appears between the quotes of a JSON string.
+fn escaped(text: &str) -> String {
+    let quoted = Value::from(text).to_string();
+    quoted[1..quoted.len() - 1].into()
+}
+
+/// Returns the texts that `word` can be in an event's JSON, in lower case. The word may be a piece
+/// of that JSON, a piece of a value, or a whole value in quotes.
+fn spellings(word: &str) -> BTreeSet<String> {
+    let word = word.to_lowercase();
+    let value = word.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    let whole = value.map(|it| Value::from(it).to_string());
+    [escaped(&word), word].into_iter().chain(whole).collect()
+}
+
+/// Returns the ARN of the caller. The path of a user can have quotes and backslashes.
+pub(super) fn caller(head: &str) -> Cow<'_, str> {
+    let arn = text_after(head, r#""arn":""#).unwrap_or_default();
+    if !arn.contains('\\') {
+        return arn.into();
+    }
+    serde_json::from_str::<String>(&format!("\"{arn}\"")).unwrap_or_default().into()
 }
 
 pub(super) fn operation(head: &str) -> &str {
@@ -97,6 +131,9 @@ pub(super) struct Filter {
     service: String,
     /// Words that must all occur in the event, in any case.
     pub(super) text: String,
+    /// The caller's exact ARN, or `None` for all callers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) caller: Option<String>,
     console_reads: bool,
 }
 
@@ -109,14 +146,17 @@ impl Filter {
     pub(super) fn predicate(&self) -> impl Fn(&str) -> bool + use<> {
         let Self { kind, outcome, console_reads, .. } = *self;
         let source = (!self.service.is_empty()).then(|| source_member(&self.service));
-        let words = Vec::from_iter(self.text.split_whitespace().map(str::to_lowercase));
+        let words = Vec::from_iter(self.text.split_whitespace().map(spellings));
+        let wanted_caller = self.caller.clone();
 
         move |event| {
             let head = head(event);
-            let has_words = |text: String| words.iter().all(|word| text.contains(word));
+            let has_words =
+                |text: String| words.iter().all(|word| word.iter().any(|it| text.contains(it)));
             outcome.admits(error_code(head))
                 && (kind != Calls::Cryptographic || is_cryptographic(head))
                 && source.as_ref().is_none_or(|member| head.contains(member))
+                && wanted_caller.as_ref().is_none_or(|arn| caller(head) == *arn)
                 && (console_reads || !is_console_read(event))
                 && (words.is_empty() || has_words(event.to_lowercase()))
         }
@@ -125,7 +165,9 @@ impl Filter {
 
 #[cfg(test)]
 mod tests {
-    use super::{Calls, Filter, Outcome};
+    use serde_json::json;
+
+    use super::{Calls, Filter, Outcome, caller, spellings};
 
     const CONSOLE: &str = r#","sessionCredentialFromConsole":"true""#;
     const DENIED: &str = r#""errorCode":"AccessDenied","#;
@@ -146,8 +188,14 @@ mod tests {
             event("Encrypt", "", true, CONSOLE),
             event("Decrypt", r#""errorCode":"DisabledException","#, true, ""),
         ];
-        let filter =
-            Filter { kind, outcome, service: "kms".into(), text: String::new(), console_reads };
+        let filter = Filter {
+            kind,
+            outcome,
+            service: "kms".into(),
+            text: String::new(),
+            caller: None,
+            console_reads,
+        };
         let matches = filter.predicate();
         (0..events.len()).filter(|index| matches(&events[*index])).collect()
     }
@@ -156,6 +204,20 @@ mod tests {
     fn only_the_consoles_successful_reads_are_hidden() {
         assert_eq!(matching(Calls::All, Outcome::Any, false), [0, 2, 3, 4, 5]);
         assert_eq!(matching(Calls::All, Outcome::Any, true), [0, 1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn any_text_is_read_and_found_as_it_was_written() {
+        let symbols = ["", "a", "n", "\"", "\\", "/", "é"];
+        let pairs = symbols.map(|one| symbols.map(|other| [one, other].concat())).concat();
+        for text in pairs.iter().flat_map(|pair| symbols.map(|last| [pair, last].concat())) {
+            let event = json!({ "arn": text, "next": "x" }).to_string();
+            assert_eq!(caller(&event), text);
+
+            for word in [format!("\"{text}\""), text] {
+                assert!(spellings(&word).iter().any(|it| event.contains(it)), "{word}");
+            }
+        }
     }
 
     #[test]

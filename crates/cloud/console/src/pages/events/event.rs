@@ -1,5 +1,7 @@
 //! One event of the history, as a row of the page or of a CSV file.
 
+use std::borrow::Cow;
+
 use casemate_iam::DENIAL_CODES;
 use serde::Deserialize;
 use serde_json::Value;
@@ -70,7 +72,7 @@ impl Event {
     }
 
     /// The caller's short name, or the full ARN if the caller is in another account.
-    pub(super) fn principal(&self) -> &str {
+    pub(super) fn principal(&self) -> Cow<'_, str> {
         format::caller(self.identity(), self.text("/recipientAccountId"))
     }
 

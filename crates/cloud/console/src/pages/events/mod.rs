@@ -63,8 +63,8 @@ impl Found {
         cx.call(CLOUDTRAIL, "LookupEvents", search.input(limit, token)).await
     }
 
-    /// Says which time the answer covers.
-    fn coverage(&self, search: &Search<'_>) -> String {
+    /// Says which time and which region the answer covers.
+    fn coverage(&self, cx: &Context<'_>, search: &Search<'_>) -> String {
         let age = Duration::from_hours(24 * u64::from(self.history_days));
         let expiry = Time(Timestamp(UnixMillis::now() - age));
         let first = search.from.map_or(expiry, |from| from.max(expiry));
@@ -73,6 +73,14 @@ impl Found {
         let mut sentences = Vec::new();
         if start <= self.until {
             sentences.push(format!("Searched from {} to {}.", start.exact(), self.until.exact()));
+        } else {
+            sentences
+                .push("Nothing was searched, because the period is outside the history.".into());
+        }
+        sentences.push(format!("This history covers only {} and the global services.", cx.region));
+        if search.has_key_outside(&cx.caller.account) {
+            sentences
+                .push("The key is another account's, so other accounts' calls are missing.".into());
         }
         if start == expiry {
             sentences.push(format!("The history keeps up to {} days.", self.history_days));
@@ -95,6 +103,8 @@ struct List<'a> {
     download: Option<String>,
     /// The address of the same search among all kinds of calls.
     all_calls: String,
+    /// The address of the same search among all callers.
+    all_callers: String,
     pager: Pager,
 }
 
@@ -113,12 +123,13 @@ pub(super) async fn list(cx: &Context<'_>) -> Result<Content> {
         found,
         download: is_resolved.then(|| format!("{}/events/csv?{filters}", cx.base)),
         all_calls: cx.url(&["kind", "after"], &[("kind", "all")]),
+        all_callers: cx.url(&["caller", "after"], &[]),
         pager: cx.pager(found.next_token.as_deref()),
     };
     Content::new("Event history", &page)
 }
 
-/// Returns the matching events as a CSV file, whose last row says which time the file covers. If
+/// Returns the matching events as a CSV file, whose last row says what the file covers. If
 /// there are too many events, that row and the file's name say so.
 pub(super) async fn download(cx: &Context<'_>) -> Result<Response> {
     let search = &Search::read(cx).await?;
@@ -141,7 +152,7 @@ pub(super) async fn download(cx: &Context<'_>) -> Result<Response> {
     }
 
     let found = Found { until, ..found };
-    let mut note = found.coverage(search);
+    let mut note = found.coverage(cx, search);
     let mut name = "events.csv";
     if let Some(time) = found.continues_at {
         note = format!("Incomplete. {note} For the rest, download until {}.", time.exact());

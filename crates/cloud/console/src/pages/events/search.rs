@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use casemate_aws_wire::{Error, Result, Timestamp};
+use casemate_aws_wire::{Arn, Error, Result, Timestamp};
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -26,6 +26,8 @@ pub(super) struct Search<'a> {
     pub(super) key: &'a str,
     pub(super) target: Target,
     pub(super) words: String,
+    /// The exact ARN of the only caller whose events are wanted.
+    pub(super) caller: Option<&'a str>,
     pub(super) kind: &'a str,
     pub(super) outcome: &'a str,
     service: &'a str,
@@ -34,9 +36,10 @@ pub(super) struct Search<'a> {
     pub(super) console_reads: bool,
 }
 
-/// Whether `name` is a key's id or ARN.
+/// Whether `name` is a key's id or ARN, in any case.
 fn is_key(name: &str) -> bool {
-    let id = name.split_once(":key/").map_or(name, |(_, id)| id);
+    let name = &name.to_ascii_lowercase();
+    let id = name.split_once(":key/").map_or(name.as_str(), |(_, id)| id);
     let digits = id.strip_prefix("mrk-").unwrap_or(id).replace('-', "");
     id.len() == 36 && digits.len() == 32 && digits.bytes().all(|it| it.is_ascii_hexdigit())
 }
@@ -73,12 +76,25 @@ fn parse_end(text: &str) -> Result<Time> {
     Ok(Time(Timestamp(start + Duration::from_secs(rest))))
 }
 
+/// Refuses the ARN of a key or alias in another region. The search would find nothing, which would
+/// read as a key that was never used.
+fn check_region(cx: &Context<'_>, key: &str) -> Result<()> {
+    match Arn::parse(&key.to_ascii_lowercase()) {
+        Some(Arn { region, .. }) if *region != **cx.region => Err(Error::validation(format!(
+            "This ARN is in the region \"{region}\", and this event history covers only {}. \
+             Search in the key's own region.",
+            cx.region
+        ))),
+        _ => Ok(()),
+    }
+}
+
 async fn target(cx: &Context<'_>, key: &str) -> Target {
     if key.is_empty() {
         return Target::Any;
     }
     if is_key(key) {
-        return Target::Key(key.into());
+        return Target::Key(key.to_ascii_lowercase());
     }
 
     let alias = if is_alias(key) { key.into() } else { aliases::full_name(key) };
@@ -95,9 +111,12 @@ impl<'a> Search<'a> {
         };
 
         let (key, words) = key_and_words(query.text("key"), query.text("q"));
+        check_region(cx, key)?;
+
         Ok(Self {
             key,
             words,
+            caller: query.optional("caller"),
             kind,
             outcome,
             service: query.text("service"),
@@ -106,6 +125,12 @@ impl<'a> Search<'a> {
             console_reads: query.optional("console").is_some(),
             target: target(cx, key).await,
         })
+    }
+
+    /// Whether the search is for a key of another account than `account`.
+    pub(super) fn has_key_outside(&self, account: &str) -> bool {
+        let (Target::Key(key) | Target::Alias(key)) = &self.target else { return false };
+        Arn::parse(key).is_some_and(|it| it.account != account)
     }
 
     /// Whether successful reads and cryptographic calls can match.
@@ -140,6 +165,7 @@ impl<'a> Search<'a> {
                 "Outcome": self.outcome,
                 "Service": self.service,
                 "Text": text.trim(),
+                "Caller": self.caller,
                 "ConsoleReads": self.console_reads,
             },
             "Resource": resource,
