@@ -28,7 +28,8 @@ REQUESTS = {
 }
 
 # The kinds of rows that a caller's success does not prove, by the kind of the caller's own row.
-UNPROVEN = {"Foreign": ["Account", "Public"], "Federated": ["User", "Root"]}
+# A federated user's name is proven only by a session whose issuer adds no access.
+UNPROVEN = {"Foreign": ["Account", "Public"], "Federated": ["User", "Root", "Session"]}
 
 
 @pytest.fixture
@@ -73,7 +74,7 @@ class World:
         iam.attach_user_policy(UserName="cai", PolicyArn=self.managed)
         iam.put_user_permissions_boundary(UserName="dee", PermissionsBoundary=self.managed)
         iam.attach_group_policy(GroupName="team", PolicyArn="arn:aws:iam::aws:policy/SecurityAudit")
-        self.add_federated_user()
+        self.add_federated_users()
         self.add_sessions()
 
         for account in self.partner, unrelated:
@@ -81,15 +82,22 @@ class World:
             guest = ("Foreign", f"arn:aws:iam::{account.id}:user/guest")
             self.callers += [(account, rows), (account.create_user("guest", EVERYTHING), [guest, *rows])]
 
-    def add_federated_user(self):
-        ana, arn = self.callers[1][0], f"{self.prefix}:user/ana"
-        self.root.iam.put_user_policy(UserName="ana", PolicyName="federate", PolicyDocument=policy({"Action": "sts:*", "Resource": "*"}))
-        credentials = ana.sts.get_federation_token(Name="visitor", Policy=policy(EVERYTHING))["Credentials"]
-        visitor = ("Session", f"{self.sessions}:federated-user/visitor")
-        self.callers.append((ana.using(credentials), [("Federated", arn), ("User", arn), visitor]))
-        credentials = self.root.sts.get_federation_token(Name="visitor", Policy=policy(EVERYTHING))["Credentials"]
-        arn = f"{self.prefix}:root"
-        self.callers.append((self.root.using(credentials), [("Federated", arn), ("Root", arn), visitor]))
+        self.partner.iam.create_user(UserName="staff", Path="/prod/")
+        self.partner.iam.put_user_policy(UserName="staff", PolicyName="all", PolicyDocument=policy(EVERYTHING))
+        staff = self.partner.using(self.partner.iam.create_access_key(UserName="staff")["AccessKey"])
+        self.callers.append((staff, [("Account", self.partner.id), ("Public", "any other account")]))
+
+    def add_federated_users(self):
+        federates = {"Action": "sts:*", "Resource": "*"}
+        self.root.iam.put_user_policy(UserName="ana", PolicyName="federate", PolicyDocument=policy(federates))
+        broker = self.root.create_user("broker", federates)
+        self.callers.append((broker, [("User", f"{self.prefix}:user/broker")]))
+
+        for issuer, (own, *_) in self.callers[0], self.callers[1], self.callers[-1]:
+            for name in "visitor", "other":
+                credentials = issuer.sts.get_federation_token(Name=name, Policy=policy(EVERYTHING))["Credentials"]
+                rows = [("Federated", own[1]), own, ("Session", f"{self.sessions}:federated-user/{name}")]
+                self.callers.append((issuer.using(credentials), rows))
 
     def add_sessions(self):
         for name, actions, tags in [("app", "sts:AssumeRole", []), ("job", "sts:*", [{"Key": "team", "Value": "web"}])]:
@@ -115,6 +123,7 @@ class World:
             {"StringEquals": {"aws:ResourceTag/partner": "${aws:PrincipalAccount}"}},
             {"StringNotEquals": {"aws:username": self.random.choice(USERS)}},
             {"StringLike": {"aws:userid": "*:build"}},
+            {"ArnLike": {"aws:PrincipalArn": "arn:aws:iam::*:user/prod/*"}},
             {self.random.choice(["ArnEquals", "ArnNotEquals"]): {"aws:PrincipalArn": self.principal()}},
             {self.random.choice(["StringEquals", "StringNotEquals"]): {"kms:CallerAccount": self.random.choice([self.root.id, self.partner.id])}},
             {"StringEquals": {"kms:KeySpec": self.random.choice(["SYMMETRIC_DEFAULT", "RSA_2048"])}},
@@ -127,10 +136,16 @@ class World:
         resources = [{"Resource": it} for it in ("*", key, key[:-4] + "????", key[:-4])]
         return policy(*(self.statement() | self.random.choice(resources) for _ in range(self.random.randint(1, 2))))
 
+    def key_statement(self):
+        statement = self.statement()
+        if statement["Effect"] == "Deny" and self.random.random() < 0.25:
+            return statement | {"NotPrincipal": {"AWS": self.principal()}}
+        return statement | {"Principal": {"AWS": self.random.choice(["*", self.principal(), self.principal()])}}
+
     def create_key(self):
         """A key with a random policy and grants, and new policies for every identity."""
         iam, kms = self.root.iam, self.auditor.kms
-        statements = [self.statement() | {"Principal": {"AWS": self.random.choice(["*", self.principal(), self.principal()])}} for _ in range(3)]
+        statements = [self.key_statement() for _ in range(3)]
         statements += [EVERYTHING | {"Principal": {"AWS": self.root.id}}] * self.random.randint(0, 1)
         document = policy(EVERYTHING | {"Principal": {"AWS": f"{self.prefix}:user/auditor"}}, *statements)
         key = create(kms, Policy=document, Tags=[{"TagKey": "team", "TagValue": "web"}, {"TagKey": "partner", "TagValue": self.partner.id}])
@@ -152,7 +167,7 @@ def is_out_of_reach(conditions):
     # The test has one address, no service's access key, and only a few session names, session tags and accounts.
     of_caller = ["aws:PrincipalTag", "aws:userid", "aws:username", "aws:PrincipalArn", "aws:PrincipalAccount", "kms:CallerAccount"]
     unmet = ["192.0.2.0/24", *of_caller]
-    unavoidable = ["127.0.0.0/8", "kms:ViaService", *of_caller]
+    unavoidable = ["127.0.0.0/8", "kms:ViaService", "the principal is not", *of_caller]
     # Of the test's two encryption contexts, a Deny can take the one that an Allow or another Deny leaves.
     on_context = [it for it in allows + denies if "EncryptionContext" in it or "encryption context" in it]
     is_contradictory = len(on_context) > 1
@@ -174,19 +189,27 @@ def test_nobody_who_succeeds_is_missing_and_every_row_is_true(root, seed, keys):
         rows, page = listed(visitor, key)
         assert "incomplete" not in page.text
 
+        grantees = [it["GranteePrincipal"] for it in world.auditor.kms.list_grants(KeyId=key)["Grants"]]
+        is_partner_mentioned = world.partner.id in world.auditor.kms.get_key_policy(KeyId=key)["Policy"] + "".join(grantees)
+
         proven = set()
         for caller, names in world.callers:
+            if is_partner_mentioned and ("Account", world.partner.id) in names:
+                names = names[:-1]
+            # The row of a federated user's issuer stands only for the issuer.
+            covering = [it for it in names if names[0][0] != "Federated" or it[0] not in ("User", "Root")]
+            unproven = UNPROVEN.get(names[0][0], [])[: 2 if names[0][1].endswith("user/broker") else None]
+
             for action, forms in REQUESTS.items():
                 results = [succeeds(caller, key, *form) for form in forms]
-                badges = [rows.get(name, {}).get(action) for name in names]
-                case = names, action, results, badges, key
-                assert any(badges) or not any(results), case
-                # A session's own row, or else its role's. Another account or a federated user's issuer can allow less.
-                own = next((rows[it].get(action) for it in names if it in rows), None)
-                is_exact = names[0][0] not in ("Account", "Federated")
-                assert all(results) or own != "Allowed" or not is_exact, case
-                seen[own, any(results)] += is_exact
-                proven |= {(*name, action) for name in names if any(results) and name[0] not in UNPROVEN.get(names[0][0], [])}
+                badges = {name: rows.get(name, {}).get(action) for name in names}
+                case = action, results, badges, key
+                assert any(badges.values()) or not any(results), case
+                assert all(results) or "Allowed" not in map(badges.get, covering), case
+
+                own = next((badges[it] for it in names if it in rows), None)
+                seen[own, any(results)] += names[0][0] not in ("Account", "Federated")
+                proven |= {(*name, action) for name in names if any(results) and name[0] not in unproven}
 
         for line in downloaded(visitor, key):
             if line["Principal"].endswith("user/auditor"):
@@ -281,6 +304,46 @@ def test_the_list_does_not_overstate(root):
     rows = by_name(listed(visitor, imported)[0])
     assert set(rows["importer"]) == {"ImportKeyMaterial", "DeleteImportedKeyMaterial", None} and "auditor" not in rows
     assert {name for kind, name in listed(visitor, for_all)[0] if kind == "Role"} == {f"{prefix}:role/app", f"{prefix}:role/other"}
+
+
+@pytest.mark.parametrize("by", ["statement", "grant"])
+def test_a_federated_users_name_gives_only_what_names_it(root, by):
+    name, owner = f"arn:aws:sts::{root.id}:federated-user/ci", EVERYTHING | {"Principal": {"AWS": root.id}}
+    named = [{"Principal": {"AWS": name}, "Action": "kms:Encrypt", "Resource": "*"}] * (by == "statement")
+    key = create(root.kms, Policy=policy(owner, *named))
+    if by == "grant":
+        root.kms.create_grant(KeyId=key, GranteePrincipal=name, Operations=["Encrypt"])
+
+    row = listed(visit(root), key)[0]["Session", name]
+
+    assert set(row) == {"Encrypt", None} and "ci (federated user)" in row[None]
+
+
+def test_a_row_names_those_of_its_callers_who_are_denied(root):
+    partner, trust = root.cloud.create_account(), policy({"Principal": {"AWS": root.id}, "Action": "sts:AssumeRole"})
+    own, foreign = (it.iam.create_role(RoleName="app", Path="/a/", AssumeRolePolicyDocument=trust)["Role"]["Arn"] for it in (root, partner))
+    denied = {
+        ("Account", partner.id): partner.create_user("contractor").identity[0],
+        ("Role", own): f"arn:aws:sts::{root.id}:assumed-role/app/intern",
+        ("Foreign", foreign): f"arn:aws:sts::{partner.id}:assumed-role/app/intern",
+    }
+    encrypts = {"Principal": {"AWS": [partner.id, own, foreign]}, "Action": "kms:Encrypt", "Resource": "*"}
+    denies = EVERYTHING | {"Effect": "Deny", "Principal": {"AWS": list(denied.values())}}
+    key = create(root.kms, Policy=policy(EVERYTHING | {"Principal": {"AWS": root.id}}, encrypts, denies))
+
+    rows = listed(visit(root), key)[0]
+
+    for name, arn in denied.items():
+        assert rows[name]["Encrypt"] == "Conditional" and f"Unless the principal is {arn}" in rows[name][None]
+
+
+def test_naming_one_user_of_an_account_does_not_hide_the_others(root):
+    partner, encrypts = root.cloud.create_account(), {"Action": "kms:Encrypt", "Resource": "*"}
+    in_production = {"Principal": "*", "Condition": {"ArnLike": {"aws:PrincipalArn": "arn:aws:iam::*:user/prod/*"}}}
+    named = {"Principal": {"AWS": partner.create_user("contractor").identity[0]}}
+    key = create(root.kms, Policy=policy(EVERYTHING | {"Principal": {"AWS": root.id}}, encrypts | in_production, encrypts | named))
+
+    assert listed(visit(root), key)[0]["Account", partner.id]["Encrypt"] == "Conditional"
 
 
 def test_the_list_comes_first_begins_with_outsiders_and_filters(root):
@@ -410,6 +473,9 @@ def test_only_the_console_serves_the_list(root):
 def test_the_list_in_a_browser(root, tmp_path):
     key, _, partner = share_in_three_ways(root)
     root.kms.create_grant(KeyId=key, GranteePrincipal=partner.create_user("billing").identity[0], Operations=["Decrypt"])
+    root.kms.create_grant(KeyId=key, GranteePrincipal=f"arn:aws:sts::{root.id}:federated-user/ci", Operations=["Encrypt"])
+    contractor = EVERYTHING | {"Effect": "Deny", "Principal": {"AWS": partner.create_user("contractor").identity[0]}}
+    root.kms.put_key_policy(KeyId=key, Policy=policy(*json.loads(root.kms.get_key_policy(KeyId=key)["Policy"])["Statement"], contractor))
     public = expose(root)[0]
     reader = root.create_user("reader", {"Action": ["kms:DescribeKey", "kms:GetKeyPolicy"], "Resource": "*"})
     for name, account, text in [("key-audience", root, "Conditional"), ("key-audience-incomplete", reader, "This list is incomplete")]:

@@ -178,6 +178,66 @@ def test_a_deletion_names_the_keys_that_nobody_could_then_manage(root, kind):
     assert "You need kms:ListKeys" in visit(root.create_user("clerk", iam)).post(path, **form).text
 
 
+def administrators(root, leaver):
+    """Ways in which a key policy can allow somebody, each with its statements, and the callers who may match them."""
+
+    def allow(principal, **more):
+        return [EVERYTHING | {"Principal": {"AWS": principal}} | more]
+
+    def only(operator, name, value):
+        return {"Condition": {operator: {name: value}}}
+
+    users = {"eli": root.create_user("eli")}
+    users |= {f"denied-{n}": root.create_user(f"denied-{n}", {"Effect": "Deny", "Action": it, "Resource": "*"}) for n, it in enumerate(["kms:PutKeyPolicy", "kms:*"])}
+    eli = users["eli"].identity[0]
+    roles = {name: create_role(root, name, {"AWS": it}) for name, it in [("shared", root.id), ("bounded", root.id), ("hers", leaver), ("his", eli)]}
+    roles |= {f"after-{it}": create_role(root, f"after-{it}", {"AWS": roles[it]}) for it in ("hers", "his")}
+    root.iam.put_role_permissions_boundary(RoleName="bounded", PermissionsBoundary="arn:aws:iam::aws:policy/ReadOnlyAccess")
+
+    ways = {name: allow(it.identity[0]) for name, it in users.items()} | {name: allow(arn) for name, arn in roles.items()}
+    ways |= {"account": allow(root.id), "leaver": allow(leaver), "her session": allow(f"arn:aws:sts::{root.id}:assumed-role/hers/work")}
+    ways |= {f"ARN {it}": allow("*", **only("ArnEquals", "aws:PrincipalArn", it)) for it in (leaver, eli)}
+    ways |= {f"name {it}": allow("*", **only("StringEquals", "aws:username", it)) for it in ("dana", "eli")}
+    ways["all but her denied"] = allow(root.id) + allow("*", Effect="Deny", **only("ArnNotEquals", "aws:PrincipalArn", leaver))
+    ways["federated"] = allow(f"arn:aws:sts::{root.id}:federated-user/ci")
+    return ways, [root, *users.values()], roles.values()
+
+
+@pytest.mark.slow
+def test_a_deletion_names_exactly_the_keys_whose_policy_only_the_leaver_can_change(root):
+    dana = root.create_user("dana", EVERYTHING)
+    ways, others, roles = administrators(root, dana.identity[0])
+    documents = {name: policy(*it) for name, it in ways.items()} | {f"{name} and leaver": policy(*it, *ways["leaver"]) for name, it in ways.items()}
+    keys = {name: create(root.kms, Origin="EXTERNAL", Policy=it, BypassPolicyLockoutSafetyCheck=True) for name, it in documents.items()}
+
+    def managed_by(callers):
+        for caller in callers:
+            for role in [it for it in roles if it not in reached]:
+                if error_of(lambda by=caller, it=role: callers.append(assume(by, it))) is None:
+                    reached.add(role)
+
+        def can_put(caller, name):
+            return error_of(lambda: caller.kms.put_key_policy(KeyId=keys[name], Policy=documents[name], BypassPolicyLockoutSafetyCheck=True)) is None
+
+        return {name for name in keys if any(can_put(it, name) for it in callers)}
+
+    reached = set()
+    safe = managed_by(others)
+    lost = managed_by([dana]) - safe
+    root.iam.delete_access_key(UserName="dana", AccessKeyId=dana.credentials["AccessKeyId"])
+    text = visit(root).post("users/details?name=dana", action="delete-user").text
+
+    assert {name for name, arn in keys.items() if arn.split("/")[1] in text} == lost
+    assert {"after-his and leaver", "name eli and leaver"} <= safe and {"after-hers", "bounded and leaver"} <= lost
+
+
+def test_a_policy_that_named_the_leaver_cannot_be_saved_unchanged(root):
+    key = key_of(root, root.id, root.create_user("dana").identity[0])
+    root.recreate_user("dana")
+    with refused("MalformedPolicyDocumentException"):
+        root.kms.put_key_policy(KeyId=key, Policy=root.kms.get_key_policy(KeyId=key)["Policy"])
+
+
 @pytest.mark.slow
 def test_the_pages_in_a_browser(root, tmp_path):
     dana = root.iam.create_user(UserName="dana")["User"]["Arn"]

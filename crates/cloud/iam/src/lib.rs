@@ -69,7 +69,7 @@ mod writing;
 
 pub use accounts::Credentials;
 pub use api::action_scopes;
-pub use audience::{Audience, Named, Subject, SubjectKind};
+pub use audience::{Audience, Departure, Named, Subject, SubjectKind};
 pub use authentication::{Iam, SCHEMAS};
 pub use call::{Call, Origin};
 pub use caller::{Basis, Caller, CallerKind, Session};

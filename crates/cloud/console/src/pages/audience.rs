@@ -153,6 +153,7 @@ impl Principal {
             "Foreign" => {
                 format!("{name} of account {}", Arn::parse(&self.name).map_or("", |it| it.account))
             }
+            "Session" => format::distinct_principal(&self.name).into(),
             "Account" => format!("Account {name}"),
             "Public" => "Any other account".into(),
             _ => name.into(),

@@ -1,5 +1,5 @@
-//! The keys that nobody could manage after the deletion of a user or role. The question before that
-//! deletion names them.
+//! The keys that perhaps nobody could manage after the deletion of a user or role. The question
+//! before that deletion names them.
 
 use casemate_aws_wire::{Region, Result};
 use serde::Deserialize;

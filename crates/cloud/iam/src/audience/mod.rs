@@ -7,22 +7,24 @@
 //!
 //! - `subject` evaluates the policies for one subject.
 //! - `outsiders` builds the subjects for other accounts.
+//! - `departure` finds what would be lost with a user or role.
 //! - `origins` describes the policies that an evaluation cites.
 //! - `visibility` hides the users and roles whose policies the reviewer may not read.
 
+mod departure;
 mod origins;
 mod outsiders;
 mod subject;
 mod visibility;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use casemate_aws_wire::{Arn, Error, Result};
 use casemate_database::Views;
 
+pub use self::departure::Departure;
 use self::outsiders::Outsider;
-use self::subject::Candidate;
 pub use self::subject::{Subject, SubjectKind};
 use self::visibility::Viewer;
 use crate::directory::Directory;
@@ -58,6 +60,16 @@ pub struct Audience<'a> {
 /// grant is bound to.
 pub type Named<'a> = (Principal, &'a PrincipalIds);
 
+fn directories(call: &Call<'_>) -> Result<Arc<Views<Directory>>> {
+    let directories = call.caller.basis.directories.upgrade();
+    directories.ok_or_else(|| Error::unavailable("The service is stopping."))
+}
+
+/// Whether `entity` is a user or role that can make calls. Nobody can assume a service-linked role.
+fn can_call(entity: &Entity) -> bool {
+    matches!(entity.kind, Kind::User | Kind::Role) && entity.linked_service.is_none()
+}
+
 impl<'a> Audience<'a> {
     /// Collects the audience of a resource with this `policy`. `grantees` are the further
     /// principals that the resource names, as in KMS grants.
@@ -67,20 +79,14 @@ impl<'a> Audience<'a> {
         grantees: &[Named<'_>],
     ) -> Result<Self> {
         let account = &call.caller.account;
-        let directories = &call.caller.basis.directories;
-        let directories =
-            directories.upgrade().ok_or_else(|| Error::unavailable("The service is stopping."))?;
+        let directories = directories(call)?;
         let directory = directories.latest(account).await?;
 
         let in_policy = policy.principals().map(|it| (it.clone(), ids));
         let all = Vec::from_iter(in_policy.chain(grantees.iter().cloned()));
 
         let mut sources = BTreeMap::from([(Caller::root(account).arn, Source::Root)]);
-        // Nobody can assume a service-linked role.
-        let can_call = |it: &&Entity| {
-            matches!(it.kind, Kind::User | Kind::Role) && it.linked_service.is_none()
-        };
-        let identities = directory.entities().filter(can_call);
+        let identities = directory.entities().filter(|it| can_call(it));
         sources.extend(identities.map(|it| (it.arn(), Source::Identity(it.unique_id.clone()))));
 
         let mut named = BTreeMap::new();
@@ -163,35 +169,21 @@ impl<'a> Audience<'a> {
     /// If the caller may not read the entity's policies, the entity appears only if the resource
     /// names it.
     fn identity(&mut self, entity: &Entity, session: Option<&str>) -> Result<Vec<Subject>> {
-        let mut caller = self.directory.simulated(entity)?;
+        let caller = self.directory.simulated(entity)?;
         let is_visible = self.viewer.may_read(&caller.basis.entities());
-        if entity.kind == Kind::Role {
-            (caller.arn, caller.user_id) = entity.session_names(session.unwrap_or("*"));
-        }
-
-        let kind = match (entity.kind, session) {
-            (Kind::User, _) => SubjectKind::User,
-            (_, None) => SubjectKind::Role,
-            (_, Some(_)) => SubjectKind::Session,
+        let subject = match entity.kind {
+            Kind::User if is_visible => {
+                return Ok(Subject::with_federated(SubjectKind::User, caller));
+            }
+            Kind::User => Subject::user(SubjectKind::User, caller),
+            _ => Subject::role(entity, caller, session),
         };
-        let session_arn = session.map(|_| caller.arn.clone());
-        if !is_visible {
-            let name = session_arn.or_else(|| self.named.get(&entity.unique_id).cloned());
-            return Ok(Vec::from_iter(name.map(|name| Subject::unread(kind, name, caller))));
-        }
-        if kind == SubjectKind::User {
-            return Ok(Subject::with_federated(kind, caller));
+        if is_visible {
+            return Ok(vec![subject]);
         }
 
-        let mut open = BTreeSet::from_iter(session.is_none().then_some("aws:userid"));
-        open.extend(accepts_session_tags(entity).then_some(subject::PRINCIPAL_TAG));
-        let name = session_arn.unwrap_or_else(|| entity.arn());
-        Ok(vec![Subject::new(kind, name, vec![Candidate { caller, open }])])
+        let session_arn = session.map(|_| subject.name.clone());
+        let name = session_arn.or_else(|| self.named.get(&entity.unique_id).cloned());
+        Ok(Vec::from_iter(name.map(|name| subject.unread(name))))
     }
-}
-
-fn accepts_session_tags(role: &Entity) -> bool {
-    let trust = role.trust_policy.as_deref().unwrap_or_default();
-    Policy::parse(trust, crate::policy::PolicyKind::Trust)
-        .is_ok_and(|it| it.may_allow("sts:TagSession"))
 }

@@ -76,7 +76,7 @@ fn candidate(
     let mut open =
         BTreeSet::from([PRINCIPAL_TAG, "aws:principaltype", "aws:userid", "aws:username"]);
     open.extend(tested.iter().filter(is_open).map(|(key, _)| *key));
-    Candidate { caller, open }
+    Candidate::new(caller, open)
 }
 
 /// A subject outside the resource's account.
@@ -86,15 +86,18 @@ pub(super) struct Outsider {
     pub(super) bound_to: Option<(AccountId, String)>,
 }
 
-/// Builds the subject for the root user of `account` and for its principals that the resource does
-/// not name.
+/// Builds the subject for all principals of `account`.
 fn whole_account(account: &str, tested: &[(&'static str, String)]) -> Subject {
     let kind =
         if account == ANY_OTHER_ACCOUNT { SubjectKind::Public } else { SubjectKind::Account };
     let id = &AccountId::new(account);
-    let root = Candidate { caller: Caller::root(id), ..candidate(id, String::new(), "", tested) };
     let anybody = candidate(id, format!("arn:aws:iam::{id}:user/*"), "", tested);
-    Subject::new(kind, account.into(), vec![root, anybody])
+    let root = Candidate {
+        caller: Caller::root(id),
+        open: anybody.open.clone(),
+        proviso: Some("If the caller is the account's root user"),
+    };
+    Subject::new(kind, account.into(), vec![anybody, root])
 }
 
 impl Subject {
@@ -123,6 +126,9 @@ pub(super) fn of(
         }
         let Principal::Arn(arn) = principal else { continue };
         let Some(parsed) = Arn::parse(arn).filter(|it| it.account != own) else { continue };
+
+        // The public subject leaves this account out, so its other principals need a subject too.
+        accounts.insert(parsed.account);
 
         let account = AccountId::new(parsed.account);
         let id = ids.0.get(arn).cloned();

@@ -11,7 +11,7 @@ use super::pattern::{self, Template, Token, Unresolved};
 use super::principal::{Principal, PrincipalMatch};
 use super::syntax::{Members, Node};
 use super::{Budget, Citation, DeadArn, PrincipalIds};
-use crate::caller::CallerKind;
+use crate::caller::{Caller, CallerKind};
 
 /// Why a document is not a policy.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -184,7 +184,7 @@ impl Statement {
     /// Returns how closely the statement's `Principal` or `NotPrincipal` element names the caller.
     /// A statement without either matches exactly.
     fn names(&self, request: &Evaluation<'_>, ids: &PrincipalIds) -> PrincipalMatch {
-        let Some(Element { negated, values }) = &self.principals else {
+        let Some(element @ Element { negated, values }) = &self.principals else {
             return PrincipalMatch::Exact;
         };
 
@@ -192,6 +192,13 @@ impl Statement {
         let closest =
             values.iter().map(|named| named.matches(request.caller, ids)).max().unwrap_or_default();
         let caller = request.caller;
+
+        if let Some(assumption) = request.assumption
+            && self.may_divide(caller, *negated, closest)
+            && let Some(applies) = assumption.applies_to_some(self.denies, element, ids)
+        {
+            return if applies { PrincipalMatch::Exact } else { PrincipalMatch::None };
+        }
 
         if *negated {
             // As at AWS, `NotPrincipal` never exempts a caller who has a permissions boundary.
@@ -205,6 +212,19 @@ impl Statement {
             && caller.kind != CallerKind::WebIdentity
             && values.contains(&Principal::Everyone);
         if by_arn { PrincipalMatch::Exact } else { closest }
+    }
+
+    /// Whether an access review must consider that the statement's principals name only some of the
+    /// callers for whom `caller` stands. `closest` is how closely they name `caller` itself.
+    ///
+    /// The review must do so if the named callers lose access. Callers who gain access have a row
+    /// of their own, except that no row has both a federated user's name and its issuer.
+    fn may_divide(&self, caller: &Caller, negated: bool, closest: PrincipalMatch) -> bool {
+        if !negated {
+            return self.denies && closest == PrincipalMatch::None;
+        }
+        let may_be_exempt = closest < PrincipalMatch::Role && caller.boundary.is_none();
+        may_be_exempt && (!self.denies || caller.arn.contains(":federated-user/"))
     }
 
     /// Whether the statement's actions, resources and conditions all apply to the request.
@@ -378,6 +398,7 @@ impl Policy {
         let mut verdict = Verdict::default();
         let statements = self.statements.iter().take_while(|_| request.budget.spend(8));
         for (position, statement) in (1..).zip(statements) {
+            request.assumption.inspect(|it| it.begin_statement());
             let named = statement.names(request, ids);
             let decided = if statement.denies {
                 verdict.denied_by.is_some()
@@ -385,7 +406,6 @@ impl Policy {
                 named <= verdict.allowed
             };
             // An access review cites every statement that applies, not only the first.
-            request.assumption.inspect(|it| it.begin_statement());
             if named == PrincipalMatch::None
                 || (decided && request.assumption.is_none())
                 || !statement.covers(request)

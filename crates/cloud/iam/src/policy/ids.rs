@@ -21,7 +21,7 @@ impl PrincipalIds {
 
     /// Whether `caller` is the user or role that `arn` was bound to. An unbound ARN admits any
     /// caller.
-    pub(super) fn admit(&self, arn: &str, caller: &Caller) -> bool {
+    pub(crate) fn admit(&self, arn: &str, caller: &Caller) -> bool {
         self.0.get(arn).is_none_or(|id| caller.principal_id() == id)
     }
 

@@ -10,8 +10,9 @@ use std::cell::{Cell, RefCell};
 
 use super::condition::Condition;
 use super::decision::decide_on;
+use super::document::Element;
 use super::evaluation::Evaluation;
-use super::{Access, Budget, Denial, PrincipalIds, PrincipalMatch, ResourcePolicy};
+use super::{Access, Budget, Denial, Principal, PrincipalIds, PrincipalMatch, ResourcePolicy};
 use crate::caller::{Caller, CallerKind};
 
 /// Whether a caller may perform an action, weakest first.
@@ -49,6 +50,8 @@ pub struct Outlook {
     pub certainty: Certainty,
     /// The statements that allow the action, and those that can deny it.
     pub citations: Vec<Citation>,
+    /// A further condition that no statement gives, in words.
+    pub proviso: Option<&'static str>,
 }
 
 /// What is not known about the requests of a caller.
@@ -57,6 +60,8 @@ pub(crate) struct Unknowns<'a> {
     pub(crate) is_open: &'a dyn Fn(&str) -> bool,
     /// Open keys whose value is known to start with a certain text, each with that text.
     pub(crate) prefixes: &'a [(&'static str, String)],
+    /// Whether an ARN names some of the callers for whom the example caller stands.
+    pub(crate) names_some: &'a dyn Fn(&str, &PrincipalIds) -> bool,
 }
 
 /// The state of one run: which keys are open, and in whose favour their conditions are decided.
@@ -97,6 +102,27 @@ impl<'a> Assumption<'a> {
         let text = condition.map_or("a variable in its Resource matches", |it| &it.text);
         self.assumed.borrow_mut().push(text.into());
         denies != self.favours_caller
+    }
+
+    /// Whether a statement applies whose principals, `named`, may single out some of the callers.
+    /// The result is assumed as for an open key. Returns `None` if they single out nobody.
+    pub(super) fn applies_to_some(
+        &self,
+        denies: bool,
+        named: &Element<Principal>,
+        ids: &PrincipalIds,
+    ) -> Option<bool> {
+        let arns = Vec::from_iter(named.values.iter().filter_map(|principal| match principal {
+            Principal::Arn(arn) if (self.unknowns.names_some)(arn, ids) => Some(arn.as_str()),
+            _ => None,
+        }));
+        if arns.is_empty() {
+            return None;
+        }
+
+        let verb = if named.negated { "is not" } else { "is" };
+        self.assumed.borrow_mut().push(format!("the principal {verb} {}", arns.join(" or ")));
+        Some(denies != self.favours_caller)
     }
 
     /// Whether the known start of an open key's value already decides `condition`.
@@ -166,8 +192,8 @@ pub(crate) fn foresee(
 
     let (worst, certain) = run(false, access);
     if worst.is_ok() {
-        return Outlook { certainty: Certainty::Allowed, citations: certain };
+        return Outlook { certainty: Certainty::Allowed, citations: certain, proviso: None };
     }
     citations.extend(possible_denies(caller, access, unknowns));
-    Outlook { certainty: Certainty::Conditional, citations }
+    Outlook { certainty: Certainty::Conditional, citations, proviso: None }
 }

@@ -1,17 +1,19 @@
-//! `ListOrphanedKeys`, with which the console names the keys that nobody could manage after the
-//! deletion of a user or role. It covers all regions, because users and roles are global.
+//! `ListOrphanedKeys`, with which the console names the keys whose policy perhaps nobody could
+//! change after the deletion of a user or role. It covers all regions, because users and roles are
+//! global. It reads every key, because a condition or a role can admit a user whom no key names.
 //!
 //! The policy of such a key often gives the caller no access at all. So the list needs only
-//! `ListKeys`, and shows aliases with `ListAliases`.
+//! `ListKeys`, and shows aliases with `ListAliases`. It names no principal and no policy.
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use casemate_aws_wire::{Output, Region, Result};
-use casemate_iam::principals;
+use casemate_database::Record as _;
+use casemate_iam::{Departure, Subject};
 use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
 
-use crate::lockout::locks_out;
+use super::access::can_put_policy;
 use crate::model::key::Key;
 use crate::model::path;
 use crate::model::records::KeyCount;
@@ -20,7 +22,7 @@ use crate::wire::{Text, input};
 
 const LISTED_MAX: usize = 50;
 const PAGE: usize = 200;
-/// The search ends early after this time, because a principal can be named by very many keys.
+/// The search ends early after this time, because an account can have very many keys and roles.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
 input! {
@@ -28,10 +30,7 @@ input! {
 }
 
 struct Search {
-    /// The unique id of the user or role, as the only word of a database search.
-    words: [String; 1],
-    /// The unique ids of the account's other users and roles.
-    remaining: BTreeSet<String>,
+    departure: Departure,
     deadline: Instant,
     keys: Vec<Value>,
 }
@@ -44,13 +43,27 @@ impl Search {
         let shows_aliases = request.permits_operation("kms:ListAliases");
 
         let mut after = String::new();
-        while Instant::now() < self.deadline {
-            // A key's record holds the unique ids of all users and roles that its policy names.
-            let ids = database.search::<Key>(&scope, &after, &self.words, PAGE).await?;
-            for key in database.get_many::<Key>(&ids).await? {
-                if !locks_out(&key, &key.policy, &self.remaining) {
+        // The previous policy is kept alive, so that the next key with that policy need not parse it.
+        let mut parsed;
+        loop {
+            let page = database.page::<Key>(&scope, &after, PAGE).await?;
+            for key in &page {
+                if Instant::now() > self.deadline {
+                    return Ok(false);
+                }
+                tokio::task::consume_budget().await;
+
+                parsed = request.kms.policies.get(&key.policy);
+                let Some(policy) = &parsed else { continue };
+                let foresee = |subject: &Subject| can_put_policy(subject, key, policy);
+                let check = self.departure.may_end(&key.principal_ids, &foresee);
+                let Ok(is_orphan) = timeout_at(self.deadline, check).await else {
+                    return Ok(false);
+                };
+                if !is_orphan? {
                     continue;
                 }
+
                 if self.keys.len() == LISTED_MAX {
                     return Ok(false);
                 }
@@ -58,10 +71,9 @@ impl Search {
                 self.keys.push(json!({ "KeyId": key.id, "Region": key.region, "Alias": alias }));
             }
 
-            let Some(last) = ids.get(PAGE - 1) else { return Ok(true) };
-            after.clone_from(last);
+            let Some(last) = page.get(PAGE - 1) else { return Ok(true) };
+            after = last.id();
         }
-        Ok(false)
     }
 }
 
@@ -86,11 +98,12 @@ pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {
     request.authorize_operation()?;
     request.kms.search_rate.admit(request.call.caller)?;
 
-    let id = input.principal_id.0;
-    let mut remaining = principals::unique_ids(&request.kms.database, request.account()).await?;
-    remaining.remove(&id);
     let deadline = Instant::now() + SEARCH_TIME;
-    let mut search = Search { words: [id], remaining, deadline, keys: Vec::new() };
+    let departure = Departure::of(request.call, &input.principal_id.0);
+    let Ok(departure) = timeout_at(deadline, departure).await else {
+        return request.reply(json!({ "Keys": [], "IsComplete": false }));
+    };
+    let mut search = Search { departure: departure?, deadline, keys: Vec::new() };
 
     let mut is_complete = true;
     for region in &regions(request).await? {

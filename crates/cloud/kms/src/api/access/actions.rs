@@ -35,26 +35,23 @@ fn can_change(name: &str, key: &Key) -> bool {
 }
 
 impl Action {
+    pub(super) fn new(name: &'static str, is_use: bool, is_for_other_accounts: bool) -> Self {
+        let qualified = format!("kms:{name}");
+        Self { name, qualified, is_use, is_for_other_accounts, needs_alias: false }
+    }
+
     /// Returns the operations that use `key`, and those that change it. `GetParametersForImport` is
     /// neither: the read-only `kms:Get*` includes it, and it gives no control over the key.
     pub(super) fn all(key: &Key) -> Vec<Self> {
-        let action = |name, is_use, is_for_other_accounts| Self {
-            name,
-            qualified: format!("kms:{name}"),
-            is_use,
-            is_for_other_accounts,
-            needs_alias: false,
-        };
-
         let changes = OPERATIONS.iter().filter(|it| {
             it.effect == Effect::Write && it.target != Target::Nothing && can_change(it.name, key)
         });
         let changes = changes.map(|it| Self {
             needs_alias: it.target == Target::Alias,
-            ..action(it.name, false, it.reach != Reach::Own)
+            ..Self::new(it.name, false, it.reach != Reach::Own)
         });
 
-        let uses = uses(key.spec, key.usage).into_iter().map(|it| action(it, true, true));
+        let uses = uses(key.spec, key.usage).into_iter().map(|it| Self::new(it, true, true));
         uses.chain(changes).collect()
     }
 

@@ -9,13 +9,15 @@ mod rows;
 use std::time::{Duration, Instant};
 
 use casemate_aws_wire::{Output, Result};
-use casemate_iam::Audience;
+use casemate_iam::policy::{Certainty, Policy, PrincipalMatch};
+use casemate_iam::{Audience, Subject};
 use serde_json::json;
 
 use self::actions::Action;
 use self::grantees::Grantees;
 use self::rows::{Review, Row};
 use super::policies;
+use crate::model::key::Key;
 use crate::request::{Permission, Request};
 use crate::wire::{KeyId, Marker, Text, enumeration, input};
 
@@ -59,6 +61,12 @@ impl Filter {
         let has_word = |word: &String| row.texts().any(|it| it.to_lowercase().contains(word));
         is_wanted && self.words.iter().all(has_word)
     }
+}
+
+/// Whether `subject` can change the policy of `key`, which is `policy`. No grant allows that.
+pub(super) fn can_put_policy(subject: &Subject, key: &Key, policy: &Policy) -> Certainty {
+    let action = Action::new("PutKeyPolicy", false, false);
+    action.foresee(subject, key, policy, &mut |_| [PrincipalMatch::None; 2]).certainty
 }
 
 pub(super) async fn list(request: &Request<'_>, input: List) -> Result<Output> {

@@ -155,6 +155,7 @@ impl Review<'_> {
         }
 
         let conditions = &mut explanation.conditions;
+        conditions.extend(outlook.proviso.map(String::from));
         if outlook.certainty == Certainty::Allowed {
             conditions.clear();
         } else if subject.is_unread {
