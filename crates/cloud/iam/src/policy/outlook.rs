@@ -13,7 +13,7 @@ use super::decision::decide_on;
 use super::document::Element;
 use super::evaluation::Evaluation;
 use super::{Access, Budget, Denial, Principal, PrincipalIds, PrincipalMatch, ResourcePolicy};
-use crate::caller::{Caller, CallerKind};
+use crate::caller::Caller;
 
 /// Whether a caller may perform an action, weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,7 +179,7 @@ pub(crate) fn foresee(
 
         let mut citations = assumption.citations.into_inner();
         let has_own_allow = citations.iter().any(|it| it.policy.is_some() && !it.denies);
-        citations.retain(|it| !it.delegates || has_own_allow || caller.kind == CallerKind::Root);
+        citations.retain(|it| !it.delegates || has_own_allow || caller.has_root_permissions());
         (decision, citations)
     };
 

@@ -43,7 +43,7 @@ impl Search {
         let shows_aliases = request.permits_operation("kms:ListAliases");
 
         let mut after = String::new();
-        // The previous policy is kept alive, so that the next key with that policy need not parse it.
+        // The previous policy is kept alive, so that the next key need not parse it again.
         let mut parsed;
         loop {
             let page = database.page::<Key>(&scope, &after, PAGE).await?;
