@@ -44,6 +44,19 @@ def commands(name):
     return "".join(re.findall(r"```sh with=cloud\n(.*?)```", text, re.DOTALL))
 
 
+def localize(script, network, memory):
+    """Replaces the addresses and paths that concurrent tests would share."""
+    own = {
+        "127.0.128.0/17": f"127.{network}.128.0/17",
+        "PROXY=127.0.0.1": f"PROXY=127.{network}.0.1",
+        "casemate-cloud backup drill": f"casemate-cloud backup drill --network 127.{network}.64.0/18",
+        "/dev/shm": str(memory),
+    }
+    for shown, used in own.items():
+        script = script.replace(shown, used)
+    return script
+
+
 @pytest.mark.parametrize("name", [pytest.param(it, marks=[pytest.mark.slow] if it in SLOW else []) for it in PAGES])
 def test_page(name, tmp_path):
     script = "trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n" + commands(name)
@@ -62,8 +75,7 @@ def test_page(name, tmp_path):
             "AWS_ENDPOINT_URL": f"https://{address}:8443",
         }
         (tmp_path / "memory").mkdir()
-        script = script.replace("127.0.128.0/17", f"127.{network}.128.0/17").replace("/dev/shm", str(tmp_path / "memory"))
-        (tmp_path / "page.sh").write_text(script)
+        (tmp_path / "page.sh").write_text(localize(script, network, tmp_path / "memory"))
         try:
             run("timeout", 1200, *shell, "page.sh", cwd=tmp_path, env=env, timeout=1300)
         finally:

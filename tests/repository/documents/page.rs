@@ -40,6 +40,16 @@ fn script(blocks: &[Block], marks: &Path) -> String {
     script
 }
 
+/// Replaces the addresses that concurrent pages would share, and moves the system's directories
+/// into `checkout`.
+fn localize(script: &str, network: &Network, checkout: &Path) -> String {
+    let host = format!("127.{}.0.1", network.number());
+    script
+        .replace("HOST=127.0.0.1", &format!("HOST={host}"))
+        .replace("127.0.0.1:9817", &format!("{host}:9817"))
+        .replace("=/etc/", &format!("={}/etc/", checkout.display()))
+}
+
 /// A temporary directory that mirrors the checkout with symbolic links, and takes the files that a page creates.
 fn mirror_checkout(root: &Path, programs: &Path) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
@@ -77,8 +87,9 @@ pub(crate) fn run_page(root: &Path, blocks: &[Block]) -> Outcome {
     }
     let home = checkout.path().join("home");
     std::fs::create_dir(&home).unwrap();
+    let script = localize(&script(blocks, marks.path()), &network, checkout.path());
     let mut command = Command::new("bash");
-    command.arg("-c").arg(script(blocks, marks.path())).current_dir(checkout.path());
+    command.arg("-c").arg(script).current_dir(checkout.path());
     for name in ["CASEMATE_CONFIG", "CASEMATE_ROLE", "CASEMATE_PIN", "MODULE", "PIN"] {
         command.env_remove(name);
     }
@@ -88,11 +99,9 @@ pub(crate) fn run_page(root: &Path, blocks: &[Block]) -> Outcome {
     command.env("CASEMATE_TEST_ROUNDS", "1000");
     // Pages that install or package use this build.
     command.env("CASEMATE_BIN", &programs);
-    // Values that the pages leave to the reader: where to install, and the addresses.
-    command.env("DESTDIR", checkout.path().join("installed"));
+    // The addresses that the pages leave to the reader.
     command.env("ADDRESS", format!("127.{}.1.1:2223", network.number()));
     command.env("NEW_ADDRESS", format!("127.{}.9.1:2223", network.number()));
-    command.env("EXPORTER", format!("127.{}.0.1:9817", network.number()));
     let tpm = uses("systemd-creds").then(|| Tpm::start(&checkout.path().join("tpm")));
     command.envs(tpm.iter().flat_map(Tpm::environment));
     let shell = command.stdin(Stdio::null()).output().unwrap();
