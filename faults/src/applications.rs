@@ -12,10 +12,10 @@ use crate::signer::{kept_label, pair_label};
 use crate::waiting::until;
 
 /// The configurations that docs/use shows.
-const NGINX_CONF: &str = include_str!("../../tests/clients/guides/nginx/nginx.conf");
-const OPENSSL_CNF: &str = include_str!("../../tests/clients/guides/nginx/openssl.cnf");
+const NGINX_CONF: &str = include_str!("../../packaging/examples/nginx-engine.conf");
+const OPENSSL_CNF: &str = include_str!("../../packaging/examples/openssl-engine.cnf");
 const HANDSHAKES: &str = include_str!("../../tests/clients/guides/nginx/load");
-const PKCS11_CFG: &str = include_str!("../../tests/clients/guides/java/pkcs11.cfg");
+const PKCS11_CFG: &str = include_str!("../../packaging/examples/pkcs11.cfg");
 const SIGNING_LOAD: &str = include_str!("../SigningLoad.java");
 
 /// Generates nginx's key and certificate, as in docs/use/tls-offload.md.
