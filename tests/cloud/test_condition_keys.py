@@ -66,6 +66,14 @@ def check(owner, client, service, members, values, variants, wants=lambda resour
             expect(owner, f"{service}:{name}", resource, wanted, lambda operation=operation, request=request: call(client, operation, request))
 
 
+@pytest.mark.parametrize("service", ["cloudhsm", "ec2", "iam", "kms", "sts"])
+def test_the_reference_names_every_key_that_can_apply(service):
+    page = (ROOT / "docs/reference/condition-keys.md").read_text().lower()
+    named = set(re.findall(r"`([^`]+:[^`]+)`", page.split(f"## {service}\n")[1].split("\n## ")[0]))
+    # The page on workload identity describes the claims of tokens, whose keys begin with a domain.
+    assert named == {key.lower() for _, _, keys in rows(service) for key in keys if ".com:" not in key}
+
+
 def test_kms(owner, user):
     tags, context, arn = [{"TagKey": "team", "TagValue": "web"}], {"Team": "web"}, user.identity[0]
     key, valid_to, source = create(owner.kms, MultiRegion=True, Tags=tags), int(time.time()) + 3600, "arn:aws:s3:::a-bucket-name"

@@ -29,7 +29,7 @@ groups:
 
 const PAGE_HEAD: &str = "# Findings of `casemate-cloud status`
 
-This page is generated from `crates/cloud/health/src/table`. [Monitor](../operate/monitoring.md#status) explains the claims and the severities.
+This page lists the evidence that `status` collects, and every finding that it can report. [Monitor](../operate/monitoring.md#status) explains the claims and the severities.
 An id is stable. It is the `id` in `status --json`, and a label of `casemate_cloud_finding` and of the finding's alert. The alerts' names begin with `CasemateCloud`.
 
 ## Evidence

@@ -4,6 +4,8 @@
 //! role that trusts all of its tokens is therefore open to the public. `CustomerRule` decides
 //! whether a condition on a claim limits the trust to one customer, such as one GitHub
 //! organization.
+//!
+//! docs/use/cloud/workload-identity.md repeats the lists of issuers, claims and public domains.
 
 /// The name of Google's issuer, which is also its principal in a trust policy.
 pub const GOOGLE: &str = "accounts.google.com";

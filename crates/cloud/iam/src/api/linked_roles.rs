@@ -12,6 +12,7 @@ use crate::records::{Entity, Kind};
 
 /// The services that can have a linked role. Each pair is the service principal without
 /// `.amazonaws.com`, and the role's name without `AWSServiceRoleFor`.
+/// docs/use/cloud/identity.md repeats the services.
 const ROLES: &[(&str, &str)] = &[
     ("acm", "CertificateManager"),
     ("autoscaling", "AutoScaling"),
