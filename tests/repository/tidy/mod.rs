@@ -22,5 +22,6 @@ mod slow_tests;
 mod test_targets;
 mod tree;
 mod unsafe_code;
+mod user_pages;
 mod vocabulary;
 mod wings;
