@@ -85,6 +85,11 @@ impl Reading {
         }
     }
 
+    /// Whether the daemon has answered, or the driver could tell its state.
+    pub(super) const fn is_visible(&self) -> bool {
+        self.health.is_some() || self.presence.is_some()
+    }
+
     /// False only if the daemon certainly has no process.
     pub(crate) fn may_run(&self) -> bool {
         self.health.is_some() || self.presence.as_ref().is_none_or(|it| it.running)
@@ -338,6 +343,10 @@ impl Observation {
         self.has_lasted(Condition::Unhealthy(instance.name.clone()), limit)
     }
 
+    pub(super) fn visible_for(&self, instance: &Instance, limit: Duration) -> bool {
+        self.has_lasted(Condition::Visible(instance.name.clone()), limit)
+    }
+
     pub(super) fn silent_for(&self, instance: &Instance, limit: Duration) -> bool {
         self.has_lasted(Condition::Silent(instance.name.clone()), limit)
     }
@@ -369,6 +378,8 @@ enum Condition {
     Unsettled(String, Phase),
     Unhealthy(String),
     Silent(String),
+    /// The daemon answers, or the driver knows its state.
+    Visible(String),
     Dead(String),
     Lost(String),
 }
@@ -439,6 +450,9 @@ impl ConditionTimers {
 
             if seen.health(instance).is_none() {
                 holding.push(Condition::Silent(instance.name.clone()));
+            }
+            if seen.reading(instance).is_visible() {
+                holding.push(Condition::Visible(instance.name.clone()));
             }
             if majority.is_some_and(|view| seen.is_dead(instance, view)) {
                 holding.push(Condition::Dead(instance.name.clone()));

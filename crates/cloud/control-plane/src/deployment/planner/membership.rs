@@ -207,7 +207,7 @@ pub(super) fn retire(situation: &Situation<'_>) -> Decision {
         Phase::Member if situation.is_host_down(it) && plan.wants(&it.slot) => {
             seen.dead_for(it, grace) && situation.successor_of(it).is_some()
         }
-        _ => !halts_upgrade(it) && seen.dead_for(it, grace),
+        _ => !halts_upgrade(it) && seen.dead_for(it, grace) && !situation.has_just_returned(it),
     };
 
     // A witness stays until the HSM that makes it redundant has joined.

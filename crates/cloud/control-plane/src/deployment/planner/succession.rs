@@ -15,8 +15,17 @@ use crate::driver::Vacancy;
 impl<'a> Situation<'a> {
     /// Whether neither the daemon nor its pool host answers.
     pub(super) fn is_host_down(&self, instance: &Instance) -> bool {
+        self.setting.on_hosts && !self.seen.reading(instance).is_visible()
+    }
+
+    /// Whether the daemon's pool host has come back with its keys within the grace period. The
+    /// daemon needs a moment to start and to rejoin, and is not dead for that.
+    pub(super) fn has_just_returned(&self, instance: &Instance) -> bool {
         let reading = self.seen.reading(instance);
-        self.setting.on_hosts && reading.health.is_none() && reading.presence.is_none()
+        self.setting.on_hosts
+            && reading.is_visible()
+            && reading.may_hold_keys()
+            && !self.seen.visible_for(instance, self.setting.grace)
     }
 
     /// Whether the accept list would no longer admit a member.

@@ -211,6 +211,17 @@ fn a_dead_host_without_a_spare_is_reported() {
 }
 
 #[test]
+fn a_host_that_returns_after_the_grace_period_keeps_its_hsm() {
+    let mut run = Run::with("abc", "abc");
+    let name = run.hit("host failure", 2);
+    assert_eq!(run.heal(), ["no_capacity"]);
+
+    run.bring_back(&name);
+    assert_eq!(run.heal(), BY_ITSELF);
+    assert_eq!(run.daemon(2), name);
+}
+
+#[test]
 fn a_witness_moves_back_when_its_zone_has_a_host_again() {
     let mut run = Run::with("ab", "aabc");
     let witness = run.hit("host failure", 2);
