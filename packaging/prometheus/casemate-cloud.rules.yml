@@ -371,12 +371,12 @@ groups:
         expr: casemate_cloud_finding{id="key_store_certificate_expired"} > 0
         for: 15m
         labels: {severity: ticket, id: key_store_certificate_expired}
-        annotations: {summary: "The cluster certificate of the custom key store of a tenant has expired.", description: "Ask its owner to renew it with `casemate cluster renew-certificate`. `casemate-cloud status` has the details."}
+        annotations: {summary: "The cluster certificate of the custom key store of a tenant has expired.", description: "Ask its owner to renew it with `casemate cluster renew-certificate --csr FILE`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudCertificateExpires
         expr: casemate_cloud_finding{id="key_store_certificate_expires"} > 0
         for: 1h
         labels: {severity: ticket, id: key_store_certificate_expires}
-        annotations: {summary: "The cluster certificate of the custom key store of a tenant expires soon.", description: "Ask its owner to renew it with `casemate cluster renew-certificate`. `casemate-cloud status` has the details."}
+        annotations: {summary: "The cluster certificate of the custom key store of a tenant expires soon.", description: "Ask its owner to renew it with `casemate cluster renew-certificate --csr FILE`. `casemate-cloud status` has the details."}
       - alert: CasemateCloudXksProxyFails
         expr: casemate_cloud_finding{id="xks_proxy_fails"} > 0
         for: 15m

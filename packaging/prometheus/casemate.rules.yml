@@ -108,19 +108,19 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The cluster's certificate expires within 30 days
-          description: Applications refuse the cluster afterwards. Run `casemate cluster renew-certificate`.
+          description: Applications refuse the cluster afterwards. Run `casemate cluster renew-certificate --csr FILE`.
       - alert: CasemateTrustAnchorEnds
         expr: casemate_cluster_trust_anchor_end_timestamp_seconds - time() < 90 * 86400
         labels: {severity: ticket}
         annotations:
           summary: The certificate of the customer's CA expires within 90 days
-          description: It cannot authorize new HSMs afterwards. Run `casemate cluster renew-certificate --trust-anchor`.
+          description: It cannot authorize new HSMs afterwards. Run `casemate cluster renew-certificate --certificate FILE --trust-anchor FILE --customer-key FILE --customer-cert FILE`.
       - alert: CasemateAuditLogNearlyFull
         expr: casemate_audit_unexported_entries{log!="login"} / casemate_audit_capacity_entries >= 0.8
         labels: {severity: ticket}
         annotations:
           summary: Unexported entries of the {{ $labels.log }} audit log will soon be overwritten
-          description: Run `casemate audit export`.
+          description: Run `casemate audit export FILE`, with --key-use or --logins for those logs.
       - alert: CasemateHsmCertificateEnds
         expr: casemate_hsm_certificate_end_timestamp_seconds - time() < 3 * 86400
         for: 1h

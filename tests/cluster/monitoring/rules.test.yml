@@ -198,21 +198,21 @@ tests:
           - exp_labels: {severity: ticket}
             exp_annotations:
               summary: The cluster's certificate expires within 30 days
-              description: Applications refuse the cluster afterwards. Run `casemate cluster renew-certificate`.
+              description: Applications refuse the cluster afterwards. Run `casemate cluster renew-certificate --csr FILE`.
       - alertname: CasemateTrustAnchorEnds
         eval_time: 2h
         exp_alerts:
           - exp_labels: {severity: ticket}
             exp_annotations:
               summary: The certificate of the customer's CA expires within 90 days
-              description: It cannot authorize new HSMs afterwards. Run `casemate cluster renew-certificate --trust-anchor`.
+              description: It cannot authorize new HSMs afterwards. Run `casemate cluster renew-certificate --certificate FILE --trust-anchor FILE --customer-key FILE --customer-cert FILE`.
       - alertname: CasemateAuditLogNearlyFull
         eval_time: 2h
         exp_alerts:
           - exp_labels: {severity: ticket, log: management}
             exp_annotations:
               summary: Unexported entries of the management audit log will soon be overwritten
-              description: Run `casemate audit export`.
+              description: Run `casemate audit export FILE`, with --key-use or --logins for those logs.
       - alertname: CasemateHsmCertificateEnds
         eval_time: 2h
         exp_alerts:

@@ -93,11 +93,15 @@ pub enum Error {
     MajorityNeeded,
     #[error("the HSM stopped serving: it has had no majority for longer than the isolation limit")]
     IsolatedTooLong,
-    #[error("the cluster is not initialized: run `casemate cluster initialize`")]
+    #[error(
+        "the cluster is not initialized: run `casemate cluster initialize --address HOST:PORT --csr FILE`"
+    )]
     NotInitialized,
     #[error("the cluster is already initialized")]
     AlreadyInitialized,
-    #[error("the cluster is not activated: run `casemate cluster activate`")]
+    #[error(
+        "the cluster is not activated: run `casemate cluster activate --customer-key FILE --customer-cert FILE`"
+    )]
     NotActivated,
     #[error("the cluster is already activated")]
     AlreadyActivated,
@@ -295,10 +299,12 @@ pub enum Error {
         "the key's end date has passed or its start date has not come, and the cluster enforces them"
     )]
     KeyExpired,
-    #[error("the cluster has no backup recipients: run `casemate cluster name-recipients` first")]
+    #[error(
+        "the cluster has no backup recipients: run `casemate cluster name-recipients PUBLIC_KEY --customer-key FILE --customer-cert FILE`"
+    )]
     RecipientsMissing,
     #[error(
-        "specify 1 to 8 backup recipients, each with a public key from `casemate cluster backup-key` and a name of 1 to 64 printable characters"
+        "specify 1 to 8 backup recipients, each with a public key from `casemate cluster backup-key generate` and a name of 1 to 64 printable characters"
     )]
     RecipientInvalid,
     #[error(

@@ -31,7 +31,7 @@ fn of_refusal(refusal: &Refusal) -> Option<String> {
             "`casemate user list` shows the users and their roles"
         }
         Refusal::UserOwnsKeys => {
-            "`casemate user change-password` ends the user's logins; then log in with the new password, and let others use the keys with `casemate key share`"
+            "`casemate user change-password --username NAME --role crypto-user` ends the user's logins; then log in with the new password, and let others use the keys with `casemate key share --filter attr.label=LABEL --username OTHER`"
         }
         Refusal::HsmNotFound => "`casemate cluster status` lists the HSMs",
         Refusal::KeyTypeInconsistent(_) | Refusal::WrappingKeyTypeInconsistent(_) => {
@@ -45,7 +45,7 @@ fn of_refusal(refusal: &Refusal) -> Option<String> {
         }
         Refusal::AttributeReadOnly(number) => match AttributeType::from_number(*number)? {
             AttributeType::Trusted | AttributeType::WithoutMajority => {
-                "only an admin sets this attribute, with `casemate key set-attribute`"
+                "only an admin sets this attribute, with `casemate key set-attribute --filter attr.label=LABEL --name NAME --value VALUE`"
             }
             _ => {
                 "some attributes are fixed when a key is created, and a restriction such as extractable=false cannot be lifted"

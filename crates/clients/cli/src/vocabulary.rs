@@ -5,24 +5,27 @@ use casemate_usage::Vocabulary;
 pub(crate) const OTHER_TOOLS: &Vocabulary = &[
     (
         "genrsa genpkey ecparam genkeypair keypairgen genRSAKeyPair genECCKeyPair",
-        "use 'casemate key generate-asymmetric-pair'",
+        "see 'casemate key generate-asymmetric-pair --help'",
     ),
-    ("genseckey keygen genSymKey", "use 'casemate key generate-symmetric'"),
+    ("genseckey keygen genSymKey", "see 'casemate key generate-symmetric --help'"),
     ("list-objects list-keys findKey", "use 'casemate key list'"),
-    ("importkeystore importcert write-object importPrivateKey", "use 'casemate key import'"),
+    ("importkeystore importcert write-object importPrivateKey", "see 'casemate key import --help'"),
     (
         "pubout read-object get-public-key exportPubKey export",
-        "'casemate key generate-file' exports a public key, 'casemate key wrap' an extractable key, and 'casemate audit export' the audit logs",
+        "see 'casemate key generate-file --help' for a public key, 'casemate key wrap --help' for an extractable key, and 'casemate audit export --help' for the audit logs",
     ),
-    ("dgst pkeyutl", "use 'casemate crypto sign' or 'casemate crypto verify'"),
-    ("createUser listUsers changePswd change-pin", "use 'casemate user'"),
+    ("dgst pkeyutl", "see 'casemate crypto sign --help' or 'casemate crypto verify --help'"),
+    ("createUser listUsers changePswd change-pin", "see 'casemate user --help'"),
     ("list-slots getHSMInfo", "use 'casemate cluster status'"),
     (
         "init init-token",
-        "'casemate dev up' creates a local cluster, and 'casemate setup' a production cluster",
+        "'casemate dev up' creates a local cluster; for production, see 'casemate setup --help'",
     ),
     ("pin storepass loginHSM", "to log in, set CASEMATE_ROLE and CASEMATE_PIN=user:password"),
-    ("config", "CASEMATE_CONFIG names the configuration file, and 'casemate configure' writes it"),
+    (
+        "config",
+        "CASEMATE_CONFIG names the configuration file; to write one, see 'casemate configure --help'",
+    ),
     (
         "encrypt decrypt enc req certreq",
         "use OpenSSL, keytool or pkcs11-tool with the PKCS#11 module or the JCE provider",

@@ -99,7 +99,9 @@ fn explain(error: &PathError) -> String {
     match error {
         PathError::Untrusted => OTHER_CA.to_owned(),
         PathError::Validity(ValidityError::Expired(_)) => {
-            format!("its cluster certificate {error}: run `casemate cluster renew-certificate`")
+            format!(
+                "its cluster certificate {error}: run `casemate cluster renew-certificate --csr FILE`"
+            )
         }
         PathError::Validity(ValidityError::NotYetValid(_)) => {
             format!("its cluster certificate {error}: check this host's clock")

@@ -103,7 +103,7 @@ fn are_distinct<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
 impl Config {
     pub(crate) fn load(path: &Path) -> Result<Self> {
         if path.try_exists().is_ok_and(|exists| !exists) {
-            let remedy = "name the configuration with --config, or try `casemate-gateway dev`, which needs none";
+            let remedy = "name the configuration with --config, or try `casemate-gateway dev --dir DIR`, which needs none";
             return Err(format!("{} does not exist: {remedy}", path.display()).into());
         }
         let directory = std::path::absolute(path)?.with_file_name("");

@@ -103,7 +103,7 @@ impl Options {
             let leaf = webpki::EndEntityCert::try_from(&leaf);
             if leaf.and_then(|it| it.verify_is_valid_for_subject_name(&name)).is_err() {
                 return Err(Exit::Configuration.because(format!(
-                    "{} does not name {host}: run `casemate-gateway issue --replace` with --dir and every --host",
+                    "{} does not name {host}: run `casemate-gateway issue --replace --dir DIR --host {host}`, with a further --host for each other name",
                     file.display()
                 )));
             }

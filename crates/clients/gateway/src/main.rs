@@ -15,6 +15,8 @@ mod local_ca;
 mod metrics;
 mod monitoring;
 mod objects;
+#[cfg(test)]
+mod printed;
 mod server;
 mod settings;
 mod tls;
@@ -39,7 +41,7 @@ const LOG: Log = Log { program: "casemate-gateway", variable: "CASEMATE_GATEWAY_
 const OTHER_TOOLS: &casemate_usage::Vocabulary = &[
     (
         "start run server config",
-        "use 'casemate-gateway serve --config FILE', or 'casemate-gateway dev' without a configuration",
+        "use 'casemate-gateway serve --config FILE', or 'casemate-gateway dev --dir DIR' without a configuration",
     ),
     ("pin password", "to log in, set CASEMATE_PIN=user:password"),
 ];

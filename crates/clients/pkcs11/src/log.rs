@@ -51,15 +51,14 @@ pub(crate) fn refused(cause: &Refusal) {
 /// Names the command that lifts a quorum's refusal, because programs show only `CKR_ACTION_PROHIBITED`. `used_key` is
 /// the key's reference, if the call was a use of one key.
 pub(crate) fn needs_approval(used_key: Option<u64>) {
-    const OPTIONS: &str = "--operations N --minutes N --request-approval FILE";
     static LAST: AtomicU64 = AtomicU64::new(0);
     match used_key {
         _ if !is_due(&LAST) => {}
         Some(key) => tracing::warn!(
-            "the key needs a quorum's approval: run `casemate key open --filter key-reference=0x{key:016x} {OPTIONS}`"
+            "the key needs a quorum's approval: run `casemate key open --filter key-reference=0x{key:016x} --operations N --minutes N --request-approval FILE`"
         ),
         None => tracing::warn!(
-            "the key needs a quorum's approval: to use it, run `casemate key open --filter attr.label=LABEL {OPTIONS}`; to change, export or delete it, run that `casemate key` command with --request-approval"
+            "the key needs a quorum's approval: to use it, run `casemate key open --filter attr.label=LABEL --operations N --minutes N --request-approval FILE`; to change, export or delete it, add --request-approval to its command in `casemate key --help`"
         ),
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn of_configuration(error: &ConfigurationError) -> Option<&'static st
         && cause.kind() == std::io::ErrorKind::NotFound
     {
         return Some(
-            "`sudo casemate setup hsm` writes the configuration, and `casemate dev up` starts a local cluster without one",
+            "to write the configuration, see `casemate setup hsm --help`; `casemate dev up` starts a local cluster without one",
         );
     }
     of_message(&error.to_string())

@@ -71,7 +71,7 @@ pub(crate) fn wait(
         });
     let tls = Arc::new(tls.map_err(StartError::Peers)?);
     let module = empty.fingerprint();
-    tracing::info!(%address, %module, "waiting for a backup: `casemate cluster restore`");
+    tracing::info!(%address, %module, "waiting for a backup: `casemate cluster restore BACKUP --key FILE --address HOST:PORT --module FINGERPRINT`");
     // The wait may take days, longer than systemd's start timeout.
     notify("READY=1");
     let (restored, completed) = channel();

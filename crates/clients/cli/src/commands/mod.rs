@@ -14,6 +14,9 @@ mod login;
 mod logout;
 mod manual;
 mod migrate;
+#[cfg(test)]
+#[cfg(unix)]
+mod printed;
 pub(crate) mod quorum;
 mod replicate;
 mod restrict;

@@ -3,7 +3,7 @@
 use casemate_sdk::{AttributeType, Attributes};
 use time::OffsetDateTime;
 
-pub(crate) const REMEDY: &str = "change the date with `casemate key set-attribute` (00000000 clears it), or have an admin run `casemate cluster settings --enforce-key-dates off`";
+pub(crate) const REMEDY: &str = "change the date with `casemate key set-attribute --filter attr.label=LABEL --name NAME --value YYYYMMDD` (00000000 clears it), or have an admin run `casemate cluster settings --enforce-key-dates off`";
 
 /// Says when a key does not work, unless it works from today on without an end.
 pub(crate) fn restriction(key: &Attributes) -> Option<String> {

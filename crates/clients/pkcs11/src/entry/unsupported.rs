@@ -27,7 +27,7 @@ pub(crate) unsafe extern "C" fn C_InitToken(
 ) -> ck::CK_RV {
     enter(|_| {
         tracing::warn!(
-            "C_InitToken is not supported: use `casemate cluster initialize` and `activate`"
+            "C_InitToken is not supported: initialize and activate the cluster, as `casemate cluster --help` shows"
         );
         Err(Code::FUNCTION_NOT_SUPPORTED)
     })

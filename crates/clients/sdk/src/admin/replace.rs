@@ -59,7 +59,7 @@ impl Admin {
             added => return added.map(|()| Replacement::resume(old, new.id)),
         }
         let removal = Some(self.remove_hsm(old)?);
-        self.add_hsm(new, customer).map_err(|error| AdminError::Incomplete(format!("{old} was removed first because the cluster was full, but adding the new HSM failed: {error}; fix that and run `casemate cluster add-hsm`")))?;
+        self.add_hsm(new, customer).map_err(|error| AdminError::Incomplete(format!("{old} was removed first because the cluster was full, but adding the new HSM failed: {error}; fix that and run `casemate cluster add-hsm --hsm {} --customer-key FILE --customer-cert FILE`", new.id)))?;
         Ok(Replacement { old, new: new.id, removal })
     }
 

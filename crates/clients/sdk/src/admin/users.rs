@@ -110,7 +110,7 @@ impl Admin {
         };
         if users.iter().any(|user| is_named(user) && user.overlap_until.is_some()) {
             return Err(AdminError::Conflict(format!(
-                "{name} already has an old password: wait for it to expire, or run `casemate user end-overlap`"
+                "{name} already has an old password: wait for it to expire, or run `casemate user end-overlap --username {name} --role ROLE`"
             )));
         }
         let change = Some(self.password_change(name, role, password));

@@ -56,8 +56,9 @@ impl ServiceAccess {
         let values = quorums.iter().map(|(service, value)| format!("{service} = {value}"));
         Err(invalid(format!(
             "{} has a quorum ({}), so its admin cannot act alone. If the quorum is yours, have its \
-             approvers set each value to 1 with `casemate quorum token-sign set-quorum-value`, and \
-             try again. If a thief has set it, {RESTORE}",
+             approvers set each value to 1 with `casemate quorum token-sign set-quorum-value \
+             --service SERVICE --value 1 --approval FILE`, and try again. If a thief has set it, \
+             {RESTORE}",
             cluster.name,
             Vec::from_iter(values).join(", ")
         )))

@@ -42,7 +42,7 @@ fn set_first_list(cluster: &mut Cluster, request: &Initialize) -> Result<()> {
     }
     if !cluster.hsms.is_empty() {
         return Err(invalid(
-            "A cluster with HSMs takes a new list from `casemate cluster accept-list set`.",
+            "A cluster with HSMs takes a new list from `casemate cluster accept-list set FILE`.",
         ));
     }
 

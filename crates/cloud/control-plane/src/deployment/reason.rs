@@ -11,7 +11,8 @@ use crate::context::error::HostingError;
 pub(crate) const NO_MAJORITY: &str = "No majority of the HSMs is reachable, so writes are \
     rejected. Nothing is replaced or rolled back automatically.";
 const NEEDS_RECIPIENT: &str = "No backup can be taken, and the last HSM cannot be deleted, until \
-    you name a recovery key: casemate cluster name-recipients";
+    you name a recovery key: casemate cluster name-recipients PUBLIC_KEY \
+    --customer-key FILE --customer-cert FILE";
 const CHECK_PEER_PORT: &str = "If the HSMs can reach each other on port 2224, the majority is lost";
 const UNLISTED: &str =
     "A member is not on the accept list, and serves until a listed host is free. ";
@@ -148,7 +149,7 @@ impl Reason {
             Self::NeedsCustomer(message) => message.clone(),
             Self::ForeignMember(id) => format!(
                 "Upgrades wait for {id}, a member that the operator does not run: start it, or \
-                 remove it with casemate cluster remove-hsm"
+                 remove it with casemate cluster remove-hsm --hsm {id}"
             ),
             Self::AwaitsMajority => "Waiting for a majority before the final backup.".into(),
             Self::AwaitsCopy(FaultyDaemon { label, .. }) => {

@@ -35,9 +35,10 @@ const BACKUP_INTERVAL_MAX_SECONDS: u64 = 3_600;
 fn quorum_before_set_up(name: &str) -> HostingError {
     invalid(format!(
         "{name} got a quorum before it was set up. If the quorum is yours, have its approvers set \
-         each value to 1 with `casemate quorum token-sign set-quorum-value`. If a thief has set it, \
-         treat the credentials as leaked, and do without this cluster, which holds no key yet: \
-         lower `hsms.service_clusters`, or begin a new installation if it is the first"
+         each value to 1 with `casemate quorum token-sign set-quorum-value --service SERVICE \
+         --value 1 --approval FILE`. If a thief has set it, treat the credentials as leaked, and \
+         do without this cluster, which holds no key yet: lower `hsms.service_clusters`, or begin \
+         a new installation if it is the first"
     ))
 }
 

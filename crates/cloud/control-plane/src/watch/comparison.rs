@@ -78,8 +78,10 @@ pub(crate) fn differences(cluster: &str, found: &Found, made: &Made) -> Vec<Diff
     for id in found.members.iter().filter(|it| !made.members.contains(*it)) {
         add(
             format!("{cluster}/member/{id}"),
-            "the installation did not admit this member, and an HSM has all the cluster's keys; \
-             remove it with `casemate cluster remove-hsm`",
+            &format!(
+                "the installation did not admit this member, and an HSM has all the cluster's \
+                 keys; remove it with `casemate cluster remove-hsm --hsm {id}`"
+            ),
         );
     }
 
@@ -111,7 +113,8 @@ pub(crate) fn differences(cluster: &str, found: &Found, made: &Made) -> Vec<Diff
                 found.join_policy.map_or("unknown", JoinPolicy::name)
             ),
             "under this join policy the installation replaces no HSM, and its recovery key opens \
-             no new backup; run `casemate cluster set-join-policy managed`",
+             no new backup; run `casemate cluster set-join-policy managed \
+             --customer-key FILE --customer-cert FILE`",
         );
     }
     all
@@ -134,7 +137,8 @@ fn user_differences(cluster: &str, users: &[FoundUser]) -> Vec<Difference> {
             let role = user.role.map_or("unknown role", Role::name);
             let what = format!(
                 "the installation did not create this user ({role}); delete it with \
-                 `casemate user delete`"
+                 `casemate user delete --username {} --role ROLE`",
+                user.name
             );
             add(&user.name, what);
         }

@@ -19,7 +19,8 @@ const NOT_IN_ANY_BACKUP: &str = "No backup has them. Tell the owners of the keys
 const NO_RECORD: &str = "No backup has their records, so a front end has probably crashed while it \
     created them. `casemate-cloud check keys` lists them. Keep them with --acknowledge, or destroy \
     them with --release.";
-const RENEW: &str = "Ask its owner to renew it with `casemate cluster renew-certificate`.";
+const RENEW: &str =
+    "Ask its owner to renew it with `casemate cluster renew-certificate --csr FILE`.";
 
 section! {
     "Keys and key stores",

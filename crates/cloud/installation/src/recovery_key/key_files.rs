@@ -80,7 +80,7 @@ impl KeyFiles {
                 self.unprotected.push(input.path.clone());
             }
             if unlocked.has_lossy_passphrase() {
-                tracing::warn!(target: LOG_TARGET, file = %input.text.name.display(), "other passphrases may open it too: run `casemate cluster backup-key re-encrypt`");
+                tracing::warn!(target: LOG_TARGET, file = %input.text.name.display(), "other passphrases may open it too: run `casemate cluster backup-key re-encrypt FILE`");
             }
 
             // Grouping by the position of a key's first share keeps the keys in the order in which

@@ -92,6 +92,15 @@ pub(crate) fn warning(log: &AuditLogStatus) -> Option<String> {
     let threshold = log.capacity.saturating_mul(limits::AUDIT_WARNING_PERCENT) / 100;
     let when = if log.unexported > log.capacity { "are being" } else { "will soon be" };
     (log.unexported >= threshold && !ignored).then(|| {
-        format!("unexported entries of the {} audit log {when} overwritten: run `casemate audit export`", log.name)
+        let (name, command) = (&log.name, export_command(&log.name));
+        format!("unexported entries of the {name} audit log {when} overwritten: run `{command}`")
     })
+}
+
+fn export_command(log_name: &str) -> &'static str {
+    match AuditLogKind::ALL.into_iter().find(|kind| kind.name() == log_name) {
+        Some(AuditLogKind::KeyUse) => "casemate audit export --key-use FILE",
+        Some(AuditLogKind::Logins) => "casemate audit export --logins FILE",
+        _ => "casemate audit export FILE",
+    }
 }

@@ -40,12 +40,12 @@ pub(crate) fn warnings(cluster: &ClusterState, now: Time) -> Vec<String> {
         (
             "the cluster certificate",
             cluster.certificate(),
-            "run `casemate cluster renew-certificate`",
+            "run `casemate cluster renew-certificate --csr FILE`",
         ),
         (
             "the customer CA certificate",
             cluster.trust_anchor(),
-            "replace it with `casemate cluster renew-certificate --trust-anchor`",
+            "replace it with `casemate cluster renew-certificate --certificate FILE --trust-anchor FILE --customer-key FILE --customer-cert FILE`",
         ),
         ("the overlap with the previous CA", overlap, "give every client the new CA certificate"),
     ];

@@ -228,17 +228,23 @@ fn masking_warning(left: usize) -> Option<String> {
 /// nothing that they refuse.
 fn fips_warnings(state: &State) -> impl Iterator<Item = String> {
     let is_service = state.provider.as_ref().is_some_and(|binding| binding.service);
-    let digests = ("MD5 and SHA-1 digests are still signed", "--approved-digests-only");
-    let services = ("some unapproved keys and parameters still work", "--fips-allow-list");
+    let digests = (
+        "MD5 and SHA-1 digests are still signed",
+        "casemate cluster settings --approved-digests-only on",
+    );
+    let services = (
+        "some unapproved keys and parameters still work",
+        "casemate cluster settings --fips-allow-list on",
+    );
     let rules = [
         (state.approved_digests_only, Feature::ApprovedDigestsOnly, digests),
         (state.fips_allow_list, Feature::FipsAllowList, services),
     ];
     let off =
         rules.into_iter().filter(move |(is_on, ..)| state.fips_mode() && !is_on && !is_service);
-    off.map(|(_, feature, (gap, option))| {
+    off.map(|(_, feature, (gap, command))| {
         let first = if state.supports(feature) { "" } else { "raise the feature level, then " };
-        format!("FIPS mode, but {gap}: {first}run `casemate cluster settings {option} on`")
+        format!("FIPS mode, but {gap}: {first}run `{command}`")
     })
 }
 

@@ -59,4 +59,9 @@ fn status_warns_before_unexported_entries_are_overwritten() {
     assert!(warned(0, 80_000, 80_000).unwrap().contains("management audit log will soon be"));
     assert!(warned(2, 500_000, 100_001).unwrap().contains("login audit log are being"));
     assert_eq!(warned(2, 500_000, 500_000), None, "logins were never exported");
+
+    for (log, arguments) in ["FILE", "--key-use FILE", "--logins FILE"].into_iter().enumerate() {
+        let text = warned(log, 500_000, 100_001).unwrap();
+        assert!(text.ends_with(&format!("`casemate audit export {arguments}`")), "{text}");
+    }
 }

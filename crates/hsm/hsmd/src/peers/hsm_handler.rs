@@ -272,7 +272,7 @@ impl Inbound for HsmHandler {
                 Some(Notice::Waits) => tracing::warn!(
                     address,
                     zone,
-                    "an HSM asks to join: approve it with `casemate cluster add-hsm`"
+                    "an HSM asks to join: approve it with `casemate cluster add-hsm --hsm ID --customer-key FILE --customer-cert FILE`"
                 ),
                 Some(Notice::EvidenceRefused) if !considered.answer.cause.is_empty() => {
                     let cause = &considered.answer.cause;

@@ -122,8 +122,7 @@ fn refused(error: Error, cause: &str) -> Result<String, JoinError> {
 
 const CAUSE_CHARACTERS_MAX: usize = 1_000;
 const INVALID_RESPONSE: &str = "invalid response";
-const NEEDS_APPROVAL: &str =
-    "an admin must approve the id in this line: `casemate cluster add-hsm`";
+const NEEDS_APPROVAL: &str = "an admin must approve the id in this line: `casemate cluster add-hsm --hsm ID --customer-key FILE --customer-cert FILE`";
 const UNEXPECTED_RESPONSE: &str = "unexpected response for this kind of member";
 
 fn runtime() -> std::io::Result<Runtime> {

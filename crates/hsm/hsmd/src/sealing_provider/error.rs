@@ -18,7 +18,7 @@ pub(crate) enum SealingError {
     )]
     Damaged,
     #[error(
-        "`sealing.provider` differs from the provider that sealed the HSM's secrets: restore it, and change it with `casemate setup reseal`"
+        "`sealing.provider` differs from the provider that sealed the HSM's secrets: restore it, and change it as `casemate setup reseal --help` shows"
     )]
     OtherProvider,
     #[error("the passphrase is wrong")]
@@ -42,7 +42,7 @@ pub(crate) enum SealingError {
     #[error("PKCS#11 sealing: {0}; nothing was changed")]
     Device(Failure),
     #[error(
-        "PKCS#11 sealing: the device key does not decrypt the HSM's secrets ({0}): name the key that sealed them, and change it with `casemate setup reseal`; nothing was changed"
+        "PKCS#11 sealing: the device key does not decrypt the HSM's secrets ({0}): name the key that sealed them, and change it as `casemate setup reseal --help` shows; nothing was changed"
     )]
     OtherDeviceKey(String),
     #[error("the secrets of a cluster under attested custody cannot leave the `measured` provider")]

@@ -184,7 +184,7 @@ impl ReplaceHsm {
         let before = context.waiting(|| cluster.status())?;
         if before.member(old).is_none() {
             return Err(failed(format!(
-                "{old} is not a member: if it has already been removed, use `casemate cluster add-hsm`"
+                "{old} is not a member: if it has already been removed, use `casemate cluster add-hsm --hsm {new} --customer-key FILE --customer-cert FILE`"
             )));
         }
         let admin =

@@ -53,15 +53,17 @@ impl VerifyHsm {
         let list = SignedAcceptList::read(&self.accept_list)?;
         let anchors = read_certificates(&self.trust_anchor)?;
         let verify = || verify_first_hsm(&self.address, &request, &list, &anchors);
-        let FirstHsm { cluster, key_sha256, host, fips_mode, public_objects, .. } =
-            match context.output.waiting("waiting for the HSM", verify) {
-                Err(error) if error.refusal() == Some(Refusal::AlreadyActivated) => {
-                    return Err(failed(format!(
-                        "{error}: challenge its HSMs with `casemate cluster attest`"
-                    )));
-                }
-                verified => verified?,
-            };
+        let FirstHsm { cluster, key_sha256, host, fips_mode, public_objects, .. } = match context
+            .output
+            .waiting("waiting for the HSM", verify)
+        {
+            Err(error) if error.refusal() == Some(Refusal::AlreadyActivated) => {
+                return Err(failed(format!(
+                    "{error}: challenge its HSMs with `casemate cluster attest --accept-list FILE`"
+                )));
+            }
+            verified => verified?,
+        };
         let (evidence, mut data) = describe(&host);
         let key = hex::encode(key_sha256);
         let mode = if fips_mode { "FIPS" } else { "NON_FIPS" };
@@ -71,7 +73,7 @@ impl VerifyHsm {
              accept list     {}, number {}\n\
              mode            {mode}\n\
              public objects  {}\n\
-             Pass this key to `casemate configure --cluster-key-sha256`, or check it in every client's casemate.toml:\n\
+             Pin this key with `casemate configure -a ADDRESS --hsm-ca-cert FILE --cluster-key-sha256 KEY`, or check it in every client's casemate.toml:\n\
              id = \"{cluster}\"\n\
              cluster_key_sha256 = \"{key}\"",
             self.csr.display(),

@@ -98,7 +98,7 @@ impl Restore {
         }
         if waiting > 0 {
             text += &format!(
-                "\n{waiting} HSMs are waiting to join: `casemate cluster list-joining`, `casemate cluster add-hsm`"
+                "\n{waiting} HSMs are waiting to join: `casemate cluster list-joining`, `casemate cluster add-hsm --hsm ID --customer-key FILE --customer-cert FILE`"
             );
         }
         output

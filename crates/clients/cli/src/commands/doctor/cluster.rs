@@ -28,7 +28,7 @@ pub(super) fn examine(config: &Config, listed: &[String]) -> Vec<Finding> {
         }
     }
     if status.lifecycle == Some(Lifecycle::Initialized) {
-        let fix = "the customer runs `casemate cluster activate`";
+        let fix = "the customer runs `casemate cluster activate --customer-key FILE --customer-cert FILE`";
         findings.push(Check::Cluster.failed("the cluster is not activated", fix));
         return findings;
     }
@@ -40,7 +40,7 @@ pub(super) fn examine(config: &Config, listed: &[String]) -> Vec<Finding> {
     if status.backup_recipients.is_empty() {
         findings.push(Check::Cluster.warning(
             "no recovery key is named, so the cluster makes no backups for you",
-            "run `casemate cluster backup-key generate` and `casemate cluster name-recipients`",
+            "run `casemate cluster backup-key generate` and `casemate cluster name-recipients recovery.pub --customer-key FILE --customer-cert FILE`",
         ));
     }
     let missing = unlisted(status.hsms(), listed);

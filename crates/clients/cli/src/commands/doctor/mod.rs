@@ -71,7 +71,7 @@ fn examine(context: &Context, file: &ConfigFile) -> Vec<Finding> {
 fn unusable_configuration(error: &CliError) -> Finding {
     let fix = match error {
         CliError::Sdk(SdkError::Config(ConfigError::NotFound { .. })) => {
-            "get casemate.toml and the CA certificate from the cluster's admin, or run `casemate configure` (cloud) or `casemate dev up` (local)"
+            "get casemate.toml and the CA certificate from the cluster's admin, or run `casemate configure --cluster-id ID --hsm-ca-cert FILE` (cloud) or `casemate dev up` (local)"
         }
         CliError::Sdk(SdkError::Config(ConfigError::Unreadable { .. })) => {
             "check that the file exists and that this user may read it; paths in casemate.toml are relative to that file"
@@ -97,7 +97,7 @@ fn configuration(file: &ConfigFile) -> Vec<Finding> {
             "the cluster key is not pinned, so the CA could substitute another cluster",
             match is_cfg(file) {
                 true => "run `configure-cli -a ADDRESS` while that HSM is reachable",
-                false => "copy `cluster.cluster_key_sha256` from the admin's casemate.toml, or run `casemate configure -a` again",
+                false => "copy `cluster.cluster_key_sha256` from the admin's casemate.toml, or run `casemate configure -a ADDRESS` again",
             },
         ));
     }
@@ -118,19 +118,19 @@ fn log_in(context: &Context, client: Client) -> std::result::Result<Session, Fin
     let Err(error) = client.login(&credentials) else {
         return Ok(Session::new(client, credentials));
     };
+    let user = credentials.user();
+    let reset = format!("`casemate user change-password --username {user} --role ROLE`");
     let fix = match error.refusal() {
         Some(Refusal::PasswordIncorrect) => {
-            format!(
-                "{VARIABLES}; an admin can reset the password with `casemate user change-password`"
-            )
+            format!("{VARIABLES}; an admin can reset the password with {reset}")
         }
         Some(Refusal::UserLocked) => {
-            "an admin unlocks the user with `casemate user change-password`".to_owned()
+            format!("an admin unlocks the user with {reset}")
         }
         Some(Refusal::LogInDelayed(_)) => {
             "stop the programs that use a wrong password, wait, and try again".to_owned()
         }
         _ => "fix any problem above, then try `casemate login`".to_owned(),
     };
-    Err(check.failed(format!("{} cannot log in: {error}", credentials.user()), fix))
+    Err(check.failed(format!("{user} cannot log in: {error}"), fix))
 }

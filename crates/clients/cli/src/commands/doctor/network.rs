@@ -14,7 +14,7 @@ use super::validity;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Shorter than the time for which an HSM waits for a handshake.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-const SECURITY_GROUP: &str = "in a cloud, check that the cluster's security group admits this machine's address on port 2223 (`aws ec2 authorize-security-group-ingress`)";
+const SECURITY_GROUP: &str = "in a cloud, check that the cluster's security group admits this machine's address on port 2223 (`aws ec2 authorize-security-group-ingress --group-id GROUP --protocol tcp --port 2223 --cidr ADDRESS/32`)";
 
 pub(super) struct Probe {
     pub(super) address: String,
@@ -145,7 +145,7 @@ fn trust_fix(config: &Config, claimed: Option<&ClusterStatus>) -> String {
     {
         format!("it claims to serve {}: correct `cluster.addresses`", status.id)
     } else if status.lifecycle == Some(Lifecycle::Uninitialized) {
-        "finish the setup with `casemate setup cluster`".to_owned()
+        "finish the setup with `casemate setup cluster --address HOST --cluster-id ID`".to_owned()
     } else if validity::seconds_ahead_of(status).is_some_and(validity::is_skewed) {
         "correct the clock first".to_owned()
     } else if (1..=status.time_ms / 1_000).contains(&expiry) {

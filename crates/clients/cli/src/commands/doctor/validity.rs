@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 
 use super::finding::{Check, Finding};
 
-pub(super) const RENEW: &str = "the customer runs `casemate cluster renew-certificate`";
+pub(super) const RENEW: &str = "the customer runs `casemate cluster renew-certificate --csr FILE`";
 const DAY_SECONDS: i64 = 86_400;
 const NOTICE_DAYS: i64 = 30;
 /// The HSMs apply the same limit to each other.

@@ -113,7 +113,7 @@ fn key_path(client: &Client, key: &Object) -> Result<String> {
     }
     if names.is_empty() || client.count(search)? != 1 {
         return Err(failed(
-            "the reference could match another private key: give this key a unique label or ID with `casemate key set-attribute`",
+            "the reference could match another private key: give this key a unique label or ID, as with `casemate key set-attribute --filter key-reference=REFERENCE --name label --value LABEL`",
         ));
     }
     Ok(names.join(";"))

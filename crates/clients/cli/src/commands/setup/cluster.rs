@@ -259,7 +259,7 @@ impl Cluster {
         let mut text = format!(
             "{} is active; HSMs: {}\n\n\
              {directory}/client   give it to applications\n\
-             {directory}/backup   run `casemate setup backups` with it on the machine that keeps the backups",
+             {directory}/backup   copy it to the machine that keeps the backups, and run `casemate setup backups DIRECTORY` there",
             status.id,
             hsms.len()
         );

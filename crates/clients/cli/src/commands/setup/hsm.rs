@@ -136,7 +136,7 @@ impl Hsm {
             return Ok(true);
         }
         Err(failed(format!(
-            "this host is already set up with other settings: edit {CONFIG} and restart {UNIT}, or delete that file and run this command again. `casemate setup reseal` changes the sealing"
+            "this host is already set up with other settings: edit {CONFIG} and restart {UNIT}, or delete that file and run this command again. To change the sealing, see `casemate setup reseal --help`"
         )))
     }
 }

@@ -20,7 +20,7 @@ use super::text::read;
 const POLLING_US: u64 = 40;
 const DEFAULT_TOKEN_LABEL: &str = "casemate";
 const TOKEN_LABEL_BYTES: usize = 32;
-const NO_TRUST: &str = "`cluster.id` and `cluster.ca` are needed: `casemate configure` writes them";
+const NO_TRUST: &str = "`cluster.id` and `cluster.ca` are needed: `casemate configure -a ADDRESS --hsm-ca-cert FILE` writes them";
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]

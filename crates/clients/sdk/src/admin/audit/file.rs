@@ -102,7 +102,7 @@ impl AuditFile {
         if read.chain.is_none() || length != read.length {
             let last = read.last();
             return Err(read.refused(&format!(
-                "the content after entry {last} is not signed: `casemate audit export` was interrupted, or the file was modified"
+                "the content after entry {last} is not signed: the export was interrupted, or the file was modified"
             )));
         }
         Ok(read)
