@@ -215,6 +215,8 @@ def test_the_old_key_is_offered_its_last_point_if_the_new_one_is_lost(store, tmp
     with Cloud(backup=store) as cloud:
         kms, blob = ship_key(cloud)
         cloud.command("rotate", rotation, "--new-key", tmp_path / "lost.key")
+        # Until its restart, the front end may ship the new credentials for the former key.
+        wait_until_shipped(cloud)
         cloud.front_end.kill()
         cloud.front_end.start()
         ship_key(cloud)
@@ -243,6 +245,7 @@ def test_status_leads_from_a_deleted_directory_to_served_keys(store, engine):
         wait_for_finding(cloud, "`hsms.directory` is gone")
         steps = next(iter(printed_steps(cloud).values()))
         assert "installation init" not in text(cloud)
+        assert "a front end is still running" in restore(cloud, check=False).stderr
         cloud.front_end.kill()
         assert "installation stop-hsms" in restore(cloud, check=False).stderr and set(running(cloud)) == orphans
         assert status(cloud)["findings"][0]["remedy"][0]["command"] == ["casemate-cloud", "stop-hsms"]

@@ -47,7 +47,7 @@ def test_every_command_that_reads_a_key_reads_a_pipe_once(tmp_path):
     operands = {"<DIRECTORY>": "extracted", "<KEY_ARN>": "arn:aws:kms:us-east-1:111122223333:key/1234abcd-12ab-34cd-56ef-1234567890ab"}
     for command in READERS:
         words = [*command.split(), *(value for name, value in operands.items() if name in HELP[command].splitlines()[0])]
-        assert "1 of the 3 shares that the key of key 1 of standard input needs is missing" in piped(original, *words, *PIPE, key=first + second)
+        assert "1 of the 3 shares that the key of part 1 of standard input needs is missing" in piped(original, *words, *PIPE, key=first + second)
 
     extract = ["backup", "extract-credentials", "extracted"]
     assert "standard input is empty" in piped(original, *extract, *PIPE, key="\n")
@@ -81,6 +81,18 @@ def test_a_pasted_key_is_read_whole_and_is_not_shown(tmp_path, line_break, optio
     # It has the key and its signer, and lacks only a store.
     assert NO_STORE in shown and "names no signer" not in shown
     assert not any(line in shown for line in (first + second).splitlines()[1:3])
+
+
+@slow
+def test_a_paste_without_its_first_line_is_refused_and_is_not_shown(tmp_path):
+    Original(tmp_path)
+    key = (tmp_path / "recovery.key").read_text().strip()
+    dialogue = [("enter its path: ", key.split("\n", 1)[1]), ("enter its path: ", key), ("if there is none: ", "")]
+
+    shown = converse(tmp_path, ["backup", "extract-credentials", "extracted"], dialogue, echo=True)
+
+    assert "copy the whole key" in shown and NO_STORE in shown
+    assert not any(line in shown for line in key.splitlines()[1:3])
 
 
 @slow

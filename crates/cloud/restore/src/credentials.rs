@@ -14,6 +14,8 @@ use casemate_sdk::admin::backup::RecoveryKey;
 
 use casemate_installation::report::Report;
 
+const KEY_NOT_PASSED: &str = "You did not pass the recovery key for which new backups are encrypted. \
+    If it is lost, run `casemate-cloud rotate recovery-key --new-key /dev/shm/recovery-new.key`.";
 const RETIRED_KEY: &str = "the recovery key was rotated after this point, and the store does not \
     reveal the newer key, so a retired one is in use: run `casemate-cloud rotate recovery-key --new-key /dev/shm/recovery-new.key`";
 const RETIRED_SECRETS: &str = "the credentials were rotated after this point, so retired ones are \
@@ -80,9 +82,11 @@ pub(crate) fn catch_up(
 
     if new_keys != old_keys {
         report.note("The recovery key was rotated after this point. The newer key stays in use.");
-        if !keys.iter().any(|key| new_keys.first() == Some(&key.recipient("").key)) {
-            report.note("You did not pass that key. If it is lost, run `casemate-cloud rotate recovery-key --new-key /dev/shm/recovery-new.key`.");
-        }
+    }
+    // A point from just after a rotation is still encrypted for the former key, although its
+    // credentials already name the new one. So this does not depend on the comparison above.
+    if !keys.iter().any(|key| new_keys.first() == Some(&key.recipient("").key)) {
+        report.note(KEY_NOT_PASSED);
     }
 
     let is_known =

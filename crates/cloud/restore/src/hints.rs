@@ -52,7 +52,8 @@ pub(crate) fn explain(error: RestoreError, archive: &Archive, selection: Selecti
         }
         RestoreError::Foreign(_) => format!(
             ": after a rotation of the credentials, pass the recovery key that it wrote, unless the \
-             store has no backup from since then{}",
+             store has no backup from since then. Otherwise, compare the key's `Backup signer:` line \
+             with another copy{}",
             without_newer_key(archive, selection)
         ),
         RestoreError::OtherKey(generation) => {

@@ -59,7 +59,7 @@ const OTHER_TOOLS: &casemate_usage::Vocabulary = &[
         "tenants use the AWS CLI, with this cloud as its --endpoint-url",
     ),
     ("start server", "use 'casemate-cloud serve', or 'casemate-cloud dev up' for a local cloud"),
-    ("tenant create-account", "use 'casemate-cloud account'"),
+    ("tenant create-account", "see 'casemate-cloud account --help'"),
     (
         "config",
         "--config follows the command, as in 'casemate-cloud status --config FILE'; 'dev' takes --dir",

@@ -5,11 +5,14 @@
 use std::path::Path;
 
 use casemate_control_plane::ChainState;
+use casemate_control_plane::CredentialsFile;
 use casemate_control_plane::copies::format_time;
 use casemate_database::Conflict;
 use casemate_installation::Backend;
 use casemate_installation::backup::histories;
+use casemate_installation::config::Config;
 use casemate_installation::error::Result;
+use casemate_monitor::socket;
 use casemate_restore::{deleted_key, discard, merge, restore};
 use casemate_restore_rules::Operation;
 use casemate_restore_rules::histories::Verdict;
@@ -137,11 +140,25 @@ impl Configured<Action> {
     }
 }
 
+/// Fails if a front end has outlived its installation's files. It would go on acknowledging writes
+/// to a deleted database, which the restored installation would lack.
+fn refuse_surviving_front_end(config: &Config) -> Result<()> {
+    if CredentialsFile::exists(&config.hsms) || matches!(socket::ask(config), Ok(None)) {
+        return Ok(());
+    }
+    let address = config.listen;
+    Err(format!("a front end is still running at {address}: stop it first; nothing was restored")
+        .into())
+}
+
 impl Restore {
     fn run(self, config: &Path, scope: Scope) -> Result<()> {
         let source = &self.source.unlock()?;
         let is_behind = self.catch_up;
         self.output.run(config, Operation::Restore, |report| {
+            if scope == Scope::Everything {
+                refuse_surviving_front_end(&Config::load(config)?)?;
+            }
             restore::Request { config, source, scope, is_behind, report }.run()
         })
     }

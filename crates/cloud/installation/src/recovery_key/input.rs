@@ -1,9 +1,11 @@
 //! Reads a recovery key from a file, a pipe or the terminal. Each input is read only once, because a
 //! pipe cannot be read again.
 
+use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{Read as _, Write as _, stderr, stdin};
+use std::io::{ErrorKind, Read as _, Write as _, stderr, stdin};
 use std::os::fd::AsFd as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::poll::{PollFd, PollFlags, poll};
@@ -67,6 +69,11 @@ fn standard_input() -> Result<File> {
     Ok(stdin().as_fd().try_clone_to_owned()?.into())
 }
 
+fn may_exist(path: &Path) -> bool {
+    let denied = |error: std::io::Error| error.kind() == ErrorKind::PermissionDenied;
+    with_operators_files(|| Ok(path.try_exists().unwrap_or_else(denied))).unwrap_or_default()
+}
+
 /// The terminal on standard input. It shows nothing that is typed while this value exists, so that
 /// a pasted key stays off the screen and out of the scrollback.
 pub(super) struct Terminal {
@@ -91,15 +98,16 @@ impl Terminal {
         let mut typed = Zeroizing::new(Vec::with_capacity(PASTE_BYTES_MAX));
         self.read_line(&mut typed)?;
 
-        let has = |typed: &[u8], label| text::find(typed, label).is_some();
-        let labels = [text::BEGIN, text::SIGNER, text::ROTATIONS, text::FIRST_FILE];
-        if !labels.iter().any(|label| has(&typed, label)) {
-            let path = String::from_utf8_lossy(typed.trim_ascii());
-            writeln!(stderr(), "{path}")?;
-            return Ok((!path.is_empty()).then(|| Answer::Path(path.as_ref().into())));
+        // Only the name of an existing file is shown, because anything else may be part of a key.
+        let line = Path::new(OsStr::from_bytes(typed.trim_ascii()));
+        let is_empty = line.as_os_str().is_empty();
+        if is_empty || may_exist(line) {
+            writeln!(stderr(), "{}", line.display())?;
+            return Ok((!is_empty).then(|| Answer::Path(line.into())));
         }
 
         // Whatever is left of a paste would become the next answer, or reach the shell's history.
+        let has = |typed: &[u8], label| text::find(typed, label).is_some();
         let is_unfinished = |typed: &[u8]| has(typed, text::BEGIN) && !has(typed, text::END);
         while (is_unfinished(&typed) || self.has_more()?) && self.read_line(&mut typed)? {}
         writeln!(stderr(), "(pasted)")?;
@@ -141,14 +149,19 @@ pub(super) enum Answer {
     Paste(Zeroizing<Vec<u8>>),
 }
 
-/// Adds a paste to `inputs`. A paste without a PEM block is the rest of the previous paste, whose
+/// Adds a paste to `inputs`. A labelled line without a PEM block is the rest of the previous paste, whose
 /// last line arrives only when the operator presses Enter.
 pub(super) fn add_paste(paste: &[u8], inputs: &mut Vec<Input>) -> Result<()> {
     let path = Path::new(STANDARD_INPUT);
-    let previous = inputs.last_mut().filter(|it| it.path == path);
-    if let (None, Some(previous)) = (text::find(paste, text::BEGIN), previous) {
-        previous.text.append(paste);
-        return Ok(());
+    if !text::has_block(paste) {
+        let labels = [text::SIGNER, text::ROTATIONS, text::FIRST_FILE];
+        if labels.iter().all(|label| text::find(paste, label).is_none()) {
+            return Err("that is no recovery key, and there is no such file".into());
+        }
+        if let Some(previous) = inputs.last_mut().filter(|it| it.path == path) {
+            previous.text.append(paste);
+            return Ok(());
+        }
     }
 
     for text in KeyText::new(Path::new("the pasted key"), paste).split() {

@@ -227,10 +227,13 @@ fn shortfall(inputs: &[Input]) -> Option<String> {
         }
     }
 
-    let lines = incomplete.into_iter().map(|((_, threshold), (missing, file))| {
+    let lines = incomplete.into_iter().map(|((key, threshold), (missing, file))| {
         let verb = if missing == 1 { "is" } else { "are" };
+        let given = with_shares(inputs).filter(|(_, share)| share.key == key).count();
+        let is_repeated = given + missing > usize::from(threshold);
+        let cause = if is_repeated { " (a share was given twice)" } else { "" };
         format!(
-            "{missing} of the {threshold} shares that the key of {} needs {verb} missing",
+            "{missing} of the {threshold} shares that the key of {} needs {verb} missing{cause}",
             file.display()
         )
     });

@@ -2,8 +2,8 @@
 //! module does no I/O.
 //!
 //! A copy may have passed through a password manager or a chat, which turn line breaks into spaces
-//! and wrap long lines. So any white space counts as one space, and a value is found by its label
-//! anywhere in the text.
+//! and wrap long lines. So any white space counts as one space, a mail's quotation marks are
+//! dropped, and a value is found by its label anywhere in the text.
 
 use std::path::{Path, PathBuf};
 
@@ -33,6 +33,11 @@ pub(super) fn find(text: &[u8], wanted: &str) -> Option<usize> {
     text.windows(wanted.len()).position(|window| window == wanted.as_bytes())
 }
 
+/// Whether the text has either boundary of a PEM block, even with damaged dashes.
+pub(super) fn has_block(text: &[u8]) -> bool {
+    ["BEGIN ", "END "].iter().any(|word| find(text, word).is_some())
+}
+
 /// Returns the lines that follow a key's PEM block.
 pub(super) fn trailer(anchor: Anchor<Signer>, first_file: Option<String>) -> String {
     let lines = [
@@ -46,7 +51,8 @@ pub(super) fn trailer(anchor: Anchor<Signer>, first_file: Option<String>) -> Str
 impl KeyText {
     pub(super) fn new(name: &Path, content: &[u8]) -> Self {
         let decoded = casemate_keyfile::decode_text(content);
-        let words = decoded.expose().split(u8::is_ascii_whitespace).filter(|it| !it.is_empty());
+        let words = decoded.expose().split(|byte| byte.is_ascii_whitespace() || *byte == b'>');
+        let words = words.filter(|it| !it.is_empty());
         Self { name: name.into(), text: Secret::from_vec(Vec::from_iter(words).join(&b' ')) }
     }
 
@@ -60,7 +66,7 @@ impl KeyText {
         }
 
         let part = |(number, range): (usize, &[usize])| Self {
-            name: format!("key {number} of {}", self.name.display()).into(),
+            name: format!("part {number} of {}", self.name.display()).into(),
             text: Secret::from_slice(&text[range[0]..range[1]]),
         };
         (1..).zip(bounds.windows(2)).map(part).collect()
@@ -74,11 +80,18 @@ impl KeyText {
     /// Whether this is a `NAME.signer` file, which names the signer and has no key.
     pub(super) fn is_only_signer(&self) -> bool {
         self.name.extension().is_some_and(|it| it == SIGNER_EXTENSION)
-            || find(self.text.expose(), BEGIN).is_none() && self.value(SIGNER).is_some()
+            || !has_block(self.text.expose()) && self.value(SIGNER).is_some()
     }
 
     /// Fails unless the text has an intact share, or is a `NAME.signer` file that names a signer.
     pub(super) fn check(&self) -> Result<()> {
+        let text = self.text.expose();
+        if has_block(text) && find(text, BEGIN).is_none() {
+            let name = self.name.display();
+            return Err(
+                format!("{name} has no line that starts with {BEGIN}: copy the whole key").into()
+            );
+        }
         if !self.is_only_signer() {
             return self.share().map(drop);
         }
@@ -138,7 +151,7 @@ mod tests {
     fn a_copy_reads_the_same_whatever_became_of_its_white_space() {
         let (original, anchor) = file(3);
         let share = parse(&original).share().unwrap().0;
-        let separators = [" ", "\n", "\r", "\r\n", "\n\n", " \t ", "\n    "];
+        let separators = [" ", "\n", "\r", "\r\n", "\n\n", " \t ", "\n    ", "\n> > "];
 
         for (line_break, space) in
             separators.iter().flat_map(|it| separators.map(|other| (it, other)))
@@ -165,8 +178,16 @@ mod tests {
 
         assert_eq!(anchors, [Some(old), None, Some(new)]);
         assert!(parts.iter().all(|it| it.share().is_ok() && !it.is_only_signer()));
-        assert_eq!(parts[1].name, Path::new("key 2 of input"));
+        assert_eq!(parts[1].name, Path::new("part 2 of input"));
         assert!(parse(lines).is_only_signer());
+    }
+
+    #[test]
+    fn a_copy_without_its_first_line_is_not_taken_for_a_signers_file() {
+        let (original, _) = file(0);
+        for copy in [original.split_once('\n').unwrap().1, &original.replace("--", "\u{2013}")] {
+            assert!(parse(copy).check().unwrap_err().to_string().contains(BEGIN), "{copy}");
+        }
     }
 
     #[test]

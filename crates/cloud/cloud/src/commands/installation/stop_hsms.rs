@@ -25,6 +25,9 @@ pub(super) fn run(config_file: &Path) -> Result<()> {
     let has_orphans = ProcessDriver::count_orphans(&config.hsms) > 0;
     ProcessDriver::stop_orphans(&config.hsms)?;
     if has_orphans && !config.hsms.credentials_file().exists() {
+        if !matches!(socket::ask(&config), Ok(None)) {
+            tracing::warn!("the front end is still running: stop it too, before you restore");
+        }
         return Ok(driver::stop_all(&ProcessDriver::new(&config.hsms)?)?);
     }
 

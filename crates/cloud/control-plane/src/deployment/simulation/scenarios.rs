@@ -214,7 +214,7 @@ fn a_dead_host_without_a_spare_is_reported() {
 fn a_host_that_returns_after_the_grace_period_keeps_its_hsm() {
     let mut run = Run::with("abc", "abc");
     let name = run.hit("host failure", 2);
-    assert_eq!(run.heal(), ["no_capacity"]);
+    assert_eq!(run.reason(), "no_capacity");
 
     run.bring_back(&name);
     assert_eq!(run.heal(), BY_ITSELF);
