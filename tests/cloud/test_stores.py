@@ -61,8 +61,8 @@ def ship_key(cloud, kms):
     return blob
 
 
-@pytest.mark.parametrize("is_copied", [True, False])
-def test_after_a_move_neither_a_rollback_nor_a_restore_takes_the_old_store_for_the_current_one(cloud, other, is_copied):
+@pytest.mark.parametrize("copy", ["complete", "outdated", None])
+def test_after_a_move_neither_a_rollback_nor_a_restore_takes_the_old_store_for_the_current_one(cloud, other, copy):
     kms, old = cloud.create_account().kms, cloud.settings["backup"]
     revoked = create(kms)
     wait_until_shipped(cloud)
@@ -70,8 +70,13 @@ def test_after_a_move_neither_a_rollback_nor_a_restore_takes_the_old_store_for_t
     cloud.front_end.start()
     blobs = [ship_key(cloud, kms)]
     cloud.command("backup", "move", "--to", other["url"])
-    if is_copied:
+    # A running front end goes on writing to the marked store.
+    stop(cloud)
+    if copy:
         shutil.copytree(store_directory(cloud), other["url"].removeprefix("file://"), dirs_exist_ok=True)
+    if copy == "outdated":
+        cloud.front_end.start()
+        blobs.append(ship_key(cloud, kms))
     use(cloud, other)
     kms.disable_key(KeyId=revoked)
     blobs.append(ship_key(cloud, kms))
@@ -93,7 +98,11 @@ def test_after_a_move_neither_a_rollback_nor_a_restore_takes_the_old_store_for_t
     wait_for_ids(cloud, "database_lost_writes")
     merged = restore(cloud, "--merge", check=False)
     # Without the copy, the new store has no state from before the rollback, so a change is a conflict.
-    assert merged.returncode == (not is_copied) and "\nloss " not in merged.stdout, merged.stdout + merged.stderr
+    assert merged.returncode == (copy != "complete"), merged.stdout + merged.stderr
+    # An outdated copy lacks the last writes that both histories share, so it cannot show whether one of those was undone.
+    losses = re.findall(r"^loss (.*?) from between ", merged.stdout, re.MULTILINE)
+    assert losses == ["metadata the merge cannot tell whether the lost history undid writes"] * (copy == "outdated"), merged.stdout
+    assert merged.stdout.count("\nloss ") == len(losses), merged.stdout
     wait_for_ids(cloud)
     assert state(kms, revoked) == "Disabled"
     for blob in blobs:
