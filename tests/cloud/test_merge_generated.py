@@ -33,8 +33,11 @@ COMBINED = {
 }
 
 
-# In this one, the merge starts the waiting period of a primary key whose last replica is gone.
-FIXED_SEEDS = [1666670747]
+FIXED_SEEDS = [
+    1666670747,  # The merge starts the waiting period of a primary key whose last replica is gone.
+    359613187,  # The lost history deletes an unshipped alias, and the database replaces it.
+    101672075,  # The database connects a key store whose disconnection was not shipped.
+]
 # How the lost history's backup catches up, if it was behind.
 LAGS = [None, "increment", "full backup"]
 

@@ -40,6 +40,9 @@ pub(super) struct Change {
     /// Whether the record is in neither the base nor the first lost backup, although the journal
     /// suggests that it was written between them.
     pub(super) is_unstored: bool,
+    /// Whether the record is doubtful, and the first lost backup or the journal shows that the lost
+    /// history had a write to it.
+    pub(super) was_written: bool,
 }
 
 /// Everything that a lost history changed.

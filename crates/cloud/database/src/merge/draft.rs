@@ -18,6 +18,9 @@ use crate::unknown::Type;
 use crate::writes::Write;
 use crate::{Record, Result, Writes, members, records};
 
+const NO_COMMON_STATE: &str =
+    "the histories differ, and the store lacks the state from which they diverged";
+
 /// Records by name. `None` stands for a record that does not exist.
 pub(super) type Rows = BTreeMap<Name, Option<Stored>>;
 
@@ -80,6 +83,10 @@ pub struct Merged<R> {
     /// Whether the database has changed the record since the base, or may have. Changes of derived
     /// members do not count.
     pub has_changed: bool,
+    /// Whether `base` may not be the version from which the histories diverged, and the database
+    /// may have written the record since. A difference between `lost` and `current` can then be the
+    /// change of either history, which the common rule ignores for derived members.
+    pub is_ambiguous: bool,
     reasons: Vec<String>,
     whole: Whole,
 }
@@ -109,9 +116,18 @@ impl<R: Clone> Merged<R> {
         !self.reasons.is_empty()
     }
 
-    /// Makes the record a conflict, without changing the result.
+    /// Makes the record a conflict, without changing the result. Each reason is listed once.
     pub fn flag(&mut self, reason: impl Into<String>) {
-        self.reasons.push(reason.into());
+        let reason = reason.into();
+        if !self.reasons.contains(&reason) {
+            self.reasons.push(reason);
+        }
+    }
+
+    /// Makes an ambiguous record a conflict, because its versions differ in a derived member that
+    /// its owner controls.
+    pub fn flag_ambiguity(&mut self) {
+        self.flag(NO_COMMON_STATE);
     }
 
     /// Makes the record a conflict, and keeps the database's version as the result.
@@ -188,11 +204,12 @@ fn apply_rule<R: Record>(
         .map(|prefers_lost| Rule { certainty, prefers_lost }.record(shape, versions.each_ref()));
     let reason = match certainty {
         Base::Exact => "both histories changed it",
-        _ => "the histories differ, and the store lacks the state from which they diverged",
+        _ => NO_COMMON_STATE,
     };
 
     Ok(Merged {
         has_changed: certainty >= Base::Doubtful || shape.differs(base, current),
+        is_ambiguous: certainty >= Base::Doubtful || certainty == Base::Earlier && base != current,
         reasons: Vec::from_iter((result != alternative).then(|| reason.into())),
         base: serde_json::from_value(base.clone())?,
         lost: serde_json::from_value(lost.clone())?,
@@ -355,6 +372,7 @@ impl<'a> Draft<'a> {
         // Collects the base, lost and current version of each record, by the record's identity.
         let mut found = BTreeMap::<String, ([Value; 3], Base)>::new();
         let mut scopes = BTreeSet::new();
+        let mut written = BTreeSet::new();
         for name in self.names.iter().filter(|it| it.0 == R::TABLE) {
             let change = &self.changes.records[name];
             // Such a record cannot be created and removed between two backups. So the lost history
@@ -363,6 +381,7 @@ impl<'a> Draft<'a> {
                 continue;
             }
 
+            written.extend(change.was_written.then_some(&name.1));
             let versions = [change.base.as_ref(), change.lost.as_ref(), self.before(name)];
             for (index, stored) in versions.into_iter().enumerate() {
                 let Some(stored) = stored else { continue };
@@ -384,10 +403,12 @@ impl<'a> Draft<'a> {
             }
         }
 
-        // The lost history cannot have deleted what was created after its end.
+        // The lost history cannot have deleted what was created after its end. But it may have
+        // deleted an earlier record with the same id, which counts as a version of the same record
+        // unless the table has an identity.
         let is_later = |it: &Value| it["created"].as_i64().map(UnixMillis) > Some(self.end_time());
-        found.retain(|_, ([base, lost, current], _)| {
-            !(base.is_null() && lost.is_null() && is_later(current))
+        found.retain(|key, ([base, lost, current], _)| {
+            written.contains(key) || !(base.is_null() && lost.is_null() && is_later(current))
         });
         found.retain(|_, ([base, lost, _], certainty)| base != lost || *certainty != Base::Exact);
 

@@ -34,6 +34,9 @@ pub struct Fork {
     /// Those records of the other two sets for which the first lost backup shows no change. Only
     /// the times in the journal suggest that the lost history ever had a write to them.
     pub(super) unconfirmed: BTreeSet<Name>,
+    /// Those unconfirmed records that the journal names only from about the time of the fork on.
+    /// They are usually the database's first writes after the fork.
+    pub(super) borderline: BTreeSet<Name>,
 }
 
 /// The first backup of a lost history after the base.
@@ -79,7 +82,8 @@ impl Fork {
         let shared = &before - &doubtful;
         if is_full {
             let unconfirmed = &(&shared | &doubtful) - &changed;
-            return Self { shared, doubtful, unconfirmed };
+            let borderline = &unconfirmed - &before;
+            return Self { shared, doubtful, unconfirmed, borderline };
         }
         Self { shared: &shared & &changed, doubtful: &doubtful & &changed, ..Self::default() }
     }
@@ -151,8 +155,9 @@ mod tests {
         FirstLost { changed: names("acegz"), is_full, is_direct }
     }
 
-    fn fork([shared, doubtful, unconfirmed]: [&str; 3]) -> Fork {
-        Fork { shared: names(shared), doubtful: names(doubtful), unconfirmed: names(unconfirmed) }
+    fn fork(sets: [&str; 3]) -> Fork {
+        let [shared, doubtful, unconfirmed] = sets.map(names);
+        Fork { shared, doubtful, unconfirmed, ..Fork::default() }
     }
 
     #[test]
@@ -162,7 +167,8 @@ mod tests {
 
     #[test]
     fn a_full_backup_rules_out_nothing() {
-        assert_eq!(Fork::new(Some(journal()), first_lost(true, true)), fork(["ab", "cdef", "bdf"]));
+        let expected = Fork { borderline: names("f"), ..fork(["ab", "cdef", "bdf"]) };
+        assert_eq!(Fork::new(Some(journal()), first_lost(true, true)), expected);
     }
 
     #[test]

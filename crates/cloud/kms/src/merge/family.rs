@@ -67,6 +67,7 @@ fn plan_key(draft: &mut Draft<'_>, key: &mut Merged<Key>, calls: &InterimCalls) 
     postpone_deletion(key, draft.end_time());
     if !draft.is_decided() {
         materials::combine(key);
+        materials::check_imports(key);
     }
     check_store(draft, key)?;
 

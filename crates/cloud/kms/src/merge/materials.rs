@@ -9,6 +9,8 @@ use serde_json::json;
 use crate::model::key::{Key, Material, Origin};
 use crate::model::records::{HsmObject, Location};
 
+const IMPORT_CONFLICT: &str = "both histories imported or deleted its material";
+
 fn object_id(material: &Material) -> Option<&String> {
     material.object.as_ref().map(|object| &object.id)
 }
@@ -88,8 +90,41 @@ pub(super) fn combine(key: &mut Merged<Key>) {
             (other.materials, other.pending_material) = (lost.materials, lost.pending_material);
             unite(other, None, current);
         }
-        key.flag("both histories imported or deleted its material");
+        key.flag(IMPORT_CONFLICT);
     }
+}
+
+/// The ids of the imported material that only one of two versions holds, and that was imported
+/// after `base`. If that import was before the histories diverged, the other history has deleted
+/// the material. Otherwise the other history never had it.
+fn contested<'a>(base: Option<&Key>, lost: &'a Key, current: &Key) -> Vec<&'a str> {
+    let is_contested = |material: &&Material| {
+        let before = base.and_then(|base| find(base, &material.id)).and_then(object_id);
+        match (object_id(material), find(current, &material.id).map(object_id)) {
+            (Some(object), Some(None)) | (None, Some(Some(object))) => before != Some(object),
+            _ => false,
+        }
+    };
+    materials(lost).filter(is_contested).map(|it| it.id.as_str()).collect()
+}
+
+/// Makes a key a conflict if nothing shows whether one history imported material or the other
+/// deleted it. The database's choice stays, and the operator can take the lost one.
+pub(super) fn check_imports(key: &mut Merged<Key>) {
+    let (Some(lost), Some(current)) = (&key.lost, &key.current) else { return };
+    let ids = contested(key.base.as_ref(), lost, current);
+    if !key.is_ambiguous || ids.is_empty() {
+        return;
+    }
+
+    for (version, source) in [(&mut key.result, current), (&mut key.alternative, lost)] {
+        for material in version.iter_mut().flat_map(Key::all_materials) {
+            if let Some(chosen) = find(source, &material.id).filter(|it| ids.contains(&&*it.id)) {
+                (material.object, material.valid_to) = (chosen.object.clone(), chosen.valid_to);
+            }
+        }
+    }
+    key.flag(IMPORT_CONFLICT);
 }
 
 /// The key material that lost histories added or deleted, by its `CKA_ID`.
@@ -175,6 +210,18 @@ mod tests {
         assert_eq!(ids(merged(Some(&base), &lost, &base)), ["0", "1", "2"]);
         let both = merged(None, &lost, &key(&[0, 3]));
         assert_eq!(ids(merged(Some(&base), &lost, &both)), ["0", "1", "2", "3"]);
+    }
+
+    #[test]
+    fn material_is_contested_unless_the_base_shows_which_history_deleted_it() {
+        let present = key(&[0]);
+        let absent = Key { materials: vec![present.materials[0].awaiting_import()], ..key(&[]) };
+        for (lost, current) in [(&present, &absent), (&absent, &present)] {
+            assert_eq!(contested(None, lost, current), ["0"]);
+            assert_eq!(contested(Some(&absent), lost, current), ["0"]);
+            assert!(contested(Some(&present), lost, current).is_empty());
+            assert!(contested(Some(&absent), lost, lost).is_empty());
+        }
     }
 
     #[test]

@@ -48,6 +48,24 @@ fn combine(store: &mut Store, base: Option<&Store>, lost: &Store, current: &Stor
     }
 }
 
+/// Makes a store a conflict if it is disconnected in only one history, and nothing shows which
+/// history changed that. The database's state stays, and the operator can choose the lost one.
+fn check_connection<S: Clone>(
+    merged: &mut Merged<S>,
+    state: fn(&S) -> ConnectionState,
+    copy_connection: fn(&mut S, &S),
+) {
+    let (Some(lost), Some(current)) = (&merged.lost, &merged.current) else { return };
+    let is_disconnected = |store| state(store) == ConnectionState::Disconnected;
+    if !merged.is_ambiguous || is_disconnected(lost) == is_disconnected(current) {
+        return;
+    }
+
+    merged.result.iter_mut().for_each(|it| copy_connection(it, current));
+    merged.alternative.iter_mut().for_each(|it| copy_connection(it, lost));
+    merged.flag_ambiguity();
+}
+
 /// Runs the checks that both kinds of store share, and writes the result.
 ///
 /// If a store's name has been taken, the store returns with its id as its name, because its keys
@@ -109,6 +127,11 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
         {
             store.adjust(|it| combine(it, base.as_ref(), &lost, &current));
         }
+        check_connection(
+            &mut store,
+            |it| it.state,
+            |to, from| (to.state, to.error_code) = (from.state, from.error_code.clone()),
+        );
         if let Some(added) = store.added()
             && draft
                 .list::<Store>(Some(&added.scope()))?
@@ -129,6 +152,11 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<()> {
                 it.error_code.take_if(|_| it.state != ConnectionState::Failed);
             });
         }
+        check_connection(
+            &mut store,
+            |it| it.state,
+            |to, from| (to.state, to.error_code) = (from.state, from.error_code.clone()),
+        );
         accept(draft, store, |it| &mut it.name, |it| it.state)?;
     }
     Ok(())

@@ -1,0 +1,129 @@
+"""docs/reference/backups.md: a record that was not shipped before the histories diverged, and that the database writes again.
+
+The store then lacks the version from which both histories went on, so a difference between them is a conflict.
+"""
+
+import json
+
+import pytest
+from backup_store import directory_store, restore, store_outage, wait_until_shipped
+from disasters import dump_database, query, restore_database, stop
+from external_stores import connected_store
+from faulty_proxy import FIRST, URL, faulty_proxy
+from installation import Cloud
+from kms_keys import assert_decrypts, connect, create, encrypt, import_material, state
+from processes import wait_for
+
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("catch_up", ["increment", "full backup"])]
+MATERIAL = b"m" * 32
+
+
+@pytest.fixture
+def cloud(tmp_path):
+    with faulty_proxy(tmp_path) as proxy, directory_store() as store, Cloud(backup=store, xks_endpoints=[proxy.endpoint()]) as cloud:
+        yield cloud
+
+
+def merge_histories(cloud, catch_up, shared, lost, current):
+    """Makes the `shared` and the `lost` calls while the store is away, and the `current` ones after the rollback.
+
+    Returns the ids of the conflicts, by the last part of their records' ids.
+    """
+    with store_outage(cloud):
+        shared()
+        wait_for(lambda: query(cloud, "SELECT COUNT(*) FROM unsealed") == [(0,)])
+        dump = dump_database(cloud)
+        lost()
+        cloud.create_account()
+        stop(cloud)
+    if catch_up == "full backup":
+        cloud.command("backup", "claim")
+    cloud.front_end.start()
+    wait_until_shipped(cloud)
+    restore_database(cloud, dump)
+    cloud.front_end.start()
+    current()
+
+    done = restore(cloud, "--merge", check=False)
+    print(done.stdout, done.stderr)
+    assert "The merge is complete" in done.stdout
+    wait_until_shipped(cloud)
+    return {it["record"].split("/")[-1]: it["id"] for it in json.loads(cloud.command("restore", "conflicts", "--json").stdout)}
+
+
+def take_lost(cloud):
+    cloud.command("restore", "resolve", "--all", "--take-lost")
+    wait_until_shipped(cloud)
+
+
+def test_an_alias_that_one_history_deleted_and_the_other_replaced_is_a_conflict(cloud, catch_up):
+    kms = cloud.create_account().kms
+    first, second = create(kms), create(kms)
+
+    def current():
+        kms.create_alias(AliasName="alias/new", TargetKeyId=second)
+        kms.delete_alias(AliasName="alias/replaced")
+        kms.create_alias(AliasName="alias/replaced", TargetKeyId=second)
+
+    def aliases():
+        return [it["AliasName"] for it in kms.list_aliases(KeyId=second)["Aliases"]]
+
+    conflicts = merge_histories(
+        cloud, catch_up, lambda: kms.create_alias(AliasName="alias/replaced", TargetKeyId=first), lambda: kms.delete_alias(AliasName="alias/replaced"), current
+    )
+    assert (set(conflicts), aliases()) == ({"replaced"}, ["alias/new", "alias/replaced"])
+    take_lost(cloud)
+    assert aliases() == ["alias/new"]
+
+
+def test_a_key_store_that_only_one_history_has_disconnected_is_a_conflict(cloud, catch_up):
+    kms = cloud.create_account().kms
+    reconnected, disconnected, renamed = stores = [connected_store(kms, URL, f"/{it}", FIRST) for it in "abc"]
+    kms.disconnect_custom_key_store(CustomKeyStoreId=disconnected)
+
+    def shared():
+        kms.disconnect_custom_key_store(CustomKeyStoreId=reconnected)
+        connect(kms, disconnected)
+        kms.update_custom_key_store(CustomKeyStoreId=renamed, NewCustomKeyStoreName="other")
+
+    def current():
+        connect(kms, reconnected)
+        kms.disconnect_custom_key_store(CustomKeyStoreId=disconnected)
+        for name in "third", "other":
+            kms.update_custom_key_store(CustomKeyStoreId=renamed, NewCustomKeyStoreName=name)
+
+    def states():
+        return [kms.describe_custom_key_stores(CustomKeyStoreId=it)["CustomKeyStores"][0]["ConnectionState"] for it in stores]
+
+    conflicts = merge_histories(cloud, catch_up, shared, lambda: None, current)
+    assert (set(conflicts), states()) == ({reconnected, disconnected}, ["CONNECTED", "DISCONNECTED", "CONNECTED"])
+    take_lost(cloud)
+    assert states() == ["DISCONNECTED", "CONNECTED", "CONNECTED"]
+
+
+def test_imported_material_that_only_one_history_has_deleted_is_a_conflict(cloud, catch_up):
+    kms = cloud.create_account().kms
+    deleted_since, deleted_in_lost = keys = [create(kms, Origin="EXTERNAL") for _ in range(2)]
+    for key in keys:
+        import_material(kms, key, MATERIAL)
+    blob = encrypt(kms, deleted_since)
+    for key in keys:
+        kms.delete_imported_key_material(KeyId=key)
+
+    def shared():
+        for key in keys:
+            import_material(kms, key, MATERIAL)
+
+    def current():
+        kms.delete_imported_key_material(KeyId=deleted_since)
+        for description in "changed", "":
+            kms.update_key_description(KeyId=deleted_in_lost, Description=description)
+
+    conflicts = merge_histories(cloud, catch_up, shared, lambda: kms.delete_imported_key_material(KeyId=deleted_in_lost), current)
+    assert (set(conflicts), [state(kms, it) for it in keys]) == ({it.split("/")[1] for it in keys}, ["PendingImport", "Enabled"])
+    cloud.command("restore", "resolve", conflicts[deleted_in_lost.split("/")[1]], "--take-lost")
+    cloud.command("restore", "resolve", "--all", "--keep")
+    wait_until_shipped(cloud)
+    assert [state(kms, it) for it in keys] == ["PendingImport"] * 2
+    import_material(kms, deleted_since, MATERIAL)
+    assert_decrypts(kms, blob)
