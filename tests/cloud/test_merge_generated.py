@@ -187,4 +187,7 @@ def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed, lag):
         assert it.allowed() == before[it][1]
     assert_both_histories_hold([base, before[caller][0], current, caller.shown()], conflicts)
     assert_no_material_is_lost(caller, conflicts)
-    assert "0 merged, 0 left" in restore(cloud, "--merge").stdout
+    # The material of an undecided key is still missing, for which a merge exits with 1.
+    again = restore(cloud, "--merge", check=False)
+    missing, still_missing = ({key for kind, key in differences(it) if kind == "missing"} for it in (done, again))
+    assert "0 merged, 0 left" in again.stdout and (still_missing, again.returncode) == (missing, bool(missing)), again.stdout + again.stderr
