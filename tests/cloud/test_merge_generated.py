@@ -33,8 +33,11 @@ COMBINED = {
 }
 
 
-# In this one, the merge starts the waiting period of a primary key whose last replica is gone.
-FIXED_SEEDS = [1666670747]
+FIXED_SEEDS = [
+    1666670747,  # The merge starts the waiting period of a primary key whose last replica is gone.
+    359613187,  # The lost history deletes an unshipped alias, and the database replaces it.
+    101672075,  # The database connects a key store whose disconnection was not shipped.
+]
 # How the lost history's backup catches up, if it was behind.
 LAGS = [None, "increment", "full backup"]
 
@@ -184,4 +187,7 @@ def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed, lag):
         assert it.allowed() == before[it][1]
     assert_both_histories_hold([base, before[caller][0], current, caller.shown()], conflicts)
     assert_no_material_is_lost(caller, conflicts)
-    assert "0 merged, 0 left" in restore(cloud, "--merge").stdout
+    # The material of an undecided key is still missing, for which a merge exits with 1.
+    again = restore(cloud, "--merge", check=False)
+    missing, still_missing = ({key for kind, key in differences(it) if kind == "missing"} for it in (done, again))
+    assert "0 merged, 0 left" in again.stdout and (still_missing, again.returncode) == (missing, bool(missing)), again.stdout + again.stderr
