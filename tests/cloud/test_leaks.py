@@ -34,6 +34,7 @@ from test_trail import SEGMENTS, change, faults, wait_until_signed
 
 pytestmark = pytest.mark.slow
 COMPLETE = "The rotation is complete."
+NO_ROTATION = "No rotation is in progress, and nothing was replaced."
 
 
 def credentials_of(cloud):
@@ -313,7 +314,7 @@ def test_a_killed_rotation_resumes_at_every_stage_and_a_second_one_follows():
         assert len(second["retired_generations"]) == 1 and logins_that_work(cloud, first) == []
 
         assert "recovery-2.key exists" in rotate(cloud, "--new-key", "recovery-2.key", check=False).stderr
-        assert COMPLETE in rotate(cloud, "--resume").stdout
+        assert NO_ROTATION in rotate(cloud, "--resume").stdout
         assert credentials_of(cloud) == second
         assert COMPLETE in rotate(cloud).stdout
         assert logins_that_work(cloud, second) == []

@@ -1,6 +1,9 @@
 """Changes to a service cluster show in `status` and in the trail, and the installation's own work raises no finding."""
 
+import base64
 import contextlib
+import hashlib
+import json
 import re
 import shutil
 import subprocess
@@ -17,7 +20,7 @@ from kms_keys import assert_decrypts, create, encrypt
 from previous_release import previous_front_end
 from processes import BIN, run, wait_for
 from remedies import status, text, wait_for_text
-from test_leaks import COMPLETE, credentials_of, left, rotate, with_leak, write_ca
+from test_leaks import COMPLETE, NO_ROTATION, credentials_of, left, rotate, with_leak, write_ca
 from test_recovery import back_up, recover
 from test_trail import SEGMENTS, signed_events
 
@@ -48,6 +51,14 @@ class Intruder:
 
     def create(self, name, role="admin"):
         self(f"user create --username {name} --role {role} --password", PASSWORD)
+
+    def name_recipient(self, name):
+        """Makes a new key the only recipient that an admin has set, and returns the key's SHA-256."""
+        for suffix in ("key", "pub"):
+            (self.directory / f"{name}.{suffix}").unlink(missing_ok=True)
+        self(f"cluster backup-key generate --output {name}")
+        self(f"cluster name-recipients {name}.pub", *self.signed)
+        return hashlib.sha256(base64.b64decode("".join((self.directory / f"{name}.pub").read_text().splitlines()[1:-1]))).digest()
 
     def register(self, name, command):
         """Registers a new key for an admin, with a command of `casemate user`."""
@@ -135,8 +146,7 @@ def test_each_kind_of_change_is_found_in_status_and_in_the_trail(tmp_path):
         intruder = Intruder(cloud, tmp_path)
         assert differences(cloud) == []
 
-        run(BIN / "casemate", "cluster", "backup-key", "generate", "--output", tmp_path / "theirs")
-        intruder("cluster name-recipients theirs.pub", *intruder.signed)
+        intruder.name_recipient("theirs")
         intruder("cluster set-join-policy approved", *intruder.signed)
         with intruder.admitted_hsm() as hsm:
             intruder.set_quorum("user")
@@ -222,6 +232,106 @@ def test_an_upgrade_accepts_nothing_and_an_acceptance_covers_only_what_it_names(
 
         # A thief can accept too, so a rotation does not rely on acceptances.
         assert sorted(left(rotate(cloud, check=False))) == [eve, user]
+
+
+def test_a_recipient_is_known_by_its_key_whatever_its_name(tmp_path):
+    nobody = "service-1/recipient/nobody"
+    with Cloud() as cloud:
+        # The thief acts just after a rotation, and takes the name that a rotation uses.
+        rotate(cloud)
+        intruder = Intruder(cloud, tmp_path)
+        first = intruder.name_recipient("nobody")
+        recipient, log = differences(cloud)
+        assert recipient == nobody and first.hex() in finding(cloud, CHANGED)["cause"]
+        accept(cloud, recipient, log)
+        assert differences(cloud) == []
+
+        second = intruder.name_recipient("nobody")
+        recipient, log = differences(cloud)
+        assert recipient == nobody and second in back_up(cloud, "before")[0].read_bytes()
+        accept(cloud, log)
+
+        assert left(rotate(cloud, "--ignore", nobody, check=False)) == [f"{nobody}/changed"]
+        assert COMPLETE in rotate(cloud, "--resume").stdout
+        assert second not in back_up(cloud, "after")[0].read_bytes()
+        assert differences(cloud) == []
+
+        # The rotation's own `nobody` needs no second removal, and a deliberate recipient can stay.
+        assert COMPLETE in rotate(cloud).stdout and differences(cloud) == []
+        own = Intruder(cloud, tmp_path).name_recipient("carol")
+        accept(cloud, *differences(cloud))
+        assert own.hex() in rotate(cloud, "--ignore", "service-1/recipient/carol").stdout
+        assert own in back_up(cloud, "kept")[0].read_bytes() and differences(cloud) == []
+
+
+def test_an_acceptance_does_not_cover_another_user_of_the_same_name(tmp_path):
+    shipper = "service-1/user/shipper"
+    with Cloud() as cloud:
+        intruder = Intruder(cloud, tmp_path)
+        (earlier,) = back_up(cloud, "earlier")
+
+        def accept_shipper():
+            user, log = differences(cloud)
+            assert user == shipper
+            accept(cloud, user, log)
+            assert differences(cloud) == []
+
+        intruder.create("shipper", "auditor")
+        accept_shipper()
+
+        intruder("user delete --username shipper --role auditor")
+        intruder.create("shipper", "auditor")
+        accept_shipper()
+
+        intruder("user change-password --username shipper --role auditor --password", f"{PASSWORD}, too")
+        accept_shipper()
+
+        stop(cloud)
+        cloud.command("stop-hsms")
+        recover(cloud, "--backup", earlier, "--exact")
+        cloud.front_end.start()
+        intruder.create("shipper", "auditor")
+        accept_shipper()
+
+        intruder.create("shipper", "admin")
+        assert differences(cloud)[0] == shipper and "(admin)" in finding(cloud, CHANGED)["cause"]
+        assert left(rotate(cloud, "--ignore", shipper, check=False)) == [f"{shipper}/changed"]
+
+
+def test_a_resume_without_a_rotation_says_that_nothing_was_replaced(tmp_path):
+    with Cloud() as cloud:
+        rotate(cloud)
+        before = credentials_of(cloud)
+        Intruder(cloud, tmp_path).set_quorum("user")
+        assert "has a quorum" in rotate(cloud, check=False).stderr
+
+        said = rotate(cloud, "--resume").stdout
+        assert NO_ROTATION in said and not any(it in said for it in (COMPLETE, "Continuing", "Replacing", "recovery key")), said
+        outcome = json.loads(rotate(cloud, "--resume", "--json").stdout)
+        assert outcome.keys() == {"facts", "result", "needs", "message"} and outcome["result"] == "complete" and NO_ROTATION in outcome["message"]
+        assert credentials_of(cloud) == before
+
+
+def test_one_of_two_service_clusters_is_rolled_back_while_the_other_is_stopped():
+    with directory_store() as backup, Cloud(backup=backup, hsms={"service_clusters": 2}) as cloud:
+        kms = cloud.create_account().kms
+        wait_for(lambda: status(cloud)["state"]["service_clusters"].get("service-2", {}).get("watch") or time.sleep(0.5))
+        blobs = [encrypt(kms, create(kms)) for _ in range(4)]
+        old = back_up(cloud, "before-the-rotation")
+        rotate(cloud)
+        new = back_up(cloud, "after-the-rotation")
+
+        keys = ["--recovery-key", cloud.directory / "recovery-2.key"]
+        for file in (*new, old[1]):
+            wait_until_shipped(cloud)
+            stop(cloud)
+            cloud.command("stop-hsms")
+            done = recover(cloud, "--backup", file, "--exact", *keys)
+            assert ("Replacing its secrets" in done.stdout) == (file in old), done.stdout
+            restore(cloud, "--merge", *keys)
+            cloud.front_end.start()
+            for blob in blobs:
+                assert_decrypts(kms, blob)
 
 
 def test_keys_and_idleness_store_nothing_and_the_log_stays_unexported(tmp_path):

@@ -21,6 +21,8 @@ pub enum Operation {
     Rotate,
     /// A command that carries out only a part of a rotation.
     RotatePart,
+    /// `rotate credentials --resume`, when no rotation is in progress.
+    ResumeNothing,
     /// `installation hand-over`.
     HandOver,
 }
@@ -108,6 +110,9 @@ impl Outcome {
                 Move the new recovery key offline: every restore needs it now.\n\
                 Keep the old one as long as backups from before remain."
                 .into(),
+            (Operation::ResumeNothing, None) => "No rotation is in progress, and nothing was \
+                replaced.\nTo begin one, run `casemate-cloud rotate credentials` without --resume."
+                .into(),
             _ => return None,
         })
     }
@@ -116,7 +121,8 @@ impl Outcome {
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         use Operation::{
-            Drill, Extract, HandOver, Merge, Plan, Recover, Restore, Rotate, RotatePart,
+            Drill, Extract, HandOver, Merge, Plan, Recover, Restore, ResumeNothing, Rotate,
+            RotatePart,
         };
         let text = match (self.operation, self.shortfall?) {
             (Plan, _) => return None,
@@ -126,7 +132,7 @@ impl Outcome {
             (Restore, _) => "the installation works, but not everything is back: see above",
             (HandOver, _) => "the hand-over failed: see above",
             (Drill, _) => "the drill failed: see above",
-            (Rotate | RotatePart, _) | (_, Shortfall::Secrets) => {
+            (Rotate | RotatePart | ResumeNothing, _) | (_, Shortfall::Secrets) => {
                 "retired secrets remain: see above"
             }
             (Extract, _) => "the files lack writes: see the losses above",

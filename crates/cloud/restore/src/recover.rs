@@ -72,7 +72,11 @@ impl Request<'_> {
         if backend.installation.deletions.state()?.suspended.is_some() {
             report.advise(SUSPENDED);
         }
-        if !recovered.is_empty() && catch_up::has_retired_logins(&backend)? {
+
+        // The other service clusters may be stopped, and are needed only to replace the secrets.
+        let is_recovered = |name: &str| recovered.iter().any(|it| it == name);
+        if catch_up::has_retired_logins_among(&backend, is_recovered)? {
+            backend.installation.restorer.wake_service_clusters(&|step| report.step(step))?;
             catch_up::after_restore(&backend, report);
         }
         check_keys(&backend, &recovered, report)

@@ -70,9 +70,18 @@ pub fn with_retired_records<T>(backend: &Backend, read: impl FnOnce() -> T) -> T
 
 /// Whether a service cluster was restored from before a rotation.
 pub fn has_retired_logins(backend: &Backend) -> Result<bool> {
+    has_retired_logins_among(backend, |_| true)
+}
+
+/// Like [`has_retired_logins`], but only the selected service clusters need to answer.
+pub fn has_retired_logins_among(
+    backend: &Backend,
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<bool> {
     let mut is_behind = false;
     for name in backend.installation.clusters.service_clusters()? {
-        is_behind |= backend.installation.rotation.has_retired_secrets(&name)?;
+        is_behind |=
+            is_selected(&name) && backend.installation.rotation.has_retired_secrets(&name)?;
     }
     Ok(is_behind)
 }

@@ -17,7 +17,8 @@ pub mod order;
 mod steps;
 mod store;
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use crate::order::{Stage, Step};
 use casemate_control_plane::{CredentialsFile, HostingConfig, RotationStage};
@@ -30,14 +31,48 @@ pub use self::files::NextKey;
 pub use self::steps::{Steps, replace_secrets_key};
 use casemate_installation::report::Report;
 
+const NOT_COMPLETE: &str =
+    "the rotation is not complete; continue it with `casemate-cloud rotate credentials --resume`";
+
+/// The file that exists while a rotation that has run on this machine has not reported its end. The
+/// credentials cannot tell that, because their last stage is written before it is distributed.
+fn unfinished_file(backend: &Backend) -> PathBuf {
+    backend.config.hsms.directory.join("rotate-credentials.unfinished")
+}
+
+/// Whether `--resume` has a rotation to continue.
+#[must_use]
+pub fn is_in_progress(backend: &Backend) -> bool {
+    backend.installation.credentials.rotation_stage().is_some() || unfinished_file(backend).exists()
+}
+
+/// Runs `rotate credentials --resume` when no rotation is in progress. It replaces nothing, but
+/// fails if a front end or a daemon still has the secrets from before the last rotation.
+pub fn check_finished(steps: &Steps<'_>, new_key: NextKey<'_>) -> Result<()> {
+    let hsms = &steps.backend.config.hsms;
+    check_has_begun(steps)?;
+    new_key.options.check_fulfilled(&CredentialsFile::read(hsms)?.backup_keys()?)?;
+    files::name_key(hsms, steps.report)?;
+
+    steps.await_front_ends().and_then(|()| steps.await_daemons()).context(NOT_COMPLETE)?;
+    steps.list_not_replaced()
+}
+
+fn check_has_begun(steps: &Steps<'_>) -> Result<()> {
+    if steps.backend.installation.credentials.backup_keys()?.retired_seeds.is_empty() {
+        steps.report.failure_means(Ending::Refused);
+        return Err("no rotation has begun in these credentials".into());
+    }
+    Ok(())
+}
+
 /// Runs `rotate credentials` to its end. If a rotation is under way, or if `resume` is set, it
 /// continues that rotation instead of beginning a new one.
 pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> {
     let Backend { config, installation, .. } = steps.backend;
     let report = steps.report;
-    if resume && installation.credentials.backup_keys()?.retired_seeds.is_empty() {
-        report.failure_means(Ending::Refused);
-        return Err("no rotation has begun in these credentials".into());
+    if resume {
+        check_has_begun(steps)?;
     }
 
     if resume || installation.credentials.rotation_stage().is_some() {
@@ -56,10 +91,11 @@ pub fn run(steps: &Steps<'_>, resume: bool, new_key: NextKey<'_>) -> Result<()> 
         report.note("Added new secrets to the credentials.");
     }
 
-    run_stages(steps, new_key).context(
-        "the rotation is not complete; continue it with `casemate-cloud rotate credentials --resume`",
-    )?;
-    steps.list_not_replaced()
+    let unfinished = unfinished_file(steps.backend);
+    fs::write(&unfinished, "").context(unfinished.display()).context(NOT_COMPLETE)?;
+    run_stages(steps, new_key).context(NOT_COMPLETE)?;
+    steps.list_not_replaced()?;
+    fs::remove_file(&unfinished).context(unfinished.display())
 }
 
 /// Begins a rotation.

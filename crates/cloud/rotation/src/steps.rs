@@ -296,12 +296,20 @@ impl<'a> Steps<'a> {
         left
     }
 
+    /// Waits until no daemon, host or relay has an old secret. This changes nothing.
+    pub(crate) fn await_daemons(&self) -> Result<()> {
+        self.stop_for(self.outdated_daemons()?)
+    }
+
+    fn outdated_daemons(&self) -> Result<Vec<Leftover>> {
+        self.wait_for(true, || Ok(self.backend.installation.rotation.leftovers()?))
+    }
+
     /// Waits for everything that depends on customers' clusters or on the operator: the daemons'
     /// restarts, the custom key stores' passwords, and the backups of those changes.
     pub(crate) fn await_the_rest(&self) -> Result<()> {
         self.report.step("Waiting for every daemon to restart with its new CA and passphrase");
-        let mut left =
-            self.wait_for(true, || Ok(self.backend.installation.rotation.leftovers()?))?;
+        let mut left = self.outdated_daemons()?;
 
         self.report.step("Replacing the passwords of custom key stores");
         left.extend(self.replace_store_passwords()?);

@@ -2,7 +2,6 @@
 //! recipients that a thief of the old credentials may have added.
 
 use casemate_sdk::Role;
-use casemate_sdk::admin::backup::RecoveryKey;
 use casemate_sdk::admin::{Admin, Renewal};
 
 use super::{Leftover, Rotation};
@@ -12,8 +11,9 @@ use crate::clusters::ServiceCluster;
 use crate::context::credentials::Logins;
 use crate::context::error::{HostingError, Result, invalid, waiting};
 use crate::deployment::observation::View;
-use crate::watch::comparison::{Found, Made, NOBODY, differences, recipient_name};
-use crate::watch::state;
+use crate::watch::comparison::{Difference, Made, differences, recipient_prefix};
+use crate::watch::records::{Acceptance, Bookmark};
+use crate::watch::{recipients, state};
 
 impl Rotation {
     /// Fails if a service cluster has a quorum, which would stop a rotation half done.
@@ -67,18 +67,35 @@ impl Rotation {
             members: state::recorded_members([&before, &self.clusters.deployment(name)?]),
             recovery_keys: state::recovery_keys(&self.context.credentials)?,
         };
-        let found = state::read(&view, &admin, true)?;
 
-        let removed = self.remove_unknown_recipients(name, &found, &admin, kept)?;
-        let leftovers = differences(name, &found, &made).into_iter().map(|mut it| {
-            if removed.contains(&it.name) {
-                it.what = "the installation did not name this recipient, and has now removed it; \
-                    its key opens every backup that was taken meanwhile"
-                    .into();
+        let (bookmark, accepted) = self.records_for_kept(name, kept)?;
+        let recipients = recipients::read(&self.context, &view)?;
+        let found = state::read(&view, &admin, true, recipients, bookmark.last_changes())?;
+        let mut left = differences(name, &found, &made);
+
+        // A thief can give their own user or key the name of one that the operator wants to keep.
+        for difference in left.iter_mut().filter(|it| kept.contains(&it.name)) {
+            if accepted.iter().any(|it| it.is_contradicted_by(difference)) {
+                difference.name.push_str("/changed");
+                difference.what.insert_str(0, "this has changed since it was accepted: ");
             }
-            Leftover::for_operator(it.name, it.what)
-        });
-        Ok(leftovers.collect())
+        }
+
+        self.remove_unknown_recipients(name, &mut left, &admin, kept)?;
+        Ok(left.into_iter().map(|it| Leftover::for_operator(it.name, it.what)).collect())
+    }
+
+    /// Reads the watch's records, which can only make the rotation stricter about `kept`. Without
+    /// such names they are not read, so that a forged record cannot stop the rotation here.
+    fn records_for_kept(&self, name: &str, kept: &[String]) -> Result<(Bookmark, Vec<Acceptance>)> {
+        let context = &self.context;
+        if !kept.iter().any(|it| it.starts_with(&format!("{name}/"))) {
+            return Ok((Bookmark::at_start(name), Vec::new()));
+        }
+
+        let bookmark = context.run(context.database.get::<Bookmark>(name))?;
+        let accepted = context.run(context.database.list::<Acceptance>(name))?;
+        Ok((bookmark.unwrap_or_else(|| Bookmark::at_start(name)), accepted))
     }
 
     /// Changes the passwords of the admin and both crypto users. Returns an admin session that is
@@ -181,24 +198,31 @@ impl Rotation {
         Err(waiting(format!("{} does not answer under a root of the credentials", cluster.name)))
     }
 
-    /// Removes the backup recipients that the installation did not name, unless `kept` lists them
-    /// all. Returns the names of the differences that were removed.
+    /// Removes the backup recipients among `left`, unless `kept` lists them all, and says so in
+    /// their descriptions.
     fn remove_unknown_recipients(
         &self,
         name: &str,
-        found: &Found,
+        left: &mut [Difference],
         admin: &Admin,
         kept: &[String],
-    ) -> Result<Vec<String>> {
-        let recipients = Vec::from_iter(found.recipients.iter().map(|it| recipient_name(name, it)));
-        if recipients.iter().all(|it| kept.contains(it)) {
-            return Ok(Vec::new());
+    ) -> Result<()> {
+        let prefix = recipient_prefix(name);
+        let unknown = Vec::from_iter(left.iter_mut().filter(|it| it.name.starts_with(&prefix)));
+        if unknown.iter().all(|it| kept.contains(&it.name)) {
+            return Ok(());
         }
 
-        // The list of recipients cannot be empty, so it gets a key whose private half is discarded.
-        let nobody = RecoveryKey::generate()?.recipient(NOBODY);
         let root = self.context.credentials.service_root.customer_key()?;
-        admin.set_backup_recipients(&[nobody], &root)?;
-        Ok(recipients)
+        admin.set_backup_recipients(&[recipients::placeholder()], &root)?;
+
+        for recipient in unknown {
+            recipient.what = format!(
+                "the installation did not name this recipient (SHA-256 {}), and has now removed \
+                 it; its key opens every backup that was taken meanwhile",
+                recipient.identity
+            );
+        }
+        Ok(())
     }
 }

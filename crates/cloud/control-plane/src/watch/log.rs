@@ -7,16 +7,19 @@
 //! The installation and a thief log in as the same admin, so only the entries themselves tell the
 //! two apart. The installation uses its admin for two things. The setup creates the crypto users. A
 //! rotation sets the passwords of `admin`, `control-plane` and `kms` in that order, and may then
-//! renew the certificate and remove recipients. A thief who has only the admin's password cannot
-//! imitate that sequence unnoticed, because KMS loses its login. A note in the database could name
-//! the rotation's entries more exactly, but a restore can lose the note, and rotations of earlier
-//! releases have left none.
+//! renew the certificate and remove foreign recipients, each once. A thief who has only the admin's
+//! password cannot imitate that sequence unnoticed, because KMS loses its login. A note in the
+//! database could name the rotation's entries more exactly, but a restore can lose the note, and
+//! rotations of earlier releases have left none.
+
+use std::collections::BTreeMap;
 
 use casemate_sdk::Role;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::comparison::{Difference, NOBODY};
+use super::comparison::Difference;
+use super::recipients::NOBODY;
 use super::state::fingerprint;
 use crate::access::service::{CONTROL_PLANE_USER, KMS_USER};
 use crate::access::service_admin::ADMIN;
@@ -143,8 +146,46 @@ impl Changes {
         if more > 0 {
             what = format!("{what}, and {more} earlier changes");
         }
-        Some(Difference { name: format!("{cluster}/log/{}", newest.number), what })
+        let name = format!("{cluster}/log/{}", newest.number);
+        Some(Difference { name, what, identity: String::new() })
     }
+}
+
+/// The fingerprints of the entries that last changed each user, and the recipients. The cluster's
+/// state shows only names, so these entries tell a user from a later one of the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastChanges {
+    /// By `ROLE:NAME`.
+    users: BTreeMap<String, String>,
+    pub(super) recipients: String,
+}
+
+impl LastChanges {
+    pub(super) fn of_user(&self, role: &str, name: &str) -> String {
+        self.users.get(&format!("{role}:{name}")).cloned().unwrap_or_default()
+    }
+
+    fn note(&mut self, entry: &Entry) {
+        let user = entry.target.split(',').next().unwrap_or_default();
+        match (entry.operation(), entry.target.as_str()) {
+            _ if entry.error_code != 0 => {}
+            // A rotation must not end the acceptance of, for example, the admin's approval key.
+            ("change-password", ADMIN_TARGET | CONTROL_PLANE_TARGET | KMS_TARGET) => {}
+            ("create-user" | "change-password" | "change-user-keys", _) => {
+                self.users.insert(user.into(), entry.fingerprint.clone());
+            }
+            ("delete-user", _) => drop(self.users.remove(user)),
+            ("name-recipients", _) => self.recipients.clone_from(&entry.fingerprint),
+            _ => {}
+        }
+    }
+}
+
+/// The changes that may follow a rotation's passwords, each at most once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct RotationTail {
+    may_renew: bool,
+    may_remove_recipients: bool,
 }
 
 /// What must become an event.
@@ -172,7 +213,15 @@ pub(super) struct Progress {
     undecided_ms: u64,
     /// When a rotation last finished changing the passwords.
     rotated_ms: Option<u64>,
+    /// What that rotation may still do.
+    #[serde(default)]
+    tail: RotationTail,
+    /// Whether someone else than a rotation last set the recipients.
+    #[serde(default)]
+    has_foreign_recipients: bool,
     pub(super) foreign: Changes,
+    #[serde(default)]
+    pub(super) last_changes: LastChanges,
 }
 
 impl Progress {
@@ -207,6 +256,7 @@ impl Progress {
             exports.extend(self.gap_before(entry));
             let Entry { number, time_ms, .. } = *entry;
             self.last = Position { number, time_ms, fingerprint: entry.fingerprint.clone() };
+            self.last_changes.note(entry);
 
             // What a cluster logs after its restore is later than anything that was read before.
             self.rewound_from.take_if(|it| number > it.number || time_ms > it.time_ms);
@@ -241,6 +291,10 @@ impl Progress {
         if read > 0 {
             let what = format!("a gap of {} overwritten entries", last - read);
             self.foreign.add(Change { number: last, what });
+
+            // The lost entries may have changed any user, and the recipients.
+            self.last_changes.users.clear();
+            self.last_changes.recipients.clone_from(&entry.fingerprint);
         }
         Some(Export::Gap { first, last })
     }
@@ -279,8 +333,23 @@ impl Progress {
                 self.undecided = Changes::default();
                 self.undecided_targets = Default::default();
                 self.rotated_ms = Some(entry.time_ms);
+                self.tail = RotationTail {
+                    may_renew: true,
+                    may_remove_recipients: self.has_foreign_recipients,
+                };
             }
-            ("renew-certificate", _) | ("name-recipients", NOBODY) if follows_passwords => {}
+            ("renew-certificate", _) if follows_passwords && self.tail.may_renew => {
+                self.tail.may_renew = false;
+            }
+            // The entry has no key. If a thief has chosen this name, the comparison finds the key.
+            ("name-recipients", NOBODY) if follows_passwords && self.tail.may_remove_recipients => {
+                self.tail.may_remove_recipients = false;
+                self.has_foreign_recipients = false;
+            }
+            ("name-recipients", _) => {
+                self.has_foreign_recipients = true;
+                self.foreign.add(entry.change());
+            }
             _ => self.foreign.add(entry.change()),
         }
     }
@@ -298,13 +367,13 @@ mod tests {
         "admin:admin create-user crypto-user:control-plane",
         "admin:admin create-user crypto-user:kms",
     ];
-    const ROTATION: [&str; 5] = [
+    const ROTATION: [&str; 4] = [
         "admin:admin change-password admin:admin",
         "admin:admin change-password crypto-user:control-plane",
         "admin:admin change-password crypto-user:kms",
         "admin:admin renew-certificate certificate 00",
-        "admin:admin name-recipients nobody",
     ];
+    const RECIPIENT: &str = "admin:admin name-recipients nobody";
     const KEY: &str = "crypto-user:kms create-object 0x01";
     const THEFT: &str = "admin:admin create-user admin:eve";
 
@@ -365,12 +434,48 @@ mod tests {
             (&[ROTATION[2]], 1),
             (&["admin:admin change-password crypto-user:kms, overlap 60 s"], 1),
             (&["crypto-user:kms export-replica 0x01"], 1),
-            (&ROTATION[3..], 2),
+            (&[ROTATION[3], RECIPIENT], 2),
         ] {
             assert_eq!(foreign(lines, Rotations::Finished), count, "{lines:?}");
         }
-        assert_eq!(foreign(&ROTATION, Rotations::None), 5);
+        assert_eq!(foreign(&ROTATION, Rotations::None), 4);
         assert_eq!(foreign(&[&ROTATION[..], &ROTATION[2..3]].concat(), Rotations::Finished), 1);
+    }
+
+    #[test]
+    fn a_rotation_excuses_one_renewal_and_the_removal_of_foreign_recipients_and_no_more() {
+        for (before, after, count) in [
+            (&[][..], &[RECIPIENT][..], 1),
+            (&[], &[RECIPIENT, RECIPIENT], 2),
+            (&[], &[ROTATION[3]], 1),
+            (&[RECIPIENT], &[RECIPIENT], 1),
+            (&[RECIPIENT], &[RECIPIENT, RECIPIENT], 2),
+        ] {
+            let lines = [before, &ROTATION, after].concat();
+            assert_eq!(foreign(&lines, Rotations::Finished), count, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn a_users_last_change_follows_its_passwords_and_keys_but_not_a_rotation() {
+        let is_changed = |name: &str, first: u64, lines: &[&str]| {
+            let mut progress = Progress::default();
+            let start = [THEFT, "admin:admin change-user-keys admin:admin, quorum key 00"];
+            progress.read(&entries(1, 1, &start), Rotations::Finished);
+            let before = progress.last_changes.of_user("admin", name);
+            progress.read(&entries(first, 3, lines), Rotations::Finished);
+            progress.last_changes.of_user("admin", name) != before
+        };
+
+        assert!(is_changed("eve", 3, &["admin:admin delete-user admin:eve", THEFT]));
+        assert!(is_changed("eve", 3, &["admin:admin change-password admin:eve, overlap 9 s"]));
+        assert!(is_changed(
+            "admin",
+            3,
+            &["admin:admin change-user-keys admin:admin, quorum key 01"]
+        ));
+        assert!(is_changed("eve", 9, &[KEY]));
+        assert!(!is_changed("eve", 3, &ROTATION) && !is_changed("admin", 3, &ROTATION));
     }
 
     #[test]
@@ -428,7 +533,7 @@ mod tests {
     fn a_flood_of_changes_is_summed_up_and_escaped() {
         let mut progress = Progress::default();
         progress.read(&entries(1, 1, &["admin:admin change-object a\nb"; 8]), Rotations::None);
-        let Difference { name, what } = progress.foreign.difference("s").unwrap();
+        let Difference { name, what, .. } = progress.foreign.difference("s").unwrap();
         assert_eq!(name, "s/log/8");
         assert!(what.ends_with("a\\nb by admin (entry 8), and 3 earlier changes"), "{what}");
     }

@@ -12,7 +12,8 @@
 
 pub(crate) mod comparison;
 mod export;
-mod log;
+pub(crate) mod log;
+pub(crate) mod recipients;
 pub(crate) mod records;
 pub(crate) mod state;
 
@@ -29,6 +30,7 @@ pub use self::comparison::Difference;
 use self::comparison::{Found, Made, differences};
 use self::export::{Reader, Reading};
 use self::log::{Changes, Rotations};
+use self::recipients::FoundRecipient;
 use self::records::Acceptance;
 use crate::access::service::ServiceAccess;
 use crate::clusters::census::Census;
@@ -76,9 +78,28 @@ struct Watched {
     reader: Reader,
     /// Since when each unknown member and recovery key has been unknown.
     first_seen: BTreeMap<String, Instant>,
+    /// The recipients, and the version of the cluster's state for which they were read.
+    recipients: (String, Vec<FoundRecipient>),
 }
 
 impl Watched {
+    /// Returns the recipients that an admin has set. Reading them costs a backup, so they are read
+    /// again only if they may have changed. Call this after the log has been read.
+    fn recipients(&mut self, context: &Context, view: &View) -> Result<Vec<FoundRecipient>> {
+        // Without a login the log cannot be read, so any of its entries may be such a change.
+        let last_change = match self.login {
+            Some(_) => self.reader.ahead.last_changes().recipients.clone(),
+            None => view.status.audit_entries.to_string(),
+        };
+        let (names, is_managed) = (&view.status.backup_recipients, view.health.managed);
+        let version = format!("{:?}", (&view.status.incarnation, names, is_managed, last_change));
+
+        if self.recipients.0 != version {
+            self.recipients = (version, recipients::read(context, view)?);
+        }
+        Ok(self.recipients.1.clone())
+    }
+
     /// Counts the members and the recovery key as the installation's own during their [`GRACE`].
     fn excuse_newcomers(&mut self, found: &Found, made: &mut Made) {
         let earlier = std::mem::take(&mut self.first_seen);
@@ -161,7 +182,7 @@ impl ServiceWatch {
         Watched { reader, .. }: &mut Watched,
         difference: &Difference,
     ) -> Result<()> {
-        let Difference { name, what } = difference;
+        let Difference { name, what, identity } = difference;
         let details = json!({ "clusterId": cluster, "difference": name, "description": what });
         let event = Activity::operator("AcceptDifference").details(details);
 
@@ -182,7 +203,8 @@ impl ServiceWatch {
 
         self.context.run(async {
             let mut transaction = self.context.database.begin_named(Acceptance::TABLE).await?;
-            transaction.put(&Acceptance { cluster: cluster.into(), name: name.clone() }).await?;
+            let (name, identity) = (name.clone(), identity.clone());
+            transaction.put(&Acceptance { cluster: cluster.into(), name, identity }).await?;
             event.commit(transaction).await
         })
     }
@@ -215,15 +237,9 @@ impl ServiceWatch {
         let members = self.own_members(&view, [&before, &self.clusters.deployment(name)?])?;
 
         self.log_in(&cluster, watched)?;
-        let found = match &watched.login {
-            Some((admin, _)) => state::read(&view, admin, true)?,
-            None => {
-                state::read(&view, &Admin::connect(self.access.client_config(&cluster)?), false)?
-            }
-        };
-
         watched.reader.refresh(context, name)?;
-        let recovery_keys = self.own_recovery_keys(&found.recovery_key, &mut watched.reader)?;
+        let recovery_key = state::fingerprint(&view.health.recipient_key);
+        let recovery_keys = self.own_recovery_keys(&recovery_key, &mut watched.reader)?;
         if let Some((admin, _)) = &watched.login {
             watched.reader.catch_up(&Reading {
                 context,
@@ -234,6 +250,16 @@ impl ServiceWatch {
             })?;
         }
 
+        let recipients = watched.recipients(context, &view)?;
+        let changes = watched.reader.ahead.last_changes();
+        let found = match &watched.login {
+            Some((admin, _)) => state::read(&view, admin, true, recipients, changes)?,
+            None => {
+                let anonymous = Admin::connect(self.access.client_config(&cluster)?);
+                state::read(&view, &anonymous, false, recipients, changes)?
+            }
+        };
+
         let mut made = Made { members, recovery_keys };
         if inspector == Inspector::FrontEnd {
             watched.excuse_newcomers(&found, &mut made);
@@ -242,7 +268,7 @@ impl ServiceWatch {
         let mut differences = differences(name, &found, &made);
         if !differences.is_empty() {
             let accepted = context.run(context.database.list::<Acceptance>(name))?;
-            differences.retain(|difference| accepted.iter().all(|it| it.name != difference.name));
+            differences.retain(|difference| !accepted.iter().any(|it| it.covers(difference)));
         }
         differences.extend(watched.reader.ahead.progress.foreign.difference(name));
         Ok(Inspection { differences, refusal: watched.refusal.clone().map(|(_, cause)| cause) })

@@ -3,7 +3,8 @@
 use casemate_database::{Migration, Record, Schema};
 use serde::{Deserialize, Serialize};
 
-use super::log::Progress;
+use super::comparison::Difference;
+use super::log::{LastChanges, Progress};
 
 pub(crate) const SCHEMA: Schema = Schema {
     component: "service-watch",
@@ -22,7 +23,11 @@ pub(crate) struct Bookmark {
 }
 
 impl Bookmark {
-    pub(super) fn at_start(cluster: &str) -> Self {
+    pub(crate) const fn last_changes(&self) -> &LastChanges {
+        &self.progress.last_changes
+    }
+
+    pub(crate) fn at_start(cluster: &str) -> Self {
         Self { cluster: cluster.to_owned(), ..Self::default() }
     }
 }
@@ -44,6 +49,20 @@ impl Record for Bookmark {
 pub(crate) struct Acceptance {
     pub(super) cluster: String,
     pub(super) name: String,
+    /// The [`Difference::identity`] that was accepted.
+    #[serde(default)]
+    pub(super) identity: String,
+}
+
+impl Acceptance {
+    pub(super) fn covers(&self, difference: &Difference) -> bool {
+        self.name == difference.name && self.identity == difference.identity
+    }
+
+    /// Whether `difference` has the accepted name, but is another user or recipient.
+    pub(crate) fn is_contradicted_by(&self, difference: &Difference) -> bool {
+        self.name == difference.name && self.identity != difference.identity
+    }
 }
 
 impl Record for Acceptance {

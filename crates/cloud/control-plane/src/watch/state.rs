@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 
 use casemate_crypto::digest;
+use casemate_sdk::Role;
 use casemate_sdk::admin::{Admin, User};
 
 use super::comparison::{Found, FoundUser};
+use super::log::LastChanges;
+use super::recipients::FoundRecipient;
 use crate::access::service_admin::quorums;
 use crate::context::credentials::Credentials;
 use crate::context::error::Result;
@@ -35,7 +38,7 @@ pub(crate) fn recorded_members(records: [&Deployment; 2]) -> BTreeSet<String> {
         .collect()
 }
 
-fn found_user(user: User) -> FoundUser {
+fn found_user(user: User, changes: &LastChanges) -> FoundUser {
     let extras = [
         ("mfa", user.mfa),
         ("quorum-key", user.quorum),
@@ -43,20 +46,23 @@ fn found_user(user: User) -> FoundUser {
         ("second-password", user.overlap_until.is_some()),
     ];
     let extras = extras.into_iter().filter_map(|(name, has)| has.then_some(name)).collect();
-    FoundUser { name: user.name, role: user.role, extras }
+    let last_change = changes.of_user(user.role.map_or("", Role::name), &user.name);
+    FoundUser { name: user.name, role: user.role, extras, last_change }
 }
 
 /// Reads the state through `connection`. Only the users need a login.
-pub(crate) fn read(view: &View, connection: &Admin, is_logged_in: bool) -> Result<Found> {
+pub(crate) fn read(
+    view: &View,
+    connection: &Admin,
+    is_logged_in: bool,
+    recipients: Vec<FoundRecipient>,
+    changes: &LastChanges,
+) -> Result<Found> {
     let View { status, health, .. } = view;
     let users = is_logged_in.then(|| connection.users()).transpose()?;
 
-    // Under managed custody, the last recipient is the one that `recipient_key` names.
-    let mut recipients = status.backup_recipients.clone();
-    recipients.truncate(recipients.len().saturating_sub(health.managed.into()));
-
     Ok(Found {
-        users: users.map(|all| all.into_iter().map(found_user).collect()),
+        users: users.map(|all| all.into_iter().map(|it| found_user(it, changes)).collect()),
         members: status.hsms.iter().map(|it| member_id(&it.hsm)).collect(),
         recipients,
         recovery_key: fingerprint(&health.recipient_key),

@@ -61,14 +61,20 @@ impl RotateCredentials {
             "a rotation is in progress; wait for it, or stop it and continue with --resume",
         )?;
 
-        let operation = if self.catch_up { Operation::RotatePart } else { Operation::Rotate };
+        let operation = if self.catch_up {
+            Operation::RotatePart
+        } else if self.resume && !casemate_rotation::is_in_progress(&backend) {
+            Operation::ResumeNothing
+        } else {
+            Operation::Rotate
+        };
         self.output.run(config_file, operation, |report| {
             let steps =
                 Steps::new(&backend, &self.ignored, Duration::from_secs(self.timeout), report);
-            if self.catch_up {
-                catch_up::run(&steps)
-            } else {
-                casemate_rotation::run(&steps, self.resume, new_key)
+            match operation {
+                Operation::RotatePart => catch_up::run(&steps),
+                Operation::ResumeNothing => casemate_rotation::check_finished(&steps, new_key),
+                _ => casemate_rotation::run(&steps, self.resume, new_key),
             }
         })
     }
