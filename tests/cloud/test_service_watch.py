@@ -334,6 +334,28 @@ def test_one_of_two_service_clusters_is_rolled_back_while_the_other_is_stopped()
                 assert_decrypts(kms, blob)
 
 
+@pytest.mark.parametrize("replaced", ["credentials", "secrets-key"])
+def test_a_rollback_to_before_the_secrets_key_is_reported_and_the_merge_brings_the_key_back(replaced):
+    with directory_store() as backup, Cloud(backup=backup) as cloud:
+        kms = cloud.create_account().kms
+        blob = encrypt(kms, create(kms))
+        (earlier,) = back_up(cloud, "earlier")
+        cloud.command("rotate", replaced)
+        keys = ["--recovery-key", cloud.directory / "recovery-2.key"] if replaced == "credentials" else []
+
+        wait_until_shipped(cloud)
+        stop(cloud)
+        cloud.command("stop-hsms")
+        done = recover(cloud, "--backup", earlier, "--exact", *keys, check=False)
+        assert done.returncode == 1 and "the secrets key is missing" in done.stdout, done
+
+        assert "the secrets key is missing" not in restore(cloud, "--merge", *keys).stdout
+        cloud.front_end.start()
+        assert_decrypts(kms, blob)
+        assert COMPLETE in rotate(cloud).stdout
+        assert_decrypts(kms, blob)
+
+
 def test_keys_and_idleness_store_nothing_and_the_log_stays_unexported(tmp_path):
     with Cloud() as cloud:
         kms = cloud.create_account().kms

@@ -10,10 +10,16 @@ use std::sync::Arc;
 use crate::Backend;
 use crate::error::Result;
 use crate::kms_clusters::KmsClusters;
+use casemate_control_plane::SecretsKey;
 use casemate_kms::{ExternalKeys, Inventory, InventoryEntry, KeyCheck, Remark};
 use casemate_restore_rules::{Difference, Fact};
 
 use crate::progress::Progress;
+use crate::report::Report;
+
+/// What it means that the first service cluster lacks the secrets key, and the remedy.
+pub const SECRETS_KEY_MISSING: &str = "the secrets key is missing, so no access key works; \
+    `casemate-cloud restore merge` searches the later backups for it";
 
 /// Compares the database with the service clusters and custom key stores that `is_wanted` accepts.
 pub fn inventories(
@@ -112,6 +118,19 @@ pub fn differences(inventory: &Inventory) -> impl Iterator<Item = Fact<'_>> {
         .chain(missing)
         .chain(unreachable.map(|it| (Difference::Unreachable, it)))
         .map(|(difference, it)| Fact::Material { difference, location, id: &it.id, arn: &it.arn })
+}
+
+/// Whether `location` is the service cluster that should hold the secrets key, and lacks it.
+pub fn lacks_secrets_key(backend: &Backend, location: &str) -> Result<bool> {
+    Ok(location == SecretsKey::CLUSTER && backend.installation.secrets_key.is_missing()?)
+}
+
+/// Reports a loss if `location`, which must answer, lacks the secrets key.
+pub fn check_secrets_key(backend: &Backend, location: &str, report: &Report) -> Result<()> {
+    if lacks_secrets_key(backend, location)? {
+        report.add(Fact::Loss { stream: location, what: SECRETS_KEY_MISSING });
+    }
+    Ok(())
 }
 
 /// Lists the external key stores, each with the number of its KMS keys.

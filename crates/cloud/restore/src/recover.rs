@@ -106,6 +106,7 @@ fn check_keys(backend: &Backend, recovered: &[String], report: &Report) -> Resul
         if let Some(cause) = inventory.failure {
             return Err(format!("cannot examine {}: {cause}", inventory.location).into());
         }
+        keys::check_secrets_key(backend, &inventory.location, report)?;
         report.note(format!("The service cluster {} is restored.", inventory.location));
     }
     Ok(())

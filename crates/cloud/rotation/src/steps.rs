@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use casemate_control_plane::{HostingError, Leftover, Obstacle};
+use casemate_control_plane::{HostingError, Leftover, Obstacle, SecretsKey};
 use casemate_database::Trust;
 use casemate_installation::error::{Context as _, Result};
 use casemate_installation::kms_clusters::KmsClusters;
@@ -229,6 +229,10 @@ impl<'a> Steps<'a> {
         self.retry(|| Ok(installation.trail_key.replace()?)).context("the trail's key")?;
         self.report.note("Replaced the escrow key and the trail's key.");
 
+        // A new key would hide from the merge that the stored secrets need the missing one.
+        if self.retry(|| Ok(installation.secrets_key.is_missing()?))? {
+            return Err(keys::SECRETS_KEY_MISSING.into());
+        }
         self.retry(|| replace_secrets_key(self.backend, self.report)).context("the secrets key")?;
 
         // The backups come last, so that they have the new passwords and keys.
@@ -393,8 +397,9 @@ pub fn replace_secrets_key(backend: &Backend, report: &Report) -> Result<()> {
     let version = installation.secrets_key.create()?;
 
     // No secret may depend on a key that has no backup.
-    let backup =
-        installation.backups.back_up("service-1", &config.hsms.directory.join("backups"))?;
+    let backup = installation
+        .backups
+        .back_up(SecretsKey::CLUSTER, &config.hsms.directory.join("backups"))?;
     if !backup.is_some_and(|backup| backup.has_majority) {
         return Err("service-1 has no backup with the new key, so the key is not in use".into());
     }

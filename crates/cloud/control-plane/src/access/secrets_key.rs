@@ -83,9 +83,22 @@ pub struct SecretsKey {
 }
 
 impl SecretsKey {
+    /// The service cluster that holds the key.
+    pub const CLUSTER: &'static str = "service-1";
+
     fn version(&self) -> Result<u32> {
         let found = self.context.run(self.context.database.get(&KeyInUse::default().id()))?;
         Ok(found.map_or(0, |key: KeyInUse| key.version))
+    }
+
+    /// Whether the cluster lacks the key that the database uses, because the cluster was restored
+    /// from a backup that is older than that key.
+    pub fn is_missing(&self) -> Result<bool> {
+        let version = self.version()?;
+        if version == 0 {
+            return Ok(false);
+        }
+        self.access.with_session(|session| Ok(find_all(session, version)?.is_empty()))
     }
 
     /// Generates a new key and returns its version. Back up the first service cluster before

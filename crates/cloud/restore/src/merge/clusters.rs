@@ -21,6 +21,7 @@ use casemate_sdk::backup_chain::Link;
 use serde_json::json;
 
 use crate::scratch::Scratch;
+use casemate_installation::keys;
 use casemate_installation::report::Report;
 
 /// The key material to search for. Maps the material's `CKA_ID` to the ARN of its KMS key.
@@ -105,15 +106,20 @@ impl Copies<'_> {
         Ok(())
     }
 
+    /// Whether the service cluster `location` still lacks key material, or the secrets key.
+    fn lacks_keys(&self, location: &str, wanted: &Wanted) -> Result<bool> {
+        Ok(!wanted.is_empty() || keys::lacks_secrets_key(self.backend, location)?)
+    }
+
     fn treatment(
         &self,
         cluster: &str,
         copy: &Link,
         standing: Standing,
-        wanted: &Wanted,
+        lacks_keys: bool,
     ) -> Treatment {
         let ask = || self.backend.installation.histories.continuity(cluster, copy, None);
-        treatment(standing, !wanted.is_empty(), || ask().unwrap_or(Continuity::Unknown))
+        treatment(standing, lacks_keys, || ask().unwrap_or(Continuity::Unknown))
     }
 
     fn settle(&self, tip: &Tip, state: ChainState) -> Result<()> {
@@ -153,7 +159,8 @@ impl Copies<'_> {
 
         let mut unread = Vec::new();
         for (tip, standing) in self.chains(location)? {
-            match self.treatment(location, &link_at(&tip.cursor)?, standing, &wanted) {
+            let lacks_keys = self.lacks_keys(location, &wanted)?;
+            match self.treatment(location, &link_at(&tip.cursor)?, standing, lacks_keys) {
                 Treatment::Skip => {}
                 Treatment::Settle => self.settle(&tip, ChainState::Settled)?,
                 Treatment::Search => unread.extend(self.salvage_chain(&tip, &mut wanted).err()),
@@ -170,9 +177,11 @@ impl Copies<'_> {
             }
         }
 
-        let files = (!wanted.is_empty()).then(|| self.backend.installation.backups.files(location));
+        let backups = &self.backend.installation.backups;
+        let files = self.lacks_keys(location, &wanted)?.then(|| backups.files(location));
         for (path, link) in files.transpose()?.unwrap_or_default() {
-            if self.treatment(location, &link, Standing::Other, &wanted) == Treatment::Search {
+            let lacks_keys = self.lacks_keys(location, &wanted)?;
+            if self.treatment(location, &link, Standing::Other, lacks_keys) == Treatment::Search {
                 self.report.note(format!("Searching {}.", path.display()));
                 unread.extend(
                     self.salvage_file(location, &path, &mut wanted).context(path.display()).err(),
@@ -228,7 +237,7 @@ impl Copies<'_> {
 
         for cluster in clusters.iter().filter(|it| it.starts_with("cluster-")) {
             for (tip, standing) in self.chains(cluster)?.into_iter().rev() {
-                match self.treatment(cluster, &link_at(&tip.cursor)?, standing, &Wanted::new()) {
+                match self.treatment(cluster, &link_at(&tip.cursor)?, standing, false) {
                     Treatment::Skip | Treatment::Search => continue,
                     Treatment::Settle => {}
                     Treatment::Merge => self.offer(&tip)?,

@@ -325,7 +325,10 @@ impl Request<'_> {
                     keys,
                     reason: UncheckedReason::Unrelated(cause),
                 }),
-                None => keys::differences(inventory).for_each(|it| self.report.add(it)),
+                None => {
+                    keys::differences(inventory).for_each(|it| self.report.add(it));
+                    keys::check_secrets_key(backend, location, self.report)?;
+                }
             }
         }
 
