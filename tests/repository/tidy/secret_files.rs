@@ -56,6 +56,7 @@ const WRITERS: &[(&str, usize, &str)] = &[
     ("restore/src/scratch.rs", 1, "a configuration"),
     ("relay/src/links.rs", 1, "settings of the kernel"),
     ("relay/src/server.rs", 1, "addresses"),
+    ("rotation/src/lib.rs", 1, "an empty file"),
     ("seal/src/credentials_only.rs", 1, "a key that the TPM has encrypted"),
     ("seal/src/memory.rs", 3, "the seal's files in a ramfs, or on the disk for `--undo`"),
     ("seal/src/stored.rs", 1, "the seal"),

@@ -15,7 +15,7 @@ use crate::watch::records::{Acceptance, Bookmark};
 
 const RELEASED: &str = "\
 abandoned_chains: stream folder time writer version state given_up
-accepted_differences: cluster name
+accepted_differences: cluster name identity
 addresses: pool owner address
 backups.attestation: trust_anchor accept_list cluster_key_sha256
 backups.certificates: ClusterCsr HsmCertificate AwsHardwareCertificate ManufacturerHardwareCertificate ClusterCertificate
@@ -49,10 +49,12 @@ service_clusters: name cluster_id
 service_log_bookmarks.progress.foreign.newest: number what
 service_log_bookmarks.progress.foreign: count newest
 service_log_bookmarks.progress.last: number time_ms fingerprint
+service_log_bookmarks.progress.last_changes: users recipients
 service_log_bookmarks.progress.rewound_from: number time_ms fingerprint
+service_log_bookmarks.progress.tail: may_renew may_remove_recipients
 service_log_bookmarks.progress.undecided.newest: number what
 service_log_bookmarks.progress.undecided: count newest
-service_log_bookmarks.progress: last rewound_from undecided undecided_targets undecided_ms rotated_ms foreign
+service_log_bookmarks.progress: last rewound_from undecided undecided_targets undecided_ms rotated_ms tail has_foreign_recipients foreign last_changes
 service_log_bookmarks: cluster progress recovery_key
 subnets.relay_link: name gateway
 subnets: id account region vpc_id zone cidr is_default relay_link maps_public_ip tags

@@ -111,7 +111,7 @@ impl Outcome {
                 Keep the old one as long as backups from before remain."
                 .into(),
             (Operation::ResumeNothing, None) => "No rotation is in progress, and nothing was \
-                replaced.\nTo begin one, run `casemate-cloud rotate credentials` without --resume."
+                replaced.\nTo begin one, run the command without --resume."
                 .into(),
             _ => return None,
         })
