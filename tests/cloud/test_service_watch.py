@@ -340,8 +340,11 @@ def test_a_rollback_to_before_the_secrets_key_is_reported_and_the_merge_brings_t
         kms = cloud.create_account().kms
         blob = encrypt(kms, create(kms))
         (earlier,) = back_up(cloud, "earlier")
-        cloud.command("rotate", replaced)
-        keys = ["--recovery-key", cloud.directory / "recovery-2.key"] if replaced == "credentials" else []
+        if replaced == "credentials":
+            rotate(cloud)
+        else:
+            cloud.command("rotate", replaced)
+        keys = [word for file in cloud.directory.glob("recovery-2.key") for word in ("--recovery-key", file)]
 
         wait_until_shipped(cloud)
         stop(cloud)
