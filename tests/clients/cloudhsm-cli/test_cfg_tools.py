@@ -139,7 +139,8 @@ def test_a_read_only_file_is_overruled_with_a_warning_or_else_fails_the_tool(mac
     machine.run(f"configure-cli -a {former.host}")
     machine.mounts.append(f"mount --bind -o ro {ETC} {ETC}")
 
-    assert b"still names the cluster" in machine.run("configure-cli --log-type term").stderr
+    done = machine.run("configure-cli --log-type term")
+    assert b"still names the cluster" in done.stderr and b".cfg" not in done.stdout
     assert b"is now ignored" in machine.run(move).stderr
     assert machine.reached("cli")[0] == "latter"
 
@@ -186,6 +187,8 @@ def test_cluster_id_is_checked_for_a_file_that_the_user_wrote(machine):
         ("client_key_hsm_tls_file", "absent.key", "client_cert_hsm_tls_file"),
         ("servers", [{"hostname": "a", "port": "2223"}], "servers[0].port"),
         ("servers", servers("%%HSM_IP_ADDRESS%%"), "servers"),
+        ("servers", servers("${HSM_IP}"), "servers"),
+        ("servers", servers("192.0.2.1:2223"), "servers[0].hostname"),
     ],
 )
 def test_an_error_names_the_member_of_the_file(machine, former, member, value, key):
@@ -196,6 +199,56 @@ def test_an_error_names_the_member_of_the_file(machine, former, member, value, k
     message = machine.error("cloudhsm-cli key list")
 
     assert f"{ETC}/cloudhsm-cli.cfg" in message and f"`clusters[0].cluster.{key}`" in message and "casemate.toml" not in message
+
+
+def test_an_invalid_file_refuses_an_option_and_is_replaced_only_with_a_warning(machine, former):
+    machine.run(f"configure-cli -a {former.host}")
+    machine.cfg("cli").write_text(broken := machine.cfg("cli").read_text().replace("2223,", "2223,,").replace("true", "true,,"))
+
+    assert "cloudhsm-cli.cfg is invalid" in machine.error("configure-cli --disable-key-availability-check")
+    assert machine.cfg("cli").read_text() == broken
+
+    assert b"cloudhsm-cli.cfg.bak" in machine.run(f"configure-cli -a {former.host}").stderr
+    assert machine.cfg("cli").with_suffix(".cfg.bak").read_text() == broken
+
+
+def test_an_unreadable_file_is_not_called_invalid(machine):
+    machine.cfg("cli").mkdir()
+    assert "cloudhsm-cli.cfg cannot be read" in machine.error("cloudhsm-cli key list")
+
+
+@pytest.mark.usefixtures("former")
+def test_a_ca_of_the_same_name_stands_in_only_with_a_warning(machine):
+    machine.write("cli", "former")
+    with machine.editing("cli") as members:
+        members["hsm_ca_file"] = "/opt/secrets/customerCA.crt"
+
+    assert f"does not exist, so {ETC}/customerCA.crt is trusted" in machine.reached("cli")[1]
+
+
+def test_removing_one_clients_cluster_leaves_the_other_clients_file(machine, former):
+    for client in "cli", "pkcs11":
+        assert f"{ETC}/cloudhsm-{client}.cfg" in machine.run(f"configure-{client} -a {former.host}").stdout.decode()
+    before = machine.cfg("pkcs11").read_text()
+
+    machine.run(f"configure-cli remove-cluster --cluster-id {identity(former)[0]}")
+    machine.configure("cli", "latter")
+
+    assert machine.cfg("pkcs11").read_text() == before
+    assert [machine.reached(it) for it in ("cli", "pkcs11")] == [("latter", ""), ("former", "")]
+
+
+def test_each_client_is_guarded_by_its_own_pin(machine, former):
+    latter = machine.clusters["latter"]
+    to_latter = f"-a {latter.host} --hsm-ca-cert {latter.ca}"
+    machine.run(f"configure-pkcs11 -a {former.host}")
+    machine.run(f"configure-cli {to_latter} --cluster-key-sha256 {identity(latter)[1]}")
+
+    assert machine.run(f"configure-pkcs11 -a {former.host}").stderr == b""
+    assert "cloudhsm-pkcs11.cfg: it pins the cluster key" in machine.error(f"configure-pkcs11 {to_latter}")
+    assert identity(latter)[0] not in machine.run("configure-pkcs11 --log-level warn").stdout.decode()
+
+    assert [machine.reached(it)[0] for it in ("cli", "casemate", "pkcs11")] == ["latter", "latter", "former"]
 
 
 def test_an_error_in_casemate_toml_names_that_file(machine, former):

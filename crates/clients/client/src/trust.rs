@@ -25,6 +25,7 @@ use crate::config::Trust;
 #[doc(hidden)]
 pub const PEER_PORT: &str = "this is the port on which HSMs reach each other: configure the HSM's port for clients, which is usually 2223";
 
+const OTHER_CLUSTER: &str = "its certificate is for";
 const OTHER_CA: &str = "its cluster certificate is not signed by the CA of the configuration";
 
 /// Verifies an HSM's certificates, and keeps the reason for a rejection.
@@ -120,11 +121,7 @@ fn named_cluster(trust: &Trust, certificate: &Certificate<'_>) -> Option<Cluster
 fn check_identity(trust: &Trust, certificate: &Certificate<'_>) -> Result<(), String> {
     if named_cluster(trust, certificate).is_none() {
         let names: Vec<_> = certificate.common_names().collect();
-        return Err(format!(
-            "its certificate is for {}, not for {}",
-            names.join(", "),
-            trust.describe()
-        ));
+        return Err(format!("{OTHER_CLUSTER} {}, not for {}", names.join(", "), trust.describe()));
     }
     if trust.key_sha256.is_some_and(|pinned| pinned != digest::sha256(&[certificate.spki()])) {
         return Err("its cluster key differs from the pinned one".to_owned());
@@ -187,6 +184,10 @@ pub fn check(
 fn with_key(cause: String) -> String {
     if cause == OTHER_CA {
         format!("{cause} (`cluster.ca`, or `hsm_ca_file` in a .cfg)")
+    } else if cause.starts_with(OTHER_CLUSTER) {
+        format!(
+            "{cause} (`cluster.id`, or `casemate.settings.pin` in a .cfg; to change clusters, configure the client again)"
+        )
     } else {
         cause
     }

@@ -62,7 +62,9 @@ impl Api {
                 ))
             })?;
         match serde_json::from_slice(&output.stdout) {
-            Ok(Value::Null) => Err(failed(format!("this account and region have no {id}"))),
+            Ok(Value::Null) => Err(failed(format!(
+                "this account and region have no {id}: check the AWS CLI's credentials, and pass the cluster's region with --region"
+            ))),
             Ok(cluster) => Ok(cluster),
             Err(_) => {
                 Err(failed(format!("aws: {}", String::from_utf8_lossy(&output.stderr).trim())))
@@ -78,7 +80,11 @@ impl Api {
     ) -> Result<(ClusterIdentity, Vec<String>)> {
         let cluster = self.describe(id)?;
         let chain = cluster["Certificates"]["ClusterCertificate"].as_str();
-        let chain = chain.ok_or_else(|| failed(format!("{id} is not initialized yet")))?;
+        let chain = chain.ok_or_else(|| {
+            failed(format!(
+                "{id} is not initialized yet: sign its certificate request, and call InitializeCluster"
+            ))
+        })?;
         let identity = ClusterIdentity::verified(chain, &anchors.concat());
         let identity = identity.map_err(|cause| failed(format!("{id}: {cause}")))?;
         let hsms = cluster["Hsms"].as_array().into_iter().flatten();

@@ -68,6 +68,12 @@ impl Document {
         PendingFile::create(&self.path, 0o600).map(drop)
     }
 
+    /// Forgets the cluster, and keeps the file from being saved.
+    pub(super) fn detach(&mut self) {
+        self.clear_cluster();
+        (self.is_detached, self.is_optional, self.is_protected) = (true, true, false);
+    }
+
     pub(super) const fn is_detached(&self) -> bool {
         self.is_detached
     }

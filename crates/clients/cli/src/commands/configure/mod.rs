@@ -207,14 +207,20 @@ fn save(
         let ca = settings.apply(&mut document, id, Inherited::default(), output)?;
         document.save()?;
         files.keep(output)?;
-        return Ok(report(&document, &document.path, ca.is_some()));
+        return Ok(report(&document, &[], ca.is_some()));
     }
 
     if id.is_some() || settings.has_addresses() {
         if !settings.has_ca() {
             files.check_ca()?;
         }
+        // The client's own pin guards this command, which must not move the other clients.
+        if !settings.has_key() && files.pins_other_key(&document) {
+            document.detach();
+        }
         files.lend_pin(&mut document)?;
+    } else {
+        files.check_valid()?;
     }
     files.lend_ca(&mut document)?;
     let ca = settings.apply(&mut document, id, files.inherited(), output)?;
@@ -226,36 +232,50 @@ fn save(
     let (options, verified_with) = (settings.as_edit()?, ca.as_deref());
     let change = cloudhsm_files::Change { options, verified_with, id, document: &document };
     let Some(obstacle) = obstacle else {
-        // The report of a `casemate.toml` without a cluster would ask for one.
-        let only = files.own_with_cluster().filter(|_| !document.has_cluster());
-        files.update(&change, output)?;
-        return Ok(only.map_or_else(|| report(&document, main, ca.is_some()), |it| wrote(&it)));
+        // A client whose own file names a cluster does not use that of `casemate.toml`.
+        let has_own_cluster = files.own_has_cluster() && ca.is_none();
+        let mut written = files.update(&change, output)?;
+        if !has_own_cluster {
+            return Ok(report(&document, &written, ca.is_some()));
+        }
+        written.push(document.path);
+        return Ok(wrote(&written));
     };
 
     let unwritable = format!("cannot write {}: {obstacle}", document.path.display());
-    let cfg = files.update_own(&change).map_err(|error| match document.is_detached() {
+    let cfg = files.update_own(&change, output).map_err(|error| match document.is_detached() {
         true => error,
         false => failed(format!("{error}; {unwritable}")),
     })?;
     if !document.is_detached() && document.path.exists() {
         output.warning(&format!("{unwritable}; only {} was changed", cfg.display()));
     }
-    Ok(if ca.is_some() { report(&document, &cfg, true) } else { wrote(&cfg) })
+    if ca.is_none() {
+        return Ok(wrote(&[cfg]));
+    }
+    document.path = cfg;
+    Ok(report(&document, &[], true))
+}
+
+fn listed(files: &[PathBuf]) -> String {
+    Vec::from_iter(files.iter().map(|it| it.display().to_string())).join(" and ")
 }
 
 /// The report of a tool of AWS's name, which never prints JSON.
-fn wrote(cfg: &Path) -> Report {
-    (format!("wrote {}", cfg.display()), json!({}))
+fn wrote(files: &[PathBuf]) -> Report {
+    (format!("wrote {}", listed(files)), json!({}))
 }
 
-fn report(document: &Document, written: &Path, has_set_cluster: bool) -> Report {
-    let (cluster, path) = (document.text("cluster", "id"), written.display().to_string());
+/// `cfg_files` are those of AWS's files that were written besides `document`.
+fn report(document: &Document, cfg_files: &[PathBuf], has_set_cluster: bool) -> Report {
+    let cluster = document.text("cluster", "id");
+    let path = listed(&[cfg_files, std::slice::from_ref(&document.path)].concat());
     let text = match document.text("cluster", "api_id").or(cluster) {
         Some(Trust::ANY) => format!("wrote {path}"),
         Some(name) => format!("wrote the configuration for {name} to {path}"),
-        None => format!("wrote {path}; it names no cluster yet: pass --cluster-id or -a"),
+        None => format!("wrote {path}; no cluster is named yet: pass --cluster-id or -a"),
     };
-    let mut data = json!({ "cluster-id": cluster, "config": path });
+    let mut data = json!({ "cluster-id": cluster, "config": document.path.display().to_string() });
     if has_set_cluster {
         data["addresses"] = document.addresses().into();
     }
@@ -284,7 +304,7 @@ fn added(main: Document, id: &str) -> Result<Document> {
 
 /// If the default cluster goes, the first of the others takes its place.
 fn remove(mut main: Document, files: CloudHsmFiles, id: &str, output: Output) -> Result<Report> {
-    let report = (format!("removed {id} from the configuration"), json!({ "cluster-id": id }));
+    let mut report = (format!("removed {id} from the configuration"), json!({ "cluster-id": id }));
     let removed = match find(&main, id)? {
         Some(removed) => removed,
         None if files.own_has_id(id) => return files.remove_own().map(|()| report),
@@ -308,9 +328,13 @@ fn remove(mut main: Document, files: CloudHsmFiles, id: &str, output: Output) ->
         None => removed.retire()?,
     }
 
-    match removed.path == main.path {
-        true => files.replace_cluster(id, output)?,
-        false => files.keep(output)?,
+    if removed.path != main.path {
+        return files.keep(output).map(|()| report);
+    }
+
+    let written = files.replace_cluster(id, output)?;
+    if !written.is_empty() {
+        report.0 += &format!(", and wrote {}", listed(&written));
     }
     Ok(report)
 }

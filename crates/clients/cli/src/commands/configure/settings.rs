@@ -139,6 +139,10 @@ impl Settings {
         !self.address.is_empty()
     }
 
+    pub(super) const fn has_key(&self) -> bool {
+        self.key.cluster_key_sha256.is_some()
+    }
+
     pub(super) const fn has_ca(&self) -> bool {
         self.hsm_ca_cert.is_some()
     }
@@ -218,7 +222,9 @@ impl Settings {
             return Ok(Some(ca));
         }
         let (identity, addresses) = match id {
-            Some(id) if given.is_empty() => self.api.look_up(id, &anchors)?,
+            Some(id) if given.is_empty() => {
+                self.api.look_up(id, &anchors).map_err(|error| with_ca(error, &ca))?
+            }
             _ => {
                 let inherited =
                     inherited.identity.filter(|_| self.client_key_hsm_tls_file.is_none());

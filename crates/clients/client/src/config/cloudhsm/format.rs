@@ -9,6 +9,9 @@ use serde_json::Value;
 const DEFAULT_PORT: u16 = 2223;
 const DEFAULT_CA: &str = "/opt/cloudhsm/etc/customerCA.crt";
 
+/// How a placeholder begins in AWS's template, in a shell's, in Jinja's and in a manual's.
+const PLACEHOLDER_STARTS: [char; 4] = ['%', '$', '{', '<'];
+
 /// The members for the client's certificate and key, as AWS's tools name them.
 pub(super) const IDENTITY: [&str; 2] = ["client_cert_hsm_tls_path", "client_key_hsm_tls_path"];
 /// The same members as release 0.9 named them.
@@ -158,7 +161,11 @@ fn address(server: &Node<'_>) -> Result<Option<String>, String> {
     let port = server.member("port").optional("a number such as 2223")?.unwrap_or(DEFAULT_PORT);
     let is_enabled = server.member("enable").flag()? != Some(false);
 
-    let is_usable = is_enabled && !host.is_empty() && !host.starts_with('%');
+    let is_usable = is_enabled && !host.is_empty() && !host.starts_with(PLACEHOLDER_STARTS);
+    if is_usable && host.matches(':').count() == 1 {
+        return Err(name.wrong("an address or a host name alone, with its port in `port`"));
+    }
+
     let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
     Ok(is_usable.then(|| match is_bare_ipv6 {
         true => format!("[{host}]:{port}"),
@@ -295,6 +302,8 @@ mod tests {
             { "hostname": " 192.0.2.1", "port": 2224, "enable": true },
             { "hostname": "2001:db8::1" },
             { "hostname": "192.0.2.2", "enable": false },
+            { "hostname": "${HSM_IP:-a}" },
+            { "hostname": "{{ hsm_ip }}" },
         ]);
         let template = with_servers(&json!([{ "hostname": "%%HSM_IP_ADDRESS%%" }]));
 
@@ -313,6 +322,7 @@ mod tests {
             (json!({}), "`clusters[0].cluster` is missing"),
             (with_servers(&json!("a")), "`clusters[0].cluster.servers` must be a list, not \"a\""),
             (second(json!({ "host": "b" })), "servers[1].hostname` is missing"),
+            (second(json!({ "hostname": "b:2223" })), "servers[1].hostname` must be an address"),
             (second(json!({ "hostname": "b", "port": 70_000 })), "servers[1].port` must be a"),
             (second(json!({ "hostname": "b", "enable": "no" })), "servers[1].enable` must be true"),
             (json!({ "cluster": { "hsm_ca_file": 1 } }), "cluster.hsm_ca_file` must be a file"),

@@ -113,6 +113,8 @@ pub struct CloudHsmFile {
     path: PathBuf,
     text: Vec<u8>,
     content: Content,
+    /// Why the operating system refused to read it, if that is the cause in `content`.
+    refusal: Option<ErrorKind>,
     /// Empty if the file is missing or invalid.
     parsed: Parsed,
 }
@@ -129,11 +131,15 @@ impl CloudHsmFile {
 
     fn of(client: CloudHsmClient, path: PathBuf, bytes: Result<Vec<u8>, ConfigError>) -> Self {
         let text = bytes.as_ref().map(|it| decode_text(it).expose().to_vec()).unwrap_or_default();
+        let mut refusal = None;
         let parsed = match bytes {
             Err(ConfigError::Unreadable { cause, .. }) if cause.kind() == ErrorKind::NotFound => {
                 Ok(Parsed::default())
             }
-            Err(ConfigError::Unreadable { cause, .. }) => Err(cause.to_string()),
+            Err(ConfigError::Unreadable { cause, .. }) => {
+                refusal = Some(cause.kind());
+                Err(cause.to_string())
+            }
             Err(error) => Err(error.to_string()),
             Ok(_) if text.trim_ascii().is_empty() => Ok(Parsed::default()),
             Ok(_) => serde_json::from_slice(&text)
@@ -142,7 +148,7 @@ impl CloudHsmFile {
         };
 
         let content = parsed.as_ref().map(Parsed::cluster).map_err(Clone::clone);
-        Self { client, path, text, content, parsed: parsed.unwrap_or_default() }
+        Self { client, path, text, content, refusal, parsed: parsed.unwrap_or_default() }
     }
 
     /// Where it is.
@@ -159,13 +165,17 @@ impl CloudHsmFile {
     }
 
     fn wrong(&self, cause: &str) -> ConfigError {
-        ConfigError::Wrong { path: self.path.display().to_string(), cause: cause.to_owned() }
+        let path = self.path.display().to_string();
+        match self.refusal {
+            Some(kind) => ConfigError::Unreadable { path, cause: std::io::Error::new(kind, cause) },
+            None => ConfigError::Wrong { path, cause: cause.to_owned() },
+        }
     }
 
     /// The cluster that it names.
     ///
     /// # Errors
-    /// [`ConfigError::Wrong`] if it cannot be read.
+    /// If it cannot be read, or is invalid.
     #[doc(hidden)]
     pub fn cluster(&self) -> Result<Option<&Cluster>, ConfigError> {
         self.content.as_ref().map(Option::as_ref).map_err(|cause| self.wrong(cause))
@@ -193,7 +203,9 @@ impl CloudHsmFile {
         self.entry().filter(|it| !it.addresses.is_empty()).ok_or_else(|| {
             let key = self.entry().map_or_else(|| "`clusters`".into(), |it| it.key("servers"));
             let tool = self.client.name();
-            self.wrong(&format!("{key} names no HSM: run `configure-{tool} -a ADDRESS`"))
+            self.wrong(&format!(
+                "{key} names no HSM, apart from placeholders and servers whose `enable` is false: run `configure-{tool} -a ADDRESS`"
+            ))
         })
     }
 

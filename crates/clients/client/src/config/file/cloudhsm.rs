@@ -5,7 +5,7 @@ use std::path::Path;
 use casemate_keyfile::read_certificates;
 
 use super::sources::{Source, Sources};
-use super::{ClusterSection, ConfigFile, File, UnstoredKeys, locate};
+use super::{ClusterSection, ConfigFile, File, UnstoredKeys, ca_path, locate};
 use crate::config::cloudhsm::{CloudHsmClient, CloudHsmFile, Entry, Notes};
 use crate::config::error::ConfigError;
 use crate::config::settings::{Config, Trust};
@@ -90,7 +90,20 @@ impl ConfigFile {
         file.take_cluster(&aws, entry, &mut sources);
         file.take_settings(&aws, entry, &mut sources);
         let file = Config::build(file, &settings_path, &sources)?.with_chosen_profile()?;
-        Ok(Self { path: aws.path().to_owned(), ..file })
+        let file = Self { path: aws.path().to_owned(), ..file };
+
+        // Release 0.9 applied the fallback of `cluster.ca` here too, so deployments may rely on it.
+        let used = ca_path(&settings_path.with_file_name(""), &entry.ca);
+        if used == entry.ca {
+            return Ok(file);
+        }
+        Ok(file.with_warning(format!(
+            "{} ({} of {}) does not exist, so {} is trusted instead: correct that member",
+            entry.ca.display(),
+            entry.key("hsm_ca_file"),
+            aws.path().display(),
+            used.display(),
+        )))
     }
 
     /// Warns if `aws` disagrees with this file. `is_tracked` says that a tool has seen both.

@@ -58,6 +58,19 @@ fn write(file: &CloudHsmFile, edit: &Edit) -> Result {
     written.map_err(|error| file_error(file.path(), error))
 }
 
+/// An edit cannot keep the members of an invalid file, among which may be another CA.
+fn warn_if_replaced(file: &CloudHsmFile, output: Output) {
+    let Err(error) = file.cluster() else { return };
+    let copy = file.path().with_added_extension("bak");
+    let advice = match copy.exists() {
+        true => format!("compare it with {}", copy.display()),
+        false => "check it".to_owned(),
+    };
+    output.warning(&format!(
+        "{error}. It was rewritten, and may have lost settings such as `hsm_ca_file`: {advice}"
+    ));
+}
+
 /// Replaces the servers of a file by other addresses of the same cluster.
 pub(in crate::commands) fn set_servers(client: CloudHsmClient, addresses: Vec<String>) -> Result {
     let file = CloudHsmFile::read(client);
@@ -103,10 +116,24 @@ impl CloudHsmFiles {
         (is_in_effect && is_ours_to_write(file.client())).then_some(file)
     }
 
-    /// The path of that file, if it names a cluster.
-    pub(super) fn own_with_cluster(&self) -> Option<PathBuf> {
-        let file = self.own_in_effect().filter(|it| matches!(it.cluster(), Ok(Some(_))))?;
-        Some(file.path().to_owned())
+    /// Whether that file names a cluster.
+    pub(super) fn own_has_cluster(&self) -> bool {
+        self.own_in_effect().is_some_and(|it| matches!(it.cluster(), Ok(Some(_))))
+    }
+
+    /// Fails if that file is invalid, so that no option can be applied to it.
+    pub(super) fn check_valid(&self) -> Result {
+        let Some(Err(error)) = self.own_in_effect().map(CloudHsmFile::cluster) else {
+            return Ok(());
+        };
+        Err(failed(format!("{error}. Nothing was changed. Correct it, or replace it with -a")))
+    }
+
+    /// Whether that file was written for `main`, and now pins another cluster's key than `main`.
+    pub(super) fn pins_other_key(&self, main: &Document) -> bool {
+        let own = self.own_in_effect().filter(|it| it.written_for() == Some(&self.config));
+        let key = own.and_then(|it| it.pin()?.key_sha256.as_deref());
+        key.zip(main.text("cluster", PIN)).is_some_and(|(own, shared)| own != shared)
     }
 
     /// Whether a tool has written `file` for the cluster that `casemate.toml` named.
@@ -119,6 +146,12 @@ impl CloudHsmFiles {
             }
             _ => false,
         }
+    }
+
+    /// Whether `file` takes a change of `casemate.toml` that another client's tool makes, or
+    /// `casemate configure`. Once its own tool has edited it, only the latter changes it.
+    fn follows(&self, file: &CloudHsmFile, standing: Standing) -> bool {
+        self.is_in_step(file, standing) && (standing == Standing::Derived || !is_configure_tool())
     }
 
     /// The CA file that the tool's own file names, or else that of another client of this cluster.
@@ -197,7 +230,7 @@ impl CloudHsmFiles {
     }
 
     /// Edits only the tool's own file, because `casemate.toml` cannot be written, and returns its path.
-    pub(super) fn update_own(&self, change: &Change<'_>) -> Result<PathBuf> {
+    pub(super) fn update_own(&self, change: &Change<'_>, output: Output) -> Result<PathBuf> {
         let (file, standing) = self.own().ok_or_else(|| failed("this tool has no other file"))?;
         let Some(mut edit) = change.for_own(file, standing, self.named_ca()) else {
             file.cluster().map_err(casemate_sdk::Error::from)?;
@@ -211,20 +244,20 @@ impl CloudHsmFiles {
             None => file.written_for().is_none().then(PathBuf::new),
         };
         write(file, &edit)?;
+        warn_if_replaced(file, output);
         Ok(file.path().to_owned())
     }
 
-    /// Edits the files after `casemate.toml` has been saved.
-    pub(super) fn update(self, change: &Change<'_>, output: Output) -> Result {
+    /// Edits the files after `casemate.toml` has been saved, and returns those that it wrote.
+    pub(super) fn update(self, change: &Change<'_>, output: Output) -> Result<Vec<PathBuf>> {
         let has_shared_option = !change.options.settings.is_empty();
         let edit_of = |file: &CloudHsmFile, standing| {
-            let is_in_step = self.is_in_step(file, standing);
             if configures(file.client()) {
                 let edit = change.for_own(file, standing, self.named_ca());
                 let is_bound = edit.as_ref().is_some_and(|it| it.addresses.is_some())
                     || file.written_for().is_none();
                 edit.map(|edit| Edit { config: is_bound.then(|| self.config.clone()), ..edit })
-            } else if is_in_step && (standing == Standing::Derived || !is_configure_tool()) {
+            } else if self.follows(file, standing) {
                 Some(change.for_follower(file))
             } else {
                 let is_ours = file.settings().is_some() && file.written_for() == Some(&self.config);
@@ -251,12 +284,17 @@ impl CloudHsmFiles {
     }
 
     /// After `id` has been removed from `casemate.toml`, its files get the successor, if any.
-    pub(super) fn replace_cluster(self, id: &str, output: Output) -> Result {
+    /// Returns the files that it wrote.
+    pub(super) fn replace_cluster(self, id: &str, output: Output) -> Result<Vec<PathBuf>> {
         let successor = plan::copy_of(&Document::open(&self.config)?);
+        // All clients share the further clusters, so each must follow one that has moved up.
+        let has_successor = successor.addresses.is_some();
         let edit = Edit { removes_cluster: true, config: Some(self.config.clone()), ..successor };
         let edits = self.files.iter().map(|(file, standing)| {
             let is_own = configures(file.client()) && self.own_has_id(id);
-            (is_own || self.is_in_step(file, *standing)).then(|| edit.clone())
+            let follows = self.follows(file, *standing)
+                || (has_successor && self.is_in_step(file, *standing));
+            (is_own || follows).then(|| edit.clone())
         });
 
         let edits = Vec::from_iter(edits);
@@ -266,20 +304,30 @@ impl CloudHsmFiles {
     /// Only notes the files, after a command that has left the default cluster as it was.
     pub(super) fn keep(self, output: Output) -> Result {
         let edits = vec![None; self.files.len()];
-        self.finish(edits, false, output)
+        self.finish(edits, false, output).map(drop)
     }
 
     /// Writes one edit for each file, and the notes from which clients learn which file decides.
-    fn finish(self, edits: Vec<Option<Edit>>, sets_cluster: bool, output: Output) -> Result {
+    /// Returns the files that it edited.
+    fn finish(
+        self,
+        edits: Vec<Option<Edit>>,
+        sets_cluster: bool,
+        output: Output,
+    ) -> Result<Vec<PathBuf>> {
         let Self { config, mut notes, files, .. } = self;
+        let mut written = Vec::new();
         if files.is_empty() {
-            return Ok(());
+            return Ok(written);
         }
 
         for ((file, standing), edit) in files.iter().zip(edits) {
             let (path, decides) = (file.path().display(), *standing == Standing::Decides);
             match edit.map(|edit| (write(file, &edit), edit)) {
                 Some((Ok(()), edit)) => {
+                    warn_if_replaced(file, output);
+                    written.push(file.path().to_owned());
+
                     let now = CloudHsmFile::read(file.client());
                     if now.is_copy_of(&config) && (!decides || edit.addresses.is_some()) {
                         notes.note(&now);
@@ -292,13 +340,16 @@ impl CloudHsmFiles {
                     if sets_cluster && (edit.addresses.is_some() || edit.removes_cluster) =>
                 {
                     if is_ours_to_write(file.client()) {
-                        output.warning(&format!("cannot write {error}; that file is now ignored"));
+                        output.warning(&format!(
+                            "cannot write {error}; that file is now ignored in favor of {0}. To use it again, delete {0}, and run the tool as a user who may write it",
+                            config.display()
+                        ));
                     }
                     notes.note(file);
                     notes.prefer(file, false);
                 }
                 Some((Err(error), _)) if decides => output.warning(&format!(
-                    "cannot write {error}; that file still names the cluster and its certificates"
+                    "cannot write {error}; that file is unchanged, and still names the cluster and its certificates"
                 )),
                 None if decides && configures(file.client()) && file.cluster().is_err() => {
                     output
@@ -311,6 +362,7 @@ impl CloudHsmFiles {
 
         let path = Notes::path(&config);
         let text = serde_json::to_vec(&notes).map_err(|error| file_error(&path, error))?;
-        std::fs::write(&path, text).map_err(|error| file_error(&path, error))
+        std::fs::write(&path, text).map_err(|error| file_error(&path, error))?;
+        Ok(written)
     }
 }
