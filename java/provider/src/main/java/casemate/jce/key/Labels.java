@@ -28,6 +28,12 @@ public final class Labels {
     return repeated;
   }
 
+  /** Whether a label occurs more than once that did not at the last call of {@link #ambiguous}. */
+  public synchronized boolean hasNewAmbiguity(List<String> labels) {
+    Set<String> seen = new HashSet<>();
+    return labels.stream().anyMatch(it -> !it.isEmpty() && !seen.add(it) && !reported.contains(it));
+  }
+
   public static String explain(String label) {
     return "several keys have the label \"" + label + "\": relabel all but one";
   }

@@ -132,7 +132,8 @@ public final class Listing {
     return connection.findOwned(kind.with(by, value));
   }
 
-  private Labeled current(String alias) {
+  /** Returns the objects with this label, as the HSM has them now. */
+  public Labeled current(String alias) {
     return new Labeled(search(alias), this::searchCertificates);
   }
 

@@ -85,13 +85,13 @@ final class HsmKeyStore extends KeyStoreSpi {
 
   @Override
   public Key engineGetKey(String alias, char[] password) throws UnrecoverableKeyException {
-    return key(alias, listing.get(alias));
+    return key(alias, settled(alias));
   }
 
   @Override
   public KeyStore.Entry engineGetEntry(String alias, KeyStore.ProtectionParameter protection)
       throws KeyStoreException, UnrecoverableKeyException {
-    Labeled objects = listing.get(alias);
+    Labeled objects = settled(alias);
     Key key = key(alias, objects);
     if (key instanceof SecretKey secret) {
       return new KeyStore.SecretKeyEntry(secret);
@@ -111,12 +111,12 @@ final class HsmKeyStore extends KeyStoreSpi {
 
   @Override
   public Certificate[] engineGetCertificateChain(String alias) {
-    return chain(listing.get(alias)).orElse(null);
+    return chain(settled(alias)).orElse(null);
   }
 
   @Override
   public Certificate engineGetCertificate(String alias) {
-    return certificate(listing.get(alias));
+    return certificate(settled(alias));
   }
 
   /**
@@ -157,6 +157,10 @@ final class HsmKeyStore extends KeyStoreSpi {
       }
       HsmObject stored = token.persist(key, alias);
       boolean isNew = !previous.equals(Optional.of(stored));
+      if (isNew) {
+        yieldToEarlierWriter(alias, stored, previous, key);
+      }
+
       try {
         if (key instanceof PrivateKey) {
           chains.put(alias, chain);
@@ -210,7 +214,12 @@ final class HsmKeyStore extends KeyStoreSpi {
 
   @Override
   public Enumeration<String> engineAliases() {
-    return Collections.enumeration(aliases(listing.currentAliases()));
+    Map<String, Labeled> all =
+        Replacements.await(
+            listing.currentAliases(),
+            listing::currentAliases,
+            found -> labels.hasNewAmbiguity(keyLabels(found)));
+    return Collections.enumeration(aliases(all));
   }
 
   @Override
@@ -220,7 +229,9 @@ final class HsmKeyStore extends KeyStoreSpi {
 
   @Override
   public int engineSize() {
-    return aliases(listing.currentAliases()).size();
+    return listing.isCurrent()
+        ? aliases(listing.aliases()).size()
+        : Collections.list(engineAliases()).size();
   }
 
   @Override
@@ -266,14 +277,47 @@ final class HsmKeyStore extends KeyStoreSpi {
   }
 
   private List<String> usableAliases(Map<String, Labeled> all) {
-    Set<String> ambiguous =
-        labels.ambiguous(
-            all.values().stream().flatMap(it -> keys(it).stream()).map(HsmObject::label).toList());
+    Set<String> ambiguous = labels.ambiguous(keyLabels(all));
     return all.keySet().stream()
         .filter(alias -> !keys(all.get(alias)).isEmpty() || trusted.isIn(all.get(alias)))
         .filter(alias -> !ambiguous.contains(alias))
         .sorted()
         .toList();
+  }
+
+  private static List<String> keyLabels(Map<String, Labeled> all) {
+    return all.values().stream().flatMap(it -> keys(it).stream()).map(HsmObject::label).toList();
+  }
+
+  /** Returns the alias's objects, after a replacement that is in progress has finished. */
+  private Labeled settled(String alias) {
+    return settled(alias, listing.get(alias));
+  }
+
+  private Labeled settled(String alias, Labeled first) {
+    return Replacements.await(first, () -> listing.current(alias), it -> keys(it).size() > 1);
+  }
+
+  /**
+   * Fails if another client has stored a key under the alias since {@code previous} was read. Of
+   * two such writers the later one always finds the other's key, so only the earlier key stays.
+   */
+  private void yieldToEarlierWriter(
+      String alias, HsmObject stored, Optional<HsmObject> previous, Key given)
+      throws KeyStoreException {
+    boolean isLater =
+        entries(listing.currentKeys(alias)).stream()
+            .takeWhile(other -> !other.equals(stored))
+            .anyMatch(other -> !previous.equals(Optional.of(other)));
+    if (!isLater) {
+      return;
+    }
+
+    // A key that the application generated under this label has no other copy.
+    if (!token.key(stored).equals(given)) {
+      connection.destroy(stored);
+    }
+    throw new KeyStoreException("another client has stored \"" + alias + "\" at the same time");
   }
 
   private boolean isEntry(Labeled objects) {
@@ -299,7 +343,7 @@ final class HsmKeyStore extends KeyStoreSpi {
   }
 
   private Optional<HsmObject> onlyKey(String alias) throws KeyStoreException {
-    List<HsmObject> keys = entries(listing.currentKeys(alias));
+    List<HsmObject> keys = keys(settled(alias, listing.current(alias)));
     if (keys.size() > 1) {
       throw new KeyStoreException(Labels.explain(alias));
     }
