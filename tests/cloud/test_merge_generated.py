@@ -37,6 +37,8 @@ FIXED_SEEDS = [
     1666670747,  # The merge starts the waiting period of a primary key whose last replica is gone.
     359613187,  # The lost history deletes an unshipped alias, and the database replaces it.
     101672075,  # The database connects a key store whose disconnection was not shipped.
+    511298625,  # The lost history deletes material whose import was not shipped, and imports it again.
+    652204443,  # The database undoes an unshipped change of a record that the lost history deletes.
 ]
 # How the lost history's backup catches up, if it was behind.
 LAGS = [None, "increment", "full backup"]
@@ -103,8 +105,8 @@ def test_a_repeated_merge_does_not_decide_the_conflict_of_a_key_whose_store_is_g
     assert kms.list_keys()["Keys"] == []
 
 
-def assert_both_histories_hold(states, conflicts):
-    """Outside a conflict, the result has what either history added, and nothing that either removed."""
+def assert_both_histories_hold(states, conflicts, shipped):
+    """Outside a conflict, the result has what either history added, and nothing that either removed. `shipped` is the last state that both backups have."""
     # A conflict that only asks for a review must not change the result.
     reasons = {it["record"]: it["reason"] for it in conflicts if not it["reason"].startswith("the merge changes what it permits")}
     touched = " ".join(it for it in states[0] | states[2] if states[0].get(it) != states[2].get(it))
@@ -115,7 +117,9 @@ def assert_both_histories_hold(states, conflicts):
             assert ("Enabled", "false") in merged, identity
         if ("Status", '"Active"') in base - (lost & current):
             assert ("Status", '"Active"') not in merged, identity
-        if named:
+        # The database has put the record back as the store has it, so it has no change that the lost deletion would discard.
+        is_plain_deletion = base and not lost and current == {it for it in shipped.get(identity, ()) if it[0] not in DERIVED}
+        if named or (is_plain_deletion and not merged):
             continue
         wrong = merged ^ ((lost | current) - (base - (lost & current)))
         relatives = [identity.split("/")[-1], *(json.loads(it) for name, it in merged if name == "CustomKeyStoreId")]
@@ -145,6 +149,9 @@ def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed, lag):
     print(f"SEED={seed} SEEDS=1")
     caller, bystander = (Caller(cloud.create_account(), f"{seed}{it}") for it in "ab")
     caller.call(GROWING * 3 + ["CreateKey"] * 5)
+    if lag:
+        wait_until_shipped(cloud)
+    shipped = caller.shown() if lag else {}
     with store_outage(cloud) if lag else contextlib.nullcontext():
         caller.call(OPERATIONS + (GROWING if lag else []))
         base, known = caller.shown(), list(caller.earlier)
@@ -185,7 +192,7 @@ def test_a_merge_gives_back_exactly_what_was_lost(cloud, postgres, seed, lag):
     for it in [bystander] if seed & 1 else before:
         assert it.shown() == before[it][0]
         assert it.allowed() == before[it][1]
-    assert_both_histories_hold([base, before[caller][0], current, caller.shown()], conflicts)
+    assert_both_histories_hold([base, before[caller][0], current, caller.shown()], conflicts, shipped)
     assert_no_material_is_lost(caller, conflicts)
     # The material of an undecided key is still missing, for which a merge exits with 1.
     again = restore(cloud, "--merge", check=False)

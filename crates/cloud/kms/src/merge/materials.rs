@@ -97,11 +97,17 @@ pub(super) fn combine(key: &mut Merged<Key>) {
 /// The ids of the imported material that only one of two versions holds, and that was imported
 /// after `base`. If that import was before the histories diverged, the other history has deleted
 /// the material. Otherwise the other history never had it.
+///
+/// The same holds for material that the versions have in different objects, if neither is the
+/// base's: one history may have deleted the other's object, and imported the material again.
 fn contested<'a>(base: Option<&Key>, lost: &'a Key, current: &Key) -> Vec<&'a str> {
     let is_contested = |material: &&Material| {
         let before = base.and_then(|base| find(base, &material.id)).and_then(object_id);
         match (object_id(material), find(current, &material.id).map(object_id)) {
             (Some(object), Some(None)) | (None, Some(Some(object))) => before != Some(object),
+            (Some(one), Some(Some(other))) => {
+                one != other && before != Some(one) && before != Some(other)
+            }
             _ => false,
         }
     };
@@ -222,6 +228,16 @@ mod tests {
             assert!(contested(Some(&present), lost, current).is_empty());
             assert!(contested(Some(&absent), lost, lost).is_empty());
         }
+    }
+
+    #[test]
+    fn material_that_was_imported_again_is_contested_unless_the_base_has_one_of_the_objects() {
+        let (first, mut again) = (key(&[0]), key(&[0]));
+        again.materials[0].object.as_mut().unwrap().id = "again".into();
+
+        assert_eq!(contested(None, &again, &first), ["0"]);
+        assert!(contested(Some(&first), &again, &first).is_empty());
+        assert!(contested(Some(&again), &again, &first).is_empty());
     }
 
     #[test]
