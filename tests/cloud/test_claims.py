@@ -84,8 +84,9 @@ def test_a_production_installation_has_nothing_to_do_and_its_probes_ship_nothing
             wait_until_shipped(cloud)
             return sorted(store_directory(cloud).glob("backups/*/*/*/*"))
 
-        # Delivering the drill's own events to the trail is a write.
-        wait_for(lambda: not any(any(cloud.directory.glob(f"events/{it}")) for it in ("*.jsonl", "undelivered/*.gz")))
+        # Delivering the drill's own events to the trail is a write. The front end's segment, which has
+        # the service cluster's first log entries, stays open for longer than this test.
+        wait_for(lambda: not any(any(cloud.directory.glob(f"events/{it}")) for it in ("*-import.jsonl", "undelivered/*.gz")))
         before = objects()
         time.sleep(25)
         assert objects() == before and text(cloud).startswith(CLEAN)

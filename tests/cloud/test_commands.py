@@ -191,7 +191,8 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         # In a sticky directory such as /dev/shm, only its owner can rename a file.
         (public := host / "shm").mkdir()
         public.chmod(0o1777)
-        for command in "backup export --output .", "backup extract-credentials extracted", f"rotate credentials --new-key {public}/next.key":
+        key = f"--recovery-key {cloud.recovery_key}"
+        for command in "backup export --output .", f"backup extract-credentials extracted {key}", f"rotate credentials --new-key {public}/next.key":
             done = as_root(f"casemate-cloud {command}")
             assert done.returncode == 0, done.stderr
         assert list(cloud.directory.glob("service-1*.backup")) and (cloud.directory / "extracted/credentials.json").exists()
@@ -205,7 +206,7 @@ def test_root_on_an_installed_host_needs_no_option_and_leaves_the_files_to_the_s
         # An operator who creates the directory by hand may leave its group as it is.
         state.mkdir(exist_ok=True)
         os.chown(state, SERVICE_USER, 0)
-        assert as_root("casemate-cloud restore all").returncode == 0
+        assert as_root(f"casemate-cloud restore all {key}").returncode == 0
         assert_the_service_owns_everything()
         front_end.start()
         assert_decrypts(kms, blob)
